@@ -22,6 +22,9 @@ const START_MAX: Duration = Duration::from_secs(60);
 /// How long one may take to stop.
 const STOP_MAX: Duration = Duration::from_secs(10);
 
+/// Lines of its log that are told of a node that does not start.
+const LAST_LINES: usize = 3;
+
 /// Running node processes with their files in one directory.
 #[derive(Debug)]
 pub(crate) struct LocalCluster {
@@ -205,8 +208,17 @@ async fn serve(config: &Path, log: &Path) -> Result<Child, Failure> {
     let mut line = String::new();
     match timeout(START_MAX, stdout.read_line(&mut line)).await {
         Ok(Ok(read)) if read > 0 => Ok(child),
-        _ => Err(Failure::refused(format_args!("a node did not start; see {}", log.display()))),
+        Ok(_) => Err(not_started("ended before it listened", log)),
+        Err(_) => Err(not_started(&format!("did not listen within {START_MAX:?}"), log)),
     }
+}
+
+/// With the node's last words: its directory may be gone by the time that somebody reads this.
+fn not_started(what: &str, log: &Path) -> Failure {
+    let logged = std::fs::read_to_string(log).unwrap_or_default();
+    let lines: Vec<&str> = logged.lines().collect();
+    let last = lines[lines.len().saturating_sub(LAST_LINES)..].join(" / ");
+    Failure::refused(format_args!("a node {what}; the end of {}: {last}", log.display()))
 }
 
 /// Runs one of this executable's commands to its end.
