@@ -92,6 +92,8 @@ pub struct StorageConfig {
     /// What the state is kept in, from the first start on: a node whose state is in another does not start. `"fjall"`
     /// only in a program that was built with the cargo feature `fjall`. Default `"sled"`.
     pub state_backend: StateBackend,
+    /// What the state keeps in memory of what it has read, in MiB. sled keeps what it has written besides. Default 128.
+    pub state_cache_mib: u64,
     /// How long opening the state may take before it is set aside and rebuilt, in milliseconds. Default 60,000.
     pub open_timeout_ms: u64,
 }
@@ -242,6 +244,7 @@ impl Default for StorageConfig {
             sync_interval_ms: 100,
             segment_mib: 64,
             memtable_mib: 64,
+            state_cache_mib: 128,
             checkpoint_log_mib: 256,
             disk_reserve_mib: 128,
             log_retention: LogRetention::default(),
@@ -381,6 +384,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
             "sync_interval_ms",
             "segment_mib",
             "memtable_mib",
+            "state_cache_mib",
             "checkpoint_log_mib",
             "disk_reserve_mib",
             "log_retention",
@@ -577,6 +581,7 @@ impl NodeConfig {
         [
             out_of("storage.sync_interval_ms", storage.sync_interval_ms, 1, 60_000),
             out_of("storage.segment_mib", storage.segment_mib, 1, 1_024),
+            out_of("storage.state_cache_mib", storage.state_cache_mib, 1, 1 << 20),
             out_of("storage.memtable_mib", storage.memtable_mib, 1, 65_536),
             out_of("storage.checkpoint_log_mib", storage.checkpoint_log_mib, 1, 1 << 20),
             out_of("storage.disk_reserve_mib", storage.disk_reserve_mib, 0, 1 << 20),

@@ -418,7 +418,7 @@ pub(crate) fn store_config(config: &NodeConfig) -> StoreConfig {
         state: StateConfig {
             backend: Some(storage.state_backend),
             open_timeout: Duration::from_millis(storage.open_timeout_ms),
-            ..StateConfig::default()
+            cache_bytes: (storage.state_cache_mib as usize) << 20,
         },
         #[cfg(feature = "seeded-bugs")]
         bugs: polyarch_store::SeededBugs { no_ledger: is_seeded("no-ledger"), ..Default::default() },
