@@ -30,6 +30,7 @@ use polyarch_transport::CloseCode;
 use tokio::sync::{OwnedSemaphorePermit, mpsc as tokio_mpsc, oneshot, watch};
 use tracing::{error, info, warn};
 
+use crate::answers::{Answer, Outbox};
 use crate::buckets::keys_of;
 use crate::chain_hash::chain_hash;
 use crate::events::EventLedger;
@@ -40,7 +41,7 @@ use crate::salvage::{Pass, Salvaging};
 use crate::snapshots::{Fetch, Incoming, Pinned, SnapshotProgress};
 use crate::view::{Published, View};
 
-/// Inputs that share a sync at most. More would only make the first wait.
+/// Inputs after which a group is synced. More would only make the first wait.
 const GROUP_INPUTS_MAX: usize = 4_096;
 /// How often it is looked at whether log may go.
 const REMOVE_LOG_EVERY: Duration = Duration::from_secs(1);
@@ -53,14 +54,13 @@ type Joined = polyarch_store::Joined<Directory, DiskState>;
 /// How long after a checkpoint that failed for lack of room, and between two that may let log go while there is none.
 const NO_ROOM_RETRY: Duration = Duration::from_secs(1);
 
-/// An answer on its way to a client's stream: the request's number there, and the result.
-pub(crate) type Answer = (u64, Result<Response, Refusal>);
-
 /// What the driver is told.
 pub(crate) enum ToDriver {
     Input(Box<Input>),
+    /// What came together on a client's stream, in order.
+    Requests(Vec<Input>),
     /// A client's stream, to be answered here.
-    OpenClient(u64, tokio_mpsc::UnboundedSender<Answer>),
+    OpenClient(u64, tokio_mpsc::UnboundedSender<Vec<Answer>>),
     CloseClient(u64),
     OpenLink(LinkId, LinkHandle),
     CloseLink(LinkId),
@@ -101,9 +101,12 @@ impl From<Input> for ToDriver {
 }
 
 impl ToDriver {
-    /// Whether it is a client's change of records.
-    pub(crate) fn is_write(&self) -> bool {
-        matches!(self, Self::Input(input) if matches!(**input, Input::Write(..) | Input::Edit(..) | Input::Review(..)))
+    /// For how many inputs it counts in a group.
+    fn inputs(&self) -> usize {
+        match self {
+            Self::Requests(inputs) => inputs.len(),
+            _ => 1,
+        }
     }
 }
 
@@ -161,7 +164,7 @@ pub(crate) struct Driver {
     events: EventLedger,
     targets: watch::Sender<Targets>,
     config: DriverConfig,
-    clients: HashMap<u64, tokio_mpsc::UnboundedSender<Answer>>,
+    outbox: Outbox,
     links: HashMap<LinkId, LinkHandle>,
     /// Bytes sent and received on links that are gone.
     link_bytes_before: (u64, u64),
@@ -206,7 +209,7 @@ impl Driver {
             events,
             targets,
             config,
-            clients: HashMap::new(),
+            outbox: Outbox::default(),
             links: HashMap::new(),
             link_bytes_before: (0, 0),
             checkpoints: 0,
@@ -245,14 +248,7 @@ impl Driver {
         loop {
             match self.inbox.recv_timeout(self.patience()) {
                 Ok(message) => {
-                    let mut stop = self.take(message);
-                    for _ in 1..GROUP_INPUTS_MAX {
-                        match self.inbox.try_recv() {
-                            Ok(message) => stop |= self.take(message),
-                            Err(_) => break,
-                        }
-                    }
-                    if stop {
+                    if self.take_group(message) {
                         return self.stop();
                     }
                 }
@@ -296,16 +292,26 @@ impl Driver {
         Duration::from_millis(self.replica.tick_due_ms()).saturating_sub(self.started.elapsed())
     }
 
+    /// Takes a message and those that wait behind it; says whether the last was among them.
+    fn take_group(&mut self, first: ToDriver) -> bool {
+        let mut inputs = first.inputs();
+        let mut stop = self.take(first);
+        while inputs < GROUP_INPUTS_MAX
+            && let Ok(message) = self.inbox.try_recv()
+        {
+            inputs += message.inputs();
+            stop |= self.take(message);
+        }
+        stop
+    }
+
     /// Takes one message; says whether it was the last.
     fn take(&mut self, message: ToDriver) -> bool {
         match message {
             ToDriver::Input(input) => self.handle(*input),
-            ToDriver::OpenClient(connection, answers) => {
-                self.clients.insert(connection, answers);
-            }
-            ToDriver::CloseClient(connection) => {
-                self.clients.remove(&connection);
-            }
+            ToDriver::Requests(inputs) => self.handle_all(inputs),
+            ToDriver::OpenClient(stream, answers) => self.outbox.open(stream, answers),
+            ToDriver::CloseClient(stream) => self.outbox.close(stream),
             ToDriver::OpenLink(link, handle) => {
                 self.links.insert(link, handle);
             }
@@ -352,8 +358,12 @@ impl Driver {
     }
 
     fn handle(&mut self, input: Input) {
+        self.handle_all([input]);
+    }
+
+    fn handle_all(&mut self, inputs: impl IntoIterator<Item = Input>) {
         let now = self.now();
-        self.replica.handle(input, now);
+        inputs.into_iter().for_each(|input| self.replica.handle(input, now));
         self.failed |= self.replica.has_failed();
     }
 
@@ -459,6 +469,7 @@ impl Driver {
                 Output::Event(event) => self.events.tell(&event),
             }
         }
+        self.outbox.flush();
         self.begin_checkpoint();
     }
 
@@ -519,10 +530,7 @@ impl Driver {
             condition.snapshot = self.snapshot_view();
             condition.salvage = self.salvaging.as_ref().map(Salvaging::view);
         }
-        if let Some(client) = self.clients.get(&tag.connection) {
-            // A client that has just gone no longer listens.
-            let _ = client.send((tag.request, result));
-        }
+        self.outbox.push(tag, result);
     }
 
     fn signal_targets(&mut self) {

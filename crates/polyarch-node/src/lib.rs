@@ -17,6 +17,7 @@
 //! # }
 //! ```
 
+mod answers;
 mod authorize;
 mod buckets;
 mod chain_hash;

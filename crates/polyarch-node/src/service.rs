@@ -27,10 +27,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
+use crate::answers::Answer;
 use crate::authorize::Verb;
 use crate::buckets;
 use crate::config::Roles;
-use crate::driver::{Answer, ToDriver, ToDriverSender};
+use crate::driver::{ToDriver, ToDriverSender};
 use crate::merging::Merging;
 use crate::metrics::Latencies;
 use crate::requests::{Client, Clients, RequestReader, Room, hand_over};
@@ -156,7 +157,9 @@ struct Stream {
     writer: FrameWriter,
     /// This stream's number towards the driver.
     number: u64,
-    answers: mpsc::UnboundedReceiver<Answer>,
+    answers: mpsc::UnboundedReceiver<Vec<Answer>>,
+    /// Requests that go to the driver together, before this stream waits for anything.
+    unsent: Vec<Input>,
     /// Requests not yet answered, in order.
     pending: VecDeque<Pending>,
     next_tag: u64,
@@ -200,7 +203,18 @@ impl Stream {
         let _ = service.driver.send(ToDriver::OpenClient(number, sender));
         let advanced = service.view.advanced();
         let pending = VecDeque::new();
-        Self { service, client, writer, number, answers, pending, next_tag: 0, held: None, advanced }
+        Self {
+            service,
+            client,
+            writer,
+            number,
+            answers,
+            unsent: Vec::new(),
+            pending,
+            next_tag: 0,
+            held: None,
+            advanced,
+        }
     }
 
     async fn run(mut self, first: (Bytes, Room), mut requests: RequestReader) -> Result<(), End> {
@@ -216,8 +230,9 @@ impl Stream {
 
     async fn serve(&mut self, requests: &mut RequestReader) -> Result<(), End> {
         let mut answers = Vec::new();
-        self.send_answers().await?;
         loop {
+            self.send_requests();
+            self.send_answers().await?;
             let may_read = self.may_read();
             let held_until = self.held.as_ref().map(|held| held.until);
             tokio::select! {
@@ -227,7 +242,7 @@ impl Stream {
                     if received == 0 {
                         return self.stop().await;
                     }
-                    answers.drain(..).for_each(|answer| self.answered(answer));
+                    self.answered(answers.drain(..).flatten());
                 }
                 request = requests.next(), if may_read => match request? {
                     Some(first) => self.receive_batch(first, requests)?,
@@ -237,7 +252,6 @@ impl Stream {
                 () = sleep_until(held_until.unwrap_or_else(Instant::now)), if held_until.is_some() => {}
             }
             self.release_held();
-            self.send_answers().await?;
         }
     }
 
@@ -274,16 +288,16 @@ impl Stream {
         self.pending.push_front(pending);
         while matches!(self.pending.front(), Some(Pending::Sent { .. })) {
             // One that has ended is noticed by whoever waits for the next answer.
-            let Some(answer) = self.answers.recv().await else { return };
-            self.answered(answer);
+            let Some(answers) = self.answers.recv().await else { return };
+            self.answered(answers);
         }
     }
 
     /// The client sends no more: answers what is pending, then ends the stream.
     async fn finish(&mut self) -> Result<(), End> {
         while !self.pending.is_empty() {
-            let Some(answer) = self.answers.recv().await else { return self.stop().await };
-            self.answered(answer);
+            let Some(answers) = self.answers.recv().await else { return self.stop().await };
+            self.answered(answers);
             self.send_answers().await?;
         }
         Ok(self.writer.finish().await.map_err(|error| error.to_string())?)
@@ -401,26 +415,38 @@ impl Stream {
             Request::Alarms => return self.report_later(id, room, ToDriver::Alarms(request_tag)),
             Request::ConflictRates => return self.report_later(id, room, Input::ConflictRates(request_tag).into()),
         };
-        self.send_on(id, room, input.into());
+        let written_since = matches!(input, Input::Write(..) | Input::Edit(..) | Input::Review(..)).then(Instant::now);
+        self.pending.push_back(Pending::Sent { tag: self.next_tag, id, written_since, _room: room });
+        self.next_tag += 1;
+        self.unsent.push(input);
     }
 
-    /// Hands a request to the driver.
+    /// Hands over what came together, which then shares a sync.
+    fn send_requests(&mut self) {
+        if !self.unsent.is_empty() {
+            // A driver that has ended answers nothing, which the stream then finds out.
+            let _ = self.service.driver.send(ToDriver::Requests(std::mem::take(&mut self.unsent)));
+        }
+    }
+
+    /// Hands the driver a question that is not for the replica.
     fn send_on(&mut self, id: u64, room: Room, message: ToDriver) {
+        self.send_requests();
         let tag = self.next_tag;
         self.next_tag += 1;
         self.pending.push_back(self.sent(tag, id, room, message));
     }
 
     fn sent(&self, tag: u64, id: u64, room: Room, message: ToDriver) -> Pending {
-        let written_since = message.is_write().then(Instant::now);
         match self.service.driver.send(message) {
-            Ok(()) => Pending::Sent { tag, id, written_since, _room: room },
+            Ok(()) => Pending::Sent { tag, id, written_since: None, _room: room },
             Err(_) => Pending::Ready(ClientResponse { id, result: Err(Refusal::Stopping) }),
         }
     }
 
     /// Looks for a breach of the law, beside, and then hands the rules on or says what was found.
     fn check_rules(&mut self, id: u64, room: Room, request: Request) {
+        self.send_requests();
         let tag = RequestTag { connection: self.number, request: self.next_tag };
         self.next_tag += 1;
         self.pending.push_back(Pending::Sent { tag: tag.request, id, written_since: None, _room: room });
@@ -468,15 +494,21 @@ impl Stream {
         self.pending.push_back(Pending::Report { tag, id, question, room });
     }
 
-    fn answered(&mut self, (answered, result): Answer) {
-        let sent = self.pending.iter_mut().find(|p| matches!(p, Pending::Sent { tag, .. } if *tag == answered));
-        if let Some(pending) = sent
-            && let Pending::Sent { id, written_since, .. } = *pending
-        {
-            if let Some(since) = written_since {
-                self.service.latencies.writes.note(since.elapsed());
+    fn answered(&mut self, answers: impl IntoIterator<Item = Answer>) {
+        let (now, mut last) = (Instant::now(), 0);
+        for (answered, result) in answers {
+            // Nearly all come in the order of their requests.
+            let mut places = (last..self.pending.len()).chain(0..last);
+            let sent = places.find(|at| matches!(self.pending[*at], Pending::Sent { tag, .. } if tag == answered));
+            if let Some(at) = sent
+                && let Pending::Sent { id, written_since, .. } = self.pending[at]
+            {
+                if let Some(since) = written_since {
+                    self.service.latencies.writes.note(now - since);
+                }
+                self.pending[at] = Pending::Ready(ClientResponse { id, result });
+                last = at;
             }
-            *pending = Pending::Ready(ClientResponse { id, result });
         }
     }
 

@@ -12,7 +12,8 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout};
 
 use super::families::Measured;
-use crate::driver::{Answer, ToDriver, ToDriverSender};
+use crate::answers::Answer;
+use crate::driver::{ToDriver, ToDriverSender};
 use crate::service::Service;
 
 /// How long what was collected counts: so many scrapes cost the driver one question.
@@ -132,7 +133,7 @@ struct Questions {
     driver: ToDriverSender,
     /// The stream's number towards the driver.
     stream: u64,
-    answers: mpsc::UnboundedReceiver<Answer>,
+    answers: mpsc::UnboundedReceiver<Vec<Answer>>,
     /// How often it was asked, which is the number of all of the last questions.
     asked: u64,
     /// What is known of the last questions while they are with the driver. They are not asked again until they are
@@ -163,9 +164,9 @@ impl Questions {
             self.heard = Some(Heard::default());
         }
         loop {
-            let (asked, answer) = self.answers.recv().await?;
+            let answers = self.answers.recv().await?;
             // Others are of questions that were given up when one of them was refused.
-            if asked == self.asked {
+            for (_, answer) in answers.into_iter().filter(|(asked, _)| *asked == self.asked) {
                 let mut heard = self.heard.take()?;
                 if !heard.note(answer) {
                     return None;
