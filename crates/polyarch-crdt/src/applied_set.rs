@@ -65,7 +65,14 @@ impl AppliedSet {
     /// When `dot` is not the next of its origin: a gap would make the set claim what was never applied.
     pub fn add(&mut self, dot: Dot) {
         assert_eq!(Some(dot.seq), self.seq(dot.origin).checked_add(1), "{dot} is not the next of its origin");
-        self.rest.apply(dot.into());
+        self.rest.dots.insert(dot.origin, dot.seq);
+    }
+
+    /// Adds all of an origin up to `dot`.
+    pub fn reach(&mut self, dot: Dot) {
+        if !self.includes(dot) {
+            self.rest.dots.insert(dot.origin, dot.seq);
+        }
     }
 
     /// Adds all that `other` holds. The set stays expressed by its base, if it has one.
@@ -169,13 +176,6 @@ impl AppliedSet {
 
     fn rest_dots(&self) -> impl Iterator<Item = Dot> + '_ {
         self.rest.dots.iter().map(|(origin, seq)| Dot::new(*origin, *seq))
-    }
-
-    /// Adds all of an origin up to `dot`.
-    fn reach(&mut self, dot: Dot) {
-        if !self.includes(dot) {
-            self.rest.apply(dot.into());
-        }
     }
 }
 

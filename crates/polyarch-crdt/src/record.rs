@@ -185,6 +185,16 @@ impl Outcome {
 }
 
 impl Record {
+    /// A record of one field with these siblings, in whatever order; of two with one dot the first stays.
+    pub fn of_siblings(path: FieldPath, mut siblings: Vec<Sibling>) -> Self {
+        if siblings.is_empty() {
+            return Self::default();
+        }
+        siblings.sort_by_key(|sibling| sibling.dot);
+        siblings.dedup_by_key(|sibling| sibling.dot);
+        Self { fields: [Field { path, siblings: Few::from_vec(siblings), absorb: Few::new() }].into() }
+    }
+
     /// Applies the change that write set `dot` makes to one field.
     ///
     /// `applied` is the applied-set before `dot` joins it. A caller applies each dot once per
@@ -448,6 +458,10 @@ impl Field {
             true => supersedes.iter().any(|old| old.origin == dot.origin && old.seq >= dot.seq),
             false => supersedes.binary_search(&dot).is_ok(),
         };
+        // As nearly always.
+        if self.siblings.iter().all(|sibling| is_superseded(sibling.dot)) {
+            return std::mem::take(&mut self.siblings);
+        }
         let (dropped, kept) = std::mem::take(&mut self.siblings).into_iter().partition(|s| is_superseded(s.dot));
         self.siblings = kept;
         dropped
@@ -486,9 +500,16 @@ fn extend_in_order<T>(items: &mut Few<T>, others: impl Iterator<Item = T>, dot: 
 
 /// [`Few`] as serde has a `Vec`, which allocates no more than comes.
 mod few {
+    use std::fmt;
+    use std::marker::PhantomData;
+
+    use serde::de::{SeqAccess, Visitor};
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     use super::Few;
+
+    /// Items that room is made for because they are announced.
+    const ITEMS_BELIEVED_MAX: usize = 64;
 
     pub(super) fn serialize<T: Serialize, S: Serializer>(few: &Few<T>, serializer: S) -> Result<S::Ok, S::Error> {
         few.as_slice().serialize(serializer)
@@ -497,7 +518,24 @@ mod few {
     pub(super) fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Few<T>, D::Error> {
-        // Of one item it takes that in, of more the Vec's memory.
-        Vec::deserialize(deserializer).map(Few::from_vec)
+        deserializer.deserialize_seq(Items(PhantomData))
+    }
+
+    struct Items<T>(PhantomData<T>);
+
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for Items<T> {
+        type Value = Few<T>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a sequence")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Few<T>, A::Error> {
+            let mut items = Few::with_capacity(seq.size_hint().unwrap_or(0).min(ITEMS_BELIEVED_MAX));
+            while let Some(item) = seq.next_element()? {
+                items.push(item);
+            }
+            Ok(items)
+        }
     }
 }

@@ -1,8 +1,10 @@
 use serde::{Deserialize, Serialize};
 
-use crate::AppliedSet;
+use crate::{AppliedSet, Dot, append_encoded};
 
 const TOKEN_VERSION: u8 = 1;
+/// Room for the token of a few origins.
+const TOKEN_BYTES: usize = 48;
 
 /// What a session has seen: any node answers it only from a state that includes this.
 ///
@@ -23,7 +25,12 @@ pub struct TokenError;
 impl SessionToken {
     /// Version (1), then the applied-set in postcard.
     pub fn to_bytes(&self) -> Vec<u8> {
-        postcard::to_extend(&self.seen, vec![TOKEN_VERSION]).expect("a Vec takes all that is written")
+        encoded(&self.seen)
+    }
+
+    /// [`SessionToken::to_bytes`] of the token of one write, without making that.
+    pub fn bytes_of_write(dot: Dot) -> Vec<u8> {
+        encoded(&[dot][..])
     }
 
     /// Reads what [`SessionToken::to_bytes`] wrote.
@@ -39,4 +46,11 @@ impl SessionToken {
             _ => Err(TokenError),
         }
     }
+}
+
+fn encoded(dots: &(impl Serialize + ?Sized)) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(TOKEN_BYTES);
+    bytes.push(TOKEN_VERSION);
+    append_encoded(dots, &mut bytes);
+    bytes
 }

@@ -9,6 +9,7 @@
 use std::fmt;
 use std::marker::PhantomData;
 
+use polyarch_crdt::append_encoded;
 use serde::de::{DeserializeOwned, Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -52,10 +53,15 @@ pub enum CodecError {
 }
 
 const VERSION: u8 = 1;
+/// Room for most messages.
+const MESSAGE_BYTES: usize = 256;
 
 /// The bytes of `message` in its envelope.
 pub fn encode<T: Serialize>(kind: Kind, message: &T) -> Vec<u8> {
-    postcard::to_extend(message, vec![kind as u8, VERSION]).expect("a Vec takes all that is written")
+    let mut bytes = Vec::with_capacity(MESSAGE_BYTES);
+    bytes.extend_from_slice(&[kind as u8, VERSION]);
+    append_encoded(message, &mut bytes);
+    bytes
 }
 
 /// Reads what [`encode`] wrote.
@@ -156,7 +162,8 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for AtMost<T> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Vec<T>, A::Error> {
-        let mut items = Vec::new();
+        // Most have one, and a first push would make room for four.
+        let mut items = Vec::with_capacity(usize::from(seq.size_hint() == Some(1)));
         if seq.size_hint().is_some_and(|len| len > self.max) {
             return Err(A::Error::custom("too many items"));
         }

@@ -2,7 +2,7 @@ use std::fmt;
 
 use polyarch_crdt::{FieldPath, Record, Sibling};
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128};
 
 use crate::keyspace::RecordKey;
 
@@ -116,19 +116,38 @@ impl fmt::Debug for Digest {
     }
 }
 
+/// What is no longer is gathered and hashed at one go: to set up a hasher takes longer than that.
+const GATHERED_BYTES_MAX: usize = 256;
+
 fn hash(key: &RecordKey, field: &FieldPath, sibling: &Sibling) -> u128 {
+    let (mut gathered, mut len) = ([0; GATHERED_BYTES_MAX], 0);
+    for_each_part(key, field, sibling, |part| {
+        if let Some(room) = gathered.get_mut(len..len + part.len()) {
+            room.copy_from_slice(part);
+        }
+        len += part.len();
+    });
+    gathered.get(..len).map_or_else(|| hash_in_parts(key, field, sibling), xxh3_128)
+}
+
+fn hash_in_parts(key: &RecordKey, field: &FieldPath, sibling: &Sibling) -> u128 {
     let mut hasher = Xxh3::new();
+    for_each_part(key, field, sibling, |part| hasher.update(part));
+    hasher.digest128()
+}
+
+/// What is hashed of a sibling.
+fn for_each_part(key: &RecordKey, field: &FieldPath, sibling: &Sibling, mut take: impl FnMut(&[u8])) {
     let origin = sibling.dot.origin;
     for part in [key.as_bytes(), field.as_str().as_bytes(), &sibling.value] {
-        hasher.update(&(part.len() as u64).to_le_bytes());
-        hasher.update(part);
+        take(&(part.len() as u64).to_le_bytes());
+        take(part);
     }
-    hasher.update(&origin.server_id.to_le_bytes());
-    hasher.update(&origin.epoch.to_le_bytes());
-    hasher.update(&sibling.dot.seq.to_le_bytes());
-    hasher.update(&sibling.hlc.millis().to_le_bytes());
-    hasher.update(&sibling.hlc.counter().to_le_bytes());
-    hasher.digest128()
+    take(&origin.server_id.to_le_bytes());
+    take(&origin.epoch.to_le_bytes());
+    take(&sibling.dot.seq.to_le_bytes());
+    take(&sibling.hlc.millis().to_le_bytes());
+    take(&sibling.hlc.counter().to_le_bytes());
 }
 
 #[cfg(test)]
@@ -156,6 +175,15 @@ mod tests {
         // One more, which adds nothing to the sum.
         digest.buckets.push(0);
         assert!(!digest.is_consistent());
+    }
+
+    #[test]
+    fn a_sibling_has_the_same_hash_gathered_and_in_parts() {
+        let (key, path) = (RecordKey::new(KeyspaceId::SYSTEM, b"k"), FieldPath::from("/a"));
+        for len in 0..2 * GATHERED_BYTES_MAX {
+            let sibling = Sibling { value: vec![7; len].into(), ..sibling(3) };
+            assert_eq!(hash(&key, &path, &sibling), hash_in_parts(&key, &path, &sibling));
+        }
     }
 
     #[test]

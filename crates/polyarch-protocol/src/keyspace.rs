@@ -1,3 +1,4 @@
+use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::str::FromStr;
@@ -7,7 +8,6 @@ use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use smallvec::SmallVec;
 
 /// A keyspace's identity: the write set that created it and the place of its definition in it.
 ///
@@ -89,52 +89,93 @@ impl FromStr for KeyspaceId {
 }
 
 /// Where a record lies: its keyspace's id in 18 big-endian bytes, then the key. Byte order is
-/// the order of records in every store. Clones share its memory.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RecordKey(Arc<[u8]>);
+/// the order of records in every store. A short one takes no allocation; clones of a long one share its memory.
+#[derive(Clone)]
+pub struct RecordKey(KeyBytes);
+
+/// A keyspace's id, and a UUID as text.
+const SHORT_KEY_BYTES_MAX: usize = KeyspaceId::BYTES + 36;
+
+#[derive(Clone)]
+enum KeyBytes {
+    Short { len: u8, bytes: [u8; SHORT_KEY_BYTES_MAX] },
+    Long(Arc<[u8]>),
+}
+
+impl PartialEq for RecordKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.as_bytes() == other.as_bytes()
+    }
+}
+
+impl Eq for RecordKey {}
+
+impl PartialOrd for RecordKey {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for RecordKey {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.as_bytes().cmp(other.as_bytes())
+    }
+}
 
 impl Hash for RecordKey {
     /// In one write, without the length that a slice's hash begins with.
     fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write(&self.0);
+        state.write(self.as_bytes());
     }
 }
 
 impl RecordKey {
     /// The place of `key` in `keyspace`.
     pub fn new(keyspace: KeyspaceId, key: &[u8]) -> Self {
-        Self::joined(keyspace, key, &[])
+        Self::joined([&keyspace.to_bytes(), key])
     }
 
     /// The place of an [element](element_key) in `keyspace`.
     pub(crate) fn of_element(keyspace: KeyspaceId, set: &[u8], element: &[u8]) -> Self {
-        Self::joined(keyspace, &elements_prefix(set), element)
+        let mut bytes = Vec::with_capacity(KeyspaceId::BYTES + 2 * set.len() + SET_END.len() + element.len());
+        bytes.extend_from_slice(&keyspace.to_bytes());
+        append_escaped(set, &mut bytes);
+        bytes.extend_from_slice(&SET_END);
+        bytes.extend_from_slice(element);
+        Self::joined([&bytes])
     }
 
-    fn joined(keyspace: KeyspaceId, beginning: &[u8], end: &[u8]) -> Self {
-        // Most keys are short, and then this takes one allocation.
-        let mut bytes = SmallVec::<[u8; 128]>::new();
-        for part in [&keyspace.to_bytes(), beginning, end] {
-            bytes.extend_from_slice(part);
+    fn joined<const PARTS: usize>(parts: [&[u8]; PARTS]) -> Self {
+        let len: usize = parts.iter().map(|part| part.len()).sum();
+        if len > SHORT_KEY_BYTES_MAX {
+            return Self(KeyBytes::Long(match parts.as_slice() {
+                [whole] => Arc::from(*whole),
+                parts => parts.concat().into(),
+            }));
         }
-        Self(Arc::from(&*bytes))
+        let (mut bytes, mut end) = ([0; SHORT_KEY_BYTES_MAX], 0);
+        for part in parts {
+            bytes[end..][..part.len()].copy_from_slice(part);
+            end += part.len();
+        }
+        Self(KeyBytes::Short { len: len as u8, bytes })
     }
 
     /// Reads what [`RecordKey::as_bytes`] gave; `None` when it is too short for one.
     pub fn from_bytes(bytes: impl AsRef<[u8]>) -> Option<Self> {
         let bytes = bytes.as_ref();
-        (bytes.len() >= KeyspaceId::BYTES).then(|| Self(bytes.into()))
+        (bytes.len() >= KeyspaceId::BYTES).then(|| Self::joined([bytes]))
     }
 
     /// The keyspace.
     pub fn keyspace(&self) -> KeyspaceId {
-        let prefix = self.0.first_chunk().expect("both constructors see to 18 bytes");
+        let prefix = self.as_bytes().first_chunk().expect("both constructors see to 18 bytes");
         KeyspaceId::from_bytes(*prefix)
     }
 
     /// The key within the keyspace.
     pub fn key(&self) -> &[u8] {
-        &self.0[KeyspaceId::BYTES..]
+        &self.as_bytes()[KeyspaceId::BYTES..]
     }
 
     /// A copy of the key within the keyspace.
@@ -144,7 +185,10 @@ impl RecordKey {
 
     /// All bytes, in sort order.
     pub fn as_bytes(&self) -> &[u8] {
-        &self.0
+        match &self.0 {
+            KeyBytes::Short { len, bytes } => &bytes[..usize::from(*len)],
+            KeyBytes::Long(bytes) => bytes,
+        }
     }
 }
 
@@ -159,14 +203,16 @@ pub fn element_key(set: &[u8], element: &[u8]) -> Bytes {
 
 /// What the keys of all elements of a set begin with.
 pub fn elements_prefix(set: &[u8]) -> Vec<u8> {
-    let mut prefix = escaped(set);
-    prefix.extend_from_slice(&[0, 1]);
+    let mut prefix = sets_prefix(set);
+    prefix.extend_from_slice(&SET_END);
     prefix
 }
 
 /// What the elements of all sets begin with whose keys begin with `prefix`.
 pub fn sets_prefix(prefix: &[u8]) -> Vec<u8> {
-    escaped(prefix)
+    let mut escaped = Vec::new();
+    append_escaped(prefix, &mut escaped);
+    escaped
 }
 
 /// The set and the element that lie under a key; `None` when none does.
@@ -196,21 +242,23 @@ pub(crate) fn elements_prefix_len(key: &[u8]) -> Option<usize> {
     }
 }
 
-fn escaped(set: &[u8]) -> Vec<u8> {
-    let mut escaped = vec![0xff; 2 * set.len()];
-    let mut end = 0;
+/// Between a set's key and its element.
+const SET_END: [u8; 2] = [0, 1];
+
+fn append_escaped(set: &[u8], escaped: &mut Vec<u8>) {
+    let mut end = escaped.len();
+    escaped.resize(end + 2 * set.len(), 0xff);
     for byte in set {
         escaped[end] = *byte;
         // Without a branch: ids of keyspaces are full of zeros.
         end += 1 + usize::from(*byte == 0);
     }
     escaped.truncate(end);
-    escaped
 }
 
 impl Serialize for RecordKey {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&self.0)
+        serializer.serialize_bytes(self.as_bytes())
     }
 }
 
@@ -248,6 +296,15 @@ mod tests {
                 prop_assert_eq!(key < other, one < two);
             }
             prop_assert_eq!(key.starts_with(&sets_prefix(&two)), one.starts_with(&two));
+        }
+
+        #[test]
+        fn short_and_long_keys_compare_as_their_bytes(
+            keys in prop::array::uniform2(prop::collection::vec(0..2_u8, 30..42)),
+        ) {
+            let [one, two] = keys.each_ref().map(|key| RecordKey::new(KeyspaceId::SYSTEM, key));
+            prop_assert_eq!((one.key(), one.cmp(&two)), (&keys[0][..], keys[0].cmp(&keys[1])));
+            prop_assert_eq!(RecordKey::from_bytes(one.as_bytes()), Some(one));
         }
 
         #[test]

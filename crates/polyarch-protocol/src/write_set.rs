@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc};
+use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, append_encoded};
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
@@ -127,7 +127,8 @@ impl WriteSet {
         let values = self.changes.iter().map(|change| change.key.len() + change.effect.value().map_or(0, Bytes::len));
         let mut bytes = Vec::with_capacity(HEAD_BYTES + values.map(|value| value + CHANGE_BYTES).sum::<usize>());
         bytes.extend_from_slice(&[KIND, VERSION]);
-        postcard::to_extend(self, bytes).expect("a Vec takes all that is written").into()
+        append_encoded(self, &mut bytes);
+        bytes.into()
     }
 
     /// Reads and checks bytes from a peer or a disk.
@@ -181,13 +182,21 @@ impl WriteSet {
         if self.changes.iter().any(|c| c.supersedes.contains(&self.dot)) {
             return malformed("a change supersedes its own write set");
         }
-        let mut places: Vec<_> = self.changes.iter().map(|c| (c.keyspace, &c.key, &c.field)).collect();
-        places.sort_unstable();
-        match places.windows(2).any(|pair| pair[0] == pair[1]) {
+        match has_a_place_twice(&self.changes) {
             true => malformed("two changes of one field"),
             false => Ok(()),
         }
     }
+}
+
+/// Whether two changes are of the same field.
+pub(crate) fn has_a_place_twice(changes: &[Change]) -> bool {
+    if changes.len() < 2 {
+        return false;
+    }
+    let mut places: Vec<_> = changes.iter().map(|change| (change.keyspace, &change.key, &change.field)).collect();
+    places.sort_unstable();
+    places.windows(2).any(|pair| pair[0] == pair[1])
 }
 
 fn body(bytes: &[u8]) -> Result<&[u8], WriteSetError> {

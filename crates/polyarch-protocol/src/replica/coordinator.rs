@@ -14,7 +14,7 @@ use crate::keyspace::KeyspaceId;
 use crate::limits::wire;
 use crate::peer::ClusterId;
 use crate::storage::{Storage, StorageError};
-use crate::write_set::{Change, Dependencies, Effect, WriteSet};
+use crate::write_set::{Change, Dependencies, Effect, WriteSet, has_a_place_twice};
 
 /// The most that a dot takes in a write set: 5, 5 and 10 bytes.
 pub(super) const DOT_BYTES: usize = 20;
@@ -33,7 +33,7 @@ pub(super) struct Epoch {
 
 impl Epoch {
     pub(super) fn note_applied(&mut self, dot: Dot) {
-        self.unsaid.join(&[dot].into_iter().collect());
+        self.unsaid.reach(dot);
     }
 }
 
@@ -222,8 +222,7 @@ impl<S: Storage> Replica<S> {
                 return Err(Refusal::StorageFailed(reason));
             }
         }
-        let token = SessionToken { seen: [dot].into_iter().collect() };
-        Ok(Written { dot: Some(dot), hlc: Some(hlc), token: token.to_bytes().into() })
+        Ok(Written { dot: Some(dot), hlc: Some(hlc), token: SessionToken::bytes_of_write(dot).into() })
     }
 
     fn dependencies(&mut self, dot: Dot) -> Dependencies {
@@ -294,13 +293,6 @@ impl<S: Storage> Replica<S> {
         }
         true
     }
-}
-
-/// Whether two changes are of the same field.
-fn has_a_place_twice(changes: &[Change]) -> bool {
-    let mut places: Vec<_> = changes.iter().map(|change| (change.keyspace, &change.key, &change.field)).collect();
-    places.sort_unstable();
-    places.windows(2).any(|pair| pair[0] == pair[1])
 }
 
 pub(super) fn system_change(key: Bytes, supersedes: Vec<Dot>, record: &SystemRecord) -> Change {
