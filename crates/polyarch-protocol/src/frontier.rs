@@ -131,7 +131,7 @@ impl Frontier {
                 key: &key,
                 write_set,
                 change,
-                outcome,
+                outcome: &outcome,
                 meets_shape,
                 settles_shape: settled_shapes.contains(&at),
             };

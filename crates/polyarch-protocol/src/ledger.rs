@@ -23,10 +23,10 @@
 //!
 //! A value that comes after the write which settled its conflict is absorbed, and noted under its own GTID: the entry of
 //! that write names it. One that a third write had replaced here before is looked for among the last that were
-//! ([`Replaced`]), and is otherwise named by its GTID only. Where another entry of the record has it, or the log, whoever
+//! ([`crate::Replaced`]), and is otherwise named by its GTID only. Where another entry of the record has it, or the log, whoever
 //! reads the ledger finds it there.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Origin, Outcome, Record, Sibling, seeded_bug};
@@ -36,14 +36,8 @@ use crate::review::Review;
 use crate::storage::{Records, StorageError};
 use crate::write_set::{Change, WriteSet};
 
-/// Values that are remembered in case that a write settles them later, and their bytes. Few, so that their memory is still
-/// close to the processor when it is used again: each write pays for it. What is older is in the log.
-const REPLACED_MAX: usize = 128;
-const REPLACED_BYTES_MAX: usize = 1 << 20;
 /// The field of an entry under which the name stands of who settled it by a review. No document has it.
 const REVIEWER: &str = "reviewer";
-/// What a value is taken for at least.
-const REPLACED_BYTES: usize = 128;
 
 /// An entry: the values of one record that one write superseded together.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -237,7 +231,7 @@ pub(crate) struct Noted<'a> {
     pub(crate) key: &'a RecordKey,
     pub(crate) write_set: &'a WriteSet,
     pub(crate) change: &'a Change,
-    pub(crate) outcome: Outcome,
+    pub(crate) outcome: &'a Outcome,
     /// Whether the record has another shape there, above or below the field.
     pub(crate) meets_shape: bool,
     /// Whether another change of the write set takes the place of such a shape ([`settled_shapes`]).
@@ -247,7 +241,7 @@ pub(crate) struct Noted<'a> {
 impl Noted<'_> {
     /// Writes what the ledger has of it, where there is one. Says whether the record may have come into a conflict or out
     /// of one.
-    pub(crate) fn write(self, records: &mut impl Records) -> Result<bool, StorageError> {
+    pub(crate) fn write(&self, records: &mut impl Records) -> Result<bool, StorageError> {
         if records.ledger().is_none() {
             return Ok(false);
         }
@@ -262,14 +256,14 @@ impl Noted<'_> {
             self.note_settled(records)?;
         }
         if let Some(replaced) = records.ledger() {
-            replaced.remember(self.key, &self.change.field, self.outcome.dropped);
+            self.outcome.dropped.iter().for_each(|value| replaced.remember(self.key, &self.change.field, value));
         }
         Ok(is_of_a_conflict)
     }
 
     /// Whether there is, or was, more than one value. Asked of each change, so it looks at lengths only.
     fn is_of_a_conflict(&self) -> bool {
-        let Outcome { dropped, siblings, added, absorbed } = &self.outcome;
+        let Outcome { dropped, siblings, added, absorbed } = self.outcome;
         let before = siblings + dropped.len() - usize::from(*added);
         let settles_several = self.change.supersedes.len() > 1 && !seeded_bug("early-settlement-unnoted");
         let has_several = settles_several || *siblings > 1 || before > 1;
@@ -279,7 +273,7 @@ impl Noted<'_> {
     fn note_settled(&self, records: &mut impl Records) -> Result<(), StorageError> {
         let own = self.change.effect.value().filter(|value| self.outcome.absorbed && !value.is_empty());
         let late = own.map(|value| Sibling { dot: self.write_set.dot, hlc: self.write_set.hlc, value: value.clone() });
-        let values = match self.change.supersedes.len() {
+        let mut values = match self.change.supersedes.len() {
             0 => Vec::new(),
             1 if !self.settles_shape => Vec::new(),
             _ => self.settled(records),
@@ -289,15 +283,12 @@ impl Noted<'_> {
         if late.is_none() && values.iter().all(is_without_value) {
             return Ok(());
         }
-        let mut entry = Record::default();
-        entry.add_siblings(&self.change.field, values.into_iter().chain(late));
+        values.extend(late);
         let key = settled_key(self.key, self.write_set.hlc, self.write_set.dot);
-        let is_whole = self.write_set.changes.len() == 1;
-        if !is_whole || !records.take_settled(&key, &entry) {
-            let values = entry.siblings(&self.change.field).iter().cloned();
-            records.new_record_mut(&key)?.add_siblings(&self.change.field, values);
+        match self.write_set.changes.len() {
+            1 => records.add_settled(key, Record::of_siblings(self.change.field.clone(), values)),
+            _ => records.new_record_mut(&key).map(|entry| entry.add_siblings(&self.change.field, values)),
         }
-        Ok(())
     }
 
     /// What it superseded, in order of dots; known is what was live here or is remembered.
@@ -313,7 +304,11 @@ impl Noted<'_> {
             }
         }
         if let Some(replaced) = records.ledger() {
-            replaced.make_known(&mut settled, self.key, &self.change.field);
+            for unknown in settled.iter_mut().filter(|sibling| !Settled::knows(sibling)) {
+                if let Some(value) = replaced.find(unknown.dot, self.key, &self.change.field) {
+                    *unknown = value;
+                }
+            }
         }
         settled
     }
@@ -347,56 +342,4 @@ fn note_reviewer(records: &mut impl Records, write_set: &WriteSet, change: &Chan
     let value = Bytes::copy_from_slice(reviewer.as_bytes());
     entry.add_siblings(&REVIEWER.into(), [Sibling { dot: write_set.dot, hlc: write_set.hlc, value }]);
     Ok(())
-}
-
-/// The last values that were replaced, in memory: a write that settles one of them may be on its way.
-#[derive(Debug, Default)]
-pub struct Replaced {
-    values: VecDeque<(RecordKey, FieldPath, Sibling)>,
-    // Their dots, in the same order: to look through these touches little memory.
-    dots: VecDeque<Dot>,
-    bytes: usize,
-}
-
-impl Replaced {
-    /// Remembers what a change superseded, in place of the oldest.
-    pub(crate) fn remember(&mut self, key: &RecordKey, field: &FieldPath, dropped: impl IntoIterator<Item = Sibling>) {
-        for sibling in dropped {
-            self.bytes += bytes_of(key, field, &sibling);
-            self.dots.push_back(sibling.dot);
-            self.values.push_back((key.clone(), field.clone(), sibling));
-            while self.values.len() > REPLACED_MAX || self.bytes > REPLACED_BYTES_MAX {
-                let Some((key, field, oldest)) = self.values.pop_front() else { break };
-                self.dots.pop_front();
-                self.bytes -= bytes_of(&key, &field, &oldest);
-            }
-        }
-    }
-
-    /// Fills in those of `named` that are not known and are remembered.
-    fn make_known(&self, named: &mut [Sibling], key: &RecordKey, field: &FieldPath) {
-        for unknown in named.iter_mut().filter(|sibling| !Settled::knows(sibling)) {
-            if let Some(value) = self.find(unknown.dot, key, field) {
-                unknown.clone_from(value);
-            }
-        }
-    }
-
-    /// The newest are looked at first: what was written concurrently mostly comes together.
-    fn find(&self, dot: Dot, key: &RecordKey, field: &FieldPath) -> Option<&Sibling> {
-        let mut end = self.dots.len();
-        // One write set may have replaced values of several records.
-        while let Some(at) = self.dots.range(..end).rposition(|replaced| *replaced == dot) {
-            let (of_key, of_field, value) = &self.values[at];
-            if of_key == key && of_field == field {
-                return Some(value);
-            }
-            end = at;
-        }
-        None
-    }
-}
-
-fn bytes_of(key: &RecordKey, field: &FieldPath, sibling: &Sibling) -> usize {
-    REPLACED_BYTES + key.as_bytes().len() + field.as_str().len() + sibling.value.len()
 }

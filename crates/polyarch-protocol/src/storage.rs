@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::bases::Bases;
 use crate::chain::ChainHeads;
 use crate::keyspace::RecordKey;
-use crate::ledger::{Replaced, open_entry, open_key};
+use crate::ledger::{open_entry, open_key};
+use crate::replaced::Replaced;
 
 /// A place between two frames of a node's log. Segment numbers rise and are never used again.
 /// Displayed as `SEGMENT:OFFSET`.
@@ -69,10 +70,13 @@ pub trait Records {
         self.record_mut(key)
     }
 
-    /// Takes an entry of [`KeyspaceId::SETTLED`](crate::KeyspaceId::SETTLED), to which no other change adds, where that costs
-    /// less than to put it among the records; says whether it did. Default: it does not.
-    fn take_settled(&mut self, _key: &RecordKey, _entry: &Record) -> bool {
-        false
+    /// Takes a whole entry of [`KeyspaceId::SETTLED`](crate::KeyspaceId::SETTLED): no other change adds to it, so it need
+    /// not be found again before it is published. Default: puts it among the records.
+    ///
+    /// # Errors
+    /// As [`Records::record_mut`].
+    fn add_settled(&mut self, key: RecordKey, entry: Record) -> Result<(), StorageError> {
+        self.new_record_mut(&key).map(|held| held.unite(entry))
     }
 
     /// Puts a record in the place of whatever there is, which need not be read for that.

@@ -250,8 +250,8 @@ impl Records for Observed {
         self.store.record_mut(key)
     }
 
-    fn take_settled(&mut self, key: &RecordKey, entry: &Record) -> bool {
-        self.store.take_settled(key, entry)
+    fn add_settled(&mut self, key: RecordKey, entry: Record) -> Result<(), StorageError> {
+        self.store.add_settled(key, entry)
     }
 
     fn set_record(&mut self, key: &RecordKey, record: Record) -> Result<(), StorageError> {

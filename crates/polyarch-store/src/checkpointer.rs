@@ -19,7 +19,6 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Record, seeded_bug};
 use polyarch_protocol::{Frontier, LogPosition, RecordKey};
 
@@ -285,7 +284,8 @@ impl<F: Files, S: StateStore> CheckpointJob<F, S> {
 
     fn write(self) -> Result<CheckpointDone, CheckpointError> {
         self.check_room()?;
-        let Batch { entries, absorbing, cleaned } = self.batch()?;
+        let Batch { entries, absorbing, cleaned } =
+            Batch::of(&self.generation, &self.previous, &*self.state, &self.void)?;
         let summary =
             CheckpointSummary { position: self.position, records: entries.len(), cleaned, absorbing: absorbing.len() };
         let (mark_in, provenance) = match self.purpose {
@@ -315,41 +315,48 @@ impl<F: Files, S: StateStore> CheckpointJob<F, S> {
             _ => Ok(()),
         }
     }
-
-    fn batch(&self) -> Result<Batch, StateError> {
-        let mut batch = Batch {
-            entries: Vec::with_capacity(self.generation.len()),
-            absorbing: self.previous.absorbing.clone(),
-            cleaned: 0,
-        };
-        for (key, record) in self.generation.iter() {
-            batch.add(key, without_void_absorb(record, &self.void));
-        }
-        for key in self.previous.absorbing.iter().filter(|key| !self.generation.contains(key)) {
-            batch.clean(key, self.state.get(key)?, &self.void);
-        }
-        batch.entries.sort_by(|one, two| one.0.cmp(&two.0));
-        // They lie behind all others, and have nothing to absorb.
-        let settled = self.generation.settled().sorted();
-        let encoded = |entry: &Bytes| (!entry.is_empty()).then(|| BatchRecord::Encoded(entry.clone()));
-        batch.entries.extend(settled.iter().map(|(key, entry)| (key.clone(), encoded(entry))));
-        Ok(batch)
-    }
 }
 
-struct Batch {
-    entries: Vec<BatchEntry>,
+struct Batch<'a> {
+    entries: Vec<BatchEntry<'a>>,
     absorbing: BTreeSet<RecordKey>,
     cleaned: usize,
 }
 
-impl Batch {
-    fn add(&mut self, key: &RecordKey, record: Arc<Record>) {
+impl<'a> Batch<'a> {
+    /// All of a generation, and the records of `state` that have `void` absorb entries; without those entries.
+    fn of(
+        generation: &'a Generation,
+        previous: &Checkpoint,
+        state: &impl StateStore,
+        void: &AppliedSet,
+    ) -> Result<Self, StateError> {
+        let entries = Vec::with_capacity(generation.len());
+        let mut batch = Self { entries, absorbing: previous.absorbing.clone(), cleaned: 0 };
+        for (key, record) in generation.records() {
+            match record {
+                Some(BatchRecord::Decoded(record)) => batch.add(key, without_void_absorb(record, void)),
+                absorbs_nothing => {
+                    batch.absorbing.remove(&key);
+                    batch.entries.push((key, absorbs_nothing));
+                }
+            }
+        }
+        for key in previous.absorbing.iter().filter(|key| !generation.contains(key)) {
+            batch.clean(key, state.get(key)?, void);
+        }
+        batch.entries.sort_unstable_by(|one, two| one.0.cmp(&two.0));
+        // They lie behind all others, and have nothing to absorb.
+        batch.entries.extend(generation.settled());
+        Ok(batch)
+    }
+
+    fn add(&mut self, key: RecordKey, record: Arc<Record>) {
         match record.absorb_len() {
-            0 => drop(self.absorbing.remove(key)),
+            0 => drop(self.absorbing.remove(&key)),
             _ => drop(self.absorbing.insert(key.clone())),
         }
-        self.entries.push((key.clone(), (!record.is_empty()).then(|| record.into())));
+        self.entries.push((key, (!record.is_empty()).then(|| record.into())));
     }
 
     /// Takes a record that rests in the state, if there is something to clean in it.
@@ -360,13 +367,12 @@ impl Batch {
         };
         if record.drop_void_absorb(void) {
             self.cleaned += 1;
-            self.add(key, Arc::new(record));
+            self.add(key.clone(), Arc::new(record));
         }
     }
 }
 
-fn without_void_absorb(record: &Arc<Record>, void: &AppliedSet) -> Arc<Record> {
-    let mut record = Arc::clone(record);
+fn without_void_absorb(mut record: Arc<Record>, void: &AppliedSet) -> Arc<Record> {
     if record.absorb_len() > 0 {
         Arc::make_mut(&mut record).drop_void_absorb(void);
     }

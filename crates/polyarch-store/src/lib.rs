@@ -25,7 +25,6 @@ mod pins;
 mod published;
 mod repair;
 mod salvage;
-mod settled;
 mod snapshot;
 mod store;
 mod verify;

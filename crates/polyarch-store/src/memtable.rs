@@ -2,26 +2,32 @@
 //!
 //! Records are published into the *active* generation. A checkpoint freezes it, writes it to the
 //! state and drops it, while a new one fills. A key is looked up in the active generation, then in
-//! the frozen one, and only then in the state, which has whatever was dropped here. Records are
-//! shared and never changed, so no reader holds a lock while it works on one. Ledger entries of settled
-//! conflicts lie beside them, encoded (`settled.rs`).
+//! the frozen one, and only then in the state, which has whatever was dropped here. A reader gets
+//! a record that nobody changes, so it holds no lock while it works on one. How they lie here says `arena.rs`; they are
+//! found by `table.rs`, and ledger entries of settled conflicts by `settled.rs`.
 //!
 //! The state below lies behind the same lock, for when a snapshot is joined all three change places
 //! with another state at one moment. A look-up that goes on to the state takes the one of that moment.
 
-use std::collections::{BTreeSet, hash_map};
+mod arena;
+mod settled;
+mod table;
+
 use std::iter::Peekable;
 use std::sync::Arc;
 use std::{iter, mem};
 
-use bytes::Bytes;
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use parking_lot::RwLock;
 use polyarch_crdt::Record;
 use polyarch_protocol::{KeyspaceId, RecordKey};
 
-use crate::hashing::ByKey;
-use crate::settled::{self, Run, SettledEntries};
-use crate::state::ScanRange;
+use crate::state::{BatchEntry, ScanRange};
+use arena::Stored;
+use settled::SettledEntries;
+use table::{Order, Table};
+
+/// Keys that a scan copies at a time, to put them in order: whoever writes waits meanwhile.
+const KEYS_NOTED_MAX: usize = 4_096;
 
 /// Records by key, in order; an empty one stands for a key that the state may still have.
 pub type Entry = (RecordKey, Arc<Record>);
@@ -44,26 +50,16 @@ impl<S> Generations<S> {
         iter::once(&self.active).chain(self.frozen.as_deref())
     }
 
-    /// The settled entries of each generation; none if the range has no place for them.
-    fn settled(&self, range: &ScanRange) -> impl Iterator<Item = &Arc<SettledEntries>> {
-        let has_some = range.overlaps(KeyspaceId::SETTLED);
-        self.iter().filter(move |_| has_some).map(|generation| &generation.settled)
-    }
-
-    /// Records of `range` but settled entries, up to the `limit`-th that is not empty.
+    /// Records of `range`, up to the `limit`-th that is not empty.
     fn records(&self, range: &ScanRange, limit: usize) -> Vec<Entry> {
-        let orders: Vec<_> = self.iter().map(|generation| generation.order.sorted(range)).collect();
-        let records = self.iter().zip(&orders).map(|(generation, order)| generation.range(order, range));
+        let keys: Vec<_> = self.iter().map(|generation| generation.records.keys(range)).collect();
+        let records = self.iter().zip(&keys).map(|(generation, keys)| {
+            let records = range.of(keys).filter_map(|key| Some((key.clone(), generation.records.get(key)?)));
+            // They lie behind all others.
+            records.chain(generation.settled.range(range))
+        });
         let records = up_to(newest_of_two(records), limit, |(_, record)| record.is_empty());
-        records.map(|(key, record)| (key.clone(), Arc::clone(record))).collect()
-    }
-
-    /// The same of settled entries.
-    fn settled_entries(&self, range: &ScanRange, limit: usize) -> Vec<(RecordKey, Bytes)> {
-        let sorted: Vec<_> = self.settled(range).map(|settled| settled.sorted()).collect();
-        let entries = newest_of_two(sorted.iter().map(|entries| range.of_entries(entries)));
-        let entries = up_to(entries, limit, |(_, entry)| entry.is_empty());
-        entries.map(|(key, entry)| (key.clone(), entry.clone())).collect()
+        records.map(|(key, record)| (key, record.to_record())).collect()
     }
 }
 
@@ -79,46 +75,8 @@ pub enum Found<S> {
 #[derive(Debug, Default)]
 pub struct Generation {
     // All but settled entries.
-    records: ByKey<Arc<Record>>,
-    order: Arc<Order>,
-    settled: Arc<SettledEntries>,
-    settled_len: usize,
-    bytes: usize,
-}
-
-/// The keys of a generation in order.
-///
-/// Whoever writes only notes them, and whoever scans puts them in order: to find one's place among all keys is most of
-/// what a write into an ordered set costs, and many nodes are never scanned between two checkpoints. But those of the
-/// system keyspace, which are few, are in order at once: the thread that writes reads all of them whenever one changes.
-#[derive(Debug, Default)]
-struct Order {
-    // Locked before `noted`.
-    sorted: RwLock<BTreeSet<RecordKey>>,
-    noted: Mutex<Vec<RecordKey>>,
-}
-
-impl Order {
-    fn note(&self, key: RecordKey) {
-        match key.keyspace() == KeyspaceId::SYSTEM {
-            true => _ = self.sorted.write().insert(key),
-            false => self.noted.lock().push(key),
-        }
-    }
-
-    /// All keys of a range, and others, that were noted until now.
-    fn sorted(&self, range: &ScanRange) -> RwLockReadGuard<'_, BTreeSet<RecordKey>> {
-        if !range.is_within(KeyspaceId::SYSTEM) && !self.noted.lock().is_empty() {
-            let mut sorted = self.sorted.write();
-            let noted = mem::take(&mut *self.noted.lock());
-            // Many are sorted together, and then go in side by side.
-            match noted.len() > sorted.len() / 8 {
-                true => sorted.append(&mut noted.into_iter().collect()),
-                false => sorted.extend(noted),
-            }
-        }
-        self.sorted.read()
-    }
+    records: Table,
+    settled: SettledEntries,
 }
 
 /// The memtable's part of a scan.
@@ -141,7 +99,7 @@ impl<S> Memtable<S> {
     /// The newest published record, or the state that may have it.
     pub fn get(&self, key: &RecordKey) -> Found<S> {
         let generations = self.generations.read();
-        let found = generations.iter().find_map(|generation| generation.get(key));
+        let found = generations.iter().find_map(|generation| generation.get(key)).map(Stored::to_record);
         found.map_or_else(|| Found::InState(Arc::clone(&generations.state)), Found::Record)
     }
 
@@ -167,31 +125,24 @@ impl<S> Memtable<S> {
 
     /// Records of `range` up to the `limit`-th that is not empty, as they were at one moment.
     pub fn page(&self, range: &ScanRange, limit: usize) -> MemtablePage<S> {
-        self.put_in_order(range);
+        if Order::is_put_off(range) {
+            self.put_in_order();
+        }
         let generations = self.generations.read();
         let (state, freezes) = (Arc::clone(&generations.state), generations.freezes);
-        let mut records = generations.records(range, limit);
-        // They lie behind all others.
-        let room = limit - records.iter().filter(|(_, record)| !record.is_empty()).count();
-        let settled = generations.settled_entries(range, room);
-        // Decoded behind the lock: they may be large.
-        drop(generations);
-        let decoded = settled.into_iter().map(|(key, entry)| {
-            let record = settled::decoded(&key, &entry);
-            (key, record)
-        });
-        records.extend(decoded);
-        MemtablePage { records, state, freezes }
+        MemtablePage { records: generations.records(range, limit), state, freezes }
     }
 
     /// Most keys are put in order before a scan holds the lock, for which a writer would have to wait.
-    fn put_in_order(&self, range: &ScanRange) {
-        let generations = self.generations.read();
-        let orders: Vec<_> = generations.iter().map(|generation| Arc::clone(&generation.order)).collect();
-        let settled: Vec<_> = generations.settled(range).cloned().collect();
-        drop(generations);
-        orders.iter().for_each(|order| drop(order.sorted(range)));
-        settled.iter().for_each(|settled| drop(settled.sorted()));
+    fn put_in_order(&self) {
+        let orders: Vec<_> = loop {
+            let generations = self.generations.read();
+            // It ends: to copy a key takes a small part of what it takes to write one.
+            if generations.iter().all(|generation| generation.records.note_keys(KEYS_NOTED_MAX)) {
+                break generations.iter().map(|generation| Arc::clone(generation.records.order())).collect();
+            }
+        };
+        orders.iter().for_each(|order| order.sort());
     }
 
     /// How often the memtable was frozen: as long as that is the same, the state's visible
@@ -200,31 +151,20 @@ impl<S> Memtable<S> {
         self.generations.read().freezes
     }
 
-    /// Makes records visible, all at one moment. Settled entries go through `publish_with`.
+    /// Makes records visible, all at one moment. Of two with one key the later counts.
     pub fn publish(&self, records: impl IntoIterator<Item = Entry>) {
-        self.publish_with(records, &mut Run::default());
-    }
-
-    /// The same, with settled entries.
-    pub(crate) fn publish_with(&self, records: impl IntoIterator<Item = Entry>, settled: &mut Run) {
         let active = &mut self.generations.write().active;
-        records.into_iter().for_each(|(key, record)| active.insert(key, record));
-        if !settled.is_empty() {
-            active.settled_len += settled.len();
-            active.bytes += settled.footprint();
-            active.settled.note(settled);
-        }
+        records.into_iter().for_each(|(key, record)| active.insert(&key, record));
     }
 
     /// The bytes of the active generation.
     pub fn active_bytes(&self) -> usize {
-        self.generations.read().active.bytes
+        self.generations.read().active.bytes()
     }
 
     /// The bytes of both generations.
     pub fn bytes(&self) -> usize {
-        let generations = self.generations.read();
-        generations.active.bytes + generations.frozen.as_ref().map_or(0, |frozen| frozen.bytes)
+        self.generations.read().iter().map(Generation::bytes).sum()
     }
 
     /// Freezes the active generation and begins another.
@@ -249,35 +189,30 @@ impl<S> Memtable<S> {
 }
 
 impl Generation {
-    /// All records but settled entries, in no order.
-    pub fn iter(&self) -> impl Iterator<Item = (&RecordKey, &Arc<Record>)> {
-        self.records.iter()
+    /// All records but settled entries, as a state takes them, in no order. Those that have something to absorb are
+    /// decoded.
+    pub(crate) fn records(&self) -> impl Iterator<Item = BatchEntry<'_>> {
+        self.records.iter().map(|(key, record)| (key, record.to_batch()))
     }
 
-    /// Whether it holds a record, or that there is none, for this key, which is not one of a settled entry.
+    /// Settled entries, as a state takes them, in order.
+    pub(crate) fn settled(&self) -> impl Iterator<Item = BatchEntry<'_>> {
+        self.settled.iter().map(|(key, entry)| (key, entry.to_batch()))
+    }
+
+    /// Whether it holds a record, or that there is none, for this key.
     pub fn contains(&self, key: &RecordKey) -> bool {
-        self.records.contains_key(key)
-    }
-
-    pub(crate) fn settled(&self) -> &SettledEntries {
-        &self.settled
-    }
-
-    fn get(&self, key: &RecordKey) -> Option<Arc<Record>> {
-        match key.keyspace() == KeyspaceId::SETTLED {
-            true => self.settled.sorted().get(key).map(|entry| settled::decoded(key, entry)),
-            false => self.records.get(key).cloned(),
-        }
+        self.get(key).is_some()
     }
 
     /// About how many bytes of memory they take.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.records.bytes() + self.settled.bytes()
     }
 
-    /// How many records it holds; a settled entry counts as often as it was published.
+    /// How many records it holds.
     pub fn len(&self) -> usize {
-        self.records.len() + self.settled_len
+        self.records.len() + self.settled.len()
     }
 
     /// Whether it holds nothing.
@@ -285,36 +220,32 @@ impl Generation {
         self.len() == 0
     }
 
-    fn insert(&mut self, key: RecordKey, record: Arc<Record>) {
-        debug_assert_ne!(key.keyspace(), KeyspaceId::SETTLED, "it would not be found");
-        self.bytes += footprint(&key, &record);
-        match self.records.entry(key) {
-            hash_map::Entry::Vacant(place) => {
-                self.order.note(place.key().clone());
-                place.insert(record);
-            }
-            hash_map::Entry::Occupied(mut place) => {
-                let old = place.insert(record);
-                self.bytes -= footprint(place.key(), &old);
-            }
+    fn get(&self, key: &RecordKey) -> Option<Stored<'_>> {
+        match key.keyspace() == KeyspaceId::SETTLED {
+            true => self.settled.get(key),
+            false => self.records.get(key),
         }
     }
 
-    /// `order`: its own keys.
-    fn range<'a>(
-        &'a self,
-        order: &'a BTreeSet<RecordKey>,
-        range: &ScanRange,
-    ) -> impl Iterator<Item = (&'a RecordKey, &'a Arc<Record>)> {
-        range.of(order).filter_map(|key| self.records.get_key_value(key))
+    fn insert(&mut self, key: &RecordKey, record: Arc<Record>) {
+        match key.keyspace() == KeyspaceId::SETTLED {
+            true => self.settled.insert(key, record),
+            false => self.records.insert(key, record),
+        }
     }
 }
 
-/// What a key takes in memory beside its bytes and its record's.
-pub(crate) const ENTRY_BYTES: usize = 96;
+fn whole_key(bytes: &[u8]) -> RecordKey {
+    RecordKey::from_bytes(bytes).expect("they are those of a key")
+}
 
-/// About how many bytes of memory a record takes with its key.
+/// About how many bytes of memory a decoded record takes with its key.
 pub(crate) fn footprint(key: &RecordKey, record: &Record) -> usize {
+    key.as_bytes().len() + record_footprint(record)
+}
+
+fn record_footprint(record: &Record) -> usize {
+    const RECORD: usize = 96;
     const FIELD: usize = 64;
     const SIBLING: usize = 64;
     const DOT: usize = 16;
@@ -322,7 +253,7 @@ pub(crate) fn footprint(key: &RecordKey, record: &Record) -> usize {
         let values: usize = field.siblings().iter().map(|sibling| SIBLING + sibling.value.len()).sum();
         FIELD + field.path().as_str().len() + values + DOT * field.absorb().len()
     });
-    ENTRY_BYTES + key.as_bytes().len() + fields.sum::<usize>()
+    RECORD + fields.sum::<usize>()
 }
 
 /// Merges two sequences in order of keys; of a key that both have the first's value is taken.
@@ -380,7 +311,9 @@ mod tests {
     use std::collections::BTreeMap;
     use std::thread;
 
+    use bytes::Bytes;
     use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Sibling};
+    use polyarch_protocol::Settled;
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -424,8 +357,8 @@ mod tests {
 
     #[derive(Debug, Clone)]
     enum Step {
-        /// Keys, and whether there is a record under each.
-        Publish(Vec<(u8, bool)>),
+        /// Keys, and the length of the value under each, if there is one.
+        Publish(Vec<(u8, Option<usize>)>),
         Freeze,
         DropFrozen,
         /// From a key on, so many.
@@ -433,26 +366,37 @@ mod tests {
     }
 
     fn step() -> impl Strategy<Value = Step> {
+        let value_len = proptest::option::of(prop_oneof![0usize..40, 0usize..4_000]);
         prop_oneof![
-            5 => vec((0u8..60, any::<bool>()), 1..20).prop_map(Step::Publish),
+            5 => vec((0u8..KEYS, value_len), 1..20).prop_map(Step::Publish),
             1 => Just(Step::Freeze),
             1 => Just(Step::DropFrozen),
-            3 => (0u8..60, 0usize..50).prop_map(|(from, limit)| Step::Scan(from, limit)),
+            3 => (0u8..KEYS, 0usize..50).prop_map(|(from, limit)| Step::Scan(from, limit)),
         ]
     }
 
-    /// Keys of the system, of a client, and of both parts of the ledger.
+    const KEYS: u8 = 90;
+
+    /// Keys of the system, of a client, and of both parts of the ledger: those of no entry, and some in each of several
+    /// bundles.
     fn any_key(number: u8) -> RecordKey {
         let keyspaces = [KeyspaceId::SYSTEM, OF_CLIENTS, KeyspaceId::OPEN, KeyspaceId::SETTLED];
-        RecordKey::new(keyspaces[usize::from(number / 15)], &[number])
+        if let Some(keyspace) = keyspaces.get(usize::from(number / 15)) {
+            return RecordKey::new(*keyspace, &[number]);
+        }
+        let of = RecordKey::new(OF_CLIENTS, &[number % 2]);
+        Settled::late(&of, &FieldPath::opaque(), &any_sibling(1, number.into())).unwrap().0
     }
 
-    fn any_record(has_value: bool, number: u64) -> Record {
+    fn any_sibling(len: usize, number: u64) -> Sibling {
+        let value = Bytes::from(vec![number as u8; len]);
+        Sibling { dot: Dot::new(Origin::new(1, 1), number), hlc: Hlc::new(number, 0), value }
+    }
+
+    pub(super) fn any_record(value_len: Option<usize>, number: u64) -> Arc<Record> {
         let mut record = Record::default();
-        let sibling =
-            Sibling { dot: Dot::new(Origin::new(1, 1), number), hlc: Hlc::new(number, 0), value: Bytes::new() };
-        record.add_siblings(&FieldPath::opaque(), has_value.then_some(sibling));
-        record
+        record.add_siblings(&FieldPath::opaque(), value_len.map(|len| any_sibling(len, number)));
+        Arc::new(record)
     }
 
     proptest! {
@@ -465,23 +409,22 @@ mod tests {
             for step in steps {
                 match step {
                     Step::Publish(keys) => {
-                        let (mut records, mut settled) = (Vec::new(), Run::default());
-                        for (key, has_value) in keys {
+                        let mut records = Vec::new();
+                        for (key, value_len) in keys {
                             number += 1;
-                            let (key, record) = (any_key(key), any_record(has_value, number));
-                            match key.keyspace() == KeyspaceId::SETTLED {
-                                true => settled.push(&key, &record),
-                                false => records.push((key.clone(), Arc::new(record.clone()))),
-                            }
-                            model[0].insert(key, record);
+                            let (key, record) = (any_key(key), any_record(value_len, number));
+                            model[0].insert(key.clone(), Record::clone(&record));
+                            records.push((key, record));
                         }
-                        memtable.publish_with(records, &mut settled);
-                        prop_assert!(settled.is_empty());
+                        memtable.publish(records);
                     }
                     Step::Freeze if !is_frozen => {
                         let frozen = memtable.freeze();
                         model[1] = mem::take(&mut model[0]);
-                        prop_assert_eq!(frozen.is_empty(), model[1].is_empty());
+                        let mut keys: Vec<_> = frozen.records().map(|(key, _)| key).collect();
+                        keys.sort();
+                        keys.extend(frozen.settled().map(|(key, _)| key));
+                        prop_assert!(keys.iter().eq(model[1].keys()) && frozen.len() == keys.len());
                         is_frozen = true;
                     }
                     Step::DropFrozen => {
@@ -502,7 +445,7 @@ mod tests {
                         prop_assert_eq!(found, wanted);
                     }
                 }
-                for key in (0..60).map(any_key) {
+                for key in (0..KEYS).map(any_key) {
                     let found = match memtable.get(&key) {
                         Found::Record(record) => Some(Record::clone(&record)),
                         Found::InState(_) => None,

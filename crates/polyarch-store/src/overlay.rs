@@ -9,7 +9,6 @@ use polyarch_protocol::{KeyspaceId, RecordKey, Records, Replaced, StorageError, 
 use crate::hashing::ByKey;
 use crate::memtable::{Entry, newest_first};
 use crate::published::Published;
-use crate::settled::Run;
 use crate::state::{ScanRange, StateError, StateStore};
 
 /// Records changed since the last publication, over those that are published.
@@ -25,8 +24,8 @@ pub(crate) struct Overlay<S> {
     // For the conflict ledger.
     replaced: Replaced,
     // Ledger entries of settled conflicts, which nobody reads before they are published. Those that several changes make, or
-    // that are made once more, are among `records` until `prepare`.
-    settled: Run,
+    // that are made once more, are among `records`.
+    settled: Vec<Entry>,
     // Records that came into a conflict or out of one, each once: most do several times before it is published.
     contested: Vec<RecordKey>,
     // Whether what is applied may have been applied before, so that records may be there already which it makes anew.
@@ -68,7 +67,7 @@ impl<S: StateStore> Overlay<S> {
             order: None,
             adopted: None,
             replaced,
-            settled: Run::default(),
+            settled: Vec::new(),
             contested: Vec::new(),
             replays: true,
             is_torn,
@@ -137,19 +136,13 @@ impl<S: StateStore> Overlay<S> {
         Ok(merged.filter(|(_, record)| !record.is_empty()).take(limit).collect())
     }
 
-    /// Does the part of a publication that readers need not wait for. [`Overlay::publish`] has to follow before anything
-    /// else: settled entries are not found here any more.
+    /// Does the part of a publication that readers need not wait for.
     pub(crate) fn prepare(&mut self) {
         self.tell_of_contested();
         // What was only read goes too.
-        self.records.retain(|key, held| {
-            let is_settled = held.is_staged && key.keyspace() == KeyspaceId::SETTLED;
-            if is_settled {
-                self.settled.push(key, &held.record);
-                self.staged -= 1;
-            }
-            held.is_staged && !is_settled
-        });
+        if self.records.len() > self.staged {
+            self.records.retain(|_, held| held.is_staged);
+        }
         self.order = None;
     }
 
@@ -161,10 +154,11 @@ impl<S: StateStore> Overlay<S> {
         assert_eq!(self.records.len(), self.staged, "a staged record that is not counted would be lost");
         if !self.is_empty() {
             let records = self.records.drain().map(|(key, held)| (key, held.record));
-            self.published.memtable.publish_with(records, &mut self.settled);
+            self.published.memtable.publish(self.settled.drain(..).chain(records));
         }
         self.staged = 0;
         self.records.shrink_to(ROOM_KEPT);
+        self.settled.shrink_to(ROOM_KEPT);
         retired
     }
 
@@ -247,11 +241,12 @@ impl<S: StateStore> Records for Overlay<S> {
         self.held_mut(key, !self.replays)
     }
 
-    fn take_settled(&mut self, key: &RecordKey, entry: &Record) -> bool {
-        if !self.replays {
-            self.settled.push(key, entry);
+    fn add_settled(&mut self, key: RecordKey, entry: Record) -> Result<(), StorageError> {
+        match self.replays {
+            true => self.held_mut(&key, false)?.unite(entry),
+            false => self.settled.push((key, Arc::new(entry))),
         }
-        !self.replays
+        Ok(())
     }
 
     fn set_record(&mut self, key: &RecordKey, record: Record) -> Result<(), StorageError> {

@@ -255,7 +255,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
     }
 
     /// Does what [`Store::publish_staged`] would else do first, for a caller that holds readers up meanwhile: brings the
-    /// conflict ledger up to what is staged, and encodes its entries. To be called right before it.
+    /// conflict ledger up to what is staged. To be called right before it.
     pub fn prepare_publication(&mut self) {
         self.overlay.prepare();
     }
@@ -594,8 +594,8 @@ impl<F: Files, S: StateStore> Records for Store<F, S> {
         self.overlay.new_record_mut(key)
     }
 
-    fn take_settled(&mut self, key: &RecordKey, entry: &Record) -> bool {
-        self.overlay.take_settled(key, entry)
+    fn add_settled(&mut self, key: RecordKey, entry: Record) -> Result<(), StorageError> {
+        self.overlay.add_settled(key, entry)
     }
 
     fn set_record(&mut self, key: &RecordKey, record: Record) -> Result<(), StorageError> {

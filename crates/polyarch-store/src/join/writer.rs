@@ -22,9 +22,9 @@ pub(super) struct Writer<'scope, 'env, S> {
     config: &'env JoinConfig,
     // The batch before, on its thread.
     writing: Option<ScopedJoinHandle<'scope, Result<(), StateError>>>,
-    batch: Vec<BatchEntry>,
+    batch: Vec<BatchEntry<'static>>,
     // Which of these records are in conflict. That is noted behind all others, so it is a batch of its own.
-    open: Vec<BatchEntry>,
+    open: Vec<BatchEntry<'static>>,
     // Entries of the ledger for values that one side had, and that the other had superseded before they came.
     late: BTreeMap<RecordKey, Record>,
     has_late: bool,
@@ -36,7 +36,7 @@ pub(super) struct Writer<'scope, 'env, S> {
 
 /// Records, each part sorted.
 struct Batch {
-    parts: [Vec<BatchEntry>; 3],
+    parts: [Vec<BatchEntry<'static>>; 3],
     /// Whether the state is flushed behind it.
     ends_with_flush: bool,
 }

@@ -9,10 +9,9 @@ use std::borrow::{Borrow, Cow};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use polyarch_crdt::Record;
+use polyarch_crdt::{Record, append_encoded};
 use polyarch_protocol::compression::{compress, decompress};
 use polyarch_protocol::{RecordKey, Settled};
-use postcard::ser_flavors::Flavor;
 use serde::de::Deserializer;
 use serde::ser::Serializer;
 use serde::{Deserialize, Serialize};
@@ -65,14 +64,16 @@ impl Layout {
     /// left. `held` gives what lies there now.
     pub(super) fn write<V: AsRef<[u8]>>(
         &self,
-        batch: &[BatchEntry],
+        mut batch: &[BatchEntry],
         held: impl Fn(&[u8]) -> Result<Option<V>, StateError>,
         mut write: impl FnMut(Vec<u8>, Option<&[u8]>) -> Result<(), StateError>,
     ) -> Result<(), StateError> {
         let (mut buffer, mut compressed) = (Vec::new(), Vec::new());
-        for alike in batch.chunk_by(|(one, _), (two, _)| self.parted(one).0 == self.parted(two).0) {
-            let (key, record) = &alike[0];
+        while let [(key, record), others @ ..] = batch {
             let (head, rest) = self.parted(key);
+            let is_alike = |(other, _): &&BatchEntry| rest.is_some() && other.as_bytes().starts_with(head);
+            let alike;
+            (alike, batch) = batch.split_at(1 + others.iter().take_while(is_alike).count());
             let place = place(head);
             let value = match rest {
                 None => record.as_ref().map(|record| record.bytes(&mut buffer)),
@@ -151,12 +152,7 @@ struct Page<'a> {
 
 impl Page<'_> {
     fn take(&mut self, key: RecordKey, value: &[u8]) -> Result<bool, StateError> {
-        let is_before = match self.range.start() {
-            Bound::Included(start) => key < *start,
-            Bound::Excluded(start) => key <= *start,
-            Bound::Unbounded => false,
-        };
-        if is_before {
+        if self.range.starts_behind(&key) {
             return Ok(true);
         }
         if !self.range.reaches(key.as_bytes()) {
@@ -231,32 +227,11 @@ impl<'de> Deserialize<'de> for Raw<'de> {
 /// Appends a version byte, and a value in postcard.
 pub(crate) fn encode(value: &impl Serialize, buffer: &mut Vec<u8>) {
     buffer.push(VERSION);
-    postcard::serialize_with_flavor(value, Appended(buffer)).expect("a Vec takes all that is written");
-}
-
-/// Bytes behind those that there are. (Rejected: `postcard::to_extend`, which takes them one by one.)
-struct Appended<'a>(&'a mut Vec<u8>);
-
-impl Flavor for Appended<'_> {
-    type Output = ();
-
-    fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(data);
-        Ok(())
-    }
-
-    fn try_push(&mut self, data: u8) -> postcard::Result<()> {
-        self.0.push(data);
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
-    }
+    append_encoded(value, buffer);
 }
 
 /// Reads what [`encode`] wrote; `damaged` makes an error of what is wrong.
-pub(super) fn decode<'a, T: Deserialize<'a>>(
+pub(crate) fn decode<'a, T: Deserialize<'a>>(
     value: &'a [u8],
     damaged: impl FnOnce(&str) -> StateError,
 ) -> Result<T, StateError> {
@@ -270,7 +245,7 @@ pub(super) fn decode<'a, T: Deserialize<'a>>(
     }
 }
 
-pub(crate) fn decode_record(key: &RecordKey, value: &[u8]) -> Result<Record, StateError> {
+pub(super) fn decode_record(key: &RecordKey, value: &[u8]) -> Result<Record, StateError> {
     let damaged = |what: &str| StateError::Damaged(format!("the record {key:?} {what}"));
     let record: Record = decode(value, damaged)?;
     record.validate().map_err(damaged)?;

@@ -20,7 +20,7 @@ mod sled;
 mod watch;
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -36,22 +36,23 @@ pub use checkpoint::{Checkpoint, Provenance};
 pub(crate) use directory::{STATE, panic_message};
 pub use directory::{StateDirectory, watched};
 pub use disk::{DiskState, StateBackend, StateConfig};
-pub(crate) use layout::{decode_record, encode};
+use layout::decode_record;
+pub(crate) use layout::{decode, encode};
 pub use memory::{MemoryOpener, MemoryState, Rollback};
 
 /// One record of a batch; `None` removes it.
-pub type BatchEntry = (RecordKey, Option<BatchRecord>);
+pub type BatchEntry<'a> = (RecordKey, Option<BatchRecord<'a>>);
 
 /// A record on its way into a state.
 #[derive(Debug, Clone)]
-pub enum BatchRecord {
+pub enum BatchRecord<'a> {
     /// As it is in memory.
     Decoded(Arc<Record>),
     /// As it lies on a disk, alone or in a bundle: a version byte and the record in postcard.
-    Encoded(Bytes),
+    Encoded(Cow<'a, [u8]>),
 }
 
-impl BatchRecord {
+impl BatchRecord<'_> {
     /// The record itself.
     ///
     /// # Errors
@@ -88,7 +89,7 @@ impl BatchRecord {
     }
 }
 
-impl From<Arc<Record>> for BatchRecord {
+impl From<Arc<Record>> for BatchRecord<'_> {
     fn from(record: Arc<Record>) -> Self {
         Self::Decoded(record)
     }
@@ -353,6 +354,15 @@ impl ScanRange {
         self.start.as_ref()
     }
 
+    /// Whether `key` lies before the start.
+    pub(crate) fn starts_behind(&self, key: &RecordKey) -> bool {
+        match &self.start {
+            Bound::Included(start) => key < start,
+            Bound::Excluded(start) => key <= start,
+            Bound::Unbounded => false,
+        }
+    }
+
     /// Whether `key`, which is not before the start, is still within the range.
     pub fn reaches(&self, key: &[u8]) -> bool {
         key.starts_with(&self.prefix) && (self.with_ledger || !is_of_the_ledger(key))
@@ -365,27 +375,13 @@ impl ScanRange {
 
     /// Whether it has keys of this keyspace alone.
     pub(crate) fn is_within(&self, keyspace: KeyspaceId) -> bool {
-        RecordKey::from_bytes(self.prefix.clone()).is_some_and(|first| first.keyspace() == keyspace)
-    }
-
-    /// Whether it may have keys of this keyspace.
-    pub(crate) fn overlaps(&self, keyspace: KeyspaceId) -> bool {
-        self.is_within(keyspace) || self.reaches(RecordKey::new(keyspace, b"").as_bytes())
+        RecordKey::from_bytes(&self.prefix).is_some_and(|first| first.keyspace() == keyspace)
     }
 
     /// Those of some keys that are in it, in order.
     pub(crate) fn of<'a>(&self, keys: &'a BTreeSet<RecordKey>) -> impl Iterator<Item = &'a RecordKey> {
         let from = keys.range::<RecordKey, _>((self.start(), Bound::Unbounded));
         from.take_while(|key| self.reaches(key.as_bytes()))
-    }
-
-    /// Those of some entries that are in it, in order.
-    pub(crate) fn of_entries<'a, V>(
-        &self,
-        entries: &'a BTreeMap<RecordKey, V>,
-    ) -> impl Iterator<Item = (&'a RecordKey, &'a V)> {
-        let from = entries.range::<RecordKey, _>((self.start(), Bound::Unbounded));
-        from.take_while(|(key, _)| self.reaches(key.as_bytes()))
     }
 
     fn starting(mut self, start: Bound<RecordKey>) -> Self {

@@ -100,7 +100,7 @@ fn record(value: impl Into<Bytes>) -> Record {
 }
 
 /// In one of the two forms that a batch may have it in, by its value's length.
-fn put(key: RecordKey, value: &str) -> BatchEntry {
+fn put(key: RecordKey, value: &str) -> BatchEntry<'static> {
     let record = record(value.to_owned());
     let put = match value.len().is_multiple_of(2) {
         true => BatchRecord::Encoded(postcard::to_extend(&record, vec![1]).unwrap().into()),

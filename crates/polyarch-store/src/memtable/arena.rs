@@ -1,0 +1,211 @@
+//! The memory in which a generation keeps keys and records.
+//!
+//! A short record lies behind its key, encoded as the state will have it, and is written over by the next. So to find and
+//! replace it touches one place, a checkpoint has nothing to encode, and a generation is freed in a few pieces. (Rejected:
+//! an allocation each for key, record and value. They took twice the memory, and most of what a write cost here was to
+//! wait for it.) A long record stays as it is, shared with its readers, who would else copy it while they hold a lock.
+//!
+//! ```text
+//! cell   key's length (4) | room (2) | record's length (2) | key | record, and what is left of its room
+//! ```
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use polyarch_crdt::Record;
+
+use super::record_footprint;
+use crate::state::{BatchRecord, StateError, decode, encode};
+
+/// What a piece of memory has room for; a longer cell gets one of its own length.
+const PIECE_BYTES: usize = 64 << 10;
+/// A record is long that has more, by [`Record::encoded_bytes`].
+const SHORT_BYTES_MAX: usize = 2 << 10;
+const HEADER_BYTES: usize = 8;
+/// Room beyond a record, for the next: its numbers grow.
+const SPARE_BYTES: usize = 4;
+/// In the place of a record's length: it is long.
+const LONG: u16 = u16::MAX;
+
+/// Cells, each with a key and a record. None is ever freed or moved.
+#[derive(Debug, Default)]
+pub(super) struct Arena {
+    pieces: Vec<Vec<u8>>,
+    long: BTreeMap<Cell, Arc<Record>>,
+    /// The record that is being put.
+    encoded: Vec<u8>,
+    bytes: usize,
+}
+
+/// Where a key and its record lie in an [`Arena`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Cell {
+    piece: u32,
+    offset: u32,
+}
+
+/// A record as an [`Arena`] has it.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Stored<'a> {
+    /// Stands for a key that the state may still have.
+    Empty,
+    /// One that is short, and has nothing to absorb.
+    Encoded(&'a [u8]),
+    /// One that is long, or has absorb entries, which checkpoints look at.
+    Decoded(&'a Arc<Record>),
+}
+
+impl Arena {
+    /// Puts a record in the place of the one that `key` has in `cell`, or into a new cell; says where it is now. A cell
+    /// that was left keeps its key.
+    pub(super) fn put(&mut self, key: &[u8], cell: Option<Cell>, record: Arc<Record>) -> Cell {
+        let is_long = record.encoded_bytes() > SHORT_BYTES_MAX || record.absorb_len() > 0;
+        self.encoded.clear();
+        if !is_long && !record.is_empty() {
+            encode(&record, &mut self.encoded);
+        }
+        let cell = self.vacant(key, cell, self.encoded.len());
+        let header = Header { len: if is_long { LONG } else { short(self.encoded.len()) }, ..self.header(cell) };
+        let bytes = &mut self.pieces[cell.piece as usize][cell.offset as usize..];
+        bytes[..HEADER_BYTES].copy_from_slice(&header.to_bytes());
+        bytes[header.key_end()..][..self.encoded.len()].copy_from_slice(&self.encoded);
+        if is_long {
+            self.bytes += record_footprint(&record);
+            self.long.insert(cell, record);
+        }
+        cell
+    }
+
+    pub(super) fn key(&self, cell: Cell) -> &[u8] {
+        &self.bytes_from(cell)[HEADER_BYTES..self.header(cell).key_end()]
+    }
+
+    pub(super) fn record(&self, cell: Cell) -> Stored<'_> {
+        let header = self.header(cell);
+        match header.len {
+            0 => Stored::Empty,
+            LONG => Stored::Decoded(&self.long[&cell]),
+            len => Stored::Encoded(&self.bytes_from(cell)[header.key_end()..][..len.into()]),
+        }
+    }
+
+    /// About how many bytes of memory it takes.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// A cell with room for `len` bytes: the old one, rid of its record, if that has it.
+    fn vacant(&mut self, key: &[u8], old: Option<Cell>, len: usize) -> Cell {
+        let Some(old) = old else { return self.append(key, len + SPARE_BYTES) };
+        let header = self.header(old);
+        if header.len == LONG {
+            self.bytes -= self.long.remove(&old).map_or(0, |record| record_footprint(&record));
+        }
+        match usize::from(header.room) {
+            room if room >= len => old,
+            // So that the cells which a growing record leaves are together no more than twice its last.
+            room => self.append(key, (len + SPARE_BYTES).max(room + room / 2)),
+        }
+    }
+
+    fn append(&mut self, key: &[u8], room: usize) -> Cell {
+        let len = HEADER_BYTES + key.len() + room;
+        let left = self.pieces.last().map_or(0, |piece| piece.capacity() - piece.len());
+        if left < len {
+            self.bytes += left;
+            self.pieces.push(Vec::with_capacity(PIECE_BYTES.max(len)));
+        }
+        self.bytes += len;
+        let last = self.pieces.len() - 1;
+        let piece = &mut self.pieces[last];
+        // Keys come in frames, which are much shorter than 4 GiB, and so many pieces are 256 TiB.
+        let cell = Cell { piece: last as u32, offset: piece.len() as u32 };
+        piece.extend_from_slice(&Header { key_len: key.len() as u32, room: short(room), len: 0 }.to_bytes());
+        piece.extend_from_slice(key);
+        piece.resize(piece.len() + room, 0);
+        cell
+    }
+
+    fn header(&self, cell: Cell) -> Header {
+        Header::from_bytes(*self.bytes_from(cell).first_chunk().expect("a cell begins with one"))
+    }
+
+    fn bytes_from(&self, cell: Cell) -> &[u8] {
+        &self.pieces[cell.piece as usize][cell.offset as usize..]
+    }
+}
+
+impl<'a> Stored<'a> {
+    pub(super) fn is_empty(self) -> bool {
+        matches!(self, Self::Empty)
+    }
+
+    pub(super) fn to_record(self) -> Arc<Record> {
+        match self {
+            Self::Empty => Arc::default(),
+            Self::Encoded(bytes) => {
+                Arc::new(decode(bytes, |what| StateError::Damaged(what.into())).expect("it was encoded here"))
+            }
+            Self::Decoded(record) => Arc::clone(record),
+        }
+    }
+
+    /// As a state takes it.
+    pub(super) fn to_batch(self) -> Option<BatchRecord<'a>> {
+        match self {
+            Self::Empty => None,
+            Self::Encoded(bytes) => Some(BatchRecord::Encoded(Cow::Borrowed(bytes))),
+            Self::Decoded(record) => Some(BatchRecord::Decoded(Arc::clone(record))),
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Header {
+    key_len: u32,
+    room: u16,
+    len: u16,
+}
+
+impl Header {
+    fn from_bytes(bytes: [u8; HEADER_BYTES]) -> Self {
+        let word = u64::from_le_bytes(bytes);
+        Self { key_len: word as u32, room: (word >> 32) as u16, len: (word >> 48) as u16 }
+    }
+
+    fn to_bytes(self) -> [u8; HEADER_BYTES] {
+        (u64::from(self.key_len) | u64::from(self.room) << 32 | u64::from(self.len) << 48).to_le_bytes()
+    }
+
+    fn key_end(self) -> usize {
+        HEADER_BYTES + self.key_len as usize
+    }
+}
+
+fn short(len: usize) -> u16 {
+    u16::try_from(len).expect("a short record and its room are some KiB")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::memtable::tests::any_record;
+
+    #[test]
+    fn a_record_that_grows_and_shrinks_again_and_again_takes_bounded_memory_and_spares_its_neighbours() {
+        let (mut arena, long_key) = (Arena::default(), vec![7; 2 * PIECE_BYTES]);
+        let first = arena.put(b"k", None, Arc::default());
+        let neighbours = [&b"next"[..], &long_key].map(|key| (key, arena.put(key, None, any_record(Some(9), 1))));
+        let (before, mut cell) = (arena.bytes(), first);
+        for len in (0..3).flat_map(|_| (0..2 * SHORT_BYTES_MAX).map(Some).chain([None])) {
+            cell = arena.put(b"k", Some(cell), any_record(len, 2));
+            assert_eq!(arena.record(cell).to_record(), any_record(len, 2));
+        }
+        assert!(arena.long.is_empty() && arena.bytes() - before < 5 * SHORT_BYTES_MAX, "{}", arena.bytes() - before);
+        assert_eq!([arena.key(first), arena.key(cell)], [b"k"; 2]);
+        for (key, cell) in neighbours {
+            assert_eq!((arena.key(cell), arena.record(cell).to_record()), (key, any_record(Some(9), 1)));
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Ledger entries of settled conflicts, from their publication to the next checkpoint.
+//!
+//! Where many write the same keys at once nearly each write makes one, and hardly any is ever read. So they are kept in
+//! the bundles that the state will have them in: those that one record settled at about the same time. Bundles are few
+//! beside entries, and an entry mostly comes at the end of one. So all are in order at once, and neither the first
+//! reader nor the checkpoint has anything to sort.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use polyarch_crdt::Record;
+use polyarch_protocol::{RecordKey, Settled};
+
+use super::arena::{Arena, Cell, Stored};
+use super::whole_key;
+use crate::state::ScanRange;
+
+/// What a bundle takes beside its head, and an entry beside its cell.
+const BUNDLE_BYTES: usize = 96;
+const ENTRY_BYTES: usize = 16;
+
+/// The entries of one generation.
+#[derive(Debug, Default)]
+pub(super) struct SettledEntries {
+    /// Its keys are what entries' keys have behind the head of their bundle.
+    arena: Arena,
+    /// By their heads. In each the greatest key comes first, which is the oldest entry.
+    bundles: BTreeMap<Box<[u8]>, Vec<Cell>>,
+    len: usize,
+    bundles_bytes: usize,
+}
+
+impl SettledEntries {
+    pub(super) fn get(&self, key: &RecordKey) -> Option<Stored<'_>> {
+        let (head, rest) = parted(key);
+        let cells = self.bundles.get(head)?;
+        search(cells, rest, &self.arena).ok().map(|at| self.arena.record(cells[at]))
+    }
+
+    pub(super) fn insert(&mut self, key: &RecordKey, entry: Arc<Record>) {
+        let (head, rest) = parted(key);
+        let Some(cells) = self.bundles.get_mut(head) else {
+            self.bundles.insert(head.into(), vec![self.arena.put(rest, None, entry)]);
+            self.bundles_bytes += BUNDLE_BYTES + head.len();
+            self.len += 1;
+            return;
+        };
+        match search(cells, rest, &self.arena) {
+            Ok(at) => cells[at] = self.arena.put(rest, Some(cells[at]), entry),
+            Err(at) => {
+                cells.insert(at, self.arena.put(rest, None, entry));
+                self.len += 1;
+            }
+        }
+    }
+
+    /// Those of a range, in order.
+    pub(super) fn range(&self, range: &ScanRange) -> impl Iterator<Item = (RecordKey, Stored<'_>)> {
+        let first = match range.start() {
+            Bound::Included(key) | Bound::Excluded(key) => parted(key).0,
+            Bound::Unbounded => &[],
+        };
+        let bundles = self.bundles.range::<[u8], _>((Bound::Included(first), Bound::Unbounded));
+        let entries = bundles.flat_map(|(head, cells)| self.entries(head, cells));
+        entries.skip_while(|(key, _)| range.starts_behind(key)).take_while(|(key, _)| range.reaches(key.as_bytes()))
+    }
+
+    /// All of them, in order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (RecordKey, Stored<'_>)> {
+        self.bundles.iter().flat_map(|(head, cells)| self.entries(head, cells))
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// About how many bytes of memory they take.
+    pub(super) fn bytes(&self) -> usize {
+        self.arena.bytes() + self.bundles_bytes + self.len * ENTRY_BYTES
+    }
+
+    /// Those of a bundle, in order.
+    fn entries<'a>(&'a self, head: &'a [u8], cells: &'a [Cell]) -> impl Iterator<Item = (RecordKey, Stored<'a>)> {
+        let mut key = head.to_vec();
+        cells.iter().rev().map(move |cell| {
+            key.truncate(head.len());
+            key.extend_from_slice(self.arena.key(*cell));
+            (whole_key(&key), self.arena.record(*cell))
+        })
+    }
+}
+
+/// The head of a key's bundle, and the rest. What is no key of an entry is alone in its own.
+fn parted(key: &RecordKey) -> (&[u8], &[u8]) {
+    key.as_bytes().split_at(Settled::coarse_key_len(key).unwrap_or(key.as_bytes().len()))
+}
+
+fn search(cells: &[Cell], rest: &[u8], arena: &Arena) -> Result<usize, usize> {
+    match cells.last() {
+        Some(newest) if rest < arena.key(*newest) => Err(cells.len()),
+        _ => cells.binary_search_by(|cell| rest.cmp(arena.key(*cell))),
+    }
+}

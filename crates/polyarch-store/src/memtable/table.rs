@@ -1,0 +1,152 @@
+//! The records of a generation but settled entries: found by a hash, and put in order by whoever scans.
+
+use std::collections::BTreeSet;
+use std::hash::BuildHasher;
+use std::mem;
+use std::sync::Arc;
+
+use hashbrown::HashTable;
+use hashbrown::hash_table::Entry as Place;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use polyarch_crdt::Record;
+use polyarch_protocol::{KeyspaceId, RecordKey};
+
+use super::arena::{Arena, Cell, Stored};
+use super::whole_key;
+use crate::hashing::BuildKeyHasher;
+use crate::state::ScanRange;
+
+/// What a key takes beside its cell, in tables that are partly empty.
+const KEY_BYTES: usize = 32;
+
+/// Records by their keys.
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    arena: Arena,
+    slots: HashTable<Slot>,
+    hasher: BuildKeyHasher,
+    /// The first cell of each key, in the order in which they came.
+    arrivals: Vec<Cell>,
+    order: Arc<Order>,
+}
+
+#[derive(Debug)]
+struct Slot {
+    /// Kept, so that the table grows without a look at any key.
+    hash: u32,
+    cell: Cell,
+}
+
+impl Table {
+    pub(super) fn get(&self, key: &RecordKey) -> Option<Stored<'_>> {
+        let hash = self.hasher.hash_one(key) as u32;
+        let slot = self.slots.find(widened(hash), |slot| slot.is_of(key, hash, &self.arena))?;
+        Some(self.arena.record(slot.cell))
+    }
+
+    pub(super) fn insert(&mut self, key: &RecordKey, record: Arc<Record>) {
+        let hash = self.hasher.hash_one(key) as u32;
+        match self.slots.entry(widened(hash), |slot| slot.is_of(key, hash, &self.arena), |slot| widened(slot.hash)) {
+            Place::Occupied(place) => {
+                let slot = place.into_mut();
+                slot.cell = self.arena.put(key.as_bytes(), Some(slot.cell), record);
+            }
+            Place::Vacant(place) => {
+                let cell = self.arena.put(key.as_bytes(), None, record);
+                place.insert(Slot { hash, cell });
+                match key.keyspace() == KeyspaceId::SYSTEM {
+                    true => _ = self.order.sorted.write().insert(key.clone()),
+                    false => self.arrivals.push(cell),
+                }
+            }
+        }
+    }
+
+    /// All records, in no order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (RecordKey, Stored<'_>)> {
+        self.slots.iter().map(|slot| (whole_key(self.arena.key(slot.cell)), self.arena.record(slot.cell)))
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// About how many bytes of memory it takes, as long as nobody scans.
+    pub(super) fn bytes(&self) -> usize {
+        self.arena.bytes() + self.len() * KEY_BYTES
+    }
+
+    pub(super) fn order(&self) -> &Arc<Order> {
+        &self.order
+    }
+
+    /// Gives its [`Order`] at most `limit` keys that it lacks; says whether it has all now.
+    pub(super) fn note_keys(&self, limit: usize) -> bool {
+        let Noted { keys, count } = &mut *self.order.noted.lock();
+        let lacking = self.arrivals[*count..].iter().take(limit);
+        *count += lacking.len();
+        keys.extend(lacking.map(|cell| whole_key(self.arena.key(*cell))));
+        *count == self.arrivals.len()
+    }
+
+    /// All keys of a range, and others.
+    pub(super) fn keys(&self, range: &ScanRange) -> RwLockReadGuard<'_, BTreeSet<RecordKey>> {
+        if Order::is_put_off(range) {
+            self.note_keys(usize::MAX);
+            self.order.sort();
+        }
+        self.order.sorted.read()
+    }
+}
+
+impl Slot {
+    fn is_of(&self, key: &RecordKey, hash: u32, arena: &Arena) -> bool {
+        self.hash == hash && arena.key(self.cell) == key.as_bytes()
+    }
+}
+
+/// The table looks at the lowest bits and the highest.
+fn widened(hash: u32) -> u64 {
+    u64::from(hash) << 32 | u64::from(hash)
+}
+
+/// The keys of a table in order.
+///
+/// Whoever scans puts them in order: to find one's place among all keys is most of what a write into an ordered set costs,
+/// and many nodes are never scanned between two checkpoints. But those of the system keyspace, which are few, are in order
+/// at once: the thread that writes reads all of them whenever one changes.
+#[derive(Debug, Default)]
+pub(super) struct Order {
+    // Locked before `noted`.
+    sorted: RwLock<BTreeSet<RecordKey>>,
+    noted: Mutex<Noted>,
+}
+
+/// Copies of keys, which can be sorted while the table is written to.
+#[derive(Debug, Default)]
+struct Noted {
+    keys: Vec<RecordKey>,
+    /// How many there ever were.
+    count: usize,
+}
+
+impl Order {
+    /// Whether a range may have keys that whoever scans it has to put in order.
+    pub(super) fn is_put_off(range: &ScanRange) -> bool {
+        !range.is_within(KeyspaceId::SYSTEM) && !range.is_within(KeyspaceId::SETTLED)
+    }
+
+    /// Takes in the keys that were noted.
+    pub(super) fn sort(&self) {
+        if self.noted.lock().keys.is_empty() {
+            return;
+        }
+        let mut sorted = self.sorted.write();
+        let noted = mem::take(&mut self.noted.lock().keys);
+        // Many are sorted together, and then go in side by side.
+        match noted.len() > sorted.len() / 8 {
+            true => sorted.append(&mut noted.into_iter().collect()),
+            false => sorted.extend(noted),
+        }
+    }
+}
