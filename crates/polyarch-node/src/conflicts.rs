@@ -385,7 +385,7 @@ fn value(sibling: &Sibling) -> ConflictValue {
 }
 
 /// Entries of the ledger in order, read a page at a time.
-pub(crate) struct Entries<'a> {
+struct Entries<'a> {
     records: &'a Reader,
     range: ScanRange,
     page: std::vec::IntoIter<(RecordKey, Arc<Record>)>,
@@ -394,12 +394,12 @@ pub(crate) struct Entries<'a> {
 }
 
 impl<'a> Entries<'a> {
-    pub(crate) fn of(records: &'a Reader, range: ScanRange) -> Self {
+    fn of(records: &'a Reader, range: ScanRange) -> Self {
         // Before any was seen they are taken for long ones.
         Self { records, range, page: Vec::new().into_iter(), page_records: 16 }
     }
 
-    pub(crate) fn next(&mut self) -> Result<Option<(RecordKey, Arc<Record>)>, Refusal> {
+    fn next(&mut self) -> Result<Option<(RecordKey, Arc<Record>)>, Refusal> {
         if let Some(entry) = self.page.next() {
             return Ok(Some(entry));
         }

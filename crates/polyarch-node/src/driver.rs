@@ -14,13 +14,13 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use polyarch_crdt::{Dot, Record};
+use polyarch_crdt::Dot;
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::condition::SnapshotView;
 use polyarch_protocol::peer::{ClusterId, PeerMessage};
 use polyarch_protocol::{
-    BucketsWanted, ChainHeads, Durability, Event, Input, LinkId, LogPosition, LogSource, Now, Output, RecordKey,
-    Records, Replica, RequestTag, Storage,
+    BucketsWanted, ChainHeads, Durability, Event, Input, LinkId, LogPosition, LogSource, Now, Output, Replica,
+    RequestTag, Storage,
 };
 use polyarch_store::files::{Directory, Files};
 use polyarch_store::log::LogError;
@@ -45,6 +45,8 @@ use crate::view::{Published, View};
 const GROUP_INPUTS_MAX: usize = 4_096;
 /// How often it is looked at whether log may go.
 const REMOVE_LOG_EVERY: Duration = Duration::from_secs(1);
+/// The same of the conflict ledger, where it takes a checkpoint if some may.
+const REVIEW_LEDGER_EVERY: Duration = Duration::from_secs(600);
 
 /// How often, and how often again, the removal of a state that was replaced is tried while somebody reads it.
 const RETIRED_TRIES: u32 = 600;
@@ -86,8 +88,6 @@ pub(crate) enum ToDriver {
     SnapshotFetched(Result<Box<Incoming>, String>),
     /// The result of the running join is there.
     Joined,
-    /// These entries of the conflict ledger may go; whoever says so waits until they are gone.
-    ForgetConflicts(Vec<RecordKey>, oneshot::Sender<()>),
     /// Sync, and end.
     Stop,
 }
@@ -184,6 +184,7 @@ pub(crate) struct Driver {
     synced: Instant,
     /// When it was looked at last whether log may go.
     log_reviewed: Instant,
+    ledger_reviewed: Instant,
     /// Members that the log no longer reaches back to: told once, until they have caught up.
     left_behind: BTreeSet<u32>,
     /// A write or sync failed: nothing is staged, synced or published any more.
@@ -223,6 +224,7 @@ impl Driver {
             checkpoint_after: None,
             synced: Instant::now(),
             log_reviewed: Instant::now(),
+            ledger_reviewed: Instant::now(),
             left_behind: BTreeSet::new(),
             failed: false,
             started: Instant::now(),
@@ -258,18 +260,27 @@ impl Driver {
             // A write that wakes an idle node does not wait for what a tick has to do.
             self.settle();
             if self.to_tick().is_zero() {
-                self.handle(Input::Tick);
-                self.signal_targets();
-                if self.log_reviewed.elapsed() >= REMOVE_LOG_EVERY {
-                    self.log_reviewed = Instant::now();
-                    self.remove_log();
-                }
+                self.tick();
                 self.settle();
             }
             // Behind a sync: while writes come all the time, something is staged at any other moment.
             if self.go_on_with_salvage() {
                 self.settle();
             }
+        }
+    }
+
+    fn tick(&mut self) {
+        self.handle(Input::Tick);
+        self.signal_targets();
+        if self.log_reviewed.elapsed() >= REMOVE_LOG_EVERY {
+            self.log_reviewed = Instant::now();
+            self.remove_log();
+        }
+        if self.ledger_reviewed.elapsed() >= REVIEW_LEDGER_EVERY {
+            self.ledger_reviewed = Instant::now();
+            let now_ms = self.now().wall_ms;
+            self.replica.storage_mut().review_ledger(now_ms);
         }
     }
 
@@ -347,11 +358,6 @@ impl Driver {
             ToDriver::SnapshotFetched(Ok(snapshot)) => self.joining = Joining::Due(snapshot),
             ToDriver::SnapshotFetched(Err(reason)) => self.handle(Input::SnapshotFailed(reason)),
             ToDriver::Joined => self.joined(),
-            ToDriver::ForgetConflicts(entries, forgotten) => {
-                self.forget_conflicts(&entries);
-                // The node may stop.
-                let _ = forgotten.send(());
-            }
             ToDriver::Stop => return true,
         }
         false
@@ -490,22 +496,6 @@ impl Driver {
         }
     }
 
-    /// Nothing is replicated of it, and a crash before the next checkpoint brings them back, to be forgotten again.
-    fn forget_conflicts(&mut self, entries: &[RecordKey]) {
-        if self.failed {
-            return;
-        }
-        let storage = self.replica.storage_mut();
-        let forgotten = entries.iter().try_for_each(|key| storage.set_record(key, Record::default()));
-        if let Err(error) = forgotten {
-            warn!(%error, "the conflict ledger cannot be shortened");
-        }
-        // Else it is published with what is staged, once that is synced.
-        if !self.is_staged() {
-            self.publish();
-        }
-    }
-
     /// Looks for a hash in the log, beside everything else: it may read a whole segment.
     fn find_chain_hash(&self, tag: RequestTag, dot: Dot) {
         let (log, inbox) = (self.replica.storage().log_reader(), self.own_inbox.clone());
@@ -594,6 +584,9 @@ impl Driver {
                 self.checkpoints += 1;
                 self.checkpoint_after = None;
                 info!(position = %summary.position, records = summary.records, "checkpoint");
+                if let Some(before_unix_ms) = summary.forgotten_before_ms {
+                    info!(before_unix_ms, "the conflict ledger is at a bound, and forgets what was settled first");
+                }
             }
             Err(error) => {
                 // Told once and not each second.

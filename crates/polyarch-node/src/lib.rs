@@ -25,7 +25,6 @@ mod config;
 mod conflicts;
 mod driver;
 mod events;
-mod forgetting;
 mod founding;
 mod links;
 mod merging;

@@ -12,7 +12,7 @@ use polyarch_protocol::{Now, Replica, ReplicaConfig, StorageError};
 use polyarch_store::log::{LogConfig, LogError};
 use polyarch_store::state::StateConfig;
 use polyarch_store::{
-    CheckpointConfig, DiskStore, LogFinding, OpenError, OpenReport, Salvage, StateReport, StoreConfig,
+    CheckpointConfig, DiskStore, LedgerBounds, LogFinding, OpenError, OpenReport, Salvage, StateReport, StoreConfig,
 };
 use polyarch_transport::{Alpn, BindError, CloseCode, CredentialsError, Endpoint, TransportConfig};
 use tokio::sync::watch;
@@ -22,7 +22,6 @@ use tracing::{error, info, warn};
 use crate::config::NodeConfig;
 use crate::driver::{Driver, DriverConfig, Snapshots, ToDriver, ToDriverSender};
 use crate::events::EventLedger;
-use crate::forgetting::{LedgerBounds, keep_bounded};
 use crate::founding::{NodeIdentity, identified};
 use crate::links::{DialConfig, Links, Targets};
 use crate::merging::Merging;
@@ -295,7 +294,7 @@ impl Node {
             Arc::new(Links::new(endpoint.clone(), server_id, driver.clone(), log, targets, dial, donor.clone()));
         let service = Arc::new(Service {
             merging: Merging::new(rules, driver.clone()),
-            view: view.clone(),
+            view,
             driver: driver.clone(),
             roles: config.roles.clone(),
             cluster_id,
@@ -315,12 +314,7 @@ impl Node {
         });
         let dialling = tokio::spawn(links.clone().dial());
         let accepting = tokio::spawn(accept(endpoint.clone(), links, service));
-        let bounds = LedgerBounds {
-            bytes_max: config.conflicts.ledger_mib_max << 20,
-            age_max: Duration::from_secs(config.conflicts.ledger_days_max * 86_400),
-        };
-        let forgetting = tokio::spawn(keep_bounded(bounds, view, driver.clone()));
-        let tasks = [dialling, accepting, forgetting].into_iter().chain(monitoring).collect();
+        let tasks = [dialling, accepting].into_iter().chain(monitoring).collect();
         info!(%address, server_id, %cluster, "serving");
         Ok(Self { endpoint, address, server_id, driver, driver_thread: Some(driver_thread), running, tasks, streams })
     }
@@ -413,6 +407,10 @@ pub(crate) fn store_config(config: &NodeConfig) -> StoreConfig {
         checkpoint: CheckpointConfig {
             memtable_bytes_max: (storage.memtable_mib as usize) << 20,
             log_bytes_max: storage.checkpoint_log_mib << 20,
+            ledger: Some(LedgerBounds {
+                bytes_max: config.conflicts.ledger_mib_max << 20,
+                age_max: Duration::from_secs(config.conflicts.ledger_days_max * 86_400),
+            }),
             ..CheckpointConfig::default()
         },
         state: StateConfig {

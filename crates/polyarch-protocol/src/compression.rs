@@ -19,10 +19,14 @@ pub fn compress<'a>(header: &[u8], plain: &[u8], buffer: &'a mut Vec<u8>) -> Opt
     (end <= plain.len() - plain.len() / 8).then(|| &buffer[..end])
 }
 
+/// How long it says that it is, of what lies behind the header.
+pub fn decompressed_len(compressed: &[u8]) -> Option<usize> {
+    compressed.first_chunk::<LENGTH_BYTES>().map(|len| u32::from_le_bytes(*len) as usize)
+}
+
 /// Reads what lies behind the header; `None` when it is damaged, or longer than `bytes_max`.
 pub fn decompress(compressed: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
-    let (len, block) = compressed.split_first_chunk::<LENGTH_BYTES>()?;
-    let len = u32::from_le_bytes(*len) as usize;
+    let (len, block) = (decompressed_len(compressed)?, &compressed[LENGTH_BYTES..]);
     if len > bytes_max || len / RATIO_MAX > block.len() {
         return None;
     }

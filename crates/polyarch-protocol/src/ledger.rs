@@ -86,10 +86,13 @@ impl Settled {
         value.hlc != Hlc::default()
     }
 
-    /// When an entry's conflicts were settled, by its key alone.
-    pub fn stamp(ledger_key: &RecordKey) -> Option<Hlc> {
-        let (_, place) = split_element(ledger_key.key())?;
-        read_place(place).map(|(hlc, _)| hlc)
+    /// When an entry's conflicts were settled, in milliseconds since 1970 and rounded down to 16: by its key, of which
+    /// [`Settled::coarse_key_len`] is enough. `None` for the key of anything else.
+    pub fn coarse_millis(ledger_key: &RecordKey) -> Option<u64> {
+        let end = Self::coarse_key_len(ledger_key)?;
+        let mut falling = [0xff; 8];
+        falling[..COARSE_BYTES].copy_from_slice(&ledger_key.as_bytes()[end - COARSE_BYTES..end]);
+        Some(read_falling(u64::from_be_bytes(falling)).millis())
     }
 
     /// The length of an entry's key up to the fine part of its stamp. Entries of one record whose keys are the same so far

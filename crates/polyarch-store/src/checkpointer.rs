@@ -13,6 +13,8 @@
 //! Entries that a [`Pin`](crate::Pin) holds on to stay, too.
 //! Nobody may ever write a record again that holds such an entry, so the metadata has an index of
 //! records with absorb entries.
+//!
+//! Now and then it also takes the oldest out of the conflict ledger (`forgetting.rs`).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -23,8 +25,9 @@ use polyarch_crdt::{AppliedSet, Record, seeded_bug};
 use polyarch_protocol::{Frontier, LogPosition, RecordKey};
 
 use crate::files::{Files, is_full};
+use crate::forgetting::{Forgetting, Forgotten, LedgerBounds, LedgerWatch};
 use crate::marks::{CHECKPOINT, write_mark};
-use crate::memtable::Generation;
+use crate::memtable::{Generation, newest_first};
 use crate::pins::Pins;
 use crate::published::Published;
 use crate::state::{BatchEntry, BatchRecord, Checkpoint, Provenance, StateError, StateStore, panic_message};
@@ -44,6 +47,9 @@ pub struct CheckpointConfig {
     pub log_bytes_max: u64,
     /// Bytes of write sets after which a failed checkpoint is tried again. Default 16 MiB.
     pub retry_log_bytes: u64,
+    /// What checkpoints leave of the conflict ledger: see [`Store::review_ledger`](crate::Store::review_ledger).
+    /// Default: all of it.
+    pub ledger: Option<LedgerBounds>,
 }
 
 impl Default for CheckpointConfig {
@@ -53,6 +59,7 @@ impl Default for CheckpointConfig {
             memtable_times_max: 4,
             log_bytes_max: 256 << 20,
             retry_log_bytes: 16 << 20,
+            ledger: None,
         }
     }
 }
@@ -105,6 +112,7 @@ pub(crate) struct Checkpointer<S> {
     frozen: Option<Frozen>,
     log_bytes: u64,
     retry_at_log_bytes: u64,
+    ledger: Option<LedgerWatch>,
 }
 
 /// Which state a checkpoint is written to.
@@ -129,6 +137,7 @@ impl<S: StateStore> Checkpointer<S> {
     /// Goes on from what the state holds.
     pub(crate) fn new(config: CheckpointConfig, published: Arc<Published<S>>, held: Checkpoint) -> Self {
         Self {
+            ledger: config.ledger.map(LedgerWatch::new),
             config,
             published,
             last: Arc::new(held),
@@ -144,12 +153,20 @@ impl<S: StateStore> Checkpointer<S> {
         self.log_bytes += write_set_bytes as u64;
     }
 
+    /// Makes one due, unless the conflict ledger is known to be within its bounds.
+    pub(crate) fn review_ledger(&mut self, now_ms: u64) {
+        if let Some(ledger) = &mut self.ledger {
+            ledger.review(self.published.memtable.settled_extent(), now_ms);
+        }
+    }
+
     /// Whether one should begin.
     pub(crate) fn is_due(&self) -> bool {
         let much_in_memory = self.published.memtable.active_bytes() >= self.config.memtable_bytes_max;
         let much_in_log = self.log_bytes >= self.config.log_bytes_max;
+        let much_in_ledger = self.ledger.as_ref().is_some_and(LedgerWatch::is_due);
         let may_begin = self.log_bytes >= self.retry_at_log_bytes;
-        self.is_full() || (much_in_memory || much_in_log || self.frozen.is_some()) && may_begin
+        self.is_full() || (much_in_memory || much_in_log || much_in_ledger || self.frozen.is_some()) && may_begin
     }
 
     /// Whether memory holds all it may of what is not in the state.
@@ -194,9 +211,12 @@ impl<S: StateStore> Checkpointer<S> {
         self.retry_at_log_bytes = self.log_bytes + self.config.retry_log_bytes;
         let previous = Arc::clone(&self.last);
         let checkpointed = previous.frontier.heads.applied();
-        let void = match &purpose {
-            Purpose::Current(_, pins) => pins.void(checkpointed),
-            Purpose::Join(_) => checkpointed.clone(),
+        let (void, forgetting) = match &purpose {
+            Purpose::Current(_, pins) => {
+                let settled = frozen.generation.settled_extent();
+                (pins.void(checkpointed), self.ledger.as_ref().and_then(|ledger| ledger.forgetting(settled)))
+            }
+            Purpose::Join(_) => (checkpointed.clone(), None),
         };
         Some(CheckpointJob {
             purpose,
@@ -206,6 +226,7 @@ impl<S: StateStore> Checkpointer<S> {
             frontier: frozen.frontier.clone(),
             previous,
             void,
+            forgetting,
             running,
         })
     }
@@ -221,10 +242,12 @@ impl<S: StateStore> Checkpointer<S> {
 
     /// Takes the result of a job.
     pub(crate) fn finish(&mut self, done: CheckpointDone) -> CheckpointSummary {
-        let is_ours = self.frozen.as_ref().is_some_and(|frozen| frozen.position == done.checkpoint.position);
-        assert!(is_ours, "a checkpoint is finished by the store that began it");
+        let frozen = self.frozen.take().filter(|frozen| frozen.position == done.checkpoint.position);
+        let frozen = frozen.expect("a checkpoint is finished by the store that began it");
         self.published.memtable.drop_frozen();
-        self.frozen = None;
+        if let Some(ledger) = &mut self.ledger {
+            ledger.finish(frozen.generation.settled_extent(), done.forgotten);
+        }
         self.retry_at_log_bytes = 0;
         self.before_last = Some(self.last.position);
         self.last = Arc::new(done.checkpoint);
@@ -245,6 +268,7 @@ pub struct CheckpointJob<F, S> {
     previous: Arc<Checkpoint>,
     /// Absorb entries of these dots go.
     void: AppliedSet,
+    forgetting: Option<Forgetting>,
     running: Arc<()>,
 }
 
@@ -253,6 +277,7 @@ pub struct CheckpointJob<F, S> {
 pub struct CheckpointDone {
     checkpoint: Checkpoint,
     summary: CheckpointSummary,
+    forgotten: Option<Forgotten>,
     // Until the store has it back no other may begin.
     _running: Arc<()>,
 }
@@ -268,6 +293,8 @@ pub struct CheckpointSummary {
     pub cleaned: usize,
     /// Records that still hold absorb entries.
     pub absorbing: usize,
+    /// If it shortened the conflict ledger: what was settled before this time goes, in milliseconds since 1970.
+    pub forgotten_before_ms: Option<u64>,
 }
 
 impl<F: Files, S: StateStore> CheckpointJob<F, S> {
@@ -283,11 +310,19 @@ impl<F: Files, S: StateStore> CheckpointJob<F, S> {
     }
 
     fn write(self) -> Result<CheckpointDone, CheckpointError> {
-        self.check_room()?;
+        let spare_bytes = self.check_room()?;
+        let forget = |forgetting: Forgetting| forgetting.run(&*self.state, &self.generation, spare_bytes);
+        let forgotten = self.forgetting.map(forget).transpose()?;
         let Batch { entries, absorbing, cleaned } =
-            Batch::of(&self.generation, &self.previous, &*self.state, &self.void)?;
-        let summary =
-            CheckpointSummary { position: self.position, records: entries.len(), cleaned, absorbing: absorbing.len() };
+            Batch::of(&self.generation, &self.previous, &*self.state, &self.void)?
+                .with_settled(&self.generation, forgotten.as_ref().unwrap_or(&Forgotten::default()));
+        let summary = CheckpointSummary {
+            position: self.position,
+            records: entries.len(),
+            cleaned,
+            absorbing: absorbing.len(),
+            forgotten_before_ms: forgotten.as_ref().and_then(|forgotten| forgotten.before_ms),
+        };
         let (mark_in, provenance) = match self.purpose {
             Purpose::Current(data, _) => (Some(data), Provenance::Log),
             Purpose::Join(provenance) => (None, provenance),
@@ -300,20 +335,19 @@ impl<F: Files, S: StateStore> CheckpointJob<F, S> {
         if let Some(data) = mark_in {
             write_mark(&data, self.position).map_err(CheckpointError::Mark)?;
         }
-        Ok(CheckpointDone { checkpoint, summary, _running: self.running })
+        Ok(CheckpointDone { checkpoint, summary, forgotten, _running: self.running })
     }
 
     /// A state that meets a full disk may be of no more use until the node is restarted, and then not
     /// even read. So it is not let go so far. What the records take in memory is about what they take
-    /// on the disk at most; records that rest in one page with many others may take more.
-    fn check_room(&self) -> Result<(), CheckpointError> {
+    /// on the disk at most; records that rest in one page with many others may take more. Returns the bytes that
+    /// are free beyond that.
+    fn check_room(&self) -> Result<u64, CheckpointError> {
         // A join that meets one is begun again.
-        let Purpose::Current(data, _) = &self.purpose else { return Ok(()) };
+        let Purpose::Current(data, _) = &self.purpose else { return Ok(u64::MAX) };
         let needed_bytes = self.state.flush_bytes().saturating_add(self.generation.bytes() as u64);
-        match data.free_bytes() {
-            Some(free_bytes) if free_bytes < needed_bytes => Err(CheckpointError::Full { needed_bytes, free_bytes }),
-            _ => Ok(()),
-        }
+        let free_bytes = data.free_bytes().unwrap_or(u64::MAX);
+        free_bytes.checked_sub(needed_bytes).ok_or(CheckpointError::Full { needed_bytes, free_bytes })
     }
 }
 
@@ -324,7 +358,7 @@ struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// All of a generation, and the records of `state` that have `void` absorb entries; without those entries.
+    /// The records of a generation, and those of `state` that have `void` absorb entries; without those entries.
     fn of(
         generation: &'a Generation,
         previous: &Checkpoint,
@@ -346,9 +380,14 @@ impl<'a> Batch<'a> {
             batch.clean(key, state.get(key)?, void);
         }
         batch.entries.sort_unstable_by(|one, two| one.0.cmp(&two.0));
-        // They lie behind all others, and have nothing to absorb.
-        batch.entries.extend(generation.settled());
         Ok(batch)
+    }
+
+    /// With what the ledger gains and loses of settled conflicts. They lie behind all records, and have nothing to absorb.
+    fn with_settled(mut self, generation: &'a Generation, forgotten: &Forgotten) -> Self {
+        let kept = generation.settled().filter(|(key, _)| !forgotten.includes(key));
+        self.entries.extend(newest_first(kept, forgotten.removed.iter().map(|key| (key.clone(), None))));
+        self
     }
 
     fn add(&mut self, key: RecordKey, record: Arc<Record>) {

@@ -14,6 +14,7 @@ pub mod state;
 
 mod backup;
 mod checkpointer;
+mod forgetting;
 mod hashing;
 mod join;
 mod lock;
@@ -34,6 +35,7 @@ pub use backup::{
     verify_backup,
 };
 pub use checkpointer::{CheckpointConfig, CheckpointDone, CheckpointError, CheckpointJob, CheckpointSummary};
+pub use forgetting::LedgerBounds;
 pub use join::{JoinConfig, JoinError, JoinJob, JoinPhase, JoinProgress, Joined, RetiredState};
 pub use lock::{DirectoryLock, LockError};
 pub use log_check::LogFinding;

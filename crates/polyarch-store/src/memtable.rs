@@ -21,6 +21,7 @@ use parking_lot::RwLock;
 use polyarch_crdt::Record;
 use polyarch_protocol::{KeyspaceId, RecordKey};
 
+use crate::forgetting::Extent;
 use crate::state::{BatchEntry, ScanRange};
 use arena::Stored;
 use settled::SettledEntries;
@@ -167,6 +168,11 @@ impl<S> Memtable<S> {
         self.generations.read().iter().map(Generation::bytes).sum()
     }
 
+    /// What is settled in both generations.
+    pub(crate) fn settled_extent(&self) -> Extent {
+        self.generations.read().iter().map(Generation::settled_extent).fold(Extent::default(), Extent::united)
+    }
+
     /// Freezes the active generation and begins another.
     ///
     /// # Panics
@@ -198,6 +204,15 @@ impl Generation {
     /// Settled entries, as a state takes them, in order.
     pub(crate) fn settled(&self) -> impl Iterator<Item = BatchEntry<'_>> {
         self.settled.iter().map(|(key, entry)| (key, entry.to_batch()))
+    }
+
+    /// As [`StateStore::weigh_settled`](crate::state::StateStore::weigh_settled).
+    pub(crate) fn weigh_settled(&self, visit: impl FnMut(RecordKey, usize)) {
+        self.settled.weigh(visit);
+    }
+
+    pub(crate) fn settled_extent(&self) -> Extent {
+        self.settled.extent()
     }
 
     /// Whether it holds a record, or that there is none, for this key.

@@ -29,7 +29,8 @@ impl<S: StateStore> Published<S> {
         }
     }
 
-    /// The first `limit` records of a range, all as they were at one moment.
+    /// The first `limit` records of a range, all as they were at one moment. Of ledger entries that a checkpoint is
+    /// forgetting some may be there and others not.
     pub(crate) fn scan(&self, range: &ScanRange, limit: usize) -> Result<Vec<Entry>, StateError> {
         loop {
             let page = self.memtable.page(range, limit);

@@ -338,6 +338,15 @@ impl<F: Files, S: StateStore> Store<F, S> {
         }
     }
 
+    /// Makes a checkpoint due that brings the conflict ledger within [`CheckpointConfig::ledger`], unless it is known to
+    /// be; after an open it is not. `now_ms`: milliseconds since 1970. Reads nothing.
+    ///
+    /// Without it nothing goes for its age, and checkpoints that come anyway see to it that the state has about half as
+    /// much again as it may at most, as long as the disk has room to remove the rest.
+    pub fn review_ledger(&mut self, now_ms: u64) {
+        self.checkpointer.review_ledger(now_ms);
+    }
+
     /// Whether nothing is staged, and all that is visible is durable.
     fn is_all_durable(&self) -> bool {
         if seeded_bug("checkpoint-of-what-is-staged") {

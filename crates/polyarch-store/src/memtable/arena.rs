@@ -141,6 +141,15 @@ impl<'a> Stored<'a> {
         matches!(self, Self::Empty)
     }
 
+    /// About how long it is when it is encoded.
+    pub(super) fn encoded_bytes(self) -> usize {
+        match self {
+            Self::Empty => 0,
+            Self::Encoded(bytes) => bytes.len(),
+            Self::Decoded(record) => record.encoded_bytes(),
+        }
+    }
+
     pub(super) fn to_record(self) -> Arc<Record> {
         match self {
             Self::Empty => Arc::default(),

@@ -14,6 +14,7 @@ use polyarch_protocol::{RecordKey, Settled};
 
 use super::arena::{Arena, Cell, Stored};
 use super::whole_key;
+use crate::forgetting::Extent;
 use crate::state::ScanRange;
 
 /// What a bundle takes beside its head, and an entry beside its cell.
@@ -29,6 +30,8 @@ pub(super) struct SettledEntries {
     bundles: BTreeMap<Box<[u8]>, Vec<Cell>>,
     len: usize,
     bundles_bytes: usize,
+    /// When they were settled.
+    span: Extent,
 }
 
 impl SettledEntries {
@@ -43,6 +46,7 @@ impl SettledEntries {
         let Some(cells) = self.bundles.get_mut(head) else {
             self.bundles.insert(head.into(), vec![self.arena.put(rest, None, entry)]);
             self.bundles_bytes += BUNDLE_BYTES + head.len();
+            self.span = self.span.united(Extent::of(key));
             self.len += 1;
             return;
         };
@@ -69,6 +73,19 @@ impl SettledEntries {
     /// All of them, in order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (RecordKey, Stored<'_>)> {
         self.bundles.iter().flat_map(|(head, cells)| self.entries(head, cells))
+    }
+
+    /// Calls `visit` with the head of each bundle, and about how many bytes the state will have of it.
+    pub(super) fn weigh(&self, mut visit: impl FnMut(RecordKey, usize)) {
+        let bytes = |cell: &Cell| self.arena.key(*cell).len() + self.arena.record(*cell).encoded_bytes();
+        for (head, cells) in &self.bundles {
+            visit(whole_key(head), head.len() + cells.iter().map(bytes).sum::<usize>());
+        }
+    }
+
+    /// With the bytes that they take here, which are a little more than in the state.
+    pub(super) fn extent(&self) -> Extent {
+        self.span.with_bytes(self.bytes())
     }
 
     pub(super) fn len(&self) -> usize {

@@ -9,7 +9,7 @@ use serde::Deserialize;
 #[cfg(feature = "fjall")]
 use super::fjall::FjallState;
 use super::sled::SledState;
-use super::{BatchEntry, Checkpoint, ScanRange, StateError, StateStore};
+use super::{BatchEntry, Checkpoint, ScanRange, StateError, StateStore, WeightVisitor};
 
 /// What keeps a state on a disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -100,6 +100,10 @@ impl StateStore for DiskState {
 
     fn scan(&self, range: &ScanRange, limit: usize) -> Result<Vec<(RecordKey, Record)>, StateError> {
         self.0.scan(range, limit)
+    }
+
+    fn weigh_settled(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {
+        self.0.weigh_settled(range, visit)
     }
 
     fn apply_sorted(&self, batch: Vec<BatchEntry>, checkpoint: &Checkpoint) -> Result<(), StateError> {

@@ -36,7 +36,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::directory::caught;
 use super::health::Health;
 use super::layout::{Layout, RECORD_PREFIX};
-use super::{BatchEntry, Checkpoint, ScanRange, StateConfig, StateError, StateStore};
+use super::{BatchEntry, Checkpoint, ScanRange, StateConfig, StateError, StateStore, WeightVisitor};
 use crate::files::{Directory, Files};
 
 /// Files of tables that are kept open.
@@ -112,6 +112,12 @@ impl Handles {
         self.records.get(key).map_err(failed("read"))
     }
 
+    /// What lies where records do, from the start of a range on.
+    fn entries(&self, range: &ScanRange) -> impl Iterator<Item = Result<fjall::KvPair, StateError>> {
+        let entries = self.records.range(LAYOUT.first(range)..vec![RECORD_PREFIX + 1]);
+        entries.map(|entry| entry.into_inner().map_err(failed("read")))
+    }
+
     /// Whether a compaction finds room, and as much again for what the log takes meanwhile.
     fn has_room_to_compact(&self) -> bool {
         let tables = self.records.l0_table_count() as u64 + OVERLAPPING_TABLES;
@@ -155,10 +161,11 @@ impl StateStore for FjallState {
     }
 
     fn scan(&self, range: &ScanRange, limit: usize) -> Result<Vec<(RecordKey, Record)>, StateError> {
-        self.read(|handles| {
-            let entries = handles.records.range(LAYOUT.first(range)..vec![RECORD_PREFIX + 1]);
-            LAYOUT.scan(range, limit, entries.map(|entry| entry.into_inner().map_err(failed("read"))))
-        })
+        self.read(|handles| LAYOUT.scan(range, limit, handles.entries(range)))
+    }
+
+    fn weigh_settled(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {
+        self.read(|handles| LAYOUT.weigh(range, handles.entries(range), visit))
     }
 
     fn apply_sorted(&self, batch: Vec<BatchEntry>, checkpoint: &Checkpoint) -> Result<(), StateError> {

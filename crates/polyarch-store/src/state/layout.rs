@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use polyarch_crdt::{Record, append_encoded};
-use polyarch_protocol::compression::{compress, decompress};
+use polyarch_protocol::compression::{compress, decompress, decompressed_len};
 use polyarch_protocol::{RecordKey, Settled};
 use serde::de::Deserializer;
 use serde::ser::Serializer;
 use serde::{Deserialize, Serialize};
 
-use super::{BatchEntry, ScanRange, StateError};
+use super::{BatchEntry, ScanRange, StateError, WeightVisitor};
 
 /// Sets the keys of records apart from that of the metadata.
 pub(super) const RECORD_PREFIX: u8 = b'r';
@@ -77,8 +77,9 @@ impl Layout {
             let place = place(head);
             let value = match rest {
                 None => record.as_ref().map(|record| record.bytes(&mut buffer)),
-                Some(_) => {
-                    let held = held(&place)?;
+                Some(rest) => {
+                    let is_removed_whole = rest.is_empty() && record.is_none() && is_coarse(key);
+                    let held = if is_removed_whole { None } else { held(&place)? };
                     let has_some = change_bundle(held.as_ref().map(AsRef::as_ref), alike, head.len(), &mut buffer)?;
                     has_some.then(|| match buffer.len() {
                         ..COMPRESSED_BYTES_MIN => &buffer[..],
@@ -115,10 +116,36 @@ impl Layout {
         Ok(page.found)
     }
 
+    /// [`StateStore::weigh_settled`](super::StateStore::weigh_settled), out of what lies there.
+    pub(super) fn weigh<K: AsRef<[u8]>, V: AsRef<[u8]>>(
+        &self,
+        range: &ScanRange,
+        entries: impl Iterator<Item = Result<(K, V), StateError>>,
+        visit: &mut WeightVisitor<'_>,
+    ) -> Result<(), StateError> {
+        for entry in entries {
+            let (place, value) = entry?;
+            let (head, value) = (head_at(place.as_ref())?, value.as_ref());
+            let flow = if is_coarse(&head) || self.parted(&head).1.is_none() {
+                visit(head, place.as_ref().len() + plain_len(value))
+            } else {
+                // The key was too long for the backend, so entries of all times lie here.
+                let value = decompressed(value)?;
+                let weight =
+                    |(rest, entry): (Raw<'_>, Raw<'_>)| (whole_key(&head, &rest), rest.0.len() + entry.0.len());
+                let weights = decode_bundle(&value)?.into_iter().map(weight);
+                weights.filter(|(key, _)| !range.starts_behind(key)).try_for_each(|(key, bytes)| visit(key, bytes))
+            };
+            if flow.is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Takes what lies at the next place; says whether there may be more to take.
     fn take(&self, page: &mut Page<'_>, place: &[u8], value: &[u8]) -> Result<bool, StateError> {
-        let head = place.get(1..).and_then(RecordKey::from_bytes);
-        let head = head.ok_or_else(|| StateError::Damaged("a record's key is too short".into()))?;
+        let head = head_at(place)?;
         if self.parted(&head).1.is_none() {
             return page.take(head, value);
         }
@@ -126,8 +153,7 @@ impl Layout {
             return Ok(false);
         }
         for (rest, value) in decode_bundle(&decompressed(value)?)? {
-            let key = RecordKey::from_bytes([head.as_bytes(), &rest.0].concat());
-            if !page.take(key.expect("it is longer than its beginning"), &value.0)? {
+            if !page.take(whole_key(&head, &rest), &value.0)? {
                 return Ok(false);
             }
         }
@@ -141,6 +167,20 @@ fn place(head: &[u8]) -> Vec<u8> {
     bytes.push(RECORD_PREFIX);
     bytes.extend_from_slice(head);
     bytes
+}
+
+fn head_at(place: &[u8]) -> Result<RecordKey, StateError> {
+    let head = place.get(1..).and_then(RecordKey::from_bytes);
+    head.ok_or_else(|| StateError::Damaged("a record's key is too short".into()))
+}
+
+fn whole_key(head: &RecordKey, rest: &Raw<'_>) -> RecordKey {
+    RecordKey::from_bytes([head.as_bytes(), &rest.0].concat()).expect("it is longer than its beginning")
+}
+
+/// Whether it is what the keys of settled entries that lie together begin with, and no more.
+fn is_coarse(key: &RecordKey) -> bool {
+    Settled::coarse_key_len(key) == Some(key.as_bytes().len())
 }
 
 /// What a scan has found so far.
@@ -187,6 +227,11 @@ fn change_bundle(
     buffer.clear();
     encode(&bundle, buffer);
     Ok(!bundle.is_empty())
+}
+
+/// How long a value is before compression.
+fn plain_len(value: &[u8]) -> usize {
+    value.strip_prefix(&[COMPRESSED_VERSION]).and_then(decompressed_len).unwrap_or(value.len())
 }
 
 fn decompressed(bundle: &[u8]) -> Result<Cow<'_, [u8]>, StateError> {

@@ -22,7 +22,7 @@ mod watch;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::io;
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +42,9 @@ pub use memory::{MemoryOpener, MemoryState, Rollback};
 
 /// One record of a batch; `None` removes it.
 pub type BatchEntry<'a> = (RecordKey, Option<BatchRecord<'a>>);
+
+/// Is told a key of the ledger and the bytes under it, and says whether to go on.
+pub type WeightVisitor<'a> = dyn FnMut(RecordKey, usize) -> ControlFlow<()> + 'a;
 
 /// A record on its way into a state.
 #[derive(Debug, Clone)]
@@ -112,9 +115,20 @@ pub trait StateStore: Send + Sync + 'static {
     /// When they cannot be read, or what was read is no record.
     fn scan(&self, range: &ScanRange, limit: usize) -> Result<Vec<(RecordKey, Record)>, StateError>;
 
+    /// Calls `visit` for all that the conflict ledger has of settled conflicts, in order, with about how many bytes that
+    /// is before compression. A key is that of an entry, or the [coarse one](polyarch_protocol::Settled::coarse_key_len) of
+    /// several that lie together: a batch that removes it removes all of them. `range` is [`ScanRange::settled`], or
+    /// that from a key on which was visited before. Default: reads each entry.
+    ///
+    /// # Errors
+    /// When they cannot be read.
+    fn weigh_settled(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {
+        for_each_of(self, range.clone(), |key, entry| visit(key.clone(), key.as_bytes().len() + entry.encoded_bytes()))
+    }
+
     /// Writes a batch, sorted by key without repetitions, and the metadata that goes with it. What
     /// a crash leaves is all of it or nothing, and after [`StateStore::flush`] all of it. A reader
-    /// may see it half done: the caller covers its keys until it is.
+    /// may see it half done: the caller covers its keys until it is, but for what the ledger forgets.
     ///
     /// # Errors
     /// When the backend fails. The state is then what it was or is not to be written any more.
@@ -339,6 +353,11 @@ impl ScanRange {
         Self { prefix: Bytes::copy_from_slice(first.as_bytes()), start: Bound::Included(first), with_ledger: true }
     }
 
+    /// The ledger's entries of settled conflicts, which lie behind all else.
+    pub fn settled() -> Self {
+        Self::prefix(KeyspaceId::SETTLED, b"")
+    }
+
     /// The part from `key` on, with it.
     pub fn from(self, key: RecordKey) -> Self {
         self.starting(Bound::Included(key))
@@ -418,11 +437,23 @@ pub fn count_digest(state: &impl StateStore) -> Result<Digest, StateError> {
 /// # Errors
 /// When the state cannot be read.
 pub fn for_each_record(state: &impl StateStore, mut visit: impl FnMut(&RecordKey, &Record)) -> Result<(), StateError> {
+    for_each_of(state, ScanRange::everything(), |key, record| {
+        visit(key, record);
+        ControlFlow::Continue(())
+    })
+}
+
+fn for_each_of(
+    state: &(impl StateStore + ?Sized),
+    mut range: ScanRange,
+    mut visit: impl FnMut(&RecordKey, &Record) -> ControlFlow<()>,
+) -> Result<(), StateError> {
     const PAGE: usize = 1_024;
-    let mut range = ScanRange::everything();
     loop {
         let page = state.scan(&range, PAGE)?;
-        page.iter().for_each(|(key, record)| visit(key, record));
+        if page.iter().try_for_each(|(key, record)| visit(key, record)).is_break() {
+            return Ok(());
+        }
         match page.into_iter().last() {
             Some((last, _)) => range = range.after(last),
             None => return Ok(()),

@@ -36,7 +36,7 @@ use super::directory::caught;
 use super::health::Health;
 use super::layout::{Layout, RECORD_PREFIX};
 use super::watch::{Beat, Watch};
-use super::{BatchEntry, Checkpoint, ScanRange, StateConfig, StateError, StateStore};
+use super::{BatchEntry, Checkpoint, ScanRange, StateConfig, StateError, StateStore, WeightVisitor};
 
 /// Entries in a leaf: small enough that a changed record does not rewrite much.
 const LEAF_FANOUT: usize = 128;
@@ -83,6 +83,25 @@ impl Lent<'_> {
     fn step(&self) -> &Tree {
         self.watch.step(self.beat);
         self.tree
+    }
+
+    /// What lies where records do, from the start of a range on.
+    fn entries(&self, range: &ScanRange) -> impl Iterator<Item = Result<(InlineArray, InlineArray), StateError>> {
+        let (first, end) = (InlineArray::from(LAYOUT.first(range)), InlineArray::from(vec![RECORD_PREFIX + 1]));
+        let mut last = None;
+        self.step().range::<InlineArray, _>(first.clone()..end).map(move |entry| {
+            self.step();
+            let (key, value) = entry.map_err(failed("read"))?;
+            // Where a leaf stands in the place of another, whoever goes on behind the last key would do so for ever.
+            let is_next = match last.replace(key.clone()) {
+                Some(last) => key > last,
+                None => key >= first,
+            };
+            match is_next {
+                true => Ok((key, value)),
+                false => Err(StateError::Damaged("its keys are not in order".into())),
+            }
+        })
     }
 }
 
@@ -139,24 +158,11 @@ impl StateStore for SledState {
     }
 
     fn scan(&self, range: &ScanRange, limit: usize) -> Result<Vec<(RecordKey, Record)>, StateError> {
-        let (first, end) = (InlineArray::from(LAYOUT.first(range)), InlineArray::from(vec![RECORD_PREFIX + 1]));
-        self.with_tree(|lent| {
-            let mut last = None;
-            let entries = lent.step().range::<InlineArray, _>(first.clone()..end).map(|entry| {
-                lent.step();
-                let (key, value) = entry.map_err(failed("read"))?;
-                // Where a leaf stands in the place of another, whoever goes on behind the last key would do so for ever.
-                let is_next = match last.replace(key.clone()) {
-                    Some(last) => key > last,
-                    None => key >= first,
-                };
-                match is_next {
-                    true => Ok((key, value)),
-                    false => Err(StateError::Damaged("its keys are not in order".into())),
-                }
-            });
-            LAYOUT.scan(range, limit, entries)
-        })
+        self.with_tree(|lent| LAYOUT.scan(range, limit, lent.entries(range)))
+    }
+
+    fn weigh_settled(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {
+        self.with_tree(|lent| LAYOUT.weigh(range, lent.entries(range), visit))
     }
 
     fn apply_sorted(&self, batch: Vec<BatchEntry>, checkpoint: &Checkpoint) -> Result<(), StateError> {

@@ -1,14 +1,16 @@
 //! The conflict ledger over starts, checkpoints and snapshots: what becomes of entries that nobody replicates.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use polyarch_crdt::{Dot, FieldPath, Hlc, Record};
 use polyarch_protocol::{
-    Change, Dependencies, Effect, FrontierV1, KeyspaceId, RecordKey, Records, Review, Settled, Storage, WriteSet,
+    Change, Dependencies, Effect, FrontierV1, KeyspaceId, RecordKey, Review, Settled, Storage, WriteSet,
 };
-use polyarch_store::StoreConfig;
+use polyarch_store::files::Files;
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::state::{MemoryOpener, MemoryState, Rollback, ScanRange, StateStore};
+use polyarch_store::{LedgerBounds, StoreConfig};
 
 use crate::snapshots::joins::join;
 use crate::support::{Node, key, keyspace, origin};
@@ -66,33 +68,100 @@ fn entries(node: &MemoryNode, part: KeyspaceId) -> Vec<(RecordKey, Arc<Record>)>
     node.store.reader().scan(&ScanRange::prefix(part, b""), usize::MAX).unwrap()
 }
 
-/// As the driver does, which tells nobody.
-fn forget(node: &mut MemoryNode) {
-    for (key, _) in entries(node, KeyspaceId::SETTLED) {
-        node.store.set_record(&key, Record::default()).unwrap();
+/// Writes a checkpoint if one is due once the ledger was reviewed at that time; says whether one was.
+fn review(node: &mut MemoryNode, now_ms: u64) -> bool {
+    node.store.review_ledger(now_ms);
+    let job = node.store.begin_checkpoint(&node.frontier);
+    job.map(|job| node.store.finish_checkpoint(job.run().unwrap())).is_some()
+}
+
+const DAY_MS: u64 = 86_400_000;
+
+/// With a ledger that keeps 30 days.
+fn open_bounded(place: &Place, bytes_max: u64) -> MemoryNode {
+    let mut config = StoreConfig::default();
+    config.checkpoint.ledger = Some(LedgerBounds { bytes_max, age_max: Duration::from_millis(30 * DAY_MS) });
+    Node::open(place.disk.clone(), MemoryOpener::new(place.state.clone()), &config).unwrap()
+}
+
+/// A conflict that is settled on that day.
+fn settle_on(node: &mut MemoryNode, day: u32) {
+    let (one, two) = (write_set(3 * day, &[]), write_set(3 * day + 1, &[]));
+    let settler = write_set(3 * day + 2, &[one.dot, two.dot]);
+    for write_set in [one, two, settler] {
+        apply(node, &WriteSet { hlc: Hlc::new(u64::from(day) * DAY_MS, 0), ..write_set });
     }
-    node.store.publish_staged();
-    assert_eq!(entries(node, KeyspaceId::SETTLED), []);
+}
+
+/// When what the ledger has was settled, the newest first.
+fn days(node: &MemoryNode) -> Vec<u64> {
+    let day = |(key, _): &(RecordKey, _)| Settled::coarse_millis(key).unwrap() / DAY_MS;
+    entries(node, KeyspaceId::SETTLED).iter().map(day).collect()
 }
 
 #[test]
-fn what_was_forgotten_is_gone_with_a_checkpoint_and_comes_back_with_a_snapshot() {
+fn what_is_too_old_goes_from_state_and_memory_and_nothing_else_makes_a_checkpoint_due() {
+    let mut node = open_bounded(&Place::new(1), u64::MAX);
+    settle_on(&mut node, 1);
+    assert!(review(&mut node, DAY_MS), "what the state has is not known after a start");
+    [2, 20, 40].into_iter().for_each(|day| settle_on(&mut node, day));
+    assert!(!review(&mut node, 31 * DAY_MS));
+    assert_eq!(days(&node), [40, 20, 2, 1]);
+    assert!(review(&mut node, 40 * DAY_MS));
+    assert_eq!(days(&node), [40, 20]);
+    assert!(!review(&mut node, 1_000 * DAY_MS), "a clock alone makes nothing old");
+}
+
+#[test]
+fn a_ledger_that_grows_stays_near_its_bound_though_nobody_reviews_it_and_the_node_starts_often() {
+    const BYTES_MAX: usize = 4_000;
+    let place = Place::new(1);
+    let mut node = open_bounded(&place, BYTES_MAX as u64);
+    for day in 1..=100 {
+        if day > 60 {
+            drop(node);
+            node = open_bounded(&place, BYTES_MAX as u64);
+        }
+        settle_on(&mut node, day);
+        node.checkpoint();
+        let settled = entries(&node, KeyspaceId::SETTLED);
+        let bytes: usize = settled.iter().map(|(key, entry)| key.as_bytes().len() + entry.encoded_bytes()).sum();
+        let kept = days(&node);
+        assert!(bytes <= BYTES_MAX * 8 / 5 && (bytes > BYTES_MAX * 9 / 10 || kept.len() == day as usize), "{bytes}");
+        assert!(kept.iter().copied().eq((1..=u64::from(day)).rev().take(kept.len())), "{kept:?}");
+    }
+}
+
+#[test]
+fn on_a_disk_with_little_room_it_is_forgotten_in_parts_and_never_in_a_circle() {
+    const SPARE_BYTES: u64 = 1_000;
+    let place = Place::new(1);
+    let mut node = open_bounded(&place, u64::MAX);
+    (1..=100).for_each(|day| settle_on(&mut node, day));
+    node.checkpoint();
+    place.disk.set_space(Some(u64::MAX));
+    place.disk.set_space(Some(u64::MAX - place.disk.free_bytes().unwrap() + SPARE_BYTES));
+    assert!(review(&mut node, 100 * DAY_MS));
+    assert_eq!(days(&node).len(), 100, "it has come to none of the old ones");
+    assert!(node.store.begin_checkpoint(&node.frontier).is_none());
+    let parts = (0..100).take_while(|_| review(&mut node, 100 * DAY_MS)).count();
+    assert!((5..30).contains(&parts), "{parts}");
+    assert!(days(&node).into_iter().eq((70..=100).rev()));
+}
+
+#[test]
+fn what_was_forgotten_stays_so_over_a_crash_and_comes_back_with_a_snapshot() {
     let places = [1, 2].map(Place::new);
-    let [mut one, mut two] = [0, 1].map(|at: usize| places[at].open());
-    for write_set in conflict() {
-        apply(&mut one, &write_set);
-        apply(&mut two, &write_set);
+    let [mut one, mut two] = [0, 1].map(|at: usize| open_bounded(&places[at], u64::MAX));
+    for day in [1, 40] {
+        settle_on(&mut one, day);
+        settle_on(&mut two, day);
     }
     one.checkpoint();
     let settled = entries(&one, KeyspaceId::SETTLED);
-    assert_eq!(settled.len(), 1);
-    forget(&mut one);
+    assert!(review(&mut one, 40 * DAY_MS));
     let mut one = places[0].reopen(one);
-    assert_eq!(entries(&one, KeyspaceId::SETTLED), settled, "nobody had written that it is gone");
-    forget(&mut one);
-    one.checkpoint();
-    let mut one = places[0].reopen(one);
-    assert_eq!(entries(&one, KeyspaceId::SETTLED), []);
+    assert_eq!((settled.len(), days(&one)), (2, vec![40]));
     // The donor has it still, and may have more room for it.
     two.put(2);
     two.store.sync().unwrap();

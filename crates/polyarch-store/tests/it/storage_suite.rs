@@ -1,6 +1,7 @@
 //! What every state backend must do, as one suite that each of them passes.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -64,6 +65,7 @@ macro_rules! storage_suite {
                 the_metadata_comes_with_its_batch
                 large_values_and_keys_fit
                 keys_that_are_alike_for_long_stay_apart
+                what_is_weighed_of_the_ledger_can_be_removed_by_its_time
                 many_records_fit
                 a_state_set_aside_is_empty_again
             );
@@ -242,6 +244,39 @@ fn keys_that_are_alike_for_long_stay_apart(backend: &mut impl Backend) {
     assert!(scan(ScanRange::everything(), 10) == [&all[..2], &all[6..]].concat());
 }
 
+/// However its entries lie: alone, together, compressed, or under a key that is too long.
+fn what_is_weighed_of_the_ledger_can_be_removed_by_its_time(backend: &mut impl Backend) {
+    const VALUE_BYTES: usize = 1_000;
+    let state = backend.opener().open().unwrap();
+    let records = [key(1), key(2), RecordKey::new(keyspace(), &[b'k'; 65_535])];
+    let settled = |millis: std::ops::Range<u64>| {
+        let of_each = |at| records.iter().map(move |of| settled_place(of, Dot::new(origin(0), 1), Hlc::new(at, 0)));
+        let mut places: Vec<_> = millis.flat_map(of_each).chain([key(1)]).collect();
+        places.sort();
+        places
+    };
+    let value = "v".repeat(VALUE_BYTES);
+    state.apply_sorted(settled(15..50).into_iter().map(|place| put(place, &value)).collect(), &at(1)).unwrap();
+    let weigh = |range: ScanRange, limit: usize| {
+        let mut weighed = Vec::new();
+        let mut visit = |key, bytes| {
+            weighed.push((key, bytes));
+            if weighed.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        state.weigh_settled(&range, &mut visit).unwrap();
+        weighed
+    };
+    let weighed = weigh(ScanRange::settled(), usize::MAX);
+    for part in weighed.chunks(3) {
+        assert!(weigh(ScanRange::settled().from(part[0].0.clone()), 3) == part);
+    }
+    let of_short_keys = weighed.iter().filter(|(key, _)| key.key().len() < 100).map(|(_, bytes)| bytes);
+    assert!((VALUE_BYTES..VALUE_BYTES * 6 / 5).contains(&(of_short_keys.sum::<usize>() / (2 * 35))));
+    let old = weighed.into_iter().filter(|(key, _)| Settled::coarse_millis(key).unwrap() < 32);
+    state.apply_sorted(old.map(|(key, _)| (key, None)).collect(), &at(2)).unwrap();
+    assert!(keys(&state.scan(&ScanRange::with_ledger(), usize::MAX).unwrap()) == settled(32..50));
+}
+
 fn many_records_fit(backend: &mut impl Backend) {
     const MANY: u32 = 20_000;
     let state = backend.opener().open().unwrap();
@@ -288,8 +323,12 @@ fn place(number: u32) -> RecordKey {
         return key(number);
     }
     let (dot, hlc) = (Dot::new(origin(number % 2), number.into()), Hlc::new(u64::from(number) / 4, number as u16 % 40));
+    settled_place(&key(number % 3), dot, hlc)
+}
+
+fn settled_place(of: &RecordKey, dot: Dot, hlc: Hlc) -> RecordKey {
     let value = Sibling { dot, hlc, value: Bytes::from_static(b"v") };
-    let (place, _) = Settled::late(&key(number % 3), &FieldPath::opaque(), &value).expect("it is a client's value");
+    let (place, _) = Settled::late(of, &FieldPath::opaque(), &value).expect("it is a client's value");
     place
 }
 
