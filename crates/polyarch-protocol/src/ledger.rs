@@ -64,7 +64,7 @@ impl Settled {
     /// The entry of a value that came after the write which settled its conflict, under the value's own GTID. `None`
     /// where there is no conflict to tell of.
     pub fn late(key: &RecordKey, path: &FieldPath, value: &Sibling) -> Option<(RecordKey, Record)> {
-        let is_told = key.keyspace().is_of_clients() && path.is_of_the_application() && !value.value.is_empty();
+        let is_told = key.keyspace().is_of_clients() && path.is_of_the_application() && !is_element(key, &value.value);
         is_told.then(|| {
             let mut entry = Record::default();
             entry.add_siblings(path, [value.clone()]);
@@ -198,6 +198,12 @@ pub fn open_entry(key: &RecordKey, record: &Record) -> Option<Record> {
     Some(entry)
 }
 
+/// Elements of sets have no values, and are in no conflict. They are known by their form: a change is applied also where the
+/// definition of its keyspace has not come.
+fn is_element(key: &RecordKey, value: &[u8]) -> bool {
+    value.is_empty() && elements_prefix_len(key.key()).is_some()
+}
+
 /// What of the milliseconds of a stamp, and of its counter, comes behind all else: four bits each.
 const FINE: u64 = 0xf;
 /// What the rest takes of an entry's key.
@@ -274,15 +280,14 @@ impl Noted<'_> {
     }
 
     fn note_settled(&self, records: &mut impl Records) -> Result<(), StorageError> {
-        let own = self.change.effect.value().filter(|value| self.outcome.absorbed && !value.is_empty());
+        let own = self.change.effect.value().filter(|value| self.outcome.absorbed && !is_element(self.key, value));
         let late = own.map(|value| Sibling { dot: self.write_set.dot, hlc: self.write_set.hlc, value: value.clone() });
         let mut values = match self.change.supersedes.len() {
             0 => Vec::new(),
             1 if !self.settles_shape => Vec::new(),
             _ => self.settled(records),
         };
-        // Elements of sets have no values, and are in no conflict.
-        let is_without_value = |sibling: &Sibling| sibling.value.is_empty() && Settled::knows(sibling);
+        let is_without_value = |sibling: &Sibling| is_element(self.key, &sibling.value) && Settled::knows(sibling);
         if late.is_none() && values.iter().all(is_without_value) {
             return Ok(());
         }

@@ -9,6 +9,7 @@ use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, Origin, Record
 use polyarch_protocol::client::Supersede;
 use polyarch_protocol::{
     Change, Dependencies, Effect, Frontier, KeyspaceId, RecordKey, Records, Replaced, Settled, StorageError, WriteSet,
+    element_key,
 };
 use proptest::prelude::*;
 
@@ -192,6 +193,15 @@ fn what_a_context_names_is_in_no_conflict_with_what_took_its_place() {
     assert_eq!(settled_in_log_of(&node), []);
 }
 
+#[test]
+fn an_empty_value_is_one_like_any_other() {
+    let mut node = Node::founded(1);
+    for supersede in [Supersede::Nothing, Supersede::Nothing, Supersede::Held] {
+        node.put_over("k", "", supersede).expect("it is writable");
+    }
+    assert_eq!(settled_in_log_of(&node).len(), 1);
+}
+
 /// For a join, which finds such values without applying their write sets.
 #[test]
 fn a_value_that_comes_late_is_noted_under_its_own_gtid_where_it_was_in_a_conflict() {
@@ -201,8 +211,10 @@ fn a_value_that_comes_late_is_noted_under_its_own_gtid_where_it_was_in_a_conflic
     let settled = Settled::read(&ledger_key, entry).expect("it is an entry");
     assert_eq!((&settled.key, settled.dot, settled.hlc), (&key, value.dot, value.hlc));
     assert_eq!(settled.values.siblings(&path), std::slice::from_ref(&value));
+    let empty = Sibling { value: Bytes::new(), ..value.clone() };
+    assert!(Settled::late(&key, &path, &empty).is_some());
     // Elements of sets have no values, and what operators set is in no ledger.
-    assert_eq!(Settled::late(&key, &path, &Sibling { value: Bytes::new(), ..value.clone() }), None);
+    assert_eq!(Settled::late(&RecordKey::new(KEYSPACE, &element_key(b"k", b"e")), &path, &empty), None);
     assert_eq!(Settled::late(&RecordKey::new(KeyspaceId::SYSTEM, b"k"), &path, &value), None);
 }
 
