@@ -8,7 +8,8 @@ use polyarch_crdt::document::FieldEdit;
 use polyarch_crdt::{Dot, Hlc};
 use polyarch_protocol::client::{Request, Response, Supersede, Written};
 use polyarch_protocol::conflict::{
-    ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValueQuery, ConflictView, ReviewRequest,
+    ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValueQuery, ConflictView, ReviewAction,
+    ReviewRequest,
 };
 use polyarch_protocol::edit::Action;
 
@@ -75,7 +76,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As [`Client::get`] and [`Client::put`]; [`Error::ValueNotKnown`] when the node does not have the value. Another
+    /// As [`Client::get`] and [`Client::review`]; [`Error::ValueNotKnown`] when the node does not have the value. Another
     /// one may.
     pub async fn restore(
         &self,
@@ -99,8 +100,9 @@ impl Client {
             None => Action::SetFields(values.into_iter().map(edit).collect()),
         };
         let record = self.get(keyspace, key.as_ref()).await?;
-        let shown = record.map_or(Supersede::Nothing, |record| record.shown());
-        self.edit(keyspace, key.as_ref(), action, shown).await
+        let supersede = record.map_or(Supersede::Nothing, |record| record.shown());
+        let (keyspace, key) = (keyspace.to_owned(), Bytes::copy_from_slice(key.as_ref()));
+        self.review(ReviewRequest { keyspace, key, action: ReviewAction::Resolve { action, supersede } }).await
     }
 
     /// The newest of the whole ledger, of which each answer has the newest of a part.

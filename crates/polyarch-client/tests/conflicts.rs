@@ -5,7 +5,7 @@ mod support;
 use bytes::Bytes;
 use polyarch_client::{
     Action, ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValue, ConflictView, Dot, Error, Hlc,
-    Refusal, SealedContext, Supersede,
+    Refusal, ReviewAction, SealedContext, Supersede,
 };
 use polyarch_protocol::client::{Request, Response};
 
@@ -49,9 +49,9 @@ async fn take_restored(stream: &mut Stream, value: &'static str) {
     let request = stream.next().await;
     stream.answer(&request, record(&["now"], &[])).await;
     let request = stream.next().await;
-    let Request::Edit(edit) = &request.request else { panic!("{request:?}") };
+    let Request::Review(review) = &request.request else { panic!("{request:?}") };
     let shown = Supersede::Shown(SealedContext::from_bytes(b"now".to_vec()));
-    assert_eq!((&edit.edits[0].action, &edit.edits[0].supersede), (&Action::Put(value.into()), &shown));
+    assert_eq!(review.action, ReviewAction::Resolve { action: Action::Put(value.into()), supersede: shown });
     stream.answer(&request, written(dot(1, 9))).await;
 }
 

@@ -203,7 +203,7 @@ pub enum ReviewAction {
     Resolve {
         /// The change.
         action: Action,
-        /// What it takes the place of.
+        /// What it takes the place of: in an `lww` keyspace, too, no more than this says.
         supersede: Supersede,
     },
 }

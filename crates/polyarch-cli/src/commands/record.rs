@@ -41,7 +41,8 @@ pub(crate) struct Get {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Without --context, the value replaces all that the node holds. With the \"context\" of a read, it
-replaces what that read has shown, and what was written concurrently stays beside it.
+replaces what that read has shown, and what was written concurrently stays beside it. In an lww
+keyspace it always replaces all that the node holds.
 With --json: {\"gtid\", \"hlc\", \"token\"}
 The context of a key that is not there is null, and none to be passed on: write with --nothing-seen.
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, ClusterKey, Dot, FieldPath, Hlc, Origin, SessionToken, seeded_bug};
 
+use super::resolve::Writer;
 use super::{Now, Replica};
 use crate::catalog::{self, KeyspaceDefinition, KeyspaceKind, MemberStatus, SystemRecord};
 use crate::client::{Refusal, Supersede, Written};
@@ -51,7 +52,7 @@ impl ClusterId {
 
 impl<S: Storage> Replica<S> {
     pub(super) fn edit(&mut self, request: EditRequest, now: Now) -> Result<Written, Refusal> {
-        let changes = self.changes_of(request)?;
+        let changes = self.changes_of(request, Writer::Application)?;
         match changes.is_empty() {
             true => Ok(self.nothing_written()),
             false => self.write_changes(now, |_, _| changes),
@@ -59,7 +60,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// What a client's changes become; nothing where they change nothing.
-    pub(super) fn changes_of(&mut self, request: EditRequest) -> Result<Vec<Change>, Refusal> {
+    pub(super) fn changes_of(&mut self, request: EditRequest, writer: Writer) -> Result<Vec<Change>, Refusal> {
         self.check_writable()?;
         self.check_size(&request)?;
         let gives_context = |edit: &Edit| matches!(edit.supersede, Supersede::Shown(_));
@@ -68,7 +69,7 @@ impl<S: Storage> Replica<S> {
         let (mut puts, mut documents) = (0, BTreeSet::new());
         for edit in request.edits {
             let before = changes.len();
-            documents.extend(self.resolve(edit, &mut changes)?);
+            documents.extend(self.resolve(edit, writer, &mut changes)?);
             // One may become many, and what is too much is not to be read to its end. What others wrote together may be
             // more than one writes here, and is to be deleted all the same.
             puts += changes[before..].iter().filter(|change| change.effect.value().is_some()).count();

@@ -17,6 +17,15 @@ use crate::limits::wire;
 use crate::storage::Storage;
 use crate::write_set::{Change, Effect};
 
+/// Whose edit it is.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Writer {
+    /// In an `lww` keyspace its write replaces all that the node holds.
+    Application,
+    /// Who decides a conflict replaces what they were shown and no more, also there.
+    Reviewer,
+}
+
 /// The record that an edit is for.
 struct Place {
     keyspace: KeyspaceId,
@@ -38,7 +47,12 @@ impl Place {
 
 impl<S: Storage> Replica<S> {
     /// Adds to `changes` what an edit becomes. Returns the document that it changes, if it does one.
-    pub(super) fn resolve(&mut self, edit: Edit, changes: &mut Vec<Change>) -> Result<Option<RecordKey>, Refusal> {
+    pub(super) fn resolve(
+        &mut self,
+        edit: Edit,
+        writer: Writer,
+        changes: &mut Vec<Change>,
+    ) -> Result<Option<RecordKey>, Refusal> {
         let Edit { keyspace: name, key, action, supersede } = edit;
         let Some((keyspace, definition)) = self.catalog.keyspace(&name) else {
             return Err(Refusal::UnknownKeyspace(name));
@@ -49,12 +63,13 @@ impl<S: Storage> Replica<S> {
             let kind = kind.as_str();
             return Err(Refusal::Context(format!("a {kind} takes no context: it goes by what the node holds")));
         }
+        let replaces_all = matches!((kind, writer), (KeyspaceKind::Lww, Writer::Application));
         match (kind, action) {
             (KeyspaceKind::Lww | KeyspaceKind::Mv, Action::Put(value)) => {
-                changes.push(self.resolve_value(kind, &place, Some(value), &supersede)?);
+                changes.push(self.resolve_value(replaces_all, &place, Some(value), &supersede)?);
             }
             (KeyspaceKind::Lww | KeyspaceKind::Mv, Action::Delete) => {
-                changes.push(self.resolve_value(kind, &place, None, &supersede)?);
+                changes.push(self.resolve_value(replaces_all, &place, None, &supersede)?);
             }
             (
                 KeyspaceKind::Doc,
@@ -84,20 +99,20 @@ impl<S: Storage> Replica<S> {
     /// Finds out which siblings of an opaque value a change supersedes.
     fn resolve_value(
         &mut self,
-        kind: KeyspaceKind,
+        replaces_all: bool,
         place: &Place,
         put: Option<Bytes>,
         supersede: &Supersede,
     ) -> Result<Change, Refusal> {
         let record = self.staged(place)?;
         let held: Vec<Dot> = dots(&record, &FieldPath::opaque());
-        let supersedes = match (supersede, kind) {
-            (Supersede::Held, _) | (Supersede::Nothing, KeyspaceKind::Lww) => held.clone(),
-            (Supersede::Nothing, _) => Vec::new(),
-            (Supersede::Shown(context), kind) => {
+        let supersedes = match (supersede, replaces_all) {
+            (Supersede::Held, _) | (Supersede::Nothing, true) => held.clone(),
+            (Supersede::Nothing, false) => Vec::new(),
+            (Supersede::Shown(context), _) => {
                 let shown = self.open_context(context, &place.record_key, self.config.limits.context_dots_max)?;
                 let mut shown = shown.dots(&FieldPath::opaque()).to_vec();
-                if kind == KeyspaceKind::Lww {
+                if replaces_all {
                     shown.extend(&held);
                 }
                 shown

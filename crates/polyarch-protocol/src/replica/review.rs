@@ -3,6 +3,7 @@
 
 use polyarch_crdt::{Dot, FieldPath, Sibling};
 
+use super::resolve::Writer;
 use super::{Now, Replica};
 use crate::client::{Refusal, Written};
 use crate::conflict::{Claim, ReviewAction, ReviewRequest};
@@ -44,7 +45,7 @@ impl<S: Storage> Replica<S> {
             ReviewAction::Release => (Vec::new(), Effect::Delete),
             ReviewAction::Resolve { action, supersede } => {
                 let edits = vec![Edit { keyspace, key, action, supersede }];
-                let mut changes = self.changes_of(EditRequest { edits })?;
+                let mut changes = self.changes_of(EditRequest { edits }, Writer::Reviewer)?;
                 if changes.is_empty() {
                     return Ok(self.nothing_written());
                 }

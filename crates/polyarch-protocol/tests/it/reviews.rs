@@ -75,3 +75,19 @@ fn a_key_that_has_no_room_behind_its_keyspace_is_not_claimed() {
     review(&mut node, "ada", &key[18..], claim(false)).expect("it has room");
     assert_eq!(node.last_own().changes[0].key.len(), wire::KEY_BYTES_MAX, "and is read");
 }
+
+#[test]
+fn what_is_written_to_an_lww_key_while_somebody_decides_is_not_replaced_by_the_decision() {
+    let mut node = Node::founded(1);
+    let [read, meanwhile] =
+        ["read", "meanwhile"].map(|value| node.put_over("l/k", value, Supersede::Held).unwrap().dot);
+    let supersede = Supersede::Shown(node.context_of("l/k", read.as_slice()));
+    let action = ReviewAction::Resolve { action: Action::Put("decided".into()), supersede };
+    let review = ReviewRequest { keyspace: "l".to_owned(), key: "k".into(), action };
+    let request = node.ask(|tag| Input::Review(tag, "ada".to_owned(), review));
+    let decided = node.written(request).expect("nobody has claimed it").dot;
+    node.put_over("l/k", "later", Supersede::Held).expect("it is writable");
+    let entries = settled_in_log_of(&node);
+    let values = entries.iter().flat_map(|entry| entry.fields()).flat_map(|(_, values)| values);
+    assert_eq!(values.map(|value| Some(value.dot)).collect::<Vec<_>>(), [meanwhile, decided]);
+}

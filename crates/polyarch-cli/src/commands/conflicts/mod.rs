@@ -46,7 +46,7 @@ Example:
     #[command(after_help = "\
 The value is written anew, in place of what a fresh read shows, and so gets to all nodes. Of a document only the fields
 are changed in which that write was in conflict, or the one of --field. When the node does not have the value (exit
-status 1) another one may: name it with --node.
+status 1) another one may: name it with --node. Where somebody else has claimed the key: exit status 3.
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Example:
@@ -72,7 +72,7 @@ Example:
     Claim {
         #[command(flatten)]
         which: Which,
-        /// For how long, as in 90s, 15m or 2h
+        /// For how long, as in 90s, 15m or 2h; no claim lasts longer than 24h
         #[arg(long = "for", value_name = "TIME", default_value = "15m", value_parser = parse_duration)]
         time: Duration,
         /// Also where somebody else has claimed it

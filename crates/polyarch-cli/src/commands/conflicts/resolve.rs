@@ -60,7 +60,8 @@ impl Resolve {
         let reading = Reading::of(&session, &id).await?;
         let contested = reading.contested(field.as_ref());
         if contested.is_empty() {
-            return Err(Failure::not_found(format_args!("`{id}` is in no conflict at this node"))
+            let within = if field.is_some() { "that field of " } else { "" };
+            return Err(Failure::not_found(format_args!("{within}`{id}` is in no conflict at this node"))
                 .hint("`polyarch conflicts show` prints what was settled, and `conflicts restore` brings it back"));
         }
         let written = decision.write(&reading, &contested, field).await?;
