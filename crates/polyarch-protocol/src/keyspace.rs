@@ -190,6 +190,14 @@ impl RecordKey {
             KeyBytes::Long(bytes) => bytes,
         }
     }
+
+    /// About how many bytes of memory it takes.
+    pub fn memory_bytes(&self) -> usize {
+        match &self.0 {
+            KeyBytes::Short { .. } => size_of::<Self>(),
+            KeyBytes::Long(bytes) => size_of::<Self>() + bytes.len(),
+        }
+    }
 }
 
 /// Where an element of a set lies within its keyspace: a record of its own, so that a set of any size takes an element at

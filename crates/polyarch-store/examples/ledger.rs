@@ -135,7 +135,6 @@ fn main() {
         assert_eq!(reader.scan(&range, 50).unwrap().len(), 50);
         times.push(start.elapsed().as_secs_f64() * 1e3);
     }
-    // The first reader after many writes puts their keys in order.
-    let slowest = times[1..].iter().copied().fold(0.0, f64::max);
-    println!("the newest 50 of a key, of {} conflicts: {:.2} ms, then {slowest:.2} ms at most", 2 * ENTRIES, times[0]);
+    let slowest = times.into_iter().fold(0.0, f64::max);
+    println!("the newest 50 of a key, of {} conflicts: {slowest:.2} ms at most", 2 * ENTRIES);
 }

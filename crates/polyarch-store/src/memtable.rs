@@ -3,8 +3,8 @@
 //! Records are published into the *active* generation. A checkpoint freezes it, writes it to the
 //! state and drops it, while a new one fills. A key is looked up in the active generation, then in
 //! the frozen one, and only then in the state, which has whatever was dropped here. A reader gets
-//! a record that nobody changes, so it holds no lock while it works on one. How they lie here says `arena.rs`; they are
-//! found by `table.rs`, and ledger entries of settled conflicts by `settled.rs`.
+//! a record that nobody changes, so it holds no lock while it works on one. `arena.rs` holds the records,
+//! `table.rs` finds them, and `settled.rs` finds ledger entries of settled conflicts.
 //!
 //! The state below lies behind the same lock, for when a snapshot is joined all three change places
 //! with another state at one moment. A look-up that goes on to the state takes the one of that moment.
@@ -22,8 +22,8 @@ use polyarch_crdt::Record;
 use polyarch_protocol::{KeyspaceId, RecordKey};
 
 use crate::forgetting::Extent;
-use crate::state::{BatchEntry, ScanRange};
-use arena::Stored;
+use crate::state::{BatchEntry, BatchRecord, ScanRange};
+use arena::{Copies, Stored};
 use settled::SettledEntries;
 use table::{Order, Table};
 
@@ -52,15 +52,14 @@ impl<S> Generations<S> {
     }
 
     /// Records of `range`, up to the `limit`-th that is not empty.
-    fn records(&self, range: &ScanRange, limit: usize) -> Vec<Entry> {
+    fn records(&self, range: &ScanRange, limit: usize) -> Copies {
         let keys: Vec<_> = self.iter().map(|generation| generation.records.keys(range)).collect();
         let records = self.iter().zip(&keys).map(|(generation, keys)| {
             let records = range.of(keys).filter_map(|key| Some((key.clone(), generation.records.get(key)?)));
             // They lie behind all others.
             records.chain(generation.settled.range(range))
         });
-        let records = up_to(newest_of_two(records), limit, |(_, record)| record.is_empty());
-        records.map(|(key, record)| (key, record.to_record())).collect()
+        Copies::of(up_to(newest_of_two(records), limit, |(_, record)| record.is_empty()))
     }
 }
 
@@ -131,7 +130,9 @@ impl<S> Memtable<S> {
         }
         let generations = self.generations.read();
         let (state, freezes) = (Arc::clone(&generations.state), generations.freezes);
-        MemtablePage { records: generations.records(range, limit), state, freezes }
+        let copies = generations.records(range, limit);
+        drop(generations);
+        MemtablePage { records: copies.decoded(), state, freezes }
     }
 
     /// Most keys are put in order before a scan holds the lock, for which a writer would have to wait.
@@ -252,6 +253,11 @@ impl Generation {
 
 fn whole_key(bytes: &[u8]) -> RecordKey {
     RecordKey::from_bytes(bytes).expect("they are those of a key")
+}
+
+/// The memory that a record's place in the batch of a checkpoint takes.
+fn batch_bytes(key: &RecordKey) -> usize {
+    key.memory_bytes() + size_of::<Option<BatchRecord>>()
 }
 
 /// About how many bytes of memory a decoded record takes with its key.

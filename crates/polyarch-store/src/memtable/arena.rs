@@ -11,11 +11,13 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use polyarch_crdt::Record;
+use polyarch_protocol::RecordKey;
 
-use super::record_footprint;
+use super::{Entry, record_footprint};
 use crate::state::{BatchRecord, StateError, decode, encode};
 
 /// What a piece of memory has room for; a longer cell gets one of its own length.
@@ -167,6 +169,43 @@ impl<'a> Stored<'a> {
             Self::Encoded(bytes) => Some(BatchRecord::Encoded(Cow::Borrowed(bytes))),
             Self::Decoded(record) => Some(BatchRecord::Decoded(Arc::clone(record))),
         }
+    }
+}
+
+/// Records that were taken out under a lock, and are decoded when nobody waits for it any more.
+pub(super) struct Copies {
+    bytes: Vec<u8>,
+    records: Vec<(RecordKey, Copied)>,
+}
+
+enum Copied {
+    Empty,
+    Encoded(Range<usize>),
+    Decoded(Arc<Record>),
+}
+
+impl Copies {
+    pub(super) fn of<'a>(records: impl Iterator<Item = (RecordKey, Stored<'a>)>) -> Self {
+        let mut bytes = Vec::new();
+        let mut copy = |record| match record {
+            Stored::Empty => Copied::Empty,
+            Stored::Encoded(encoded) => {
+                bytes.extend_from_slice(encoded);
+                Copied::Encoded(bytes.len() - encoded.len()..bytes.len())
+            }
+            Stored::Decoded(record) => Copied::Decoded(Arc::clone(record)),
+        };
+        let records = records.map(|(key, record)| (key, copy(record))).collect();
+        Self { bytes, records }
+    }
+
+    pub(super) fn decoded(self) -> Vec<Entry> {
+        let decode = |record| match record {
+            Copied::Empty => Arc::default(),
+            Copied::Encoded(place) => Stored::Encoded(&self.bytes[place]).to_record(),
+            Copied::Decoded(record) => record,
+        };
+        self.records.into_iter().map(|(key, record)| (key, decode(record))).collect()
     }
 }
 

@@ -5,7 +5,7 @@
 //! beside entries, and an entry mostly comes at the end of one. So all are in order at once, and neither the first
 //! reader nor the checkpoint has anything to sort.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use polyarch_crdt::Record;
 use polyarch_protocol::{RecordKey, Settled};
 
 use super::arena::{Arena, Cell, Stored};
-use super::whole_key;
+use super::{batch_bytes, whole_key};
 use crate::forgetting::Extent;
 use crate::state::ScanRange;
 
@@ -26,10 +26,13 @@ const ENTRY_BYTES: usize = 16;
 pub(super) struct SettledEntries {
     /// Its keys are what entries' keys have behind the head of their bundle.
     arena: Arena,
-    /// By their heads. In each the greatest key comes first, which is the oldest entry.
-    bundles: BTreeMap<Box<[u8]>, Vec<Cell>>,
+    /// By their heads. In each the greatest key comes first, which is the oldest entry. Of a member whose stamps stand
+    /// still they come at the other end.
+    bundles: BTreeMap<Box<[u8]>, VecDeque<Cell>>,
     len: usize,
     bundles_bytes: usize,
+    /// What a checkpoint takes for them.
+    batch_bytes: usize,
     /// When they were settled.
     span: Extent,
 }
@@ -44,17 +47,17 @@ impl SettledEntries {
     pub(super) fn insert(&mut self, key: &RecordKey, entry: Arc<Record>) {
         let (head, rest) = parted(key);
         let Some(cells) = self.bundles.get_mut(head) else {
-            self.bundles.insert(head.into(), vec![self.arena.put(rest, None, entry)]);
+            self.bundles.insert(head.into(), [self.arena.put(rest, None, entry)].into());
             self.bundles_bytes += BUNDLE_BYTES + head.len();
             self.span = self.span.united(Extent::of(key));
-            self.len += 1;
+            self.count(key);
             return;
         };
         match search(cells, rest, &self.arena) {
             Ok(at) => cells[at] = self.arena.put(rest, Some(cells[at]), entry),
             Err(at) => {
                 cells.insert(at, self.arena.put(rest, None, entry));
-                self.len += 1;
+                self.count(key);
             }
         }
     }
@@ -85,7 +88,7 @@ impl SettledEntries {
 
     /// With the bytes that they take here, which are a little more than in the state.
     pub(super) fn extent(&self) -> Extent {
-        self.span.with_bytes(self.bytes())
+        self.span.with_bytes(self.bytes() - self.batch_bytes)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -94,11 +97,20 @@ impl SettledEntries {
 
     /// About how many bytes of memory they take.
     pub(super) fn bytes(&self) -> usize {
-        self.arena.bytes() + self.bundles_bytes + self.len * ENTRY_BYTES
+        self.arena.bytes() + self.bundles_bytes + self.len * ENTRY_BYTES + self.batch_bytes
+    }
+
+    fn count(&mut self, key: &RecordKey) {
+        self.len += 1;
+        self.batch_bytes += batch_bytes(key);
     }
 
     /// Those of a bundle, in order.
-    fn entries<'a>(&'a self, head: &'a [u8], cells: &'a [Cell]) -> impl Iterator<Item = (RecordKey, Stored<'a>)> {
+    fn entries<'a>(
+        &'a self,
+        head: &'a [u8],
+        cells: &'a VecDeque<Cell>,
+    ) -> impl Iterator<Item = (RecordKey, Stored<'a>)> {
         let mut key = head.to_vec();
         cells.iter().rev().map(move |cell| {
             key.truncate(head.len());
@@ -113,8 +125,8 @@ fn parted(key: &RecordKey) -> (&[u8], &[u8]) {
     key.as_bytes().split_at(Settled::coarse_key_len(key).unwrap_or(key.as_bytes().len()))
 }
 
-fn search(cells: &[Cell], rest: &[u8], arena: &Arena) -> Result<usize, usize> {
-    match cells.last() {
+fn search(cells: &VecDeque<Cell>, rest: &[u8], arena: &Arena) -> Result<usize, usize> {
+    match cells.back() {
         Some(newest) if rest < arena.key(*newest) => Err(cells.len()),
         _ => cells.binary_search_by(|cell| rest.cmp(arena.key(*cell))),
     }

@@ -12,7 +12,7 @@ use polyarch_crdt::Record;
 use polyarch_protocol::{KeyspaceId, RecordKey};
 
 use super::arena::{Arena, Cell, Stored};
-use super::whole_key;
+use super::{batch_bytes, whole_key};
 use crate::hashing::BuildKeyHasher;
 use crate::state::ScanRange;
 
@@ -28,6 +28,8 @@ pub(super) struct Table {
     /// The first cell of each key, in the order in which they came.
     arrivals: Vec<Cell>,
     order: Arc<Order>,
+    /// What keys take beside their cells.
+    keys_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -54,6 +56,7 @@ impl Table {
             Place::Vacant(place) => {
                 let cell = self.arena.put(key.as_bytes(), None, record);
                 place.insert(Slot { hash, cell });
+                self.keys_bytes += KEY_BYTES + key.memory_bytes() + batch_bytes(key);
                 match key.keyspace() == KeyspaceId::SYSTEM {
                     true => _ = self.order.sorted.write().insert(key.clone()),
                     false => self.arrivals.push(cell),
@@ -71,9 +74,9 @@ impl Table {
         self.slots.len()
     }
 
-    /// About how many bytes of memory it takes, as long as nobody scans.
+    /// About how many bytes of memory it takes, with the copies of its keys that a scan and a checkpoint make.
     pub(super) fn bytes(&self) -> usize {
-        self.arena.bytes() + self.len() * KEY_BYTES
+        self.arena.bytes() + self.keys_bytes
     }
 
     pub(super) fn order(&self) -> &Arc<Order> {
