@@ -10,8 +10,8 @@ use tokio::sync::mpsc;
 /// An answer on its way to a client's stream: the request's number there, and the result.
 pub(crate) type Answer = (u64, Result<Response, Refusal>);
 
-/// Gives each stream its answers together. One that was woken by the first would send a packet for a few of them, its
-/// client would ask for a few, and those would take a sync of their own.
+/// Gives a stream the answers together that follow each other. One that was woken by the first would send a packet for a
+/// few of them, its client would ask for a few, and those would take a sync of their own.
 #[derive(Default)]
 pub(crate) struct Outbox {
     streams: HashMap<u64, mpsc::UnboundedSender<Vec<Answer>>>,

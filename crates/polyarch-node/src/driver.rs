@@ -313,6 +313,8 @@ impl Driver {
             inputs += message.inputs();
             stop |= self.take(message);
         }
+        // What the driver has answered by itself waits for no sync.
+        self.outbox.flush();
         stop
     }
 

@@ -223,6 +223,8 @@ impl Stream {
             Ok(()) => self.serve(&mut requests).await,
             Err(error) => Err(error.into()),
         };
+        // What came before a bad frame is taken, however the bytes were parted on their way.
+        self.send_requests();
         self.service.open_streams.send_modify(|open| *open -= 1);
         let _ = self.service.driver.send(ToDriver::CloseClient(self.number));
         result
