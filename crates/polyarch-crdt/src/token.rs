@@ -54,3 +54,16 @@ fn encoded(dots: &(impl Serialize + ?Sized)) -> Vec<u8> {
     append_encoded(dots, &mut bytes);
     bytes
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Origin;
+
+    #[test]
+    fn the_token_of_a_write_has_that_write_and_what_its_origin_wrote_before() {
+        let dot = Dot::new(Origin::new(3, u32::MAX), 300);
+        let token = SessionToken::from_bytes(&SessionToken::bytes_of_write(dot)).unwrap();
+        assert_eq!((token.seen.seq(dot.origin), token.to_bytes()), (300, SessionToken::bytes_of_write(dot)));
+    }
+}

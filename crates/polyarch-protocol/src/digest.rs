@@ -116,7 +116,7 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// What is no longer is gathered and hashed at one go: to set up a hasher takes longer than that.
+/// Up to so many bytes are gathered and hashed at one go: to set up a hasher takes longer than that.
 const GATHERED_BYTES_MAX: usize = 256;
 
 fn hash(key: &RecordKey, field: &FieldPath, sibling: &Sibling) -> u128 {
