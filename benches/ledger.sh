@@ -1,16 +1,26 @@
 #!/usr/bin/env bash
-# What the conflict ledger costs where every write is in a conflict: the same load on the same program with the ledger and
-# without, in turn, and the ratio of each pair.
+# What the conflict ledger costs where no write is in a conflict, and where every one is: the same load on the same program
+# with the ledger and without, and the ratio of each pair.
 set -euo pipefail
 export LC_ALL=C
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 usage() {
     cat << 'END'
-Usage: benches/ledger.sh [--rounds N] [--seconds S]
+Usage: benches/ledger.sh [--rounds N] [--seconds S] [--together] [LOAD...]
 
   --rounds N    so often each load is measured, with the ledger and without [default: 5]
   --seconds S   so long each run [default: 10]
+  --together    both of a pair run at the same time, and not in turn: a machine that is now faster
+                and now slower is then the same for both, and each has half of it
+
+Loads [default: all]:
+  none          64 clients put at one node
+  hot-3         3 clients put one key, at all nodes
+  hot-16        16 clients put 4 keys
+  hot-48        48 clients put 10 keys; the ledger may keep 64 MiB, so that after half a minute it
+                forgets as much as it notes
+  mv-48         48 clients read 10 keys and replace what they were shown
 
 Builds a polyarch that can leave the ledger out, in a target directory of its own, since nobody is to
 run it for anything else. Needs the Debian package jq. Nothing else should run meanwhile. All data is
@@ -25,6 +35,15 @@ fail() {
 
 rounds=5
 seconds=10
+together=
+chosen=()
+declare -A loads=(
+    [none]='put --clients 64'
+    [hot-3]='hot --clients 3 --keys 1'
+    [hot-16]='hot --clients 16 --keys 4'
+    [hot-48]='hot --clients 48 --keys 10 --set conflicts.ledger_mib_max=64'
+    [mv-48]='mv --clients 48 --keys 10 --at all'
+)
 while [ $# -gt 0 ]; do
     case $1 in
         --rounds | --seconds)
@@ -32,44 +51,60 @@ while [ $# -gt 0 ]; do
             declare "${1#--}=$2"
             shift
             ;;
+        --together) together=1 ;;
         -h | --help)
             usage
             exit
             ;;
-        *) fail "$1 is not known; --help says what is" ;;
+        *)
+            [[ -n $1 && -n ${loads[$1]-} ]] || fail "$1 is not known; --help says what is"
+            chosen+=("$1")
+            ;;
     esac
     shift
 done
+[ ${#chosen[@]} -gt 0 ] || chosen=(none hot-3 hot-16 hot-48 mv-48)
 command -v jq > /dev/null || fail 'apt-get install jq'
 
 target=target/without-ledger
 cargo build --release --features polyarch-node/seeded-bugs --bin polyarch --target-dir "$target"
 
-# cost BUG CLIENTS KEYS: CPU seconds of all nodes for 100,000 writes, and the share that found another value when it came,
+results=$(mktemp -d)
+trap 'rm -r "$results"' EXIT
+
+# measure BUG LOAD: notes CPU seconds of all nodes for 100,000 writes, and the share that found another value when it came,
 # in percent: of writes that are in conflict with each other all but the first.
-cost() {
-    POLYARCH_SEEDED_BUG=$1 "$target/release/polyarch" bench load hot --clients "$2" --keys "$3" --seconds "$seconds" --json \
-        | jq -r '.runs[0] | "\(.cpu_s_per_100k.sum) \(100 * ([.nodes[].conflicts] | add / length) / .operations)"'
+measure() {
+    local load
+    read -ra load <<< "${loads[$2]}"
+    POLYARCH_SEEDED_BUG=$1 "$target/release/polyarch" bench load "${load[@]}" --seconds "$seconds" --json \
+        | jq -r '.runs[0] | "\(.cpu_s_per_100k.sum) \(100 * ([.nodes[].conflicts] | add / length) / .operations)"' \
+            > "$results/$1"
 }
 
-# compare CLIENTS KEYS: each key is written by several clients at once, at all nodes.
+# compare LOAD
 compare() {
-    local round with without share ratio ratios=()
+    local round with without share ratio ratios=() bugs=(none no-ledger)
     for ((round = 1; round <= rounds; round++)); do
-        read -r without _ <<< "$(cost no-ledger "$@")"
-        read -r with share <<< "$(cost none "$@")"
+        # Now the one begins and now the other.
+        measure "${bugs[round % 2]}" "$1" &
+        [ -n "$together" ] || wait $!
+        measure "${bugs[1 - round % 2]}" "$1"
+        [ -z "$together" ] || wait $!
+        read -r without _ < "$results/no-ledger"
+        read -r with share < "$results/none"
         ratio=$(jq -n "100 * ($with / $without - 1)")
         ratios+=("$ratio")
-        printf '| %d, %d | %.0f %% | %.2f | %.2f | %+.0f %% |\n' "$1" "$2" "$share" "$without" "$with" "$ratio"
+        printf '| %s | %.0f %% | %.2f | %.2f | %+.1f %% |\n' "$1" "$share" "$without" "$with" "$ratio"
     done
-    ratio=$(printf '%s\n' "${ratios[@]}" | sort -g | sed -n "$(((rounds + 1) / 2))p")
-    medians+=("$(printf '%d, %d: %+.0f %%' "$1" "$2" "$ratio")")
+    ratio=$(printf '%s\n' "${ratios[@]}" | jq -s 'sort | (.[length / 2 | floor] + .[(length - 1) / 2 | floor]) / 2')
+    medians+=("$(printf '%s: %+.1f %%' "$1" "$ratio")")
 }
 
 medians=()
-printf '| clients, keys | writes that met others | CPU s without the ledger | with it | costs |\n|---|---:|---:|---:|---:|\n'
-compare 3 1
-compare 16 4
-compare 48 10
+printf '| load | writes that met others | CPU s without the ledger | with it | costs |\n|---|---:|---:|---:|---:|\n'
+for name in "${chosen[@]}"; do
+    compare "$name"
+done
 printf '\nThe medians of what it costs:\n'
 printf '%s\n' "${medians[@]}"
