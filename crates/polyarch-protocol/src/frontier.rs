@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use crate::chain::ChainHeads;
 use crate::digest::Digest;
 use crate::keyspace::{KeyspaceId, RecordKey};
-use crate::ledger::{self, Noted};
+use crate::ledger::{self, Noted, is_element};
 use crate::limits::SIBLINGS_TOLD;
 use crate::storage::{Records, StorageError};
 use crate::write_set::{Change, Dependencies, WriteSet};
@@ -83,7 +83,7 @@ impl ContestedField {
         let value = change.effect.value().filter(|_| change.field.is_of_the_application())?;
         let others = siblings.iter().filter(|sibling| sibling.value != *value);
         let others: Vec<(Hlc, Dot)> = others.map(|sibling| (sibling.hlc, sibling.dot)).collect();
-        (!others.is_empty() || !value.is_empty()).then(|| Self {
+        (!others.is_empty() || !is_element(key, value)).then(|| Self {
             key: key.clone(),
             field: change.field.clone(),
             replaces: !change.supersedes.is_empty(),

@@ -200,7 +200,7 @@ pub fn open_entry(key: &RecordKey, record: &Record) -> Option<Record> {
 
 /// Elements of sets have no values, and are in no conflict. They are known by their form: a change is applied also where the
 /// definition of its keyspace has not come.
-fn is_element(key: &RecordKey, value: &[u8]) -> bool {
+pub(crate) fn is_element(key: &RecordKey, value: &[u8]) -> bool {
     value.is_empty() && elements_prefix_len(key.key()).is_some()
 }
 

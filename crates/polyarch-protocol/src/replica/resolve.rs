@@ -63,13 +63,16 @@ impl<S: Storage> Replica<S> {
             let kind = kind.as_str();
             return Err(Refusal::Context(format!("a {kind} takes no context: it goes by what the node holds")));
         }
-        let replaces_all = matches!((kind, writer), (KeyspaceKind::Lww, Writer::Application));
+        let written_as = match writer {
+            Writer::Application => kind,
+            Writer::Reviewer => KeyspaceKind::Mv,
+        };
         match (kind, action) {
             (KeyspaceKind::Lww | KeyspaceKind::Mv, Action::Put(value)) => {
-                changes.push(self.resolve_value(replaces_all, &place, Some(value), &supersede)?);
+                changes.push(self.resolve_value(written_as, &place, Some(value), &supersede)?);
             }
             (KeyspaceKind::Lww | KeyspaceKind::Mv, Action::Delete) => {
-                changes.push(self.resolve_value(replaces_all, &place, None, &supersede)?);
+                changes.push(self.resolve_value(written_as, &place, None, &supersede)?);
             }
             (
                 KeyspaceKind::Doc,
@@ -99,20 +102,20 @@ impl<S: Storage> Replica<S> {
     /// Finds out which siblings of an opaque value a change supersedes.
     fn resolve_value(
         &mut self,
-        replaces_all: bool,
+        kind: KeyspaceKind,
         place: &Place,
         put: Option<Bytes>,
         supersede: &Supersede,
     ) -> Result<Change, Refusal> {
         let record = self.staged(place)?;
         let held: Vec<Dot> = dots(&record, &FieldPath::opaque());
-        let supersedes = match (supersede, replaces_all) {
-            (Supersede::Held, _) | (Supersede::Nothing, true) => held.clone(),
-            (Supersede::Nothing, false) => Vec::new(),
-            (Supersede::Shown(context), _) => {
+        let supersedes = match (supersede, kind) {
+            (Supersede::Held, _) | (Supersede::Nothing, KeyspaceKind::Lww) => held.clone(),
+            (Supersede::Nothing, _) => Vec::new(),
+            (Supersede::Shown(context), kind) => {
                 let shown = self.open_context(context, &place.record_key, self.config.limits.context_dots_max)?;
                 let mut shown = shown.dots(&FieldPath::opaque()).to_vec();
-                if replaces_all {
+                if kind == KeyspaceKind::Lww {
                     shown.extend(&held);
                 }
                 shown
