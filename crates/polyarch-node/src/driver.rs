@@ -45,8 +45,6 @@ use crate::view::{Published, View};
 const GROUP_INPUTS_MAX: usize = 4_096;
 /// How often it is looked at whether log may go.
 const REMOVE_LOG_EVERY: Duration = Duration::from_secs(1);
-/// The same of the conflict ledger, where it takes a checkpoint if some may.
-const REVIEW_LEDGER_EVERY: Duration = Duration::from_secs(600);
 
 /// How often, and how often again, the removal of a state that was replaced is tried while somebody reads it.
 const RETIRED_TRIES: u32 = 600;
@@ -184,7 +182,6 @@ pub(crate) struct Driver {
     synced: Instant,
     /// When it was looked at last whether log may go.
     log_reviewed: Instant,
-    ledger_reviewed: Instant,
     /// Members that the log no longer reaches back to: told once, until they have caught up.
     left_behind: BTreeSet<u32>,
     /// A write or sync failed: nothing is staged, synced or published any more.
@@ -224,7 +221,6 @@ impl Driver {
             checkpoint_after: None,
             synced: Instant::now(),
             log_reviewed: Instant::now(),
-            ledger_reviewed: Instant::now(),
             left_behind: BTreeSet::new(),
             failed: false,
             started: Instant::now(),
@@ -277,11 +273,8 @@ impl Driver {
             self.log_reviewed = Instant::now();
             self.remove_log();
         }
-        if self.ledger_reviewed.elapsed() >= REVIEW_LEDGER_EVERY {
-            self.ledger_reviewed = Instant::now();
-            let now_ms = self.now().wall_ms;
-            self.replica.storage_mut().review_ledger(now_ms);
-        }
+        let now_ms = self.now().wall_ms;
+        self.replica.storage_mut().review_ledger(now_ms);
     }
 
     /// How long to wait for the next message.
@@ -586,9 +579,6 @@ impl Driver {
                 self.checkpoints += 1;
                 self.checkpoint_after = None;
                 info!(position = %summary.position, records = summary.records, "checkpoint");
-                if let Some(before_unix_ms) = summary.forgotten_before_ms {
-                    info!(before_unix_ms, "the conflict ledger is at a bound, and forgets what was settled first");
-                }
             }
             Err(error) => {
                 // Told once and not each second.

@@ -112,6 +112,7 @@ pub(crate) struct Checkpointer<S> {
     frozen: Option<Frozen>,
     log_bytes: u64,
     retry_at_log_bytes: u64,
+    // From the first review on.
     ledger: Option<LedgerWatch>,
 }
 
@@ -137,7 +138,7 @@ impl<S: StateStore> Checkpointer<S> {
     /// Goes on from what the state holds.
     pub(crate) fn new(config: CheckpointConfig, published: Arc<Published<S>>, held: Checkpoint) -> Self {
         Self {
-            ledger: config.ledger.map(LedgerWatch::new),
+            ledger: None,
             config,
             published,
             last: Arc::new(held),
@@ -153,10 +154,13 @@ impl<S: StateStore> Checkpointer<S> {
         self.log_bytes += write_set_bytes as u64;
     }
 
-    /// Makes one due, unless the conflict ledger is known to be within its bounds.
+    /// See [`Store::review_ledger`](crate::Store::review_ledger).
     pub(crate) fn review_ledger(&mut self, now_ms: u64) {
-        if let Some(ledger) = &mut self.ledger {
-            ledger.review(self.published.memtable.settled_extent(), now_ms);
+        let Some(bounds) = self.config.ledger else { return };
+        let ledger = self.ledger.get_or_insert_with(|| LedgerWatch::new(bounds, now_ms));
+        if ledger.review(self.published.memtable.settled_extent(), now_ms) {
+            // One that failed is tried again also where nobody writes.
+            self.retry_at_log_bytes = 0;
         }
     }
 
@@ -293,8 +297,6 @@ pub struct CheckpointSummary {
     pub cleaned: usize,
     /// Records that still hold absorb entries.
     pub absorbing: usize,
-    /// If it shortened the conflict ledger: what was settled before this time goes, in milliseconds since 1970.
-    pub forgotten_before_ms: Option<u64>,
 }
 
 impl<F: Files, S: StateStore> CheckpointJob<F, S> {
@@ -310,19 +312,15 @@ impl<F: Files, S: StateStore> CheckpointJob<F, S> {
     }
 
     fn write(self) -> Result<CheckpointDone, CheckpointError> {
-        let spare_bytes = self.check_room()?;
+        // The log is written meanwhile.
+        let spare_bytes = self.check_room()? / 2;
         let forget = |forgetting: Forgetting| forgetting.run(&*self.state, &self.generation, spare_bytes);
         let forgotten = self.forgetting.map(forget).transpose()?;
         let Batch { entries, absorbing, cleaned } =
             Batch::of(&self.generation, &self.previous, &*self.state, &self.void)?
                 .with_settled(&self.generation, forgotten.as_ref().unwrap_or(&Forgotten::default()));
-        let summary = CheckpointSummary {
-            position: self.position,
-            records: entries.len(),
-            cleaned,
-            absorbing: absorbing.len(),
-            forgotten_before_ms: forgotten.as_ref().and_then(|forgotten| forgotten.before_ms),
-        };
+        let summary =
+            CheckpointSummary { position: self.position, records: entries.len(), cleaned, absorbing: absorbing.len() };
         let (mark_in, provenance) = match self.purpose {
             Purpose::Current(data, _) => (Some(data), Provenance::Log),
             Purpose::Join(provenance) => (None, provenance),
@@ -365,7 +363,7 @@ impl<'a> Batch<'a> {
         state: &impl StateStore,
         void: &AppliedSet,
     ) -> Result<Self, StateError> {
-        let entries = Vec::with_capacity(generation.len());
+        let entries = Vec::with_capacity(generation.len() - generation.settled_len());
         let mut batch = Self { entries, absorbing: previous.absorbing.clone(), cleaned: 0 };
         for (key, record) in generation.records() {
             match record {
@@ -385,6 +383,7 @@ impl<'a> Batch<'a> {
 
     /// With what the ledger gains and loses of settled conflicts. They lie behind all records, and have nothing to absorb.
     fn with_settled(mut self, generation: &'a Generation, forgotten: &Forgotten) -> Self {
+        self.entries.reserve_exact(generation.settled_len() + forgotten.removed.len());
         let kept = generation.settled().filter(|(key, _)| !forgotten.includes(key));
         self.entries.extend(newest_first(kept, forgotten.removed.iter().map(|key| (key.clone(), None))));
         self

@@ -6,16 +6,24 @@
 //! all entries and has the writing thread remove each. That decodes each twice, and holds writes up.)
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use polyarch_protocol::{RecordKey, Settled};
+use tracing::{info, warn};
 
 use crate::memtable::Generation;
 use crate::state::{ScanRange, StateError, StateStore};
 
 /// Bytes of keys that one checkpoint removes at most, for they are in its memory.
 const REMOVED_BYTES_MAX: usize = 16 << 20;
+/// How often a checkpoint is due for the ledger's sake alone at most, unless it goes on with the work of the last.
+const DUE_EVERY_MS: u64 = 600_000;
+/// By which part a bound is exceeded before anything goes: else each new entry would have the whole ledger weighed.
+const SLACK_PARTS: u64 = 16;
+/// Times that are told apart when the ledger is weighed.
+const TIMES_MAX: usize = 1 << 16;
 
 /// How much of the ledger is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +36,7 @@ pub struct LedgerBounds {
 
 impl LedgerBounds {
     /// Since when entries are kept, of so many bytes at each time.
-    fn kept_since_ms(&self, bytes_at_ms: &BTreeMap<u64, u64>, now_ms: Option<u64>) -> Option<u64> {
+    fn kept_since_ms(&self, bytes_at_ms: &BTreeMap<u64, u64>, now_ms: u64) -> Option<u64> {
         let (newest_ms, _) = bytes_at_ms.last_key_value()?;
         let mut bytes = 0;
         let filling = bytes_at_ms.iter().rev().find(|(_, then)| {
@@ -38,9 +46,14 @@ impl LedgerBounds {
         filling.map(|(at_ms, _)| *at_ms).max(self.young_since_ms(*newest_ms, now_ms))
     }
 
+    fn with_slack(self) -> Self {
+        let bytes_max = self.bytes_max.saturating_add(self.bytes_max / SLACK_PARTS);
+        Self { bytes_max, age_max: self.age_max.saturating_add(self.age_max / SLACK_PARTS as u32) }
+    }
+
     /// A clock that jumps ahead makes nothing old: the newest entry says what time it is, at most.
-    fn young_since_ms(&self, newest_ms: u64, now_ms: Option<u64>) -> Option<u64> {
-        now_ms?.min(newest_ms).checked_sub(self.age_max.as_millis().try_into().ok()?)
+    fn young_since_ms(&self, newest_ms: u64, now_ms: u64) -> Option<u64> {
+        now_ms.min(newest_ms).checked_sub(self.age_max.as_millis().try_into().ok()?)
     }
 }
 
@@ -80,25 +93,43 @@ impl Extent {
 pub(crate) struct LedgerWatch {
     bounds: LedgerBounds,
     /// The time of the last review: a store has no clock.
-    now_ms: Option<u64>,
+    now_ms: u64,
+    /// When it asked for a checkpoint last, or else of the first review.
+    asked_ms: u64,
     /// What was kept when it was weighed last; unknown after a start.
     kept: Option<Extent>,
     /// What checkpoints have added since.
     added: Extent,
     unfinished: Option<Sweep>,
+    /// Whether the last sweep was given up.
+    lacked_room: bool,
     /// Whether a checkpoint is due for the ledger's sake.
     is_due: bool,
 }
 
 impl LedgerWatch {
-    pub(crate) fn new(bounds: LedgerBounds) -> Self {
-        Self { bounds, now_ms: None, kept: None, added: Extent::default(), unfinished: None, is_due: false }
+    pub(crate) fn new(bounds: LedgerBounds, now_ms: u64) -> Self {
+        Self {
+            bounds,
+            now_ms,
+            asked_ms: now_ms,
+            kept: None,
+            added: Extent::default(),
+            unfinished: None,
+            lacked_room: false,
+            is_due: false,
+        }
     }
 
-    /// Asks for a checkpoint unless it is known that nothing is to go.
-    pub(crate) fn review(&mut self, in_memory: Extent, now_ms: u64) {
-        self.now_ms = Some(now_ms);
-        self.is_due = self.unfinished.is_some() || self.may_exceed(in_memory);
+    /// Now and then asks for a checkpoint, unless it is known that nothing is to go; says whether it did.
+    pub(crate) fn review(&mut self, in_memory: Extent, now_ms: u64) -> bool {
+        self.now_ms = now_ms;
+        let has_work = self.is_due || self.lacked_room || self.may_exceed(in_memory);
+        let asks = has_work && now_ms.abs_diff(self.asked_ms) >= DUE_EVERY_MS;
+        if asks {
+            (self.is_due, self.asked_ms) = (true, now_ms);
+        }
+        asks
     }
 
     pub(crate) fn is_due(&self) -> bool {
@@ -117,20 +148,23 @@ impl LedgerWatch {
     /// Takes note of a checkpoint of `frozen` that was written.
     pub(crate) fn finish(&mut self, frozen: Extent, forgotten: Option<Forgotten>) {
         self.added = self.added.united(frozen);
-        let Some(Forgotten { kept, unfinished, removed, .. }) = forgotten else { return };
-        if kept.is_some() {
-            (self.kept, self.added) = (kept, Extent::default());
+        let Some(forgotten) = forgotten else { return };
+        forgotten.tell();
+        if forgotten.kept.is_some() {
+            (self.kept, self.added) = (forgotten.kept, Extent::default());
         }
-        // One that had no room to remove anything is not followed at once by another.
-        self.is_due = unfinished.is_some() && !removed.is_empty();
-        self.unfinished = unfinished;
+        self.is_due = forgotten.unfinished.is_some() && !forgotten.lacks_room();
+        // The next one that is asked for weighs anew: the ledger grows meanwhile.
+        self.lacked_room = forgotten.lacks_room();
+        self.unfinished = forgotten.unfinished.filter(|_| self.is_due);
     }
 
     fn may_exceed(&self, in_memory: Extent) -> bool {
         self.kept.is_none_or(|kept| {
             let all = kept.united(self.added).united(in_memory);
-            let young_since_ms = self.bounds.young_since_ms(all.newest_ms, self.now_ms);
-            all.bytes > self.bounds.bytes_max.max(kept.bytes) || young_since_ms.is_some_and(|ms| all.oldest_ms < ms)
+            let bounds = self.bounds.with_slack();
+            let young_since_ms = bounds.young_since_ms(all.newest_ms, self.now_ms);
+            all.bytes > bounds.bytes_max.max(kept.bytes) || young_since_ms.is_some_and(|ms| all.oldest_ms < ms)
         })
     }
 }
@@ -139,7 +173,7 @@ impl LedgerWatch {
 #[derive(Debug)]
 pub(crate) enum Forgetting {
     /// Find out what is to go, and begin to remove it.
-    Weigh { bounds: LedgerBounds, now_ms: Option<u64> },
+    Weigh { bounds: LedgerBounds, now_ms: u64 },
     /// Go on where the last one ended.
     GoOn(Sweep),
 }
@@ -156,29 +190,56 @@ impl Forgetting {
             Self::Weigh { bounds, now_ms } => (bounds, *now_ms),
             Self::GoOn(sweep) => return sweep.run(state, spare_bytes),
         };
-        let mut bytes_at_ms = weigh(state, generation)?;
+        let Weights { mut bytes_at_ms, heaviest_bytes, .. } = Weights::of(state, generation)?;
+        let ledger_bytes = bytes_at_ms.values().sum();
         let before_ms = bounds.kept_since_ms(&bytes_at_ms, now_ms).unwrap_or_default();
         let kept = bytes_at_ms.split_off(&before_ms).into_iter();
         let kept = kept.map(|(at_ms, bytes)| Extent { bytes, oldest_ms: at_ms, newest_ms: at_ms });
         let mut forgotten = match bytes_at_ms.is_empty() {
             true => Forgotten::default(),
-            false => Sweep { before_ms, range: ScanRange::settled() }.run(state, spare_bytes)?,
+            false => Sweep { before_ms, range: ScanRange::settled(), ledger_bytes, heaviest_bytes }
+                .run(state, spare_bytes)?,
         };
         forgotten.kept = Some(kept.fold(Extent::default(), Extent::united));
         Ok(forgotten)
     }
 }
 
-/// Bytes by the time at which they were settled.
-fn weigh(state: &impl StateStore, generation: &Generation) -> Result<BTreeMap<u64, u64>, StateError> {
-    let mut bytes_at_ms = BTreeMap::new();
-    let mut add = |key: RecordKey, bytes: usize| *bytes_at_ms.entry(settled_at_ms(&key)).or_default() += bytes as u64;
-    generation.weigh_settled(&mut add);
-    state.weigh_settled(&ScanRange::settled(), &mut |key, bytes| {
-        add(key, bytes);
-        ControlFlow::Continue(())
-    })?;
-    Ok(bytes_at_ms)
+/// What the ledger weighs.
+struct Weights {
+    /// Bytes by the time at which they were settled, rounded down to a step that grows while there are too many.
+    bytes_at_ms: BTreeMap<u64, u64>,
+    step_ms: u64,
+    heaviest_bytes: u64,
+}
+
+impl Weights {
+    fn new() -> Self {
+        Self { bytes_at_ms: BTreeMap::new(), step_ms: 1, heaviest_bytes: 0 }
+    }
+
+    fn of(state: &impl StateStore, generation: &Generation) -> Result<Self, StateError> {
+        let mut weights = Self::new();
+        generation.weigh_settled(|key, bytes| weights.add(settled_at_ms(&key), bytes as u64));
+        state.weigh_settled(&ScanRange::settled(), &mut |key, bytes| {
+            weights.add(settled_at_ms(&key), bytes as u64);
+            ControlFlow::Continue(())
+        })?;
+        Ok(weights)
+    }
+
+    fn add(&mut self, at_ms: u64, bytes: u64) {
+        self.heaviest_bytes = self.heaviest_bytes.max(bytes);
+        self.count(at_ms, bytes);
+        while self.bytes_at_ms.len() > TIMES_MAX {
+            self.step_ms *= 2;
+            mem::take(&mut self.bytes_at_ms).into_iter().for_each(|(at_ms, bytes)| self.count(at_ms, bytes));
+        }
+    }
+
+    fn count(&mut self, at_ms: u64, bytes: u64) {
+        *self.bytes_at_ms.entry(at_ms - at_ms % self.step_ms).or_default() += bytes;
+    }
 }
 
 /// The removal of all in a part of the state that was settled before some time.
@@ -186,24 +247,29 @@ fn weigh(state: &impl StateStore, generation: &Generation) -> Result<BTreeMap<u6
 pub(crate) struct Sweep {
     before_ms: u64,
     range: ScanRange,
+    /// What the ledger weighed, and the heaviest of its bundles.
+    ledger_bytes: u64,
+    heaviest_bytes: u64,
 }
 
 impl Sweep {
-    /// To remove something a state may write anew what lies beside it, so the disk must have room for all that is passed.
+    /// To remove something a state may write anew what lies before and behind it in its leaf. The disk must have room for that.
     fn run(&self, state: &impl StateStore, spare_bytes: u64) -> Result<Forgotten, StateError> {
         let mut forgotten = Forgotten { before_ms: Some(self.before_ms), ..Forgotten::default() };
-        let (mut written_bytes, mut key_bytes) = (0, 0);
+        let two_leaves_bytes = 2 * state.leaf_len() as u64 * self.heaviest_bytes;
+        let (mut written_bytes, mut passed_bytes, mut key_bytes) = (two_leaves_bytes, 0, 0);
         state.weigh_settled(&self.range, &mut |key, bytes| {
-            let goes = forgotten.includes(&key);
-            written_bytes += if goes { key.as_bytes().len() } else { bytes };
-            if written_bytes as u64 > spare_bytes || key_bytes >= REMOVED_BYTES_MAX {
+            if !forgotten.includes(&key) {
+                passed_bytes += bytes as u64;
+                return ControlFlow::Continue(());
+            }
+            key_bytes += key.memory_bytes();
+            written_bytes += key.as_bytes().len() as u64 + mem::take(&mut passed_bytes).min(two_leaves_bytes);
+            if written_bytes.min(self.ledger_bytes) > spare_bytes || key_bytes > REMOVED_BYTES_MAX {
                 forgotten.unfinished = Some(Self { range: ScanRange::settled().from(key), ..*self });
                 return ControlFlow::Break(());
             }
-            if goes {
-                key_bytes += key.as_bytes().len();
-                forgotten.removed.push(key);
-            }
+            forgotten.removed.push(key);
             ControlFlow::Continue(())
         })?;
         Ok(forgotten)
@@ -214,7 +280,7 @@ impl Sweep {
 #[derive(Debug, Default)]
 pub(crate) struct Forgotten {
     /// Of its generation, all that was settled before this time.
-    pub(crate) before_ms: Option<u64>,
+    before_ms: Option<u64>,
     /// Of the state, what lies under these keys, which are in order.
     pub(crate) removed: Vec<RecordKey>,
     /// What is to stay, if it was weighed.
@@ -223,6 +289,19 @@ pub(crate) struct Forgotten {
 }
 
 impl Forgotten {
+    /// Tells the operator, once the checkpoint is written.
+    fn tell(&self) {
+        let Some(before_unix_ms) = self.before_ms else { return };
+        match self.lacks_room() {
+            true => warn!("the conflict ledger is beyond a bound, and the disk has no room to shorten it; make some"),
+            false => info!(before_unix_ms, "the conflict ledger is at a bound, and forgets what was settled first"),
+        }
+    }
+
+    fn lacks_room(&self) -> bool {
+        self.unfinished.is_some() && self.removed.is_empty()
+    }
+
     /// Whether an entry or bundle goes.
     pub(crate) fn includes(&self, key: &RecordKey) -> bool {
         self.before_ms.is_some_and(|before_ms| settled_at_ms(key) < before_ms)
@@ -239,11 +318,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_sweep_that_found_no_room_is_tried_again_but_not_at_once() {
+        let mut watch = LedgerWatch::new(LedgerBounds { bytes_max: 1, age_max: Duration::MAX }, 0);
+        let sweep = Sweep { before_ms: 1, range: ScanRange::settled(), ledger_bytes: 9, heaviest_bytes: 9 };
+        let nothing = Extent::default();
+        watch.finish(nothing, Some(Forgotten { kept: Some(nothing), unfinished: Some(sweep), ..Forgotten::default() }));
+        assert!(!watch.review(nothing, DUE_EVERY_MS - 1) && watch.forgetting(nothing).is_none());
+        assert!(watch.review(nothing, DUE_EVERY_MS));
+        assert!(matches!(watch.forgetting(nothing), Some(Forgetting::Weigh { .. })));
+    }
+
+    #[test]
+    fn many_times_are_weighed_in_bounded_memory() {
+        let (mut weights, times) = (Weights::new(), 3 * TIMES_MAX as u64);
+        (0..times).for_each(|at_ms| weights.add(at_ms, 1));
+        assert_eq!((weights.step_ms, weights.bytes_at_ms.values().sum()), (4, times));
+        assert!(weights.bytes_at_ms.len() <= TIMES_MAX);
+    }
+
+    #[test]
     fn the_oldest_go_first_and_no_more_than_the_bound_asks() {
         let bytes_at_ms = BTreeMap::from([(10, 100), (20, 100), (30, 100)]);
         let kept_since = |bytes_max: u64, age_max: u64, now_ms: u64| {
-            LedgerBounds { bytes_max, age_max: Duration::from_millis(age_max) }
-                .kept_since_ms(&bytes_at_ms, Some(now_ms))
+            LedgerBounds { bytes_max, age_max: Duration::from_millis(age_max) }.kept_since_ms(&bytes_at_ms, now_ms)
         };
         assert_eq!(kept_since(301, 100, 31), None);
         assert_eq!(kept_since(201, 100, 31), Some(10));

@@ -212,6 +212,10 @@ impl Generation {
         self.settled.weigh(visit);
     }
 
+    pub(crate) fn settled_len(&self) -> usize {
+        self.settled.len()
+    }
+
     pub(crate) fn settled_extent(&self) -> Extent {
         self.settled.extent()
     }

@@ -338,11 +338,11 @@ impl<F: Files, S: StateStore> Store<F, S> {
         }
     }
 
-    /// Makes a checkpoint due that brings the conflict ledger within [`CheckpointConfig::ledger`], unless it is known to
-    /// be; after an open it is not. `now_ms`: milliseconds since 1970. Reads nothing.
+    /// Has checkpoints keep the conflict ledger within [`CheckpointConfig::ledger`]. To be called every second or so, with
+    /// the milliseconds since 1970: it reads nothing, and before the first call nothing is forgotten.
     ///
-    /// Without it nothing goes for its age, and checkpoints that come anyway see to it that the state has about half as
-    /// much again as it may at most, as long as the disk has room to remove the rest.
+    /// Every ten minutes it makes one due if a bound may be exceeded by a sixteenth. Of those that come anyway the first
+    /// sees to it, and then one whenever half of the bound was added.
     pub fn review_ledger(&mut self, now_ms: u64) {
         self.checkpointer.review_ledger(now_ms);
     }

@@ -122,6 +122,10 @@ impl StateStore for DiskState {
         self.0.size()
     }
 
+    fn leaf_len(&self) -> usize {
+        self.0.leaf_len()
+    }
+
     fn flush_bytes(&self) -> u64 {
         self.0.flush_bytes()
     }

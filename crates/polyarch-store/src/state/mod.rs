@@ -153,6 +153,11 @@ pub trait StateStore: Send + Sync + 'static {
     /// When they cannot be counted.
     fn size(&self) -> Result<u64, StateError>;
 
+    /// How many records or bundles it may write anew where one of them changes. Default 0: no others.
+    fn leaf_len(&self) -> usize {
+        0
+    }
+
     /// Bytes of the disk that a batch and its flush may take beside its records. Default 0.
     fn flush_bytes(&self) -> u64 {
         0

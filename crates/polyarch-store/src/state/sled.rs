@@ -198,6 +198,10 @@ impl StateStore for SledState {
         })
     }
 
+    fn leaf_len(&self) -> usize {
+        LEAF_FANOUT
+    }
+
     fn flush_bytes(&self) -> u64 {
         FLUSH_BYTES
     }
