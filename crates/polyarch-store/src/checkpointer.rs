@@ -291,7 +291,7 @@ pub struct CheckpointDone {
 pub struct CheckpointSummary {
     /// The state holds all of the log up to here.
     pub position: LogPosition,
-    /// Records written, and keys removed.
+    /// Records written, and keys removed. A bundle of the ledger is one.
     pub records: usize,
     /// How many of those were written only to remove void absorb entries.
     pub cleaned: usize,
@@ -363,7 +363,7 @@ impl<'a> Batch<'a> {
         state: &impl StateStore,
         void: &AppliedSet,
     ) -> Result<Self, StateError> {
-        let entries = Vec::with_capacity(generation.len() - generation.settled_len());
+        let entries = Vec::with_capacity(generation.batch_len());
         let mut batch = Self { entries, absorbing: previous.absorbing.clone(), cleaned: 0 };
         for (key, record) in generation.records() {
             match record {
@@ -383,7 +383,6 @@ impl<'a> Batch<'a> {
 
     /// With what the ledger gains and loses of settled conflicts. They lie behind all records, and have nothing to absorb.
     fn with_settled(mut self, generation: &'a Generation, forgotten: &Forgotten) -> Self {
-        self.entries.reserve_exact(generation.settled_len() + forgotten.removed.len());
         let kept = generation.settled().filter(|(key, _)| !forgotten.includes(key));
         self.entries.extend(newest_first(kept, forgotten.removed.iter().map(|key| (key.clone(), None))));
         self

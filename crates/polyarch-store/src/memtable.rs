@@ -204,7 +204,7 @@ impl Generation {
 
     /// Settled entries, as a state takes them, in order.
     pub(crate) fn settled(&self) -> impl Iterator<Item = BatchEntry<'_>> {
-        self.settled.iter().map(|(key, entry)| (key, entry.to_batch()))
+        self.settled.batch()
     }
 
     /// As [`StateStore::weigh_settled`](crate::state::StateStore::weigh_settled).
@@ -212,8 +212,9 @@ impl Generation {
         self.settled.weigh(visit);
     }
 
-    pub(crate) fn settled_len(&self) -> usize {
-        self.settled.len()
+    /// How many places records and bundles take in a batch.
+    pub(crate) fn batch_len(&self) -> usize {
+        self.records.len() + self.settled.bundles_len()
     }
 
     pub(crate) fn settled_extent(&self) -> Extent {
@@ -413,6 +414,11 @@ mod tests {
         Settled::late(&of, &FieldPath::opaque(), &any_sibling(1, number.into())).unwrap().0
     }
 
+    fn keys_of((key, record): BatchEntry) -> Vec<RecordKey> {
+        let Some(BatchRecord::Bundle(entries)) = record else { return vec![key] };
+        entries.iter().rev().map(|(rest, _)| whole_key(&[key.as_bytes(), rest].concat())).collect()
+    }
+
     fn any_sibling(len: usize, number: u64) -> Sibling {
         let value = Bytes::from(vec![number as u8; len]);
         Sibling { dot: Dot::new(Origin::new(1, 1), number), hlc: Hlc::new(number, 0), value }
@@ -446,9 +452,9 @@ mod tests {
                     Step::Freeze if !is_frozen => {
                         let frozen = memtable.freeze();
                         model[1] = mem::take(&mut model[0]);
-                        let mut keys: Vec<_> = frozen.records().map(|(key, _)| key).collect();
-                        keys.sort();
-                        keys.extend(frozen.settled().map(|(key, _)| key));
+                        let mut batch: Vec<_> = frozen.records().collect();
+                        batch.sort_by(|one, two| one.0.cmp(&two.0));
+                        let keys: Vec<_> = batch.into_iter().chain(frozen.settled()).flat_map(keys_of).collect();
                         prop_assert!(keys.iter().eq(model[1].keys()) && frozen.len() == keys.len());
                         is_frozen = true;
                     }

@@ -18,7 +18,7 @@ use polyarch_crdt::Record;
 use polyarch_protocol::RecordKey;
 
 use super::{Entry, record_footprint};
-use crate::state::{BatchRecord, StateError, decode, encode};
+use crate::state::{BatchRecord, StateError, decode, encode, encoded};
 
 /// What a piece of memory has room for; a longer cell gets one of its own length.
 const PIECE_BYTES: usize = 64 << 10;
@@ -159,6 +159,15 @@ impl<'a> Stored<'a> {
                 Arc::new(decode(bytes, |what| StateError::Damaged(what.into())).expect("it was encoded here"))
             }
             Self::Decoded(record) => Arc::clone(record),
+        }
+    }
+
+    /// As it lies on a disk.
+    pub(super) fn to_bytes(self) -> Option<Cow<'a, [u8]>> {
+        match self {
+            Self::Empty => None,
+            Self::Encoded(bytes) => Some(bytes.into()),
+            Self::Decoded(record) => Some(encoded(record).into()),
         }
     }
 

@@ -5,7 +5,7 @@
 //! beside entries, and an entry mostly comes at the end of one. So all are in order at once, and neither the first
 //! reader nor the checkpoint has anything to sort.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -15,24 +15,26 @@ use polyarch_protocol::{RecordKey, Settled};
 use super::arena::{Arena, Cell, Stored};
 use super::{batch_bytes, whole_key};
 use crate::forgetting::Extent;
-use crate::state::ScanRange;
+use crate::hashing::BuildKeyHasher;
+use crate::state::{BatchEntry, BatchRecord, BundleEntry, ScanRange};
 
 /// What a bundle takes beside its head, and an entry beside its cell.
-const BUNDLE_BYTES: usize = 96;
-const ENTRY_BYTES: usize = 16;
+const BUNDLE_BYTES: usize = 192;
+const ENTRY_BYTES: usize = 16 + size_of::<BundleEntry>();
 
 /// The entries of one generation.
 #[derive(Debug, Default)]
 pub(super) struct SettledEntries {
     /// Its keys are what entries' keys have behind the head of their bundle.
     arena: Arena,
-    /// By their heads. In each the greatest key comes first, which is the oldest entry. Of a member whose stamps stand
-    /// still they come at the other end.
-    bundles: BTreeMap<Box<[u8]>, VecDeque<Cell>>,
+    /// In each the greatest key comes first, which is the oldest entry. Of a member whose stamps stand still they
+    /// come at the other end.
+    bundles: Vec<VecDeque<Cell>>,
+    /// Their places by their heads: in order, and for whoever looks for one. Heads are long and alike, so dear to compare.
+    ordered: BTreeMap<Arc<[u8]>, usize>,
+    hashed: HashMap<Arc<[u8]>, usize, BuildKeyHasher>,
     len: usize,
     bundles_bytes: usize,
-    /// What a checkpoint takes for them.
-    batch_bytes: usize,
     /// When they were settled.
     span: Extent,
 }
@@ -40,24 +42,19 @@ pub(super) struct SettledEntries {
 impl SettledEntries {
     pub(super) fn get(&self, key: &RecordKey) -> Option<Stored<'_>> {
         let (head, rest) = parted(key);
-        let cells = self.bundles.get(head)?;
+        let cells = &self.bundles[*self.hashed.get(head)?];
         search(cells, rest, &self.arena).ok().map(|at| self.arena.record(cells[at]))
     }
 
     pub(super) fn insert(&mut self, key: &RecordKey, entry: Arc<Record>) {
         let (head, rest) = parted(key);
-        let Some(cells) = self.bundles.get_mut(head) else {
-            self.bundles.insert(head.into(), [self.arena.put(rest, None, entry)].into());
-            self.bundles_bytes += BUNDLE_BYTES + head.len();
-            self.span = self.span.united(Extent::of(key));
-            self.count(key);
-            return;
-        };
+        let at = self.hashed.get(head).copied().unwrap_or_else(|| self.begin_bundle(key, head.into()));
+        let cells = &mut self.bundles[at];
         match search(cells, rest, &self.arena) {
             Ok(at) => cells[at] = self.arena.put(rest, Some(cells[at]), entry),
             Err(at) => {
                 cells.insert(at, self.arena.put(rest, None, entry));
-                self.count(key);
+                self.len += 1;
             }
         }
     }
@@ -68,27 +65,38 @@ impl SettledEntries {
             Bound::Included(key) | Bound::Excluded(key) => parted(key).0,
             Bound::Unbounded => &[],
         };
-        let bundles = self.bundles.range::<[u8], _>((Bound::Included(first), Bound::Unbounded));
-        let entries = bundles.flat_map(|(head, cells)| self.entries(head, cells));
+        let bundles = self.ordered.range::<[u8], _>((Bound::Included(first), Bound::Unbounded));
+        let entries = bundles.flat_map(|(head, at)| self.entries(head, &self.bundles[*at]));
         entries.skip_while(|(key, _)| range.starts_behind(key)).take_while(|(key, _)| range.reaches(key.as_bytes()))
     }
 
-    /// All of them, in order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (RecordKey, Stored<'_>)> {
-        self.bundles.iter().flat_map(|(head, cells)| self.entries(head, cells))
+    /// All bundles, as a state takes them, in order.
+    pub(super) fn batch(&self) -> impl Iterator<Item = BatchEntry<'_>> {
+        self.ordered.iter().map(|(head, at)| {
+            let (head, cells) = (whole_key(head), &self.bundles[*at]);
+            let entry = |cell: &Cell| (self.arena.key(*cell), self.arena.record(*cell).to_bytes());
+            match Settled::coarse_key_len(&head) {
+                Some(_) => (head, Some(BatchRecord::Bundle(cells.iter().map(entry).collect()))),
+                None => (head, self.arena.record(cells[0]).to_batch()),
+            }
+        })
     }
 
     /// Calls `visit` with the head of each bundle, and about how many bytes the state will have of it.
     pub(super) fn weigh(&self, mut visit: impl FnMut(RecordKey, usize)) {
         let bytes = |cell: &Cell| self.arena.key(*cell).len() + self.arena.record(*cell).encoded_bytes();
-        for (head, cells) in &self.bundles {
-            visit(whole_key(head), head.len() + cells.iter().map(bytes).sum::<usize>());
+        for (head, at) in &self.ordered {
+            visit(whole_key(head), head.len() + self.bundles[*at].iter().map(bytes).sum::<usize>());
         }
     }
 
-    /// With the bytes that they take here, which are a little more than in the state.
+    /// With the bytes that they take here, which are more than in the state.
     pub(super) fn extent(&self) -> Extent {
-        self.span.with_bytes(self.bytes() - self.batch_bytes)
+        self.span.with_bytes(self.bytes())
+    }
+
+    pub(super) fn bundles_len(&self) -> usize {
+        self.bundles.len()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -97,12 +105,18 @@ impl SettledEntries {
 
     /// About how many bytes of memory they take.
     pub(super) fn bytes(&self) -> usize {
-        self.arena.bytes() + self.bundles_bytes + self.len * ENTRY_BYTES + self.batch_bytes
+        self.arena.bytes() + self.bundles_bytes + self.len * ENTRY_BYTES
     }
 
-    fn count(&mut self, key: &RecordKey) {
-        self.len += 1;
-        self.batch_bytes += batch_bytes(key);
+    /// That of the entry `key`; returns its place.
+    fn begin_bundle(&mut self, key: &RecordKey, head: Arc<[u8]>) -> usize {
+        let at = self.bundles.len();
+        self.bundles_bytes += BUNDLE_BYTES + head.len() + batch_bytes(key);
+        self.span = self.span.united(Extent::of(key));
+        self.bundles.push(VecDeque::new());
+        self.ordered.insert(Arc::clone(&head), at);
+        self.hashed.insert(head, at);
+        at
     }
 
     /// Those of a bundle, in order.

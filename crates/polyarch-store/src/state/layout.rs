@@ -16,7 +16,7 @@ use serde::de::Deserializer;
 use serde::ser::Serializer;
 use serde::{Deserialize, Serialize};
 
-use super::{BatchEntry, ScanRange, StateError, WeightVisitor};
+use super::{BatchEntry, BatchRecord, ScanRange, StateError, WeightVisitor};
 
 /// Sets the keys of records apart from that of the metadata.
 pub(super) const RECORD_PREFIX: u8 = b'r';
@@ -75,9 +75,16 @@ impl Layout {
             let alike;
             (alike, batch) = batch.split_at(1 + others.iter().take_while(is_alike).count());
             let place = place(head);
-            let value = match rest {
-                None => record.as_ref().map(|record| record.bytes(&mut buffer)),
-                Some(rest) => {
+            let value = match (rest, record) {
+                (None, None) => None,
+                (None, Some(BatchRecord::Encoded(bytes))) => Some(&bytes[..]),
+                (None, Some(BatchRecord::Decoded(record))) => {
+                    buffer.clear();
+                    encode(record, &mut buffer);
+                    Some(&buffer[..])
+                }
+                (None, Some(BatchRecord::Bundle(_))) => unreachable!("a bundle comes under a coarse key"),
+                (Some(rest), _) => {
                     let is_removed_whole = rest.is_empty() && record.is_none() && is_coarse(key);
                     let held = if is_removed_whole { None } else { held(&place)? };
                     let has_some = change_bundle(held.as_ref().map(AsRef::as_ref), alike, head.len(), &mut buffer)?;
@@ -132,7 +139,7 @@ impl Layout {
                 // The key was too long for the backend, so entries of all times lie here.
                 let value = decompressed(value)?;
                 let weight =
-                    |(rest, entry): (Raw<'_>, Raw<'_>)| (whole_key(&head, &rest), rest.0.len() + entry.0.len());
+                    |(rest, entry): (Raw<'_>, Raw<'_>)| (whole_key(&head, &rest.0), rest.0.len() + entry.0.len());
                 let weights = decode_bundle(&value)?.into_iter().map(weight);
                 weights.filter(|(key, _)| !range.starts_behind(key)).try_for_each(|(key, bytes)| visit(key, bytes))
             };
@@ -153,7 +160,7 @@ impl Layout {
             return Ok(false);
         }
         for (rest, value) in decode_bundle(&decompressed(value)?)? {
-            if !page.take(whole_key(&head, &rest), &value.0)? {
+            if !page.take(whole_key(&head, &rest.0), &value.0)? {
                 return Ok(false);
             }
         }
@@ -174,8 +181,8 @@ fn head_at(place: &[u8]) -> Result<RecordKey, StateError> {
     head.ok_or_else(|| StateError::Damaged("a record's key is too short".into()))
 }
 
-fn whole_key(head: &RecordKey, rest: &Raw<'_>) -> RecordKey {
-    RecordKey::from_bytes([head.as_bytes(), &rest.0].concat()).expect("it is longer than its beginning")
+pub(super) fn whole_key(head: &RecordKey, rest: &[u8]) -> RecordKey {
+    RecordKey::from_bytes([head.as_bytes(), rest].concat()).expect("it is longer than its beginning")
 }
 
 /// Whether it is what the keys of settled entries that lie together begin with, and no more.
@@ -217,12 +224,24 @@ fn change_bundle(
 ) -> Result<bool, StateError> {
     let held = held.map(decompressed).transpose()?;
     let mut bundle = held.as_ref().map_or(Ok(Bundle::new()), |held| decode_bundle(held))?;
+    let mut change = |rest, entry: Option<_>| match entry {
+        Some(entry) => _ = bundle.insert(Raw(rest), Raw(entry)),
+        None => _ = bundle.remove(&Raw(rest)),
+    };
     for (key, record) in changes {
-        let rest = Raw(Cow::Borrowed(&key.as_bytes()[head_len..]));
+        let rest = &key.as_bytes()[head_len..];
         match record {
-            Some(record) => bundle.insert(rest, Raw(record.to_bytes())),
-            None => bundle.remove(&rest),
-        };
+            None => change(rest.into(), None),
+            Some(BatchRecord::Encoded(bytes)) => change(rest.into(), Some(Cow::Borrowed(bytes))),
+            Some(BatchRecord::Decoded(record)) => change(rest.into(), Some(encoded(record).into())),
+            Some(BatchRecord::Bundle(entries)) => {
+                for (end, entry) in entries {
+                    // There is a rest where the coarse key is too long for the backend.
+                    let rest = if rest.is_empty() { Cow::Borrowed(*end) } else { [rest, end].concat().into() };
+                    change(rest, entry.as_deref().map(Cow::Borrowed));
+                }
+            }
+        }
     }
     buffer.clear();
     encode(&bundle, buffer);
@@ -273,6 +292,13 @@ impl<'de> Deserialize<'de> for Raw<'de> {
 pub(crate) fn encode(value: &impl Serialize, buffer: &mut Vec<u8>) {
     buffer.push(VERSION);
     append_encoded(value, buffer);
+}
+
+/// What [`encode`] makes of a record.
+pub(crate) fn encoded(record: &Record) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode(record, &mut bytes);
+    bytes
 }
 
 /// Reads what [`encode`] wrote; `damaged` makes an error of what is wrong.

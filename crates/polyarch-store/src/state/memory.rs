@@ -6,7 +6,8 @@ use parking_lot::RwLock;
 use polyarch_crdt::Record;
 use polyarch_protocol::RecordKey;
 
-use super::{BatchEntry, Checkpoint, ScanRange, StateError, StateOpener, StateStore, Succession};
+use super::layout::{decode_record, whole_key};
+use super::{BatchEntry, BatchRecord, Checkpoint, ScanRange, StateError, StateOpener, StateStore, Succession};
 
 /// How many flushed images are kept to roll back to.
 const FLUSHED_MAX: usize = 4;
@@ -186,6 +187,20 @@ impl Image {
     }
 }
 
+fn apply(records: &mut BTreeMap<RecordKey, Arc<Record>>, (key, record): BatchEntry) -> Result<(), StateError> {
+    match record {
+        None => _ = records.remove(&key),
+        Some(BatchRecord::Decoded(record)) => _ = records.insert(key, record),
+        Some(BatchRecord::Encoded(bytes)) => _ = records.insert(key.clone(), Arc::new(decode_record(&key, &bytes)?)),
+        Some(BatchRecord::Bundle(entries)) => {
+            for (rest, entry) in entries {
+                apply(records, (whole_key(&key, rest), entry.map(BatchRecord::Encoded)))?;
+            }
+        }
+    }
+    Ok(())
+}
+
 impl StateStore for MemoryState {
     fn get(&self, key: &RecordKey) -> Result<Option<Record>, StateError> {
         Ok(self.images().read().live.records.get(key).map(|record| Record::clone(record)))
@@ -203,15 +218,7 @@ impl StateStore for MemoryState {
         self.count_write()?;
         let images = self.images();
         let images = &mut *images.write();
-        for (key, record) in batch {
-            match record {
-                Some(record) => {
-                    let record = record.into_record(&key)?;
-                    images.live.records.insert(key, record)
-                }
-                None => images.live.records.remove(&key),
-            };
-        }
+        batch.into_iter().try_for_each(|entry| apply(&mut images.live.records, entry))?;
         images.live.checkpoint = Some(Arc::new(checkpoint.clone()));
         Ok(())
     }

@@ -36,8 +36,7 @@ pub use checkpoint::{Checkpoint, Provenance};
 pub(crate) use directory::{STATE, panic_message};
 pub use directory::{StateDirectory, watched};
 pub use disk::{DiskState, StateBackend, StateConfig};
-use layout::decode_record;
-pub(crate) use layout::{decode, encode};
+pub(crate) use layout::{decode, encode, encoded};
 pub use memory::{MemoryOpener, MemoryState, Rollback};
 
 /// One record of a batch; `None` removes it.
@@ -46,51 +45,20 @@ pub type BatchEntry<'a> = (RecordKey, Option<BatchRecord<'a>>);
 /// Is told a key of the ledger and the bytes under it, and says whether to go on.
 pub type WeightVisitor<'a> = dyn FnMut(RecordKey, usize) -> ControlFlow<()> + 'a;
 
-/// A record on its way into a state.
+/// A record on its way into a state, or several that lie together.
 #[derive(Debug, Clone)]
 pub enum BatchRecord<'a> {
     /// As it is in memory.
     Decoded(Arc<Record>),
     /// As it lies on a disk, alone or in a bundle: a version byte and the record in postcard.
     Encoded(Cow<'a, [u8]>),
+    /// Settled entries of the ledger, under the [coarse key](polyarch_protocol::Settled::coarse_key_len) that theirs begin
+    /// with. Others that the state has there stay.
+    Bundle(Vec<BundleEntry<'a>>),
 }
 
-impl BatchRecord<'_> {
-    /// The record itself.
-    ///
-    /// # Errors
-    /// When the bytes are no record.
-    fn into_record(self, key: &RecordKey) -> Result<Arc<Record>, StateError> {
-        match self {
-            Self::Decoded(record) => Ok(record),
-            Self::Encoded(bytes) => decode_record(key, &bytes).map(Arc::new),
-        }
-    }
-
-    /// Its bytes as they lie on disk.
-    fn to_bytes(&self) -> Cow<'_, [u8]> {
-        match self {
-            Self::Decoded(record) => {
-                let mut bytes = Vec::new();
-                encode(record, &mut bytes);
-                bytes.into()
-            }
-            Self::Encoded(bytes) => Cow::Borrowed(bytes),
-        }
-    }
-
-    /// As [`BatchRecord::to_bytes`]. Where they have to be made the buffer is written over.
-    fn bytes<'a>(&'a self, buffer: &'a mut Vec<u8>) -> &'a [u8] {
-        match self {
-            Self::Decoded(record) => {
-                buffer.clear();
-                encode(record, buffer);
-                buffer
-            }
-            Self::Encoded(bytes) => bytes,
-        }
-    }
-}
+/// The rest of an entry's key, and the entry as in [`BatchRecord::Encoded`]; `None` removes it.
+pub type BundleEntry<'a> = (&'a [u8], Option<Cow<'a, [u8]>>);
 
 impl From<Arc<Record>> for BatchRecord<'_> {
     fn from(record: Arc<Record>) -> Self {
