@@ -7,12 +7,14 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 usage() {
     cat << 'END'
-Usage: benches/ledger.sh [--rounds N] [--seconds S] [--together] [LOAD...]
+Usage: benches/ledger.sh [--rounds N] [--seconds S] [--whole] [LOAD...]
 
   --rounds N    so often each load is measured, with the ledger and without [default: 5]
   --seconds S   so long each run [default: 10]
-  --together    both of a pair run at the same time, and not in turn: a machine that is now faster
-                and now slower is then the same for both, and each has half of it
+  --whole       one runs to its end, and then the other
+
+The two of a pair take turns: each is stopped for half a second while the other has the machine. So
+one that is now faster and now slower is the same for both, and neither slows the other down.
 
 Loads [default: all]:
   none          64 clients put at one node
@@ -23,7 +25,7 @@ Loads [default: all]:
   mv-48         48 clients read 10 keys and replace what they were shown
 
 Builds a polyarch that can leave the ledger out, in a target directory of its own, since nobody is to
-run it for anything else. Needs the Debian package jq. Nothing else should run meanwhile. All data is
+run it for anything else. Needs the Debian packages jq and procps. Nothing else should run meanwhile. All data is
 below TMPDIR for the time of a run: have that on a disk.
 END
 }
@@ -35,7 +37,7 @@ fail() {
 
 rounds=5
 seconds=10
-together=
+whole=
 chosen=()
 declare -A loads=(
     [none]='put --clients 64'
@@ -51,7 +53,7 @@ while [ $# -gt 0 ]; do
             declare "${1#--}=$2"
             shift
             ;;
-        --together) together=1 ;;
+        --whole) whole=1 ;;
         -h | --help)
             usage
             exit
@@ -64,22 +66,70 @@ while [ $# -gt 0 ]; do
     shift
 done
 [ ${#chosen[@]} -gt 0 ] || chosen=(none hot-3 hot-16 hot-48 mv-48)
-command -v jq > /dev/null || fail 'apt-get install jq'
+hash jq pkill 2> /dev/null || fail 'apt-get install jq procps'
 
 target=target/without-ledger
 cargo build --release --features polyarch-node/seeded-bugs --bin polyarch --target-dir "$target"
 
 results=$(mktemp -d)
-trap 'rm -r "$results"' EXIT
+# The runs of a pair that have begun.
+runs=()
 
-# measure BUG LOAD: notes CPU seconds of all nodes for 100,000 writes, and the share that found another value when it came,
-# in percent: of writes that are in conflict with each other all but the first.
-measure() {
+# signal NAME RUN: to a run and its nodes, unless they have ended.
+signal() {
+    pkill "-$1" --parent "$2" || true
+    kill "-$1" "$2" 2> /dev/null || true
+}
+
+cleanup() {
+    local run
+    for run in "${runs[@]}"; do
+        signal CONT "$run"
+        kill "$run" 2> /dev/null || true
+    done
+    wait
+    rm -r "$results"
+}
+trap cleanup EXIT
+
+# begin BUG LOAD SECONDS
+begin() {
     local load
     read -ra load <<< "${loads[$2]}"
-    POLYARCH_SEEDED_BUG=$1 "$target/release/polyarch" bench load "${load[@]}" --seconds "$seconds" --json \
-        | jq -r '.runs[0] | "\(.cpu_s_per_100k.sum) \(100 * ([.nodes[].conflicts] | add / length) / .operations)"' \
-            > "$results/$1"
+    POLYARCH_SEEDED_BUG=$1 "$target/release/polyarch" bench load "${load[@]}" --seconds "$3" --json > "$results/$1" &
+    runs+=($!)
+}
+
+finish() {
+    local run
+    for run in "${runs[@]}"; do
+        signal CONT "$run"
+        wait "$run"
+    done
+    runs=()
+}
+
+# pair BUG BUG LOAD
+pair() {
+    local bug turn
+    for bug in "$1" "$2"; do
+        begin "$bug" "$3" $((whole ? seconds : 2 * seconds))
+        [ -z "$whole" ] || finish
+    done
+    [ -z "$whole" ] || return 0
+    for ((turn = 0; turn < 4 * (seconds + 60); turn++)); do
+        [[ -e /proc/${runs[0]} && -e /proc/${runs[1]} ]] || break
+        signal STOP "${runs[turn % 2]}"
+        signal CONT "${runs[1 - turn % 2]}"
+        sleep 0.5
+    done
+    finish
+}
+
+# figures BUG: CPU seconds of all nodes for 100,000 writes, and the share that found another value when it came, in percent:
+# of writes that are in conflict with each other all but the first.
+figures() {
+    jq -r '.runs[0] | "\(.cpu_s_per_100k.sum) \(100 * ([.nodes[].conflicts] | add / length) / .operations)"' "$results/$1"
 }
 
 # compare LOAD
@@ -87,12 +137,9 @@ compare() {
     local round with without share ratio ratios=() bugs=(none no-ledger)
     for ((round = 1; round <= rounds; round++)); do
         # Now the one begins and now the other.
-        measure "${bugs[round % 2]}" "$1" &
-        [ -n "$together" ] || wait $!
-        measure "${bugs[1 - round % 2]}" "$1"
-        [ -z "$together" ] || wait $!
-        read -r without _ < "$results/no-ledger"
-        read -r with share < "$results/none"
+        pair "${bugs[round % 2]}" "${bugs[1 - round % 2]}" "$1"
+        read -r without _ < <(figures no-ledger)
+        read -r with share < <(figures none)
         ratio=$(jq -n "100 * ($with / $without - 1)")
         ratios+=("$ratio")
         printf '| %s | %.0f %% | %.2f | %.2f | %+.1f %% |\n' "$1" "$share" "$without" "$with" "$ratio"
