@@ -20,7 +20,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use polyarch_client::{Client, ConflictState, ConflictView, Dot, FieldPath, ReviewAction, ReviewRequest};
 
-pub(crate) use self::reading::Reading;
+pub(crate) use self::reading::{Reading, written_by};
 
 use self::list::List;
 use self::resolve::Resolve;
@@ -101,7 +101,7 @@ pub(crate) struct Which {
 }
 
 /// What a key's conflicts are called: `KEYSPACE/KEY`. Neither the name nor the id of a keyspace has a `/`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ConflictId {
     keyspace: String,
     key: Bytes,

@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use polyarch_client::{
-    Action, Error, ExplainedField, Explanation, FieldEdit, FieldPath, KeyspaceKind, Record, ReviewAction, Session,
-    Supersede, Written,
+    Action, Dot, Error, ExplainedField, Explanation, FieldEdit, FieldOutcome, FieldPath, KeyspaceKind, Record,
+    ReviewAction, Session, SiblingView, Supersede, Written,
 };
 use polyarch_crdt::document::{self, DocumentError};
 use serde_json::Value;
@@ -42,15 +42,20 @@ impl<'a> Reading<'a> {
         };
         let is_contested = |field: &ExplainedField| !adds_up && (differs(field) || has_another_shape(field));
         let is_meant = |field: &ExplainedField| only.is_none_or(|only| field.path == *only);
-        self.fields.iter().filter(|field| is_contested(field) && is_meant(field)).collect()
+        self.fields.iter().filter(|field| is_meant(field) && is_contested(field)).collect()
+    }
+
+    /// Whether something is contested that no rule decides.
+    pub(crate) fn is_open(&self) -> bool {
+        self.contested(None).iter().any(|field| !matches!(field.outcome, FieldOutcome::Merged(_)))
     }
 
     /// What somebody begins with who settles a field by hand: the whole document, or else the latest value.
-    pub(crate) fn draft(&self, field: &ExplainedField) -> Vec<u8> {
+    pub(crate) fn draft(&self, values: &[SiblingView]) -> Vec<u8> {
         if self.is_document() {
             return format!("{:#}\n", self.document()).into_bytes();
         }
-        let latest = field.siblings.iter().max_by_key(|sibling| (sibling.hlc, sibling.dot));
+        let latest = values.iter().max_by_key(|sibling| (sibling.hlc, sibling.dot));
         latest.map(|latest| latest.value.to_vec()).unwrap_or_default()
     }
 
@@ -81,6 +86,15 @@ impl<'a> Reading<'a> {
         let supersede = self.record.as_ref().map_or(Supersede::Nothing, Record::shown);
         self.session.review(self.id.review(ReviewAction::Resolve { action, supersede })).await
     }
+}
+
+/// Gives each of these fields the value that a write gave it, if it gave it one.
+pub(crate) fn written_by(dot: Dot, fields: &[&ExplainedField]) -> Vec<FieldEdit> {
+    let edit = |field: &&ExplainedField| {
+        let sibling = field.siblings.iter().find(|sibling| sibling.dot == dot)?;
+        Some(FieldEdit { path: field.path.clone(), put: Some(sibling.value.clone()) })
+    };
+    fields.iter().filter_map(edit).collect()
 }
 
 /// What makes one document of another, and says of these fields again what both say.

@@ -6,10 +6,11 @@ use clap::Args;
 use polyarch_client::{Action, Client, Dot, ExplainedField, FieldEdit, FieldPath, Written};
 use polyarch_crdt::document;
 
-use super::{Reading, Which, parse_field};
+use super::{Reading, Which, parse_field, written_by};
 use crate::commands::print_written;
 use crate::commands::record::value_of;
 use crate::failure::Failure;
+use crate::terminal::note;
 
 /// Settle a conflict: with one of its values, another one, a patch, or by deleting
 #[derive(Debug, Args)]
@@ -65,7 +66,12 @@ impl Resolve {
                 .hint("`polyarch conflicts show` prints what was settled, and `conflicts restore` brings it back"));
         }
         let written = decision.write(&reading, &contested, field).await?;
-        print_written(&written, json)
+        print_written(&written, json)?;
+        // It is written, whether or not this read succeeds.
+        if Reading::of(&session, &id).await.is_ok_and(|after| after.is_open()) {
+            note(&format!("`{id}` is still in conflict; `polyarch conflicts show` says between which values"));
+        }
+        Ok(())
     }
 }
 
@@ -96,11 +102,7 @@ impl Decision {
 
 /// Gives each field the value that a write gave it.
 fn chosen(contested: &[&ExplainedField], dot: Dot) -> Result<Vec<FieldEdit>, Failure> {
-    let edit = |field: &&ExplainedField| {
-        let sibling = field.siblings.iter().find(|sibling| sibling.dot == dot)?;
-        Some(FieldEdit { path: field.path.clone(), put: Some(sibling.value.clone()) })
-    };
-    let edits: Vec<FieldEdit> = contested.iter().filter_map(edit).collect();
+    let edits = written_by(dot, contested);
     match edits.is_empty() {
         true => Err(Failure::not_found(format_args!("no value that is in conflict was written by {dot}"))
             .hint("`polyarch conflicts restore` brings back one that was replaced")),

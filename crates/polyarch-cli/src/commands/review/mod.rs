@@ -3,8 +3,10 @@
 //! Each is claimed while it is shown, so that two people do not decide the same, and read anew before that: what is
 //! written while somebody thinks stays, and is the next review's. Answers are lines, so they can also be piped in.
 
+mod question;
 mod siblings;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, IsTerminal};
 use std::ops::ControlFlow;
@@ -12,13 +14,14 @@ use std::ops::ControlFlow;
 use clap::Args;
 use clap::builder::styling::Style;
 use polyarch_client::{
-    ConflictOrder, ConflictQuery, ConflictState, Error, ExplainedField, FieldEdit, FieldPath, Refusal, ReviewAction,
-    Session,
+    ConflictOrder, ConflictQuery, ConflictState, Error, FieldEdit, FieldPath, Refusal, ReviewAction, Session,
+    SiblingView,
 };
 use tokio::process::Command;
 
+use self::question::Question;
 use self::siblings::compared;
-use crate::commands::conflicts::{ConflictId, Reading};
+use crate::commands::conflicts::{ConflictId, Reading, written_by};
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::signals::{StopSignal, StopSignals};
@@ -56,7 +59,7 @@ impl Review {
                 output: Output::stdout(),
                 stop_signals: StopSignals::listen()?.and_hang_up()?,
                 settled: 0,
-                skipped: 0,
+                skipped: BTreeSet::new(),
                 claimed: 0,
             };
             let ended = desk.review_all(self.keyspace.as_deref()).await;
@@ -71,7 +74,8 @@ struct Desk<'a> {
     output: Output,
     stop_signals: StopSignals,
     settled: u64,
-    skipped: u64,
+    /// Each shape of a document is listed as a conflict, and all are one question.
+    skipped: BTreeSet<(ConflictId, FieldPath)>,
     /// Left to somebody else, who had claimed them.
     claimed: u64,
 }
@@ -132,6 +136,10 @@ impl Desk<'_> {
     }
 
     async fn claim_and_decide(&mut self, id: &ConflictId, path: &FieldPath) -> Result<Course, Failure> {
+        let mut places = path.ancestors().chain([path.as_str()]);
+        if places.any(|place| self.skipped.contains(&(id.clone(), place.into()))) {
+            return Ok(Course::Continue(()));
+        }
         let claim = ReviewAction::Claim { for_ms: CLAIM_MS, takes_over: false };
         match self.session.review(id.review(claim)).await {
             Ok(_) => {}
@@ -149,22 +157,22 @@ impl Desk<'_> {
 
     async fn decide(&mut self, id: &ConflictId, path: &FieldPath) -> Result<Course, Failure> {
         let reading = Reading::of(self.session, id).await?;
-        let contested = reading.contested(Some(path));
-        let Some(field) = contested.first() else {
-            // Somebody was faster.
+        let Some(question) = Question::about(path, reading.contested(None)) else {
+            // Somebody was faster, or it was settled with another shape.
             return Ok(Course::Continue(()));
         };
-        self.show(id, field)?;
-        let mut draft = reading.draft(field);
+        let choices = question.choices();
+        self.show(id, question.path, &choices)?;
+        let mut draft = reading.draft(&choices);
         loop {
-            let edits = match self.ask(field.siblings.len()).await? {
-                Answer::Take(at) => vec![FieldEdit { path: path.clone(), put: Some(field.siblings[at].value.clone()) }],
-                Answer::Edit => match self.edited(&reading, field, &mut draft).await? {
+            let edits = match self.ask(choices.len()).await? {
+                Answer::Take(at) => written_by(choices[at].dot, &question.fields),
+                Answer::Edit => match self.edited(&reading, &question, &mut draft).await? {
                     Some(edits) => edits,
                     None => continue,
                 },
                 Answer::Skip => {
-                    self.skipped += 1;
+                    self.skipped.insert((id.clone(), question.path.clone()));
                     return Ok(Course::Continue(()));
                 }
                 Answer::End(signal) => return Ok(Course::Break(signal)),
@@ -180,14 +188,14 @@ impl Desk<'_> {
         }
     }
 
-    fn show(&mut self, id: &ConflictId, field: &ExplainedField) -> Result<(), Failure> {
+    fn show(&mut self, id: &ConflictId, path: &FieldPath, choices: &[SiblingView]) -> Result<(), Failure> {
         let style = if has_colours(&io::stdout()) { Style::new().bold() } else { Style::new() };
-        let path = match field.path.as_str() {
+        let path = match path.as_str() {
             "" => String::new(),
             path => format!("  {}", escaped(path.as_bytes())),
         };
         self.output.line(format_args!("{style}{id}{path}{style:#}"))?;
-        compared(&field.siblings, columns()).iter().try_for_each(|line| self.output.line(line))
+        compared(choices, columns()).iter().try_for_each(|line| self.output.line(line))
     }
 
     async fn ask(&mut self, values: usize) -> Result<Answer, Failure> {
@@ -214,7 +222,7 @@ impl Desk<'_> {
     async fn edited(
         &mut self,
         reading: &Reading<'_>,
-        field: &ExplainedField,
+        question: &Question<'_>,
         draft: &mut Vec<u8>,
     ) -> Result<Option<Vec<FieldEdit>>, Failure> {
         self.output.flush()?;
@@ -224,7 +232,7 @@ impl Desk<'_> {
             self.output.line("nothing was changed")?;
             return Ok(None);
         }
-        match reading.rewritten(draft, &[field]) {
+        match reading.rewritten(draft, &question.fields) {
             Ok(edits) => Ok(Some(edits)),
             Err(error) => {
                 self.output.line(format_args!("{error}; e goes on with what you wrote"))?;
@@ -238,7 +246,7 @@ impl Desk<'_> {
             0 => String::new(),
             claimed => format!(", {claimed} left to others who had claimed them"),
         };
-        let done = format!("{} settled, {} skipped{left}", self.settled, self.skipped);
+        let done = format!("{} settled, {} skipped{left}", self.settled, self.skipped.len());
         match ended {
             Ok(Course::Break(Some(signal))) => {
                 self.output.line("")?;

@@ -1,0 +1,59 @@
+//! What a person is asked at a time: all that an answer may replace.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use polyarch_client::{Dot, ExplainedField, FieldOutcome, FieldPath, Hlc, SiblingView};
+use polyarch_crdt::{Record, Sibling, document};
+
+use crate::commands::conflicts::written_by;
+
+/// The values of one field and, in a document, those of all other shapes at its place: `/phone` and `/phone/home`. To take
+/// one shape replaces the others, so none is asked for alone.
+pub(super) struct Question<'a> {
+    /// The uppermost of the fields.
+    pub(super) path: &'a FieldPath,
+    pub(super) fields: Vec<&'a ExplainedField>,
+}
+
+impl<'a> Question<'a> {
+    /// The question that a field is part of, out of all that are contested; `None` when it is not among them.
+    pub(super) fn about(path: &FieldPath, mut fields: Vec<&'a ExplainedField>) -> Option<Self> {
+        let own = &fields.iter().find(|field| field.path == *path)?.path;
+        let above = fields.iter().map(|field| &field.path).filter(|above| own.is_below(above));
+        let path = above.min().unwrap_or(own);
+        fields.retain(|field| field.path == *path || field.path.is_below(path));
+        Some(Self { path, fields })
+    }
+
+    /// For each write what is at that place once its values are taken, in order of GTIDs; of equal shapes the first.
+    pub(super) fn choices(&self) -> Vec<SiblingView> {
+        if let [field] = self.fields[..] {
+            return field.siblings.clone();
+        }
+        let siblings = self.fields.iter().flat_map(|field| &field.siblings);
+        let writes: BTreeMap<Dot, Hlc> = siblings.map(|sibling| (sibling.dot, sibling.hlc)).collect();
+        let choice = |(dot, hlc)| Some(SiblingView { dot, hlc, value: self.taking(dot)? });
+        let mut values = BTreeSet::new();
+        writes.into_iter().filter_map(choice).filter(|choice| values.insert(choice.value.clone())).collect()
+    }
+
+    /// The values of one write, beside the fields that they do not exclude.
+    fn taking(&self, dot: Dot) -> Option<Bytes> {
+        let taken = written_by(dot, &self.fields);
+        let mut record = Record::default();
+        for field in &self.fields {
+            if taken.iter().any(|edit| edit.path.is_below(&field.path) || field.path.is_below(&edit.path)) {
+                continue;
+            }
+            let shown = field.siblings.iter().max_by_key(|sibling| (sibling.dot == dot, sibling.hlc, sibling.dot))?;
+            let value = match &field.outcome {
+                FieldOutcome::Merged(value) if shown.dot != dot => value,
+                _ => &shown.value,
+            };
+            record.add_siblings(&field.path, [Sibling { dot: shown.dot, hlc: shown.hlc, value: value.clone() }]);
+        }
+        let shown = document::show(&record, |_, siblings| document::latest(siblings))?;
+        shown.value.pointer(self.path.as_str()).map(document::text)
+    }
+}
