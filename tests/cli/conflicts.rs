@@ -18,6 +18,8 @@ fn what_was_written_apart_is_listed_brought_back_and_settled() {
     claims_that_were_made_apart_are_both_shown(&cluster);
     a_conflict_is_resolved_and_a_new_write_opens_it_again(&cluster);
     a_review_takes_its_answers_line_by_line(&cluster);
+    two_who_decide_apart_for_the_same_leave_one_value(&cluster);
+    a_review_shows_all_shapes_of_a_field_together(&cluster);
     what_would_deceive_a_reader_is_printed_and_typed_escaped(&cluster);
     the_whole_ledger_can_be_exported(&cluster);
 }
@@ -143,6 +145,37 @@ fn a_review_takes_its_answers_line_by_line(cluster: &Cluster) {
     assert_eq!(review(cluster, "true", "").ok().text(), "0 settled, 0 skipped\n");
 }
 
+fn two_who_decide_apart_for_the_same_leave_one_value(cluster: &Cluster) {
+    cluster.polyarch(["put", "carts", "ada", "dates", "--nothing-seen", "--node", &cluster.address(1)]).ok();
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    cluster.cut(1, 2);
+    for at in [1, 2] {
+        conflicts(cluster, at, &["resolve", "carts/ada", "--value", "dates"]).ok();
+    }
+    cluster.mend(1, 2);
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    assert_eq!(shown_by_both(cluster, "carts", "ada"), "dates");
+    assert_eq!(cluster.polyarch(["scan", "carts"]).ok().text(), "ada\tdates\n");
+}
+
+fn a_review_shows_all_shapes_of_a_field_together(cluster: &Cluster) {
+    for key in ["bob", "eve"] {
+        for document in [r#"{"phone": "none"}"#, r#"{"phone": {"home": 1}}"#, r#"{"phone": {"work": 2}}"#] {
+            cluster.polyarch(["put", "profiles", key, document, "--nothing-seen", "--node", &cluster.address(1)]).ok();
+        }
+    }
+    conflicts(cluster, 1, &["resolve", "profiles/bob", "--patch", r#"{"name": "Bob"}"#]).ok().says("still in conflict");
+    let skipped = review(cluster, "true", "s\ns\n").ok().text();
+    assert!(skipped.starts_with("profiles/bob  /phone\n1   value  \"none\"\n"), "{skipped}");
+    assert_eq!(skipped.matches("\n2   value  {\"home\":1,\"work\":2}\n").count(), 2, "{skipped}");
+    assert!(skipped.contains("take 1 to 2,") && skipped.ends_with("\n0 settled, 2 skipped\n"), "{skipped}");
+    let settled = review(cluster, "true", "1\n2\n").ok().text();
+    assert!(settled.ends_with("\n2 settled, 0 skipped\n"), "{settled}");
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    assert_eq!(shown_by_both(cluster, "profiles", "bob"), r#"{"name":"Bob","phone":"none"}"#);
+    assert_eq!(shown_by_both(cluster, "profiles", "eve"), r#"{"phone":{"home":1,"work":2}}"#);
+}
+
 fn what_would_deceive_a_reader_is_printed_and_typed_escaped(cluster: &Cluster) {
     for value in ["one\u{1b}[31m", "\u{202e}two"] {
         let put = ["put", "carts", "tab\tand \u{202e}back", value, "--nothing-seen", "--node", &cluster.address(1)];
@@ -173,7 +206,7 @@ fn conflicts(cluster: &Cluster, at: u32, arguments: &[&str]) -> Finished {
 fn review(cluster: &Cluster, editor: &str, answers: &str) -> Finished {
     let mut command = command();
     command.env("POLYARCH_PROFILE", cluster.profile()).env("EDITOR", editor);
-    command.args(["review", "--keyspace", "carts", "--node", &cluster.address(1)]);
+    command.args(["review", "--node", &cluster.address(1)]);
     finish(command, answers.as_bytes())
 }
 

@@ -25,17 +25,15 @@ impl Record {
         self.view.siblings.iter().map(|sibling| &sibling.value)
     }
 
-    /// The value, if there is exactly one; `None` when concurrent writes left several.
+    /// The value, if all siblings have the same; `None` when concurrent writes left different ones.
     pub fn value(&self) -> Option<&Bytes> {
-        match self.siblings() {
-            [only] => Some(&only.value),
-            _ => None,
-        }
+        let mut values = self.values();
+        values.next().filter(|first| values.all(|value| value == *first))
     }
 
-    /// Whether concurrent writes left several values.
+    /// Whether concurrent writes left different values. Equal ones are benign.
     pub fn is_conflict(&self) -> bool {
-        self.siblings().len() > 1
+        self.value().is_none()
     }
 
     /// What was shown, for the next write of this key; opaque. `None` if the node could not issue one: it does not hold

@@ -1,5 +1,6 @@
 //! `polyarch get`, `put`, `delete` and `scan`: records one by one, and in order.
 
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -18,8 +19,8 @@ use crate::terminal::{Output, escaped, note, read_stdin};
 /// Print the value of a key
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Without --json: the value's bytes and nothing else. If concurrent writes left several, each ends
-                with a newline.
+Without --json: the value's bytes and nothing else. If concurrent writes left different ones, each
+                ends with a newline.
 With --json:    {\"key\", \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}], \"context\", \"token\"}
                 Keys and values that are not UTF-8 are \"key_base64\" and \"value_base64\".
 A key that is not there: exit status 1; with --json no siblings, and a context of null.
@@ -93,8 +94,8 @@ pub(crate) struct Delete {
 /// Print the keys of a keyspace in order, with their values
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Without --json: a line KEY<TAB>VALUE for each sibling; control characters and what is not UTF-8
-                are escaped.
+Without --json: a line KEY<TAB>VALUE for each key, and for each value of a conflict; control
+                characters and what is not UTF-8 are escaped.
 With --json:    a line for each key, as `polyarch get --json` prints it.
 
 Example:
@@ -181,7 +182,7 @@ fn print_values(record: &Record, output: &mut Output) -> Result<(), Failure> {
     if let Some(value) = record.value() {
         return output.bytes(value);
     }
-    for value in record.values() {
+    for value in different_values(record) {
         output.bytes(value)?;
         output.bytes(b"\n")?;
     }
@@ -189,9 +190,9 @@ fn print_values(record: &Record, output: &mut Output) -> Result<(), Failure> {
         // The elements of a set: nobody has to settle them.
         return Ok(());
     }
-    let siblings = record.siblings().len();
+    let values = different_values(record).count();
     note(&format!(
-        "{siblings} values were written concurrently; --json shows their origins, and the context to settle them"
+        "{values} values were written concurrently; --json shows their origins, and the context to settle them"
     ));
     Ok(())
 }
@@ -245,7 +246,13 @@ impl ScanCommand {
 
 fn print_record(key: &[u8], record: &Record, output: &mut Output) -> Result<(), Failure> {
     let key = escaped(key);
-    record.values().try_for_each(|value| output.line(format_args!("{key}\t{}", escaped(value))))
+    different_values(record).try_for_each(|value| output.line(format_args!("{key}\t{}", escaped(value))))
+}
+
+/// Of equal siblings the first.
+fn different_values(record: &Record) -> impl Iterator<Item = &[u8]> {
+    let mut seen = BTreeSet::new();
+    record.values().map(|value| &value[..]).filter(move |value| seen.insert(*value))
 }
 
 pub(super) fn value_of(argument: &OsStr) -> Result<Vec<u8>, Failure> {
