@@ -4,12 +4,12 @@
 //! runs anywhere and leaves nothing behind.
 
 use std::error::Error;
-use std::net::TcpListener;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use polyarch::node::{NodeBuilder, init, join};
 use polyarch::{Client, Node, NodeAddress, NodeConfig, Profile, StatusView};
+use polyarch_cli::ReservedPorts;
 use tempfile::TempDir;
 
 /// What went wrong, in words.
@@ -26,11 +26,11 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Founds a cluster and lets the other nodes join it. `program` is a node as this program ships it, with its merge
     /// rules.
-    pub(crate) async fn start(nodes: u16, program: NodeBuilder) -> Result<Self, Anything> {
+    pub(crate) async fn start(nodes: u32, program: NodeBuilder) -> Result<Self, Anything> {
         let directory = tempfile::tempdir()?;
-        let base_port = free_ports(nodes)?;
+        let ports = ReservedPorts::reserve(nodes)?;
         // As on the command line: `polyarch certs dev` writes certificates, and a configuration for each node.
-        let (count, port) = (nodes.to_string(), base_port.to_string());
+        let (count, port) = (nodes.to_string(), ports.base().to_string());
         let arguments = ["polyarch", "certs", "dev", "--quiet", "--nodes", &count, "--base-port", &port, "--dir"];
         let arguments = arguments.map(Into::into).into_iter().chain([directory.path().into()]);
         if polyarch_cli::run(arguments) != ExitCode::SUCCESS {
@@ -45,7 +45,7 @@ impl Cluster {
             }
             started.push(program.clone().start(&config)?);
         }
-        let addresses = (base_port..base_port + nodes).map(|port| format!("127.0.0.1:{port}").parse());
+        let addresses = (1..=nodes).map(|server_id| ports.address(server_id).to_string().parse());
         let addresses = addresses.collect::<Result<_, _>>()?;
         let client = Client::connect(Profile::load(directory.path().join("client.toml"))?)?;
         Ok(Self { nodes: started, addresses, client, _directory: directory })
@@ -103,17 +103,4 @@ impl Cluster {
             node.stop().await;
         }
     }
-}
-
-/// The first of so many ports in a row that nobody listens on.
-fn free_ports(ports: u16) -> Result<u16, Anything> {
-    for port in (20_000..60_000).step_by(97).skip(std::process::id() as usize % 300) {
-        let is_free = |port: u16| {
-            TcpListener::bind(("127.0.0.1", port)).is_ok() && std::net::UdpSocket::bind(("127.0.0.1", port)).is_ok()
-        };
-        if (port..port + ports).all(is_free) {
-            return Ok(port);
-        }
-    }
-    Err(format!("no {ports} ports in a row are free").into())
 }

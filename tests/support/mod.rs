@@ -19,7 +19,6 @@
 pub(crate) mod clock;
 pub(crate) mod disk;
 pub(crate) mod ledger;
-mod ports;
 pub(crate) mod writers;
 
 use std::ffi::OsStr;
@@ -31,8 +30,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use polyarch_cli::ReservedPorts;
 use polyarch_client::{Client, Profile};
-use ports::ReservedPorts;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -110,7 +109,8 @@ impl Cluster {
 
     fn prepare_of(binary: &Path, nodes: u32) -> Self {
         let directory = TempDir::with_prefix("polyarch-test-").expect("a temporary directory can be made");
-        let ports = ReservedPorts::reserve(nodes);
+        // One more, which is left unused.
+        let ports = ReservedPorts::reserve(nodes + 1).expect("there are free ports");
         let (count, base_port) = (nodes.to_string(), ports.base().to_string());
         let mut command = command_of(binary);
         command.args(["certs", "dev", "--nodes", &count, "--base-port", &base_port, "--dir"]).arg(directory.path());

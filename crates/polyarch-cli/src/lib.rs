@@ -11,6 +11,7 @@
 //! - `commands`: one file for each family of commands.
 //! - `demo`: the play for first-time visitors.
 //! - `local_cluster`: real node processes on this machine, for the demo and the benchmark.
+//! - `ports`: where the nodes of such a cluster listen.
 //! - `connection`: from profile and flags to a client.
 //! - `roll_call`: asking every member, not only one that answers.
 //! - `waiting`: for what nodes are about to come to.
@@ -40,6 +41,7 @@ mod failure;
 mod json;
 mod local_cluster;
 mod logging;
+mod ports;
 mod roll_call;
 mod signals;
 mod terminal;
@@ -54,6 +56,7 @@ use polyarch_node::{Node, NodeBuilder};
 
 use crate::arguments::Arguments;
 pub use crate::json::{BatchChange, ImportRecord, ImportValue};
+pub use crate::ports::ReservedPorts;
 
 /// Runs the command that this process was given.
 pub fn main() -> ExitCode {

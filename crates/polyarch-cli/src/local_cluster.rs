@@ -2,7 +2,6 @@
 //!
 //! Its nodes are this very executable, started with `serve`; they end when the cluster is dropped.
 
-use std::net::{Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -14,6 +13,7 @@ use tokio::time::timeout;
 use toml::{Table, Value};
 
 use crate::failure::Failure;
+use crate::ports::ReservedPorts;
 use crate::waiting::wait_until_equal;
 
 /// How long one node may take to start.
@@ -29,7 +29,7 @@ const LAST_LINES: usize = 3;
 #[derive(Debug)]
 pub(crate) struct LocalCluster {
     directory: PathBuf,
-    base_port: u16,
+    ports: ReservedPorts,
     nodes: Vec<LocalNode>,
 }
 
@@ -53,10 +53,10 @@ impl LocalCluster {
 
     /// The same, but nothing is started yet: see [`LocalCluster::grow`].
     pub(crate) async fn prepare(directory: &Path, nodes_max: u32, settings: &Table) -> Result<Self, Failure> {
-        let base_port = free_ports(nodes_max)?;
-        let (count, port) = (nodes_max.to_string(), base_port.to_string());
+        let ports = ReservedPorts::reserve(nodes_max).map_err(|error| Failure::system("reserve ports", &error))?;
+        let (count, port) = (nodes_max.to_string(), ports.base().to_string());
         run(&["certs", "dev", "--nodes", &count, "--base-port", &port, "--dir"], directory).await?;
-        let cluster = Self { directory: directory.to_owned(), base_port, nodes: Vec::new() };
+        let cluster = Self { directory: directory.to_owned(), ports, nodes: Vec::new() };
         (1..=nodes_max).try_for_each(|server_id| set(&cluster.config(server_id), settings))?;
         Ok(cluster)
     }
@@ -66,8 +66,7 @@ impl LocalCluster {
         let server_id = self.nodes.len() as u32 + 1;
         let config = self.config(server_id);
         run(&[if server_id == 1 { "init" } else { "join" }, "--config"], &config).await?;
-        let address = format!("{}:{}", Ipv4Addr::LOCALHOST, self.base_port + server_id as u16 - 1);
-        let address = address.parse().map_err(Failure::refused)?;
+        let address = self.ports.address(server_id).to_string().parse().map_err(Failure::refused)?;
         let child = serve(&config, &self.log(server_id)).await?;
         self.nodes.push(LocalNode { server_id, address, child });
         Ok(())
@@ -265,18 +264,4 @@ pub(crate) fn united(settings: impl IntoIterator<Item = Table>) -> Table {
         }
     }
     all
-}
-
-/// The first of so many UDP ports in a row that nobody uses.
-fn free_ports(count: u32) -> Result<u16, Failure> {
-    for _ in 0..100 {
-        let first = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|socket| socket.local_addr());
-        let first = first.map_err(|error| Failure::system("bind a port", &error))?.port();
-        let Some(last) = first.checked_add(count as u16) else { continue };
-        let bound: Vec<_> = (first..last).map(|port| UdpSocket::bind((Ipv4Addr::LOCALHOST, port))).collect();
-        if bound.iter().all(Result::is_ok) {
-            return Ok(first);
-        }
-    }
-    Err(Failure::refused("there are not enough free ports in a row"))
 }
