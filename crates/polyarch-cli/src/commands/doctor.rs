@@ -145,7 +145,7 @@ pub(crate) fn to_do(rate: &ConflictRateView) -> Vec<String> {
         )
     };
     let any_rule = || (rate.kind == KeyspaceKind::Doc).then(|| rule("/FIELD"));
-    let of_a_key = || one_node("all writes of one key");
+    let of_a_key = || one_node("all writes of one key (or of the whole keyspace: a single master)");
     match &rate.cause {
         ConflictCause::HotKey(HotKey { key, .. }) => {
             let of_it = one_node(&format!("all writes of `{}`", escaped(key)));

@@ -9,7 +9,9 @@
 //! Counted is what is applied here, when it is applied. So a member that comes back after a day brings the conflicts of
 //! that day at once.
 
-use polyarch_crdt::Dot;
+use std::collections::BTreeMap;
+
+use polyarch_crdt::{AppliedSet, Dot, Origin};
 
 use super::conflict_cause::{Clues, ContextFault, Evidence, SkewedClocks};
 use super::{Now, Replica};
@@ -38,6 +40,9 @@ pub(super) struct ConflictRates {
     began_ms: u64,
     /// Whether the client whose write is made gave the context of a read.
     pub(super) gives_context: bool,
+    /// Of each other member, the origin that wrote last and what its write sets depended on. Without what a base holds, and
+    /// what they named before this process began.
+    writers: BTreeMap<u32, (Origin, AppliedSet)>,
 }
 
 #[derive(Debug)]
@@ -64,6 +69,10 @@ impl<S: Storage> Replica<S> {
     /// Counts what a write set changed, and what of that is in conflict.
     pub(super) fn count_writes(&mut self, write_set: &WriteSet, contested: &[ContestedField]) {
         self.conflict_rates.count(&write_set.changes);
+        let server_id = write_set.dot.origin.server_id;
+        if server_id != self.config.server_id && self.catalog.member(server_id).is_some() {
+            self.conflict_rates.note_dependencies(write_set);
+        }
         for field in contested {
             if field.others.is_empty() {
                 self.conflict_rates.note_benign(field.key.keyspace());
@@ -98,16 +107,19 @@ impl<S: Storage> Replica<S> {
 
     /// What was wrong with the context of a write, if its own node held a value that it did not replace.
     ///
-    /// Of another member that is certain when it said that it had the value, and not yet this write: so it made the write
-    /// later. The value was live there, or what replaced it would have come here first.
+    /// Another member held it if the write depends on it, or if it said that it had the value and not yet this write. The
+    /// value was live there, or what replaced it would have come here first.
     fn context_fault(&self, writer: Dot, field: &ContestedField) -> Option<ContextFault> {
         if self.epoch.as_ref().is_some_and(|epoch| epoch.origin == writer.origin) {
             let is_stale = self.conflict_rates.gives_context;
             return Some(if is_stale { ContextFault::Stale } else { ContextFault::Missing });
         }
-        let (_, session) = self.established().find(|(_, session)| session.server_id == writer.origin.server_id)?;
-        let had = &session.heartbeat.as_ref()?.applied;
-        let held = had.seq(writer.origin) < writer.seq && field.others.iter().any(|(_, other)| had.includes(*other));
+        let session = self.established().find(|(_, session)| session.server_id == writer.origin.server_id);
+        let said = session.and_then(|(_, session)| session.heartbeat.as_ref()).map(|heartbeat| &heartbeat.applied);
+        let said = said.filter(|said| !said.includes(writer));
+        let held = field.others.iter().any(|(_, other)| {
+            self.conflict_rates.had_applied(writer.origin, *other) || said.is_some_and(|said| said.includes(*other))
+        });
         // A node leaves out of a write what a context names and is gone, so one that replaces nothing may have had one.
         held.then_some(if field.replaces { ContextFault::Stale } else { ContextFault::Either })
     }
@@ -133,7 +145,21 @@ impl<S: Storage> Replica<S> {
 
 impl ConflictRates {
     pub(super) fn new(now: Now) -> Self {
-        Self { keyspaces: Vec::new(), latest: 0, began_ms: now.mono_ms, gives_context: false }
+        Self { keyspaces: Vec::new(), latest: 0, began_ms: now.mono_ms, gives_context: false, writers: BTreeMap::new() }
+    }
+
+    fn note_dependencies(&mut self, write_set: &WriteSet) {
+        let (origin, dependencies) = (write_set.dot.origin, write_set.dependencies.applied());
+        match self.writers.get_mut(&origin.server_id) {
+            Some((known, applied)) if *known == origin => applied.join(dependencies),
+            _ => _ = self.writers.insert(origin.server_id, (origin, dependencies.clone())),
+        }
+    }
+
+    /// Whether an origin is known to have applied an earlier write set when it made the last that was applied here.
+    fn had_applied(&self, origin: Origin, earlier: Dot) -> bool {
+        let writer = self.writers.get(&origin.server_id);
+        earlier.origin == origin || writer.is_some_and(|(known, applied)| *known == origin && applied.includes(earlier))
     }
 
     /// On the way of every write.

@@ -8,7 +8,7 @@ use polyarch_protocol::edit::{Action, Edit, EditRequest};
 use polyarch_protocol::peer::PeerMessage;
 use polyarch_protocol::{Event, Input};
 
-use crate::support::{Node, change, foreign, heartbeat};
+use crate::support::{Cluster, Node, change, foreign, heartbeat};
 
 /// The only process of member 11, which the tests play on link 1.
 const THEIRS: Origin = Origin::new(11, 9);
@@ -158,6 +158,22 @@ fn of_another_members_client_it_is_known_that_it_did_not_say_what_its_node_held(
     }
     let rate = rate(&mut node, "m");
     assert_eq!((rate.minute.conflicts, rate.cause), (20, ConflictCause::WithoutOrStaleContext { conflicts: 19 }));
+}
+
+#[test]
+fn what_another_member_held_is_known_by_its_writes_before_any_heartbeat_says_it() {
+    let mut cluster = Cluster::of(3);
+    cluster.live_ms(2_000);
+    // No time passes. Of the blind writes only the first names what its node had, and the last meets one of that node.
+    for (at, value, keys) in [(0, "first", 0..12), (1, "blind", 0..13), (1, "again", 12..13)] {
+        for key in keys {
+            cluster.nodes[at].put_over(&format!("k{key}"), value, Supersede::Nothing).expect("it is writable");
+        }
+        cluster.settle();
+    }
+    for at in [0, 2] {
+        assert_eq!(rate(&mut cluster.nodes[at], "m").cause, ConflictCause::WithoutOrStaleContext { conflicts: 13 });
+    }
 }
 
 #[test]
