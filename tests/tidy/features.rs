@@ -72,14 +72,14 @@ fn the_binary_as_cargo_resolves_it_has_none_of_it() {
 }
 
 #[test]
-fn the_binary_has_a_second_backend_for_the_state_only_where_it_is_asked_for() {
+fn the_binary_has_a_second_backend_for_the_state_unless_it_is_left_out() {
     let has_fjall = |features: &[&str]| {
         let mut tree = cargo("tree");
         tree.args(["-p", "polyarch", "-e", "normal,build", "--prefix", "none"]).args(features);
         output(&mut tree).lines().any(|line| line.starts_with("fjall v"))
     };
-    assert!(!has_fjall(&[]));
-    assert!(has_fjall(&["--features", "fjall"]));
+    assert!(has_fjall(&[]));
+    assert!(!has_fjall(&["--no-default-features", "--features", "cli"]));
 }
 
 #[test]
