@@ -7,8 +7,8 @@
 use std::error::Error;
 use std::fs;
 use std::hint::black_box;
-use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::io::{self, BufWriter, Read};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -47,7 +47,21 @@ fn main() -> Outcome<()> {
     for ((what, sled), (_, fjall)) in sled?.iter().zip(&fjall?) {
         println!("| {what} | {sled} | {fjall} |");
     }
+    let micros = least_read_micros(records, directory.path())?;
+    println!("\nThe least that a read costs which is not served from the process's memory: {micros:.1} µs");
     Ok(())
+}
+
+/// One call that reads a value from a known place of a file that has nothing but values, all in the page cache.
+fn least_read_micros(records: u64, directory: &Path) -> io::Result<f64> {
+    let mut file = tempfile::tempfile_in(directory)?;
+    io::copy(&mut io::repeat(1).take(records * VALUE_BYTES as u64), &mut BufWriter::with_capacity(1 << 20, &mut file))?;
+    file.sync_data()?;
+    let (start, mut value) = (Instant::now(), [0; VALUE_BYTES]);
+    for number in 0..GETS {
+        file.read_exact_at(&mut value, scattered(number, records) * VALUE_BYTES as u64)?;
+    }
+    Ok(start.elapsed().as_secs_f64() * 1e6 / GETS as f64)
 }
 
 /// What a process prints that measures one backend: what, and how much.
