@@ -264,7 +264,9 @@ impl Noted<'_> {
         if is_of_a_conflict {
             self.note_settled(records)?;
         }
-        if let Some(replaced) = records.ledger() {
+        if let Some(replaced) = records.ledger()
+            && replaced.is_wanted(self.write_set.hlc, is_of_a_conflict)
+        {
             self.outcome.dropped.iter().for_each(|value| replaced.remember(self.key, &self.change.field, value));
         }
         Ok(is_of_a_conflict)

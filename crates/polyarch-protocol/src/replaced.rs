@@ -11,16 +11,26 @@ const VALUES_MIN: usize = 128;
 const BYTES_MIN: usize = 1 << 20;
 /// A longer value is not copied.
 const COPIED_BYTES_MAX: usize = 512;
+/// So many changes without a conflict within so long a time begin a rest, or let it go on.
+const CALM_CHANGES: u32 = 4_096;
+const CALM_MS: u64 = 1_000;
 
 /// The last values that were replaced, in memory: a write that settles one of them may be on its way.
 ///
 /// Each write pays for this, also where nothing conflicts. So short values are copied, one behind the other, and are
 /// forgotten many at once. (Rejected: a queue of the values themselves. Their memory is freed late, and is then cold for
 /// whoever gets it next.)
+///
+/// Where thousands of changes a second come and none is of a conflict, it rests: a value would be forgotten within 60 ms,
+/// and is in the log. The first conflict ends that.
 #[derive(Debug, Default)]
 pub struct Replaced {
     newer: Run,
     older: Run,
+    /// Changes that were of no conflict since a time, by their stamps.
+    calm_changes: u32,
+    calm_since_ms: u64,
+    rests: bool,
 }
 
 /// Values in the order in which they were replaced.
@@ -45,6 +55,17 @@ struct Place {
 }
 
 impl Replaced {
+    /// Takes note of a change with this stamp; says whether what it replaced is to be remembered.
+    pub(crate) fn is_wanted(&mut self, hlc: Hlc, is_of_a_conflict: bool) -> bool {
+        let is_busy = hlc.millis().abs_diff(self.calm_since_ms) < CALM_MS;
+        self.calm_changes += 1;
+        if is_of_a_conflict || !is_busy || self.calm_changes == CALM_CHANGES {
+            self.rests = is_busy && !is_of_a_conflict;
+            (self.calm_changes, self.calm_since_ms) = (0, hlc.millis());
+        }
+        !self.rests
+    }
+
     /// Remembers a value that a change superseded.
     pub(crate) fn remember(&mut self, key: &RecordKey, field: &FieldPath, value: &Sibling) {
         if self.newer.is_full() {
@@ -133,6 +154,23 @@ mod tests {
                 assert_eq!(replaced.find(value(seq.saturating_sub(2 * kept), 0).dot, &key, &field), None);
             }
         }
+    }
+
+    #[test]
+    fn it_rests_only_while_many_changes_come_and_none_is_of_a_conflict() {
+        let (mut replaced, mut now_us) = (Replaced::default(), 0);
+        let mut wanted_of_last = |per_s: u64, conflict_every: u64| {
+            let wanted = (1..=3 * per_s).map(|number| {
+                now_us += 1_000_000 / per_s;
+                replaced.is_wanted(Hlc::new(now_us / 1_000, 0), number.is_multiple_of(conflict_every))
+            });
+            wanted.collect::<Vec<_>>()[2 * per_s as usize..].iter().filter(|is_wanted| **is_wanted).count()
+        };
+        assert_eq!(wanted_of_last(4_000, u64::MAX), 4_000);
+        assert_eq!(wanted_of_last(5_000, u64::MAX), 0);
+        assert_eq!(wanted_of_last(50_000, 4_000), 50_000);
+        assert_eq!(wanted_of_last(50_000, u64::MAX), 0);
+        assert_eq!(wanted_of_last(10, u64::MAX), 10);
     }
 
     #[test]
