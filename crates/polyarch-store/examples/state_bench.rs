@@ -30,6 +30,8 @@ const RANGES: u64 = 2_000;
 const RANGE_RECORDS: usize = 100;
 const CHECKPOINTS: u64 = 20;
 const CHANGED: u64 = 10_000;
+/// Values in the file that shows what a read costs at least, however many records there are.
+const FILE_VALUES: u64 = 10_000_000;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
@@ -47,19 +49,22 @@ fn main() -> Outcome<()> {
     for ((what, sled), (_, fjall)) in sled?.iter().zip(&fjall?) {
         println!("| {what} | {sled} | {fjall} |");
     }
-    let micros = least_read_micros(records, directory.path())?;
-    println!("\nThe least that a read costs which is not served from the process's memory: {micros:.1} µs");
+    let micros = least_read_micros(directory.path())?;
+    println!("\nThe least that a read of one of {FILE_VALUES} values in a file costs: {micros:.1} µs");
     Ok(())
 }
 
 /// One call that reads a value from a known place of a file that has nothing but values, all in the page cache.
-fn least_read_micros(records: u64, directory: &Path) -> io::Result<f64> {
+fn least_read_micros(directory: &Path) -> io::Result<f64> {
     let mut file = tempfile::tempfile_in(directory)?;
-    io::copy(&mut io::repeat(1).take(records * VALUE_BYTES as u64), &mut BufWriter::with_capacity(1 << 20, &mut file))?;
+    io::copy(
+        &mut io::repeat(1).take(FILE_VALUES * VALUE_BYTES as u64),
+        &mut BufWriter::with_capacity(1 << 20, &mut file),
+    )?;
     file.sync_data()?;
     let (start, mut value) = (Instant::now(), [0; VALUE_BYTES]);
     for number in 0..GETS {
-        file.read_exact_at(&mut value, scattered(number, records) * VALUE_BYTES as u64)?;
+        file.read_exact_at(&mut value, scattered(number, FILE_VALUES) * VALUE_BYTES as u64)?;
     }
     Ok(start.elapsed().as_secs_f64() * 1e6 / GETS as f64)
 }
