@@ -94,8 +94,9 @@ pub(crate) mod packed {
     const BUCKET_BYTES: usize = size_of::<u128>();
 
     pub(crate) fn serialize<S: Serializer>(digest: &Digest, serializer: S) -> Result<S::Ok, S::Error> {
-        let bytes: Vec<u8> = digest.buckets.iter().flat_map(|bucket| bucket.to_le_bytes()).collect();
-        serializer.serialize_bytes(&bytes)
+        // Not byte by byte: a client may ask for many at once, and others wait for the thread that encodes them.
+        let buckets: Vec<[u8; BUCKET_BYTES]> = digest.buckets.iter().map(|bucket| bucket.to_le_bytes()).collect();
+        serializer.serialize_bytes(buckets.as_flattened())
     }
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Digest, D::Error> {
