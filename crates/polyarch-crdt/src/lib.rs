@@ -34,7 +34,7 @@ pub use context::{CausalContext, ClusterKey, ClusterKeys, ContextError, SealedCo
 pub use dot::{Dot, Origin, ParseDotError};
 pub use encoding::append_encoded;
 pub use hlc::{Hlc, HlcClock, Observed};
-pub use record::{Field, FieldChange, FieldPath, Outcome, Record, Sibling};
+pub use record::{Field, FieldChange, FieldPath, Outcome, Record, Sibling, SiblingRef};
 pub use seeded::seeded_bug;
 #[cfg(feature = "seeded-bugs")]
 pub use seeded::switch_on;

@@ -17,11 +17,11 @@ use std::borrow::{Borrow, Cow};
 use std::fmt;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use smallvec::SmallVec;
 
 use crate::document::DocumentError;
-use crate::{AppliedSet, Dot, Hlc, seeded_bug};
+use crate::{AppliedSet, Dot, Hlc, append_encoded, seeded_bug};
 
 /// The most that a dot takes when it is encoded: 5, 5 and 10 bytes.
 const DOT_BYTES: usize = 20;
@@ -109,6 +109,34 @@ pub struct Sibling {
     pub value: Bytes,
 }
 
+/// A [`Sibling`] whose value lies elsewhere. It is encoded alike.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct SiblingRef<'a> {
+    /// The write set that put it.
+    pub dot: Dot,
+    /// That write set's stamp.
+    pub hlc: Hlc,
+    /// The value's bytes.
+    #[serde(serialize_with = "serialize_bytes")]
+    pub value: &'a [u8],
+}
+
+impl<'a> From<&'a Sibling> for SiblingRef<'a> {
+    fn from(Sibling { dot, hlc, value }: &'a Sibling) -> Self {
+        Self { dot: *dot, hlc: *hlc, value }
+    }
+}
+
+impl From<SiblingRef<'_>> for Sibling {
+    fn from(SiblingRef { dot, hlc, value }: SiblingRef<'_>) -> Self {
+        Self { dot, hlc, value: Bytes::copy_from_slice(value) }
+    }
+}
+
+fn serialize_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
+}
+
 /// Several of something that there is one of nearly always: most records have one field with one value, which then lies
 /// within the record.
 type Few<T> = SmallVec<[T; 1]>;
@@ -185,14 +213,12 @@ impl Outcome {
 }
 
 impl Record {
-    /// A record of one field with these siblings, in whatever order; of two with one dot the first stays.
-    pub fn of_siblings(path: FieldPath, mut siblings: Vec<Sibling>) -> Self {
-        if siblings.is_empty() {
-            return Self::default();
-        }
-        siblings.sort_by_key(|sibling| sibling.dot);
-        siblings.dedup_by_key(|sibling| sibling.dot);
-        Self { fields: [Field { path, siblings: Few::from_vec(siblings), absorb: Few::new() }].into() }
+    /// Appends in postcard the record of one field with these siblings, without making it. They are one at least, in
+    /// order of their dots.
+    pub fn encode_siblings(path: &FieldPath, siblings: &[SiblingRef<'_>], buffer: &mut Vec<u8>) {
+        debug_assert!(!siblings.is_empty() && siblings.is_sorted_by(|one, next| one.dot < next.dot));
+        let absorb: &[Dot] = &[];
+        append_encoded([(path, siblings, absorb)].as_slice(), buffer);
     }
 
     /// Applies the change that write set `dot` makes to one field.

@@ -135,16 +135,6 @@ impl RecordKey {
         Self::joined([&keyspace.to_bytes(), key])
     }
 
-    /// The place of an [element](element_key) in `keyspace`.
-    pub(crate) fn of_element(keyspace: KeyspaceId, set: &[u8], element: &[u8]) -> Self {
-        let mut bytes = Vec::with_capacity(KeyspaceId::BYTES + 2 * set.len() + SET_END.len() + element.len());
-        bytes.extend_from_slice(&keyspace.to_bytes());
-        append_escaped(set, &mut bytes);
-        bytes.extend_from_slice(&SET_END);
-        bytes.extend_from_slice(element);
-        Self::joined([&bytes])
-    }
-
     fn joined<const PARTS: usize>(parts: [&[u8]; PARTS]) -> Self {
         let len: usize = parts.iter().map(|part| part.len()).sum();
         if len > SHORT_KEY_BYTES_MAX {
@@ -211,9 +201,15 @@ pub fn element_key(set: &[u8], element: &[u8]) -> Bytes {
 
 /// What the keys of all elements of a set begin with.
 pub fn elements_prefix(set: &[u8]) -> Vec<u8> {
-    let mut prefix = sets_prefix(set);
-    prefix.extend_from_slice(&SET_END);
+    let mut prefix = Vec::new();
+    append_elements_prefix(set, &mut prefix);
     prefix
+}
+
+/// Appends an [`elements_prefix`], which is two bytes longer than twice the set's key at most.
+pub(crate) fn append_elements_prefix(set: &[u8], bytes: &mut Vec<u8>) {
+    append_escaped(set, bytes);
+    bytes.extend_from_slice(&SET_END);
 }
 
 /// What the elements of all sets begin with whose keys begin with `prefix`.

@@ -29,15 +29,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Origin, Outcome, Record, Sibling, seeded_bug};
+use polyarch_crdt::{
+    Dot, Field, FieldPath, Hlc, Origin, Outcome, Record, Sibling, SiblingRef, append_encoded, seeded_bug,
+};
+use smallvec::SmallVec;
 
-use crate::keyspace::{KeyspaceId, RecordKey, elements_prefix, elements_prefix_len, sets_prefix, split_element};
+use crate::keyspace::{
+    KeyspaceId, RecordKey, append_elements_prefix, elements_prefix, elements_prefix_len, sets_prefix, split_element,
+};
+use crate::replaced::Replaced;
 use crate::review::Review;
 use crate::storage::{Records, StorageError};
 use crate::write_set::{Change, WriteSet};
 
 /// The field of an entry under which the name stands of who settled it by a review. No document has it.
 const REVIEWER: &str = "reviewer";
+/// The stamp of a value that is known by its GTID alone.
+const UNKNOWN: Hlc = Hlc::new(0, 0);
 
 /// An entry: the values of one record that one write superseded together.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,7 +91,7 @@ impl Settled {
 
     /// Whether a value that an entry names is known here.
     pub fn knows(value: &Sibling) -> bool {
-        value.hlc != Hlc::default()
+        value.hlc != UNKNOWN
     }
 
     /// When an entry's conflicts were settled, in milliseconds since 1970 and rounded down to 16: by its key, of which
@@ -128,6 +136,58 @@ impl Settled {
             }
         }
         united
+    }
+}
+
+/// An entry on its way to the storage: its key and its record, encoded, in one piece of memory. Where many write the same
+/// keys at once nearly each write makes one, and hardly any is ever read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EncodedEntry {
+    bytes: Vec<u8>,
+    coarse_key_len: usize,
+    key_len: usize,
+}
+
+impl EncodedEntry {
+    /// Of one that is a record already; `None` under the key of anything else.
+    pub fn of(ledger_key: &RecordKey, values: &Record) -> Option<Self> {
+        let coarse_key_len = Settled::coarse_key_len(ledger_key)?;
+        let mut bytes = ledger_key.as_bytes().to_vec();
+        append_encoded(values, &mut bytes);
+        Some(Self { bytes, coarse_key_len, key_len: ledger_key.as_bytes().len() })
+    }
+
+    /// Of what a write set settled at one field of a record.
+    fn of_field(key: &RecordKey, write_set: &WriteSet, path: &FieldPath, values: &[SiblingRef<'_>]) -> Self {
+        /// More than the numbers of a sibling take, and those of the record.
+        const NUMBERS_BYTES: usize = 40;
+        let values_bytes: usize = values.iter().map(|sibling| NUMBERS_BYTES + sibling.value.len()).sum();
+        let room = settled_key_bytes_max(key) + NUMBERS_BYTES + path.as_str().len() + values_bytes;
+        let mut bytes = Vec::with_capacity(room);
+        append_settled_key(key, write_set.hlc, write_set.dot, &mut bytes);
+        let key_len = bytes.len();
+        Record::encode_siblings(path, values, &mut bytes);
+        Self { bytes, coarse_key_len: key_len - PLACE_BYTES + COARSE_BYTES, key_len }
+    }
+
+    /// Its key.
+    pub fn key(&self) -> RecordKey {
+        RecordKey::from_bytes(&self.bytes[..self.key_len]).expect("it begins with a keyspace")
+    }
+
+    /// The bytes of its key: the [coarse part](Settled::coarse_key_len), and the rest.
+    pub fn parted_key(&self) -> (&[u8], &[u8]) {
+        self.bytes[..self.key_len].split_at(self.coarse_key_len)
+    }
+
+    /// Its record.
+    pub fn record(&self) -> Record {
+        postcard::from_bytes(self.record_bytes()).expect("it was encoded here")
+    }
+
+    /// Its record in postcard.
+    pub fn record_bytes(&self) -> &[u8] {
+        &self.bytes[self.key_len..]
     }
 }
 
@@ -208,6 +268,8 @@ pub(crate) fn is_element(key: &RecordKey, value: &[u8]) -> bool {
 const FINE: u64 = 0xf;
 /// What the rest takes of an entry's key.
 const COARSE_BYTES: usize = 7;
+/// What stamp and GTID take of it.
+const PLACE_BYTES: usize = 24;
 
 /// A stamp as entries have it in their keys: the newest first.
 fn falling(hlc: Hlc) -> u64 {
@@ -223,9 +285,20 @@ fn read_falling(falling: u64) -> Hlc {
 }
 
 fn settled_key(key: &RecordKey, hlc: Hlc, dot: Dot) -> RecordKey {
+    let mut bytes = Vec::with_capacity(settled_key_bytes_max(key));
+    append_settled_key(key, hlc, dot, &mut bytes);
+    RecordKey::from_bytes(bytes).expect("it begins with a keyspace")
+}
+
+fn settled_key_bytes_max(key: &RecordKey) -> usize {
+    KeyspaceId::BYTES + 2 * (key.as_bytes().len() + 1) + PLACE_BYTES
+}
+
+fn append_settled_key(key: &RecordKey, hlc: Hlc, dot: Dot, bytes: &mut Vec<u8>) {
     let origin = u64::from(dot.origin.server_id) << 32 | u64::from(dot.origin.epoch);
-    let place = [falling(hlc), origin, dot.seq].map(u64::to_be_bytes);
-    RecordKey::of_element(KeyspaceId::SETTLED, key.as_bytes(), place.as_flattened())
+    bytes.extend_from_slice(&KeyspaceId::SETTLED.to_bytes());
+    append_elements_prefix(key.as_bytes(), bytes);
+    bytes.extend_from_slice([falling(hlc), origin, dot.seq].map(u64::to_be_bytes).as_flattened());
 }
 
 fn read_place(place: &[u8]) -> Option<(Hlc, Dot)> {
@@ -282,47 +355,54 @@ impl Noted<'_> {
     }
 
     fn note_settled(&self, records: &mut impl Records) -> Result<(), StorageError> {
-        let own = self.change.effect.value().filter(|value| self.outcome.absorbed && !is_element(self.key, value));
-        let late = own.map(|value| Sibling { dot: self.write_set.dot, hlc: self.write_set.hlc, value: value.clone() });
-        let mut values = match self.change.supersedes.len() {
-            0 => Vec::new(),
-            1 if !self.settles_shape => Vec::new(),
-            _ => self.settled(records),
+        let Self { key, write_set, change, .. } = *self;
+        let Some(replaced) = records.ledger() else { return Ok(()) };
+        let late = change.effect.value().filter(|value| self.outcome.absorbed && !is_element(key, value));
+        let mut values = match change.supersedes.len() > 1 || self.settles_shape {
+            true => self.settled(replaced),
+            false => Values::new(),
         };
-        let is_without_value = |sibling: &Sibling| is_element(self.key, &sibling.value) && Settled::knows(sibling);
+        let is_without_value = |sibling: &SiblingRef<'_>| is_element(key, sibling.value) && sibling.hlc != UNKNOWN;
         if late.is_none() && values.iter().all(is_without_value) {
             return Ok(());
         }
-        values.extend(late);
-        let key = settled_key(self.key, self.write_set.hlc, self.write_set.dot);
-        match self.write_set.changes.len() {
-            1 => records.add_settled(key, Record::of_siblings(self.change.field.clone(), values)),
-            _ => records.new_record_mut(&key).map(|entry| entry.add_siblings(&self.change.field, values)),
+        if let Some(value) = late
+            && let Err(at) = values.binary_search_by_key(&write_set.dot, |sibling| sibling.dot)
+        {
+            values.insert(at, SiblingRef { dot: write_set.dot, hlc: write_set.hlc, value });
         }
+        if write_set.changes.len() == 1 {
+            let entry = EncodedEntry::of_field(key, write_set, &change.field, &values);
+            drop(values);
+            return records.add_settled(entry);
+        }
+        let values: Vec<Sibling> = values.into_iter().map(Sibling::from).collect();
+        records.new_record_mut(&settled_key(key, write_set.hlc, write_set.dot))?.add_siblings(&change.field, values);
+        Ok(())
     }
 
     /// What it superseded, in order of dots; known is what was live here or is remembered.
-    fn settled(&self, records: &mut impl Records) -> Vec<Sibling> {
-        let named = |dot: &Dot| Sibling { dot: *dot, hlc: Hlc::default(), value: Bytes::new() };
-        let mut settled: Vec<Sibling> = self.change.supersedes.iter().map(named).collect();
-        settled.sort_unstable_by_key(|sibling| sibling.dot);
-        // The format allows it to name one twice.
-        settled.dedup_by_key(|sibling| sibling.dot);
-        for value in &self.outcome.dropped {
-            if let Ok(at) = settled.binary_search_by_key(&value.dot, |sibling| sibling.dot) {
-                settled[at].clone_from(value);
+    fn settled<'a>(&'a self, replaced: &'a Replaced) -> Values<'a> {
+        let dropped = &self.outcome.dropped;
+        let value = |dot: &Dot| match dropped.binary_search_by_key(dot, |sibling| sibling.dot) {
+            Ok(at) => (&dropped[at]).into(),
+            Err(_) => {
+                let named = SiblingRef { dot: *dot, hlc: UNKNOWN, value: &[] };
+                replaced.find(*dot, self.key, &self.change.field).unwrap_or(named)
             }
-        }
-        if let Some(replaced) = records.ledger() {
-            for unknown in settled.iter_mut().filter(|sibling| !Settled::knows(sibling)) {
-                if let Some(value) = replaced.find(unknown.dot, self.key, &self.change.field) {
-                    *unknown = value;
-                }
-            }
+        };
+        let mut settled: Values<'_> = self.change.supersedes.iter().map(value).collect();
+        // Nodes name them in order, and each once. The format does not ask for it.
+        if !settled.is_sorted_by(|one, next| one.dot < next.dot) {
+            settled.sort_unstable_by_key(|sibling| sibling.dot);
+            settled.dedup_by_key(|sibling| sibling.dot);
         }
         settled
     }
 }
+
+/// Those of one field.
+type Values<'a> = SmallVec<[SiblingRef<'a>; 6]>;
 
 /// The changes that together take the place of different shapes of a document: of values above and below each other, which
 /// nobody can have written who had seen both.

@@ -52,7 +52,7 @@ pub use event::{Event, LostEpoch};
 pub use feed::{Feed, FeedStep};
 pub use frontier::{ApplySummary, ContestedField, Frontier, FrontierV1};
 pub use keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix, sets_prefix, split_element};
-pub use ledger::{LedgerScope, Settled, is_of_the_ledger, is_open_entry, open_entry, open_key};
+pub use ledger::{EncodedEntry, LedgerScope, Settled, is_of_the_ledger, is_open_entry, open_entry, open_key};
 pub use limits::Limits;
 pub use plan::{FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes};
 pub use progress::{MemberProgress, Progress, ProgressTaken};

@@ -1,7 +1,8 @@
+use std::iter::successors;
 use std::mem;
 
 use bytes::Bytes;
-use polyarch_crdt::{Dot, FieldPath, Hlc, Sibling};
+use polyarch_crdt::{Dot, FieldPath, Hlc, Sibling, SiblingRef};
 
 use crate::keyspace::RecordKey;
 
@@ -9,6 +10,8 @@ use crate::keyspace::RecordKey;
 /// memory is still close to the processor when it is used again. What is older is in the log.
 const VALUES_MIN: usize = 128;
 const BYTES_MIN: usize = 1 << 20;
+/// Chains of values that a run has, so that each is short.
+const CHAINS: usize = 2 * VALUES_MIN;
 /// A longer value is not copied.
 const COPIED_BYTES_MAX: usize = 512;
 /// So many changes without a conflict within so long a time begin a rest, or let it go on.
@@ -34,10 +37,10 @@ pub struct Replaced {
 }
 
 /// Values in the order in which they were replaced.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Run {
-    // Apart from all else: to look through them touches little memory.
-    dots: Vec<Dot>,
+    /// By [`chain_of`] a dot, the last place with such a one.
+    chains: [Option<u8>; CHAINS],
     places: Vec<Place>,
     /// Of each its key, its field, and the value if that is short.
     copied: Vec<u8>,
@@ -45,10 +48,19 @@ struct Run {
     long_bytes: usize,
 }
 
-/// A value's stamp, and where the rest of it is in its [`Run`].
+impl Default for Run {
+    fn default() -> Self {
+        Self { chains: [None; CHAINS], places: Vec::new(), copied: Vec::new(), long: Vec::new(), long_bytes: 0 }
+    }
+}
+
+/// A value's dot and stamp, and where the rest of it is in its [`Run`].
 #[derive(Debug)]
 struct Place {
+    dot: Dot,
     hlc: Hlc,
+    /// The place before it in its chain.
+    before: Option<u8>,
     /// Where key, field and value begin in what was copied, and where that ends.
     borders: [u32; 4],
     long: Option<u32>,
@@ -76,14 +88,14 @@ impl Replaced {
     }
 
     /// What the write set `dot` had put at a field, if that is remembered.
-    pub(crate) fn find(&self, dot: Dot, key: &RecordKey, field: &FieldPath) -> Option<Sibling> {
+    pub(crate) fn find(&self, dot: Dot, key: &RecordKey, field: &FieldPath) -> Option<SiblingRef<'_>> {
         self.newer.find(dot, key, field).or_else(|| self.older.find(dot, key, field))
     }
 }
 
 impl Run {
     fn is_full(&self) -> bool {
-        self.dots.len() >= VALUES_MIN || self.copied.len() + self.long_bytes >= BYTES_MIN
+        self.places.len() >= VALUES_MIN || self.copied.len() + self.long_bytes >= BYTES_MIN
     }
 
     fn push(&mut self, key: &RecordKey, field: &FieldPath, Sibling { dot, hlc, value }: &Sibling) {
@@ -92,7 +104,7 @@ impl Run {
             self.long_bytes += value.len();
             self.long.push(value.clone());
         }
-        // A run is full long before 4 GiB.
+        // A run is full long before 4 GiB, and before 256 places.
         let start = self.copied.len() as u32;
         let mut copy = |part: &[u8]| {
             self.copied.extend_from_slice(part);
@@ -100,30 +112,34 @@ impl Run {
         };
         let short = if long.is_some() { &[] } else { &value[..] };
         let borders = [start, copy(key.as_bytes()), copy(field.as_str().as_bytes()), copy(short)];
-        self.dots.push(*dot);
-        self.places.push(Place { hlc: *hlc, borders, long });
+        let before = self.chains[chain_of(*dot)].replace(self.places.len() as u8);
+        self.places.push(Place { dot: *dot, hlc: *hlc, before, borders, long });
     }
 
-    /// The newest are looked at first: what was written concurrently mostly comes together.
-    fn find(&self, dot: Dot, key: &RecordKey, field: &FieldPath) -> Option<Sibling> {
+    fn find(&self, dot: Dot, key: &RecordKey, field: &FieldPath) -> Option<SiblingRef<'_>> {
+        let place = |at: Option<u8>| at.map(|at| &self.places[usize::from(at)]);
+        let chain = successors(place(self.chains[chain_of(dot)]), |last| place(last.before));
         // One write set may have had values in several records.
-        let mut of_dot = self.dots.iter().zip(&self.places).rev().filter(|(replaced, _)| **replaced == dot);
-        of_dot.find_map(|(_, Place { hlc, borders, long })| {
+        chain.filter(|place| place.dot == dot).find_map(|Place { hlc, borders, long, .. }| {
             let part = |at: usize| &self.copied[borders[at] as usize..borders[at + 1] as usize];
-            (part(0) == key.as_bytes() && part(1) == field.as_str().as_bytes()).then(|| {
-                let value = long.map_or_else(|| Bytes::copy_from_slice(part(2)), |at| self.long[at as usize].clone());
-                Sibling { dot, hlc: *hlc, value }
-            })
+            let value = long.map_or(part(2), |at| &self.long[at as usize]);
+            let is_it = part(0) == key.as_bytes() && part(1) == field.as_str().as_bytes();
+            is_it.then_some(SiblingRef { dot, hlc: *hlc, value })
         })
     }
 
     fn clear(&mut self) {
-        self.dots.clear();
+        self.chains.fill(None);
         self.places.clear();
         self.copied.clear();
         self.long.clear();
         self.long_bytes = 0;
     }
+}
+
+/// Dots that follow each other get different ones, and epochs are random.
+fn chain_of(dot: Dot) -> usize {
+    dot.seq.wrapping_add(dot.origin.epoch.into()) as usize % CHAINS
 }
 
 #[cfg(test)]
@@ -150,7 +166,7 @@ mod tests {
             for seq in 1..5 * kept {
                 replaced.remember(&key, &field, &value(seq, len));
                 let oldest = value(seq.saturating_sub(kept).max(1), len);
-                assert_eq!(replaced.find(oldest.dot, &key, &field), Some(oldest));
+                assert_eq!(replaced.find(oldest.dot, &key, &field), Some((&oldest).into()));
                 assert_eq!(replaced.find(value(seq.saturating_sub(2 * kept), 0).dot, &key, &field), None);
             }
         }
@@ -178,7 +194,7 @@ mod tests {
         let places = [("a", "/b", 1), ("a/b", "", 2), ("a", "", 3)];
         let mut replaced = Replaced::default();
         places.iter().for_each(|(of, field, len)| replaced.remember(&key(of), &(*field).into(), &value(1, *len)));
-        let found = |of, field: &str| replaced.find(value(1, 0).dot, &key(of), &field.into());
+        let found = |of, field: &str| replaced.find(value(1, 0).dot, &key(of), &field.into()).map(Sibling::from);
         places.iter().for_each(|(of, field, len)| assert_eq!(found(of, field), Some(value(1, *len))));
         assert_eq!(found("b", ""), None);
     }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::bases::Bases;
 use crate::chain::ChainHeads;
 use crate::keyspace::RecordKey;
-use crate::ledger::{open_entry, open_key};
+use crate::ledger::{EncodedEntry, open_entry, open_key};
 use crate::replaced::Replaced;
 
 /// A place between two frames of a node's log. Segment numbers rise and are never used again.
@@ -75,8 +75,8 @@ pub trait Records {
     ///
     /// # Errors
     /// As [`Records::record_mut`].
-    fn add_settled(&mut self, key: RecordKey, entry: Record) -> Result<(), StorageError> {
-        self.new_record_mut(&key).map(|held| held.unite(entry))
+    fn add_settled(&mut self, entry: EncodedEntry) -> Result<(), StorageError> {
+        self.new_record_mut(&entry.key()).map(|held| held.unite(entry.record()))
     }
 
     /// Puts a record in the place of whatever there is, which need not be read for that.

@@ -10,8 +10,8 @@ use polyarch_crdt::{AppliedSet, Record};
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::peer::PeerVersion;
 use polyarch_protocol::{
-    Bases, BucketKeys, BucketReader, BucketsWanted, ChainHeads, Feed, Input, KeyspaceId, LinkId, LogPosition, Now,
-    RecordKey, Records, Replaced, Replica, ReplicaConfig, RequestTag, Storage, StorageError,
+    Bases, BucketKeys, BucketReader, BucketsWanted, ChainHeads, EncodedEntry, Feed, Input, KeyspaceId, LinkId,
+    LogPosition, Now, RecordKey, Records, Replaced, Replica, ReplicaConfig, RequestTag, Storage, StorageError,
 };
 use polyarch_store::state::ScanRange;
 use polyarch_store::{OpenError, StateReport, StoreConfig};
@@ -250,8 +250,8 @@ impl Records for Observed {
         self.store.record_mut(key)
     }
 
-    fn add_settled(&mut self, key: RecordKey, entry: Record) -> Result<(), StorageError> {
-        self.store.add_settled(key, entry)
+    fn add_settled(&mut self, entry: EncodedEntry) -> Result<(), StorageError> {
+        self.store.add_settled(entry)
     }
 
     fn set_record(&mut self, key: &RecordKey, record: Record) -> Result<(), StorageError> {

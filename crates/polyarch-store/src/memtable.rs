@@ -17,14 +17,14 @@ use std::iter::Peekable;
 use std::sync::Arc;
 use std::{iter, mem};
 
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockUpgradableReadGuard, RwLockWriteGuard};
 use polyarch_crdt::Record;
-use polyarch_protocol::{KeyspaceId, RecordKey};
+use polyarch_protocol::{EncodedEntry, KeyspaceId, RecordKey};
 
 use crate::forgetting::Extent;
 use crate::state::{BatchEntry, BatchRecord, ScanRange};
 use arena::{Copies, Stored};
-use settled::SettledEntries;
+use settled::{CopiedRuns, SettledEntries};
 use table::{Order, Table};
 
 /// Keys that a scan copies at a time, to put them in order: whoever writes waits meanwhile.
@@ -51,15 +51,20 @@ impl<S> Generations<S> {
         iter::once(&self.active).chain(self.frozen.as_deref())
     }
 
-    /// Records of `range`, up to the `limit`-th that is not empty.
+    /// Records of `range` but settled entries, up to the `limit`-th that is not empty.
     fn records(&self, range: &ScanRange, limit: usize) -> Copies {
         let keys: Vec<_> = self.iter().map(|generation| generation.records.keys(range)).collect();
         let records = self.iter().zip(&keys).map(|(generation, keys)| {
-            let records = range.of(keys).filter_map(|key| Some((key.clone(), generation.records.get(key)?)));
-            // They lie behind all others.
-            records.chain(generation.settled.range(range))
+            range.of(keys).filter_map(|key| Some((key.clone(), generation.records.get(key)?)))
         });
         Copies::of(up_to(newest_of_two(records), limit, |(_, record)| record.is_empty()))
+    }
+
+    /// What has the first `limit` settled entries of `range`.
+    fn settled(&self, range: &ScanRange, limit: usize) -> CopiedRuns {
+        let mut copies = CopiedRuns::default();
+        self.iter().for_each(|generation| generation.settled.copy(range, limit, &mut copies));
+        copies
     }
 }
 
@@ -99,7 +104,7 @@ impl<S> Memtable<S> {
     /// The newest published record, or the state that may have it.
     pub fn get(&self, key: &RecordKey) -> Found<S> {
         let generations = self.generations.read();
-        let found = generations.iter().find_map(|generation| generation.get(key)).map(Stored::to_record);
+        let found = generations.iter().find_map(|generation| generation.get(key));
         found.map_or_else(|| Found::InState(Arc::clone(&generations.state)), Found::Record)
     }
 
@@ -131,8 +136,13 @@ impl<S> Memtable<S> {
         let generations = self.generations.read();
         let (state, freezes) = (Arc::clone(&generations.state), generations.freezes);
         let copies = generations.records(range, limit);
+        // They lie behind all others.
+        let room = limit - copies.filled_len();
+        let settled = generations.settled(range, room);
         drop(generations);
-        MemtablePage { records: copies.decoded(), state, freezes }
+        let mut records = copies.decoded();
+        records.extend(settled.decoded(range, room));
+        MemtablePage { records, state, freezes }
     }
 
     /// Most keys are put in order before a scan holds the lock, for which a writer would have to wait.
@@ -153,10 +163,18 @@ impl<S> Memtable<S> {
         self.generations.read().freezes
     }
 
-    /// Makes records visible, all at one moment. Of two with one key the later counts.
-    pub fn publish(&self, records: impl IntoIterator<Item = Entry>) {
-        let active = &mut self.generations.write().active;
-        records.into_iter().for_each(|(key, record)| active.insert(&key, record));
+    /// Makes records and settled entries visible, all at one moment. Of two with one key the later counts.
+    ///
+    /// # Panics
+    /// When a record of [`KeyspaceId::SETTLED`] is no entry.
+    pub fn publish(&self, records: impl IntoIterator<Item = Entry>, settled: impl IntoIterator<Item = EncodedEntry>) {
+        let mut generations = self.generations.write();
+        settled.into_iter().for_each(|entry| generations.active.settled.insert(&entry));
+        records.into_iter().for_each(|(key, record)| generations.active.insert(&key, record));
+        let generations = RwLockWriteGuard::downgrade_to_upgradable(generations);
+        if let Some(packing) = generations.active.settled.packing() {
+            RwLockUpgradableReadGuard::upgrade(generations).active.settled.take_packed(packing);
+        }
     }
 
     /// The bytes of the active generation.
@@ -221,9 +239,9 @@ impl Generation {
         self.settled.extent()
     }
 
-    /// Whether it holds a record, or that there is none, for this key.
-    pub fn contains(&self, key: &RecordKey) -> bool {
-        self.get(key).is_some()
+    /// Whether it holds a record, or that there is none, for a key that is not of a settled entry.
+    pub(crate) fn contains(&self, key: &RecordKey) -> bool {
+        self.records.get(key).is_some()
     }
 
     /// About how many bytes of memory they take.
@@ -231,28 +249,19 @@ impl Generation {
         self.records.bytes() + self.settled.bytes()
     }
 
-    /// How many records it holds.
-    pub fn len(&self) -> usize {
-        self.records.len() + self.settled.len()
-    }
-
-    /// Whether it holds nothing.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
-    fn get(&self, key: &RecordKey) -> Option<Stored<'_>> {
+    fn get(&self, key: &RecordKey) -> Option<Arc<Record>> {
         match key.keyspace() == KeyspaceId::SETTLED {
             true => self.settled.get(key),
-            false => self.records.get(key),
+            false => self.records.get(key).map(Stored::to_record),
         }
     }
 
     fn insert(&mut self, key: &RecordKey, record: Arc<Record>) {
-        match key.keyspace() == KeyspaceId::SETTLED {
-            true => self.settled.insert(key, record),
-            false => self.records.insert(key, record),
+        if key.keyspace() != KeyspaceId::SETTLED {
+            return self.records.insert(key, record);
         }
+        let entry = EncodedEntry::of(key, &record).filter(|_| !record.is_empty());
+        self.settled.insert(&entry.expect("only the ledger writes there, and it removes nothing"));
     }
 }
 
@@ -343,7 +352,9 @@ mod tests {
     use proptest::collection::vec;
     use proptest::prelude::*;
 
+    use super::settled::LOOSE_BYTES_MAX;
     use super::*;
+    use crate::state::{Checkpoint, MemoryState, StateStore};
 
     const OF_CLIENTS: KeyspaceId = KeyspaceId { dot: Dot::new(Origin::new(1, 1), 9), index: 0 };
 
@@ -372,7 +383,7 @@ mod tests {
                 let keyspace =
                     |number: u32| if number.is_multiple_of(RECORDS) { KeyspaceId::SYSTEM } else { OF_CLIENTS };
                 let keys = numbers.map(|number| RecordKey::new(keyspace(number), &number.to_be_bytes()));
-                memtable.publish(keys.map(|key| (key, Arc::default())));
+                memtable.publish(keys.map(|key| (key, Arc::default())), []);
                 if publication == PUBLICATIONS / 2 {
                     memtable.freeze();
                 }
@@ -403,20 +414,14 @@ mod tests {
 
     const KEYS: u8 = 90;
 
-    /// Keys of the system, of a client, and of both parts of the ledger: those of no entry, and some in each of several
-    /// bundles.
+    /// Keys of the system, of a client, and of both parts of the ledger: some in each of several bundles.
     fn any_key(number: u8) -> RecordKey {
-        let keyspaces = [KeyspaceId::SYSTEM, OF_CLIENTS, KeyspaceId::OPEN, KeyspaceId::SETTLED];
+        let keyspaces = [KeyspaceId::SYSTEM, OF_CLIENTS, KeyspaceId::OPEN];
         if let Some(keyspace) = keyspaces.get(usize::from(number / 15)) {
             return RecordKey::new(*keyspace, &[number]);
         }
         let of = RecordKey::new(OF_CLIENTS, &[number % 2]);
         Settled::late(&of, &FieldPath::opaque(), &any_sibling(1, number.into())).unwrap().0
-    }
-
-    fn keys_of((key, record): BatchEntry) -> Vec<RecordKey> {
-        let Some(BatchRecord::Bundle(entries)) = record else { return vec![key] };
-        entries.iter().rev().map(|(rest, _)| whole_key(&[key.as_bytes(), rest].concat())).collect()
     }
 
     fn any_sibling(len: usize, number: u64) -> Sibling {
@@ -443,19 +448,28 @@ mod tests {
                         let mut records = Vec::new();
                         for (key, value_len) in keys {
                             number += 1;
-                            let (key, record) = (any_key(key), any_record(value_len, number));
+                            let key = any_key(key);
+                            // So long that some are packed, and of some bundles there are several runs.
+                            let entry_len = value_len.unwrap_or(0) * LOOSE_BYTES_MAX / 20_000;
+                            let value_len = if key.keyspace() == KeyspaceId::SETTLED { Some(entry_len) } else { value_len };
+                            let record = any_record(value_len, number);
                             model[0].insert(key.clone(), Record::clone(&record));
                             records.push((key, record));
                         }
-                        memtable.publish(records);
+                        memtable.publish(records, []);
                     }
                     Step::Freeze if !is_frozen => {
                         let frozen = memtable.freeze();
                         model[1] = mem::take(&mut model[0]);
                         let mut batch: Vec<_> = frozen.records().collect();
                         batch.sort_by(|one, two| one.0.cmp(&two.0));
-                        let keys: Vec<_> = batch.into_iter().chain(frozen.settled()).flat_map(keys_of).collect();
-                        prop_assert!(keys.iter().eq(model[1].keys()) && frozen.len() == keys.len());
+                        batch.extend(frozen.settled());
+                        prop_assert!(batch.is_sorted_by(|one, next| one.0 < next.0));
+                        let state = MemoryState::new();
+                        state.apply_sorted(batch, &Checkpoint::default()).unwrap();
+                        let written = state.scan(&ScanRange::with_ledger(), usize::MAX).unwrap();
+                        let filled = model[1].iter().filter(|(_, record)| !record.is_empty());
+                        prop_assert!(written.iter().map(|(key, record)| (key, record)).eq(filled));
                         is_frozen = true;
                     }
                     Step::DropFrozen => {

@@ -4,7 +4,7 @@ use std::mem;
 use std::sync::Arc;
 
 use polyarch_crdt::Record;
-use polyarch_protocol::{KeyspaceId, RecordKey, Records, Replaced, StorageError, open_entry, open_key};
+use polyarch_protocol::{EncodedEntry, KeyspaceId, RecordKey, Records, Replaced, StorageError, open_entry, open_key};
 
 use crate::hashing::ByKey;
 use crate::memtable::{Entry, newest_first};
@@ -25,9 +25,9 @@ pub(crate) struct Overlay<S> {
     replaced: Replaced,
     // Ledger entries of settled conflicts, which nobody reads before they are published. Those that several changes make, or
     // that are made once more, are among `records`.
-    settled: Vec<Entry>,
-    // Records that came into a conflict or out of one, each once: most do several times before it is published.
-    contested: Vec<RecordKey>,
+    settled: Vec<EncodedEntry>,
+    // Ledger entries that say which records are in conflict, once a publication is prepared.
+    open: Vec<Entry>,
     // Whether what is applied may have been applied before, so that records may be there already which it makes anew.
     replays: bool,
     // Whether meanwhile records may be newer than what is applied to them, as a crash leaves them where batches are not
@@ -42,6 +42,7 @@ pub(crate) struct Overlay<S> {
 struct Held {
     record: Arc<Record>,
     is_staged: bool,
+    /// Whether it came into a conflict or out of one: most do several times before they are published.
     is_contested: bool,
 }
 
@@ -68,7 +69,7 @@ impl<S: StateStore> Overlay<S> {
             adopted: None,
             replaced,
             settled: Vec::new(),
-            contested: Vec::new(),
+            open: Vec::new(),
             replays: true,
             is_torn,
         }
@@ -121,7 +122,10 @@ impl<S: StateStore> Overlay<S> {
         prefix: &[u8],
         limit: usize,
     ) -> Result<Vec<Entry>, StateError> {
-        self.tell_of_contested();
+        if keyspace == KeyspaceId::OPEN {
+            self.tell_of_contested();
+            mem::take(&mut self.open).into_iter().for_each(|(key, entry)| self.put(&key, entry));
+        }
         let range = ScanRange::prefix(keyspace, prefix);
         // What is staged may take records away, or come before them.
         let enough = limit.saturating_add(self.staged);
@@ -153,27 +157,26 @@ impl<S: StateStore> Overlay<S> {
         let retired = self.adopted.take().map(|state| self.published.memtable.replace(state));
         assert_eq!(self.records.len(), self.staged, "a staged record that is not counted would be lost");
         if !self.is_empty() {
-            let records = self.records.drain().map(|(key, held)| (key, held.record));
-            self.published.memtable.publish(self.settled.drain(..).chain(records));
+            let records = self.records.drain().map(|(key, held)| (key, held.record)).chain(self.open.drain(..));
+            self.published.memtable.publish(records, self.settled.drain(..));
         }
         self.staged = 0;
         self.records.shrink_to(ROOM_KEPT);
         self.settled.shrink_to(ROOM_KEPT);
+        self.open.shrink_to(ROOM_KEPT);
         retired
     }
 
     /// Writes the ledger's entries of open conflicts anew, where there is something to tell.
     fn tell_of_contested(&mut self) {
-        for key in mem::take(&mut self.contested) {
-            let held = self.records.get_mut(&key).expect("it is staged");
+        for (key, held) in self.records.iter_mut().filter(|(_, held)| held.is_contested) {
             held.is_contested = false;
-            let entry = open_entry(&key, &held.record);
-            self.put(&open_key(&key), entry.unwrap_or_default());
+            self.open.push((open_key(key), Arc::new(open_entry(key, &held.record).unwrap_or_default())));
         }
     }
 
-    fn put(&mut self, key: &RecordKey, record: Record) {
-        let before = self.records.insert(key.clone(), Held::new(Arc::new(record), true));
+    fn put(&mut self, key: &RecordKey, record: Arc<Record>) {
+        let before = self.records.insert(key.clone(), Held::new(record, true));
         if before.is_none_or(|held| !held.is_staged) {
             self.staged += 1;
             if let Some(order) = &mut self.order {
@@ -241,24 +244,21 @@ impl<S: StateStore> Records for Overlay<S> {
         self.held_mut(key, !self.replays)
     }
 
-    fn add_settled(&mut self, key: RecordKey, entry: Record) -> Result<(), StorageError> {
+    fn add_settled(&mut self, entry: EncodedEntry) -> Result<(), StorageError> {
         match self.replays {
-            true => self.held_mut(&key, false)?.unite(entry),
-            false => self.settled.push((key, Arc::new(entry))),
+            true => self.held_mut(&entry.key(), false)?.unite(entry.record()),
+            false => self.settled.push(entry),
         }
         Ok(())
     }
 
     fn set_record(&mut self, key: &RecordKey, record: Record) -> Result<(), StorageError> {
-        self.put(key, record);
+        self.put(key, Arc::new(record));
         Ok(())
     }
 
     fn note_contested(&mut self, key: &RecordKey) -> Result<(), StorageError> {
-        let held = self.records.get_mut(key).expect("whoever notes a record has changed it, so it is staged");
-        if !mem::replace(&mut held.is_contested, true) {
-            self.contested.push(key.clone());
-        }
+        self.records.get_mut(key).expect("whoever notes a record has changed it, so it is staged").is_contested = true;
         Ok(())
     }
 

@@ -20,7 +20,8 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use polyarch_crdt::{Record, seeded_bug};
 use polyarch_protocol::{
-    Bases, ChainHeads, Frontier, KeyspaceId, LogPosition, RecordKey, Records, Replaced, Storage, StorageError,
+    Bases, ChainHeads, EncodedEntry, Frontier, KeyspaceId, LogPosition, RecordKey, Records, Replaced, Storage,
+    StorageError,
 };
 
 use crate::checkpointer::{CheckpointConfig, CheckpointDone, CheckpointJob, CheckpointSummary, Checkpointer, Purpose};
@@ -603,8 +604,8 @@ impl<F: Files, S: StateStore> Records for Store<F, S> {
         self.overlay.new_record_mut(key)
     }
 
-    fn add_settled(&mut self, key: RecordKey, entry: Record) -> Result<(), StorageError> {
-        self.overlay.add_settled(key, entry)
+    fn add_settled(&mut self, entry: EncodedEntry) -> Result<(), StorageError> {
+        self.overlay.add_settled(entry)
     }
 
     fn set_record(&mut self, key: &RecordKey, record: Record) -> Result<(), StorageError> {

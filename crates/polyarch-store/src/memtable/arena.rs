@@ -18,7 +18,7 @@ use polyarch_crdt::Record;
 use polyarch_protocol::RecordKey;
 
 use super::{Entry, record_footprint};
-use crate::state::{BatchRecord, StateError, decode, encode, encoded};
+use crate::state::{BatchRecord, StateError, decode, encode};
 
 /// What a piece of memory has room for; a longer cell gets one of its own length.
 const PIECE_BYTES: usize = 64 << 10;
@@ -143,15 +143,6 @@ impl<'a> Stored<'a> {
         matches!(self, Self::Empty)
     }
 
-    /// About how long it is when it is encoded.
-    pub(super) fn encoded_bytes(self) -> usize {
-        match self {
-            Self::Empty => 0,
-            Self::Encoded(bytes) => bytes.len(),
-            Self::Decoded(record) => record.encoded_bytes(),
-        }
-    }
-
     pub(super) fn to_record(self) -> Arc<Record> {
         match self {
             Self::Empty => Arc::default(),
@@ -159,15 +150,6 @@ impl<'a> Stored<'a> {
                 Arc::new(decode(bytes, |what| StateError::Damaged(what.into())).expect("it was encoded here"))
             }
             Self::Decoded(record) => Arc::clone(record),
-        }
-    }
-
-    /// As it lies on a disk.
-    pub(super) fn to_bytes(self) -> Option<Cow<'a, [u8]>> {
-        match self {
-            Self::Empty => None,
-            Self::Encoded(bytes) => Some(bytes.into()),
-            Self::Decoded(record) => Some(encoded(record).into()),
         }
     }
 
@@ -206,6 +188,11 @@ impl Copies {
         };
         let records = records.map(|(key, record)| (key, copy(record))).collect();
         Self { bytes, records }
+    }
+
+    /// How many are not empty.
+    pub(super) fn filled_len(&self) -> usize {
+        self.records.iter().filter(|(_, record)| !matches!(record, Copied::Empty)).count()
     }
 
     pub(super) fn decoded(self) -> Vec<Entry> {

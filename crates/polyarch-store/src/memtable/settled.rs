@@ -1,147 +1,237 @@
 //! Ledger entries of settled conflicts, from their publication to the next checkpoint.
 //!
 //! Where many write the same keys at once nearly each write makes one, and hardly any is ever read. So they are kept in
-//! the bundles that the state will have them in: those that one record settled at about the same time. Bundles are few
-//! beside entries, and an entry mostly comes at the end of one. So all are in order at once, and neither the first
-//! reader nor the checkpoint has anything to sort.
+//! the bundles that the state will have them in: those that one record settled at about the same time. An entry is
+//! appended to a *run* of its bundle, which is *loose*. When there is too much of that the oldest runs are *packed*: put in
+//! order and compressed, while the processor still has them at hand. Mostly a bundle has all its entries by then, and the
+//! checkpoint hands its one run to the state as it is; one that comes later begins another. (Rejected: to keep each entry
+//! apart until the checkpoint. That took three times the memory, and much of what the ledger cost was to wait for it.)
+//!
+//! Nothing removes an entry here; checkpoints do.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashMap};
+use std::iter;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use polyarch_crdt::Record;
-use polyarch_protocol::{RecordKey, Settled};
+use polyarch_protocol::{EncodedEntry, RecordKey, Settled};
 
-use super::arena::{Arena, Cell, Stored};
-use super::{batch_bytes, whole_key};
+use super::arena::Stored;
+use super::{Entry, batch_bytes, whole_key};
 use crate::forgetting::Extent;
 use crate::hashing::BuildKeyHasher;
-use crate::state::{BatchEntry, BatchRecord, BundleEntry, ScanRange};
+use crate::state::bundle::{BundleEntry, Loose, Packer, unpacked_len};
+use crate::state::{BatchEntry, BatchRecord, ScanRange};
 
-/// What a bundle takes beside its head, and an entry beside its cell.
-const BUNDLE_BYTES: usize = 192;
-const ENTRY_BYTES: usize = 16 + size_of::<BundleEntry>();
+/// Beyond so many bytes of loose runs the oldest are packed, until so many are left: what comes while writes are on their
+/// way between nodes, and what the processor's second cache has room for.
+pub(super) const LOOSE_BYTES_MAX: usize = 384 << 10;
+const LOOSE_BYTES_LEFT: usize = 256 << 10;
+/// Of a bundle at most, unless its key is very hot.
+const ENTRIES_EXPECTED: usize = 32;
+/// What a run takes beside its head and its entries.
+const RUN_BYTES: usize = 192;
 
 /// The entries of one generation.
 #[derive(Debug, Default)]
 pub(super) struct SettledEntries {
-    /// Its keys are what entries' keys have behind the head of their bundle.
-    arena: Arena,
-    /// In each the greatest key comes first, which is the oldest entry. Of a member whose stamps stand still they
-    /// come at the other end.
-    bundles: Vec<VecDeque<Cell>>,
-    /// Their places by their heads: in order, and for whoever looks for one. Heads are long and alike, so dear to compare.
-    ordered: BTreeMap<Arc<[u8]>, usize>,
-    hashed: HashMap<Arc<[u8]>, usize, BuildKeyHasher>,
-    len: usize,
-    bundles_bytes: usize,
+    /// In the order in which they were begun, so those that are loose come last.
+    runs: Vec<Run>,
+    /// The place of each bundle's last run, by its head: what the keys of its entries begin with.
+    last_runs: BTreeMap<Arc<[u8]>, usize>,
+    /// The same of those that are loose. Heads are long and alike, so dear to compare.
+    loose_runs: HashMap<Arc<[u8]>, usize, BuildKeyHasher>,
+    loose_bytes: usize,
+    bytes: usize,
     /// When they were settled.
     span: Extent,
 }
 
+/// Entries of one bundle.
+#[derive(Debug, Clone)]
+struct Run {
+    head: Arc<[u8]>,
+    entries: Entries,
+    /// The place of the bundle's run before it.
+    before: Option<usize>,
+}
+
+#[derive(Debug, Clone)]
+enum Entries {
+    Loose(Loose),
+    Packed(Arc<[u8]>),
+}
+
+/// The oldest loose runs, packed.
+pub(super) struct Packing(Vec<Arc<[u8]>>);
+
 impl SettledEntries {
-    pub(super) fn get(&self, key: &RecordKey) -> Option<Stored<'_>> {
-        let (head, rest) = parted(key);
-        let cells = &self.bundles[*self.hashed.get(head)?];
-        search(cells, rest, &self.arena).ok().map(|at| self.arena.record(cells[at]))
+    pub(super) fn get(&self, key: &RecordKey) -> Option<Arc<Record>> {
+        let (head, rest) = key.as_bytes().split_at(Settled::coarse_key_len(key)?);
+        let last = self.loose_runs.get(head).or_else(|| self.last_runs.get(head))?;
+        with_entries(self.runs_from(*last), |entries| {
+            entries.iter().find(|entry| entry.0 == rest).map(|(_, record)| Stored::Encoded(record).to_record())
+        })
     }
 
-    pub(super) fn insert(&mut self, key: &RecordKey, entry: Arc<Record>) {
-        let (head, rest) = parted(key);
-        let at = self.hashed.get(head).copied().unwrap_or_else(|| self.begin_bundle(key, head.into()));
-        let cells = &mut self.bundles[at];
-        match search(cells, rest, &self.arena) {
-            Ok(at) => cells[at] = self.arena.put(rest, Some(cells[at]), entry),
-            Err(at) => {
-                cells.insert(at, self.arena.put(rest, None, entry));
-                self.len += 1;
-            }
+    /// Of two with one key the later counts.
+    pub(super) fn insert(&mut self, entry: &EncodedEntry) {
+        let (head, rest) = entry.parted_key();
+        let at = self.loose_runs.get(head).copied().unwrap_or_else(|| self.begin_run(head));
+        let Entries::Loose(loose) = &mut self.runs[at].entries else { unreachable!("it is among the loose ones") };
+        let before = loose.bytes();
+        loose.push(rest, entry.record_bytes());
+        self.loose_bytes += loose.bytes() - before;
+        self.bytes += loose.bytes() - before;
+    }
+
+    /// Packs as many runs as are too many, if any are. That changes nothing, so readers need not wait for it.
+    pub(super) fn packing(&self) -> Option<Packing> {
+        if self.loose_bytes <= LOOSE_BYTES_MAX {
+            return None;
+        }
+        let (mut left, mut packer, mut packed) = (self.loose_bytes, Packer::default(), Vec::new());
+        let mut oldest = self.runs[self.first_loose()..].iter();
+        while left > LOOSE_BYTES_LEFT
+            && let Some(run) = oldest.next()
+        {
+            left -= run.entries.bytes();
+            packed.push(with_entries([run], |entries| packer.pack(entries).into()));
+        }
+        Some(Packing(packed))
+    }
+
+    /// Takes what was packed since the last change.
+    pub(super) fn take_packed(&mut self, Packing(packed): Packing) {
+        let first = self.first_loose();
+        for (run, packed) in self.runs[first..].iter_mut().zip(packed) {
+            self.loose_bytes -= run.entries.bytes();
+            self.loose_runs.remove(&run.head);
+            run.entries = Entries::Packed(packed);
         }
     }
 
-    /// Those of a range, in order.
-    pub(super) fn range(&self, range: &ScanRange) -> impl Iterator<Item = (RecordKey, Stored<'_>)> {
+    /// Adds to `copies` what has the first `limit` entries of a range, and more.
+    pub(super) fn copy(&self, range: &ScanRange, limit: usize, copies: &mut CopiedRuns) {
         let first = match range.start() {
-            Bound::Included(key) | Bound::Excluded(key) => parted(key).0,
+            Bound::Included(key) | Bound::Excluded(key) => {
+                &key.as_bytes()[..Settled::coarse_key_len(key).unwrap_or(key.as_bytes().len())]
+            }
             Bound::Unbounded => &[],
         };
-        let bundles = self.ordered.range::<[u8], _>((Bound::Included(first), Bound::Unbounded));
-        let entries = bundles.flat_map(|(head, at)| self.entries(head, &self.bundles[*at]));
-        entries.skip_while(|(key, _)| range.starts_behind(key)).take_while(|(key, _)| range.reaches(key.as_bytes()))
+        let bundles = self.last_runs.range::<[u8], _>((Bound::Included(first), Bound::Unbounded));
+        // Each has an entry, and those of the first may lie before the range.
+        let bundles = bundles.take_while(|(head, _)| range.reaches_some(head)).take(limit.saturating_add(1));
+        copies.0.extend(bundles.flat_map(|(_, last)| self.runs_from(*last)).cloned());
     }
 
     /// All bundles, as a state takes them, in order.
     pub(super) fn batch(&self) -> impl Iterator<Item = BatchEntry<'_>> {
-        self.ordered.iter().map(|(head, at)| {
-            let (head, cells) = (whole_key(head), &self.bundles[*at]);
-            let entry = |cell: &Cell| (self.arena.key(*cell), self.arena.record(*cell).to_bytes());
-            match Settled::coarse_key_len(&head) {
-                Some(_) => (head, Some(BatchRecord::Bundle(cells.iter().map(entry).collect()))),
-                None => (head, self.arena.record(cells[0]).to_batch()),
-            }
+        let mut packer = Packer::default();
+        self.last_runs.iter().map(move |(head, last)| {
+            let packed = match &self.runs[*last] {
+                Run { entries: Entries::Packed(packed), before: None, .. } => Cow::Borrowed(&**packed),
+                _ => with_entries(self.runs_from(*last), |entries| packer.pack(entries).to_vec().into()),
+            };
+            (whole_key(head), Some(BatchRecord::Bundle(packed)))
         })
     }
 
     /// Calls `visit` with the head of each bundle, and about how many bytes the state will have of it.
     pub(super) fn weigh(&self, mut visit: impl FnMut(RecordKey, usize)) {
-        let bytes = |cell: &Cell| self.arena.key(*cell).len() + self.arena.record(*cell).encoded_bytes();
-        for (head, at) in &self.ordered {
-            visit(whole_key(head), head.len() + self.bundles[*at].iter().map(bytes).sum::<usize>());
+        for (head, last) in &self.last_runs {
+            visit(whole_key(head), head.len() + self.runs_from(*last).map(|run| run.entries.bytes()).sum::<usize>());
         }
     }
 
     /// With the bytes that they take here, which are more than in the state.
     pub(super) fn extent(&self) -> Extent {
-        self.span.with_bytes(self.bytes())
+        self.span.with_bytes(self.bytes)
     }
 
     pub(super) fn bundles_len(&self) -> usize {
-        self.bundles.len()
+        self.last_runs.len()
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.len
-    }
-
-    /// About how many bytes of memory they take.
+    /// About how many bytes of memory they would take if none were compressed. That is what counts for the bounds of the
+    /// ledger, and whether a disk has room is better not judged by less.
     pub(super) fn bytes(&self) -> usize {
-        self.arena.bytes() + self.bundles_bytes + self.len * ENTRY_BYTES
+        self.bytes
     }
 
-    /// That of the entry `key`; returns its place.
-    fn begin_bundle(&mut self, key: &RecordKey, head: Arc<[u8]>) -> usize {
-        let at = self.bundles.len();
-        self.bundles_bytes += BUNDLE_BYTES + head.len() + batch_bytes(key);
-        self.span = self.span.united(Extent::of(key));
-        self.bundles.push(VecDeque::new());
-        self.ordered.insert(Arc::clone(&head), at);
-        self.hashed.insert(head, at);
+    /// Returns its place.
+    fn begin_run(&mut self, head: &[u8]) -> usize {
+        let (key, head, at) = (whole_key(head), Arc::<[u8]>::from(head), self.runs.len());
+        self.bytes += RUN_BYTES + head.len() + batch_bytes(&key);
+        self.span = self.span.united(Extent::of(&key));
+        let before = self.last_runs.insert(Arc::clone(&head), at);
+        self.loose_runs.insert(Arc::clone(&head), at);
+        self.runs.push(Run { head, entries: Entries::Loose(Loose::default()), before });
         at
     }
 
-    /// Those of a bundle, in order.
-    fn entries<'a>(
-        &'a self,
-        head: &'a [u8],
-        cells: &'a VecDeque<Cell>,
-    ) -> impl Iterator<Item = (RecordKey, Stored<'a>)> {
-        let mut key = head.to_vec();
-        cells.iter().rev().map(move |cell| {
-            key.truncate(head.len());
-            key.extend_from_slice(self.arena.key(*cell));
-            (whole_key(&key), self.arena.record(*cell))
-        })
+    fn first_loose(&self) -> usize {
+        self.runs.len() - self.loose_runs.len()
+    }
+
+    /// Those of a bundle, the newest first.
+    fn runs_from(&self, last: usize) -> impl Iterator<Item = &Run> {
+        iter::successors(Some(&self.runs[last]), |run| run.before.map(|at| &self.runs[at]))
     }
 }
 
-/// The head of a key's bundle, and the rest. What is no key of an entry is alone in its own.
-fn parted(key: &RecordKey) -> (&[u8], &[u8]) {
-    key.as_bytes().split_at(Settled::coarse_key_len(key).unwrap_or(key.as_bytes().len()))
+impl Entries {
+    fn loose(&self) -> Cow<'_, Loose> {
+        match self {
+            Self::Loose(loose) => Cow::Borrowed(loose),
+            Self::Packed(packed) => Cow::Owned(Loose::of(packed).expect("it was packed here")),
+        }
+    }
+
+    /// Before compression.
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Loose(loose) => loose.bytes(),
+            Self::Packed(packed) => unpacked_len(packed),
+        }
+    }
 }
 
-fn search(cells: &VecDeque<Cell>, rest: &[u8], arena: &Arena) -> Result<usize, usize> {
-    match cells.back() {
-        Some(newest) if rest < arena.key(*newest) => Err(cells.len()),
-        _ => cells.binary_search_by(|cell| rest.cmp(arena.key(*cell))),
+/// Runs that were taken out under a lock, the newest of each bundle first, and are read when nobody waits for it any more.
+#[derive(Default)]
+pub(super) struct CopiedRuns(Vec<Run>);
+
+impl CopiedRuns {
+    /// The first `limit` entries of a range, in order.
+    pub(super) fn decoded(mut self, range: &ScanRange, limit: usize) -> Vec<Entry> {
+        self.0.sort_by(|one, other| one.head.cmp(&other.head));
+        let mut found = Vec::new();
+        for runs in self.0.chunk_by(|one, next| one.head == next.head) {
+            let room = limit - found.len();
+            if room == 0 {
+                break;
+            }
+            with_entries(runs, |entries| {
+                let entries =
+                    entries.iter().map(|(rest, record)| (whole_key(&[&runs[0].head, *rest].concat()), record));
+                let within = entries.filter(|(key, _)| !range.starts_behind(key) && range.reaches(key.as_bytes()));
+                found.extend(within.take(room).map(|(key, record)| (key, Stored::Encoded(record).to_record())));
+            });
+        }
+        found
     }
+}
+
+/// Lends the entries of one bundle's runs, which come the newest first: in order, and of each key the newest.
+fn with_entries<'a, T>(runs: impl IntoIterator<Item = &'a Run>, work: impl FnOnce(&[BundleEntry<'_>]) -> T) -> T {
+    let runs: Vec<Cow<'_, Loose>> = runs.into_iter().map(|run| run.entries.loose()).collect();
+    let mut entries = Vec::with_capacity(ENTRIES_EXPECTED);
+    runs.iter().rev().for_each(|run| entries.extend(run.entries()));
+    // Now they are nearly in order, since the keys of newer entries are less.
+    entries.reverse();
+    entries.sort_by_key(|(rest, _)| *rest);
+    entries.dedup_by_key(|(rest, _)| *rest);
+    work(&entries)
 }

@@ -3,28 +3,22 @@
 //!
 //! Some lie together in a *bundle*, under what their keys begin with: settled entries of the conflict ledger, of which a
 //! record that many write at once has thousands a second, and hardly anybody reads one; and those with keys that are too
-//! long for the backend. Bundles are compressed before the backend, which compresses too, keeps them in its memory.
+//! long for the backend. `bundle.rs` has their form.
 
-use std::borrow::{Borrow, Cow};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use polyarch_crdt::{Record, append_encoded};
-use polyarch_protocol::compression::{compress, decompress, decompressed_len};
 use polyarch_protocol::{RecordKey, Settled};
-use serde::de::Deserializer;
-use serde::ser::Serializer;
 use serde::{Deserialize, Serialize};
 
+use super::bundle::{Packer, Unpacked, unpacked_len};
 use super::{BatchEntry, BatchRecord, ScanRange, StateError, WeightVisitor};
 
 /// Sets the keys of records apart from that of the metadata.
 pub(super) const RECORD_PREFIX: u8 = b'r';
-const VERSION: u8 = 1;
-/// The version of a bundle that is compressed. Behind it comes one of version 1.
-const COMPRESSED_VERSION: u8 = 2;
-/// What is shorter is not worth it.
-const COMPRESSED_BYTES_MIN: usize = 1 << 10;
+pub(super) const VERSION: u8 = 1;
 
 /// Where records lie in a backend.
 pub(super) struct Layout {
@@ -52,11 +46,7 @@ impl Layout {
     pub(super) fn record(&self, key: &RecordKey, value: &[u8]) -> Result<Option<Record>, StateError> {
         match self.parted(key).1 {
             None => decode_record(key, value).map(Some),
-            Some(rest) => {
-                let value = decompressed(value)?;
-                let bundle = decode_bundle(&value)?;
-                bundle.get(rest).map(|value| decode_record(key, &value.0)).transpose()
-            }
+            Some(rest) => Unpacked::of(value)?.get(rest)?.map(|value| decode_record(key, value)).transpose(),
         }
     }
 
@@ -68,7 +58,7 @@ impl Layout {
         held: impl Fn(&[u8]) -> Result<Option<V>, StateError>,
         mut write: impl FnMut(Vec<u8>, Option<&[u8]>) -> Result<(), StateError>,
     ) -> Result<(), StateError> {
-        let (mut buffer, mut compressed) = (Vec::new(), Vec::new());
+        let (mut buffer, mut packer) = (Vec::new(), Packer::default());
         while let [(key, record), others @ ..] = batch {
             let (head, rest) = self.parted(key);
             let is_alike = |(other, _): &&BatchEntry| rest.is_some() && other.as_bytes().starts_with(head);
@@ -87,11 +77,10 @@ impl Layout {
                 (Some(rest), _) => {
                     let is_removed_whole = rest.is_empty() && record.is_none() && is_coarse(key);
                     let held = if is_removed_whole { None } else { held(&place)? };
-                    let has_some = change_bundle(held.as_ref().map(AsRef::as_ref), alike, head.len(), &mut buffer)?;
-                    has_some.then(|| match buffer.len() {
-                        ..COMPRESSED_BYTES_MIN => &buffer[..],
-                        _ => compress(&[COMPRESSED_VERSION], &buffer, &mut compressed).unwrap_or(&buffer),
-                    })
+                    match (held, alike) {
+                        (None, [(_, Some(BatchRecord::Bundle(packed)))]) if rest.is_empty() => Some(&packed[..]),
+                        (held, _) => changed_bundle(held.as_ref().map(AsRef::as_ref), alike, head.len(), &mut packer)?,
+                    }
                 }
             };
             write(place, value)?;
@@ -134,13 +123,12 @@ impl Layout {
             let (place, value) = entry?;
             let (head, value) = (head_at(place.as_ref())?, value.as_ref());
             let flow = if is_coarse(&head) || self.parted(&head).1.is_none() {
-                visit(head, place.as_ref().len() + plain_len(value))
+                visit(head, place.as_ref().len() + unpacked_len(value))
             } else {
                 // The key was too long for the backend, so entries of all times lie here.
-                let value = decompressed(value)?;
-                let weight =
-                    |(rest, entry): (Raw<'_>, Raw<'_>)| (whole_key(&head, &rest.0), rest.0.len() + entry.0.len());
-                let weights = decode_bundle(&value)?.into_iter().map(weight);
+                let bundle = Unpacked::of(value)?;
+                let entries = bundle.entries()?.into_iter();
+                let weights = entries.map(|(rest, entry)| (whole_key(&head, rest), rest.len() + entry.len()));
                 weights.filter(|(key, _)| !range.starts_behind(key)).try_for_each(|(key, bytes)| visit(key, bytes))
             };
             if flow.is_break() {
@@ -159,8 +147,8 @@ impl Layout {
         if !page.range.reaches_some(head.as_bytes()) {
             return Ok(false);
         }
-        for (rest, value) in decode_bundle(&decompressed(value)?)? {
-            if !page.take(whole_key(&head, &rest.0), &value.0)? {
+        for (rest, value) in Unpacked::of(value)?.entries()? {
+            if !page.take(whole_key(&head, rest), value)? {
                 return Ok(false);
             }
         }
@@ -211,81 +199,33 @@ impl Page<'_> {
     }
 }
 
-/// The rest of each record's key, and its value.
-type Bundle<'a> = BTreeMap<Raw<'a>, Raw<'a>>;
-
-/// Writes a bundle with some of its records changed into `buffer`; says whether any are left. `head_len`: how much of their
-/// keys is not in it.
-fn change_bundle(
+/// A bundle with some of its records changed, if any are left. `head_len`: how much of their keys is not in it.
+fn changed_bundle<'a>(
     held: Option<&[u8]>,
     changes: &[BatchEntry],
     head_len: usize,
-    buffer: &mut Vec<u8>,
-) -> Result<bool, StateError> {
-    let held = held.map(decompressed).transpose()?;
-    let mut bundle = held.as_ref().map_or(Ok(Bundle::new()), |held| decode_bundle(held))?;
-    let mut change = |rest, entry: Option<_>| match entry {
-        Some(entry) => _ = bundle.insert(Raw(rest), Raw(entry)),
-        None => _ = bundle.remove(&Raw(rest)),
-    };
+    packer: &'a mut Packer,
+) -> Result<Option<&'a [u8]>, StateError> {
+    let held = held.map(Unpacked::of).transpose()?;
+    let held = held.as_ref().map_or(Ok(Vec::new()), Unpacked::entries)?;
+    let mut bundle: BTreeMap<Cow<'_, [u8]>, Cow<'_, [u8]>> =
+        held.into_iter().map(|(rest, entry)| (rest.into(), entry.into())).collect();
     for (key, record) in changes {
         let rest = &key.as_bytes()[head_len..];
         match record {
-            None => change(rest.into(), None),
-            Some(BatchRecord::Encoded(bytes)) => change(rest.into(), Some(Cow::Borrowed(bytes))),
-            Some(BatchRecord::Decoded(record)) => change(rest.into(), Some(encoded(record).into())),
-            Some(BatchRecord::Bundle(entries)) => {
-                for (end, entry) in entries {
+            None => _ = bundle.remove(rest),
+            Some(BatchRecord::Encoded(bytes)) => _ = bundle.insert(rest.into(), Cow::Borrowed(bytes)),
+            Some(BatchRecord::Decoded(record)) => _ = bundle.insert(rest.into(), encoded(record).into()),
+            Some(BatchRecord::Bundle(packed)) => {
+                for (end, entry) in Unpacked::of(packed)?.entries()? {
                     // There is a rest where the coarse key is too long for the backend.
-                    let rest = if rest.is_empty() { Cow::Borrowed(*end) } else { [rest, end].concat().into() };
-                    change(rest, entry.as_deref().map(Cow::Borrowed));
+                    bundle.insert([rest, end].concat().into(), entry.to_vec().into());
                 }
             }
         }
     }
-    buffer.clear();
-    encode(&bundle, buffer);
-    Ok(!bundle.is_empty())
-}
-
-/// How long a value is before compression.
-fn plain_len(value: &[u8]) -> usize {
-    value.strip_prefix(&[COMPRESSED_VERSION]).and_then(decompressed_len).unwrap_or(value.len())
-}
-
-fn decompressed(bundle: &[u8]) -> Result<Cow<'_, [u8]>, StateError> {
-    match bundle {
-        [COMPRESSED_VERSION, compressed @ ..] => decompress(compressed, usize::MAX)
-            .map(Cow::Owned)
-            .ok_or_else(|| StateError::Damaged("a bundle of records does not decompress".into())),
-        _ => Ok(Cow::Borrowed(bundle)),
-    }
-}
-
-fn decode_bundle(value: &[u8]) -> Result<Bundle<'_>, StateError> {
-    decode(value, |what| StateError::Damaged(format!("a bundle of records {what}")))
-}
-
-/// Bytes that serde takes as they are, and not one by one.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Raw<'a>(Cow<'a, [u8]>);
-
-impl Borrow<[u8]> for Raw<'_> {
-    fn borrow(&self) -> &[u8] {
-        &self.0
-    }
-}
-
-impl Serialize for Raw<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&self.0)
-    }
-}
-
-impl<'de> Deserialize<'de> for Raw<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        <&[u8]>::deserialize(deserializer).map(|bytes| Self(Cow::Borrowed(bytes)))
-    }
+    let entries: Vec<_> = bundle.iter().map(|(rest, entry)| (&**rest, &**entry)).collect();
+    Ok((!entries.is_empty()).then(|| packer.pack(&entries)))
 }
 
 /// Appends a version byte, and a value in postcard.
@@ -295,7 +235,7 @@ pub(crate) fn encode(value: &impl Serialize, buffer: &mut Vec<u8>) {
 }
 
 /// What [`encode`] makes of a record.
-pub(crate) fn encoded(record: &Record) -> Vec<u8> {
+fn encoded(record: &Record) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode(record, &mut bytes);
     bytes

@@ -8,6 +8,7 @@
 //! **Architecture Invariant:** nothing above this module depends on which backend there is, but for the setting
 //! that names one. That all of them pass one test suite (`tests/it/storage_suite.rs`) keeps the trait honest.
 
+pub(crate) mod bundle;
 mod checkpoint;
 mod directory;
 mod disk;
@@ -36,7 +37,7 @@ pub use checkpoint::{Checkpoint, Provenance};
 pub(crate) use directory::{STATE, panic_message};
 pub use directory::{StateDirectory, watched};
 pub use disk::{DiskState, StateBackend, StateConfig};
-pub(crate) use layout::{decode, encode, encoded};
+pub(crate) use layout::{decode, encode};
 pub use memory::{MemoryOpener, MemoryState, Rollback};
 
 /// One record of a batch; `None` removes it.
@@ -53,12 +54,9 @@ pub enum BatchRecord<'a> {
     /// As it lies on a disk, alone or in a bundle: a version byte and the record in postcard.
     Encoded(Cow<'a, [u8]>),
     /// Settled entries of the ledger, under the [coarse key](polyarch_protocol::Settled::coarse_key_len) that theirs begin
-    /// with. Others that the state has there stay.
-    Bundle(Vec<BundleEntry<'a>>),
+    /// with: a bundle of them as it lies on a disk. Others that the state has there stay.
+    Bundle(Cow<'a, [u8]>),
 }
-
-/// The rest of an entry's key, and the entry as in [`BatchRecord::Encoded`]; `None` removes it.
-pub type BundleEntry<'a> = (&'a [u8], Option<Cow<'a, [u8]>>);
 
 impl From<Arc<Record>> for BatchRecord<'_> {
     fn from(record: Arc<Record>) -> Self {
@@ -361,7 +359,7 @@ impl ScanRange {
     }
 
     /// Whether it may have keys that begin so, and do not lie before the start.
-    fn reaches_some(&self, beginning: &[u8]) -> bool {
+    pub(crate) fn reaches_some(&self, beginning: &[u8]) -> bool {
         self.reaches(beginning) || self.prefix.starts_with(beginning)
     }
 

@@ -66,7 +66,7 @@ macro_rules! storage_suite {
                 large_values_and_keys_fit
                 keys_that_are_alike_for_long_stay_apart
                 what_is_weighed_of_the_ledger_can_be_removed_by_its_time
-                a_bundle_adds_to_the_entries_that_are_there_and_takes_from_them
+                a_bundle_adds_to_the_entries_that_are_there
                 many_records_fit
                 a_state_set_aside_is_empty_again
             );
@@ -278,7 +278,7 @@ fn what_is_weighed_of_the_ledger_can_be_removed_by_its_time(backend: &mut impl B
     assert!(keys(&state.scan(&ScanRange::with_ledger(), usize::MAX).unwrap()) == settled(32..50));
 }
 
-fn a_bundle_adds_to_the_entries_that_are_there_and_takes_from_them(backend: &mut impl Backend) {
+fn a_bundle_adds_to_the_entries_that_are_there(backend: &mut impl Backend) {
     let state = backend.opener().open().unwrap();
     for of in [key(1), RecordKey::new(keyspace(), &[b'k'; 65_535])] {
         let places = [1, 2, 3].map(|seq| settled_place(&of, Dot::new(origin(0), seq), Hlc::new(7, 0)));
@@ -286,10 +286,14 @@ fn a_bundle_adds_to_the_entries_that_are_there_and_takes_from_them(backend: &mut
         let head_len = Settled::coarse_key_len(&places[0]).unwrap();
         let rest = |at: usize| &places[at].as_bytes()[head_len..];
         let new = postcard::to_extend(&record("new"), vec![1]).unwrap();
-        let bundle = BatchRecord::Bundle(vec![(rest(2), Some(new.into())), (rest(1), None)]);
+        let bundle = BTreeMap::from([(rest(1), &new), (rest(2), &new)]);
+        let bundle = BatchRecord::Bundle(postcard::to_extend(&bundle, vec![1]).unwrap().into());
         let head = RecordKey::from_bytes(&places[0].as_bytes()[..head_len]).unwrap();
         state.apply_sorted(vec![(head, Some(bundle))], &at(2)).unwrap();
-        assert_eq!(places.map(|place| state.get(&place).unwrap()), [Some(record("old")), None, Some(record("new"))]);
+        assert_eq!(
+            places.map(|place| state.get(&place).unwrap()),
+            ["old", "new", "new"].map(|value| Some(record(value)))
+        );
     }
 }
 

@@ -1,0 +1,132 @@
+//! Records that lie together under what their keys begin with, as one value of a backend.
+//!
+//! ```text
+//! plain        1 | in postcard, a map from the rest of each key to the record as it would lie alone
+//! compressed   2 | length (4) | all of the plain one, as an LZ4 block
+//! ```
+//!
+//! The backends compress too, but keep in their memory what they were given.
+
+use std::borrow::Cow;
+use std::iter;
+
+use polyarch_crdt::append_encoded;
+use polyarch_protocol::compression::{compress, decompress, decompressed_len};
+
+use super::StateError;
+use super::layout::{VERSION, decode, encode};
+
+const COMPRESSED_VERSION: u8 = 2;
+/// What is shorter is not worth it.
+const COMPRESSED_BYTES_MIN: usize = 1 << 10;
+
+/// The rest of a record's key, and the record as in [`BatchRecord::Encoded`](super::BatchRecord::Encoded).
+pub(crate) type BundleEntry<'a> = (&'a [u8], &'a [u8]);
+
+/// Makes bundles, one after the other in the same memory.
+#[derive(Default)]
+pub(crate) struct Packer {
+    plain: Vec<u8>,
+    compressed: Vec<u8>,
+}
+
+impl Packer {
+    /// A bundle as it lies on a disk, of entries in order of their keys.
+    pub(crate) fn pack(&mut self, entries: &[BundleEntry<'_>]) -> &[u8] {
+        self.plain.clear();
+        encode(&entries.len(), &mut self.plain);
+        // Not by serde, which takes the bytes of a slice one by one.
+        for bytes in entries.iter().flat_map(|(rest, record)| [rest, record]) {
+            append_encoded(&bytes.len(), &mut self.plain);
+            self.plain.extend_from_slice(bytes);
+        }
+        match self.plain.len() {
+            ..COMPRESSED_BYTES_MIN => &self.plain,
+            _ => compress(&[COMPRESSED_VERSION], &self.plain, &mut self.compressed).unwrap_or(&self.plain),
+        }
+    }
+}
+
+/// How long a value of a backend is before compression.
+pub(crate) fn unpacked_len(value: &[u8]) -> usize {
+    value.strip_prefix(&[COMPRESSED_VERSION]).and_then(decompressed_len).unwrap_or(value.len())
+}
+
+/// A bundle that is not compressed.
+pub(super) struct Unpacked<'a>(Cow<'a, [u8]>);
+
+impl<'a> Unpacked<'a> {
+    /// Of what a [`Packer`] made.
+    pub(super) fn of(packed: &'a [u8]) -> Result<Self, StateError> {
+        let [COMPRESSED_VERSION, compressed @ ..] = packed else { return Ok(Self(packed.into())) };
+        let plain = decompress(compressed, usize::MAX).ok_or_else(|| damaged("does not decompress"))?;
+        Ok(Self(plain.into()))
+    }
+
+    /// All, in order.
+    pub(super) fn entries(&self) -> Result<Vec<BundleEntry<'_>>, StateError> {
+        let entries: Vec<BundleEntry<'_>> = decode(&self.0, damaged)?;
+        match entries.is_sorted_by(|one, next| one.0 < next.0) {
+            true => Ok(entries),
+            false => Err(damaged("is not in order")),
+        }
+    }
+
+    /// The record whose key has this rest.
+    pub(super) fn get(&self, rest: &[u8]) -> Result<Option<&[u8]>, StateError> {
+        Ok(self.entries()?.into_iter().find(|entry| entry.0 == rest).map(|(_, record)| record))
+    }
+}
+
+/// The entries of a bundle that is still growing, in the order in which they came. Only memory has it.
+///
+/// ```text
+/// entry   rest's length | record's length | rest | record
+/// ```
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Loose(Vec<u8>);
+
+impl Loose {
+    /// Those of what a [`Packer`] made.
+    pub(crate) fn of(packed: &[u8]) -> Result<Self, StateError> {
+        let mut loose = Self::default();
+        Unpacked::of(packed)?.entries()?.into_iter().for_each(|(rest, record)| loose.append(rest, &[], record));
+        Ok(loose)
+    }
+
+    /// Adds one, whose record is in postcard.
+    pub(crate) fn push(&mut self, rest: &[u8], record: &[u8]) {
+        self.append(rest, &[VERSION], record);
+    }
+
+    pub(crate) fn entries(&self) -> impl Iterator<Item = BundleEntry<'_>> {
+        let mut left = &self.0[..];
+        iter::from_fn(move || {
+            let (rest_len, behind) = left.split_first_chunk()?;
+            let (record_len, behind) = behind.split_first_chunk()?;
+            let (rest, behind) = behind.split_at(usize::from_ne_bytes(*rest_len));
+            let record;
+            (record, left) = behind.split_at(usize::from_ne_bytes(*record_len));
+            Some((rest, record))
+        })
+    }
+
+    /// More than they take in a bundle.
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.len()
+    }
+
+    #[inline]
+    fn append(&mut self, rest: &[u8], version: &[u8], record: &[u8]) {
+        let lengths = [rest.len(), version.len() + record.len()];
+        self.0.reserve(size_of_val(&lengths) + lengths[0] + lengths[1]);
+        self.0.extend_from_slice(lengths.map(usize::to_ne_bytes).as_flattened());
+        self.0.extend_from_slice(rest);
+        self.0.extend_from_slice(version);
+        self.0.extend_from_slice(record);
+    }
+}
+
+fn damaged(what: &str) -> StateError {
+    StateError::Damaged(format!("a bundle of records {what}"))
+}
