@@ -98,7 +98,7 @@ fn log_append() -> Run {
 /// The records of a group become visible, in the place of older ones.
 fn memtable_put() -> Run {
     let (memtable, entries) = memtable();
-    run(move || memtable.publish(entries.iter().step_by(entries.len() / GROUP).cloned(), []))
+    run(move || memtable.publish([], entries.iter().step_by(entries.len() / GROUP).cloned()))
 }
 
 /// A reader looks for a record that was written lately.
@@ -205,7 +205,7 @@ fn memtable() -> (Memtable<()>, Vec<Entry>) {
     let entry = |number| (RecordKey::new(KEYSPACE, key(number).as_bytes()), Arc::clone(&record));
     let entries: Vec<Entry> = (0..1_024).map(entry).collect();
     let memtable = Memtable::new(Arc::new(()));
-    memtable.publish(entries.iter().cloned(), []);
+    memtable.publish([], entries.iter().cloned());
     (memtable, entries)
 }
 

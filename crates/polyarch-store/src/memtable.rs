@@ -17,7 +17,7 @@ use std::iter::Peekable;
 use std::sync::Arc;
 use std::{iter, mem};
 
-use parking_lot::{RwLock, RwLockUpgradableReadGuard, RwLockWriteGuard};
+use parking_lot::{RwLock, RwLockUpgradableReadGuard};
 use polyarch_crdt::Record;
 use polyarch_protocol::{EncodedEntry, KeyspaceId, RecordKey};
 
@@ -51,7 +51,7 @@ impl<S> Generations<S> {
         iter::once(&self.active).chain(self.frozen.as_deref())
     }
 
-    /// Records of `range` but settled entries, up to the `limit`-th that is not empty.
+    /// Records of `range` except settled entries, up to the `limit`-th that is not empty.
     fn records(&self, range: &ScanRange, limit: usize) -> Copies {
         let keys: Vec<_> = self.iter().map(|generation| generation.records.keys(range)).collect();
         let records = self.iter().zip(&keys).map(|(generation, keys)| {
@@ -60,7 +60,7 @@ impl<S> Generations<S> {
         Copies::of(up_to(newest_of_two(records), limit, |(_, record)| record.is_empty()))
     }
 
-    /// What has the first `limit` settled entries of `range`.
+    /// Runs among which the first `limit` settled entries of `range` are.
     fn settled(&self, range: &ScanRange, limit: usize) -> CopiedRuns {
         let mut copies = CopiedRuns::default();
         self.iter().for_each(|generation| generation.settled.copy(range, limit, &mut copies));
@@ -163,17 +163,21 @@ impl<S> Memtable<S> {
         self.generations.read().freezes
     }
 
-    /// Makes records and settled entries visible, all at one moment. Of two with one key the later counts.
+    /// Makes settled entries and records visible, in this order and all at one moment. Of two with one key the later counts.
     ///
     /// # Panics
-    /// When a record of [`KeyspaceId::SETTLED`] is no entry.
-    pub fn publish(&self, records: impl IntoIterator<Item = Entry>, settled: impl IntoIterator<Item = EncodedEntry>) {
-        let mut generations = self.generations.write();
-        settled.into_iter().for_each(|entry| generations.active.settled.insert(&entry));
-        records.into_iter().for_each(|(key, record)| generations.active.insert(&key, record));
-        let generations = RwLockWriteGuard::downgrade_to_upgradable(generations);
-        if let Some(packing) = generations.active.settled.packing() {
-            RwLockUpgradableReadGuard::upgrade(generations).active.settled.take_packed(packing);
+    /// When a record of [`KeyspaceId::SETTLED`] is empty, or its key is not that of an entry.
+    pub fn publish(&self, settled: impl IntoIterator<Item = EncodedEntry>, records: impl IntoIterator<Item = Entry>) {
+        let active = &mut self.generations.write().active;
+        settled.into_iter().for_each(|entry| active.settled.insert(&entry));
+        records.into_iter().for_each(|(key, record)| active.insert(&key, record));
+    }
+
+    /// Compresses settled entries where enough have come. Whoever publishes calls it in between; readers go on meanwhile.
+    pub(crate) fn pack_settled(&self) {
+        let generations = self.generations.upgradable_read();
+        if let Some(packed) = generations.active.settled.pack_oldest() {
+            RwLockUpgradableReadGuard::upgrade(generations).active.settled.take_packed(packed);
         }
     }
 
@@ -244,7 +248,7 @@ impl Generation {
         self.records.get(key).is_some()
     }
 
-    /// About how many bytes of memory they take.
+    /// About how many bytes of memory it takes, of settled entries before compression.
     pub fn bytes(&self) -> usize {
         self.records.bytes() + self.settled.bytes()
     }
@@ -348,7 +352,7 @@ mod tests {
 
     use bytes::Bytes;
     use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Sibling};
-    use polyarch_protocol::Settled;
+    use polyarch_protocol::{LedgerScope, Settled};
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -356,7 +360,7 @@ mod tests {
     use super::*;
     use crate::state::{Checkpoint, MemoryState, StateStore};
 
-    const OF_CLIENTS: KeyspaceId = KeyspaceId { dot: Dot::new(Origin::new(1, 1), 9), index: 0 };
+    pub(super) const OF_CLIENTS: KeyspaceId = KeyspaceId { dot: Dot::new(Origin::new(1, 1), 9), index: 0 };
 
     /// Keys come in no order and records of one publication together, whoever else scans.
     #[test]
@@ -383,7 +387,7 @@ mod tests {
                 let keyspace =
                     |number: u32| if number.is_multiple_of(RECORDS) { KeyspaceId::SYSTEM } else { OF_CLIENTS };
                 let keys = numbers.map(|number| RecordKey::new(keyspace(number), &number.to_be_bytes()));
-                memtable.publish(keys.map(|key| (key, Arc::default())), []);
+                memtable.publish([], keys.map(|key| (key, Arc::default())));
                 if publication == PUBLICATIONS / 2 {
                     memtable.freeze();
                 }
@@ -398,8 +402,12 @@ mod tests {
         Publish(Vec<(u8, Option<usize>)>),
         Freeze,
         DropFrozen,
-        /// From a key on, so many.
-        Scan(u8, usize),
+        /// Behind a key, so many; of all keys, or of the settled entries of one record.
+        Scan {
+            after: u8,
+            limit: usize,
+            only: Option<u8>,
+        },
     }
 
     fn step() -> impl Strategy<Value = Step> {
@@ -408,7 +416,8 @@ mod tests {
             5 => vec((0u8..KEYS, value_len), 1..20).prop_map(Step::Publish),
             1 => Just(Step::Freeze),
             1 => Just(Step::DropFrozen),
-            3 => (0u8..KEYS, 0usize..50).prop_map(|(from, limit)| Step::Scan(from, limit)),
+            3 => (0u8..KEYS, prop_oneof![0usize..4, 0usize..50], proptest::option::of(0u8..2))
+                .prop_map(|(after, limit, only)| Step::Scan { after, limit, only }),
         ]
     }
 
@@ -424,7 +433,15 @@ mod tests {
         Settled::late(&of, &FieldPath::opaque(), &any_sibling(1, number.into())).unwrap().0
     }
 
-    fn any_sibling(len: usize, number: u64) -> Sibling {
+    /// A settled entry is never empty, and so long that some are packed and some bundles have several runs.
+    fn len_under(key: &RecordKey, value_len: Option<usize>) -> Option<usize> {
+        match key.keyspace() == KeyspaceId::SETTLED {
+            true => Some(value_len.unwrap_or(0) * LOOSE_BYTES_MAX / 20_000),
+            false => value_len,
+        }
+    }
+
+    pub(super) fn any_sibling(len: usize, number: u64) -> Sibling {
         let value = Bytes::from(vec![number as u8; len]);
         Sibling { dot: Dot::new(Origin::new(1, 1), number), hlc: Hlc::new(number, 0), value }
     }
@@ -445,18 +462,20 @@ mod tests {
             for step in steps {
                 match step {
                     Step::Publish(keys) => {
-                        let mut records = Vec::new();
+                        let (mut settled, mut records) = (Vec::new(), Vec::new());
+                        let is_encoded = keys.len() % 2 == 0;
                         for (key, value_len) in keys {
                             number += 1;
                             let key = any_key(key);
-                            // So long that some are packed, and of some bundles there are several runs.
-                            let entry_len = value_len.unwrap_or(0) * LOOSE_BYTES_MAX / 20_000;
-                            let value_len = if key.keyspace() == KeyspaceId::SETTLED { Some(entry_len) } else { value_len };
-                            let record = any_record(value_len, number);
+                            let record = any_record(len_under(&key, value_len), number);
                             model[0].insert(key.clone(), Record::clone(&record));
-                            records.push((key, record));
+                            match EncodedEntry::of(&key, &record).filter(|_| is_encoded) {
+                                Some(entry) => settled.push(entry),
+                                None => records.push((key, record)),
+                            }
                         }
-                        memtable.publish(records, []);
+                        memtable.pack_settled();
+                        memtable.publish(settled, records);
                     }
                     Step::Freeze if !is_frozen => {
                         let frozen = memtable.freeze();
@@ -478,14 +497,17 @@ mod tests {
                         is_frozen = false;
                     }
                     Step::Freeze => {}
-                    Step::Scan(from, limit) => {
-                        let from = any_key(from);
+                    Step::Scan { after, limit, only } => {
+                        let scope = only.map(|only| LedgerScope::Key(RecordKey::new(OF_CLIENTS, &[only])));
+                        let range = scope.map(|scope| ScanRange::prefix(KeyspaceId::SETTLED, &scope.settled_prefix()));
+                        let range = range.unwrap_or_else(ScanRange::with_ledger).after(any_key(after));
                         let merged: BTreeMap<_, _> = model[1].iter().chain(&model[0]).collect();
-                        let within: Vec<_> = merged.into_iter().filter(|(key, _)| **key >= from).collect();
+                        let is_within = |key: &RecordKey| !range.starts_behind(key) && range.reaches(key.as_bytes());
+                        let within: Vec<_> = merged.into_iter().filter(|(key, _)| is_within(key)).collect();
                         let is_full = |(_, record): &&(&RecordKey, &Record)| !record.is_empty();
                         let has_room = |at: &usize| within[..*at].iter().filter(is_full).count() < limit;
                         let wanted: Vec<_> = (0..within.len()).filter(has_room).map(|at| within[at]).collect();
-                        let page = memtable.page(&ScanRange::with_ledger().from(from.clone()), limit);
+                        let page = memtable.page(&range, limit);
                         let found: Vec<_> = page.records.iter().map(|(key, record)| (key, &**record)).collect();
                         prop_assert_eq!(found, wanted);
                     }

@@ -26,6 +26,8 @@ pub(crate) struct Overlay<S> {
     // Ledger entries of settled conflicts, which nobody reads before they are published. Those that several changes make, or
     // that are made once more, are among `records`.
     settled: Vec<EncodedEntry>,
+    // Whether any of `records` is marked as contested.
+    has_contested: bool,
     // Ledger entries that say which records are in conflict, once a publication is prepared.
     open: Vec<Entry>,
     // Whether what is applied may have been applied before, so that records may be there already which it makes anew.
@@ -69,6 +71,7 @@ impl<S: StateStore> Overlay<S> {
             adopted: None,
             replaced,
             settled: Vec::new(),
+            has_contested: false,
             open: Vec::new(),
             replays: true,
             is_torn,
@@ -142,6 +145,7 @@ impl<S: StateStore> Overlay<S> {
 
     /// Does the part of a publication that readers need not wait for.
     pub(crate) fn prepare(&mut self) {
+        self.published.memtable.pack_settled();
         self.tell_of_contested();
         // What was only read goes too.
         if self.records.len() > self.staged {
@@ -158,7 +162,7 @@ impl<S: StateStore> Overlay<S> {
         assert_eq!(self.records.len(), self.staged, "a staged record that is not counted would be lost");
         if !self.is_empty() {
             let records = self.records.drain().map(|(key, held)| (key, held.record)).chain(self.open.drain(..));
-            self.published.memtable.publish(records, self.settled.drain(..));
+            self.published.memtable.publish(self.settled.drain(..), records);
         }
         self.staged = 0;
         self.records.shrink_to(ROOM_KEPT);
@@ -167,8 +171,11 @@ impl<S: StateStore> Overlay<S> {
         retired
     }
 
-    /// Writes the ledger's entries of open conflicts anew, where there is something to tell.
+    /// Makes the open entries of the records that are marked as contested.
     fn tell_of_contested(&mut self) {
+        if !mem::take(&mut self.has_contested) {
+            return;
+        }
         for (key, held) in self.records.iter_mut().filter(|(_, held)| held.is_contested) {
             held.is_contested = false;
             self.open.push((open_key(key), Arc::new(open_entry(key, &held.record).unwrap_or_default())));
@@ -176,8 +183,9 @@ impl<S: StateStore> Overlay<S> {
     }
 
     fn put(&mut self, key: &RecordKey, record: Arc<Record>) {
-        let before = self.records.insert(key.clone(), Held::new(record, true));
-        if before.is_none_or(|held| !held.is_staged) {
+        let held = self.records.entry(key.clone()).or_insert_with(|| Held::new(Arc::clone(&record), false));
+        held.record = record;
+        if !mem::replace(&mut held.is_staged, true) {
             self.staged += 1;
             if let Some(order) = &mut self.order {
                 order.insert(key.clone());
@@ -259,6 +267,7 @@ impl<S: StateStore> Records for Overlay<S> {
 
     fn note_contested(&mut self, key: &RecordKey) -> Result<(), StorageError> {
         self.records.get_mut(key).expect("whoever notes a record has changed it, so it is staged").is_contested = true;
+        self.has_contested = true;
         Ok(())
     }
 
@@ -274,7 +283,7 @@ pub(crate) fn storage_error(error: impl std::fmt::Display) -> StorageError {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, Origin};
+    use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, Origin, Sibling};
 
     use super::*;
     use crate::state::MemoryState;
@@ -295,6 +304,34 @@ mod tests {
     fn numbers(records: impl IntoIterator<Item = Entry>) -> Vec<u32> {
         let number = |(key, _): Entry| u32::from_be_bytes(key.key().try_into().unwrap());
         records.into_iter().map(number).collect()
+    }
+
+    #[test]
+    fn the_ledger_says_what_is_in_conflict_at_the_publication_whoever_asked_before() {
+        let published = Arc::new(Published::new(Arc::new(MemoryState::default())));
+        let mut overlay = Overlay::new(Arc::clone(&published));
+        let hold = |overlay: &mut Overlay<MemoryState>, number, values: u64| {
+            let value = |seq: u64| Sibling {
+                dot: Dot::new(Origin::new(1, 1), seq),
+                hlc: Hlc::new(1, 0),
+                value: seq.to_string().into(),
+            };
+            let record = overlay.record_mut(&key(number)).unwrap();
+            *record = Record::default();
+            record.add_siblings(&FieldPath::opaque(), (0..values).map(value));
+            overlay.note_contested(&key(number)).unwrap();
+        };
+        let of = |entries: Vec<Entry>| entries.into_iter().map(|(key, _)| key).collect::<Vec<_>>();
+        let open = |numbers: [u32; 2]| numbers.map(|number| open_key(&key(number)));
+        [1, 2].into_iter().for_each(|number| hold(&mut overlay, number, 2));
+        assert_eq!(of(overlay.records(KeyspaceId::OPEN, b"", usize::MAX).unwrap()), open([1, 2]));
+        hold(&mut overlay, 1, 1);
+        hold(&mut overlay, 3, 2);
+        overlay.prepare();
+        hold(&mut overlay, 3, 1);
+        hold(&mut overlay, 4, 2);
+        overlay.publish();
+        assert_eq!(of(published.scan(&ScanRange::prefix(KeyspaceId::OPEN, b""), usize::MAX).unwrap()), open([2, 4]));
     }
 
     /// Those that were read go when they are many; those that are staged never.

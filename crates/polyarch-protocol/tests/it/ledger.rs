@@ -8,8 +8,8 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, Origin, Record, Sibling};
 use polyarch_protocol::client::Supersede;
 use polyarch_protocol::{
-    Change, Dependencies, Effect, Frontier, KeyspaceId, RecordKey, Records, Replaced, Settled, StorageError, WriteSet,
-    element_key,
+    Change, Dependencies, Effect, EncodedEntry, Frontier, KeyspaceId, RecordKey, Records, Replaced, Settled,
+    StorageError, WriteSet, element_key,
 };
 use proptest::prelude::*;
 
@@ -31,6 +31,13 @@ struct Table {
 impl Records for Table {
     fn record_mut(&mut self, key: &RecordKey) -> Result<&mut Record, StorageError> {
         Ok(self.records.entry(key.clone()).or_default())
+    }
+
+    /// An entry that was encoded without being made is as one that was.
+    fn add_settled(&mut self, entry: EncodedEntry) -> Result<(), StorageError> {
+        let (key, record) = (entry.key(), entry.record());
+        assert_eq!((record.validate(), EncodedEntry::of(&key, &record)), (Ok(()), Some(entry)));
+        self.record_mut(&key).map(|held| held.unite(record))
     }
 
     fn ledger(&mut self) -> Option<&mut Replaced> {

@@ -2,10 +2,10 @@
 //!
 //! Where many write the same keys at once nearly each write makes one, and hardly any is ever read. So they are kept in
 //! the bundles that the state will have them in: those that one record settled at about the same time. An entry is
-//! appended to a *run* of its bundle, which is *loose*. When there is too much of that the oldest runs are *packed*: put in
-//! order and compressed, while the processor still has them at hand. Mostly a bundle has all its entries by then, and the
-//! checkpoint hands its one run to the state as it is; one that comes later begins another. (Rejected: to keep each entry
-//! apart until the checkpoint. That took three times the memory, and much of what the ledger cost was to wait for it.)
+//! appended to a *run* of its bundle, which is *loose*. When loose runs have too many bytes the oldest are *packed*: put in
+//! order and compressed, while they are still in the processor's cache. Mostly a bundle has all its entries by then, and the
+//! checkpoint hands its one run to the state as it is; an entry that comes later begins another. (Rejected: to keep each
+//! entry apart until the checkpoint. It then waits for memory at each one, and at each page that is touched first.)
 //!
 //! Nothing removes an entry here; checkpoints do.
 
@@ -22,15 +22,16 @@ use super::arena::Stored;
 use super::{Entry, batch_bytes, whole_key};
 use crate::forgetting::Extent;
 use crate::hashing::BuildKeyHasher;
-use crate::state::bundle::{BundleEntry, Loose, Packer, unpacked_len};
+use crate::state::bundle::{BundleEntry, Loose, Packer, Unpacked, unpacked_len};
 use crate::state::{BatchEntry, BatchRecord, ScanRange};
 
 /// Beyond so many bytes of loose runs the oldest are packed, until so many are left: what comes while writes are on their
 /// way between nodes, and what the processor's second cache has room for.
 pub(super) const LOOSE_BYTES_MAX: usize = 384 << 10;
 const LOOSE_BYTES_LEFT: usize = 256 << 10;
-/// Of a bundle at most, unless its key is very hot.
+/// Few bundles have more entries.
 const ENTRIES_EXPECTED: usize = 32;
+const SOUND: &str = "it was packed here";
 /// What a run takes beside its head and its entries.
 const RUN_BYTES: usize = 192;
 
@@ -65,15 +66,13 @@ enum Entries {
 }
 
 /// The oldest loose runs, packed.
-pub(super) struct Packing(Vec<Arc<[u8]>>);
+pub(super) struct PackedRuns(Vec<Arc<[u8]>>);
 
 impl SettledEntries {
     pub(super) fn get(&self, key: &RecordKey) -> Option<Arc<Record>> {
         let (head, rest) = key.as_bytes().split_at(Settled::coarse_key_len(key)?);
         let last = self.loose_runs.get(head).or_else(|| self.last_runs.get(head))?;
-        with_entries(self.runs_from(*last), |entries| {
-            entries.iter().find(|entry| entry.0 == rest).map(|(_, record)| Stored::Encoded(record).to_record())
-        })
+        self.runs_from(*last).find_map(|run| run.entries.get(rest))
     }
 
     /// Of two with one key the later counts.
@@ -87,8 +86,8 @@ impl SettledEntries {
         self.bytes += loose.bytes() - before;
     }
 
-    /// Packs as many runs as are too many, if any are. That changes nothing, so readers need not wait for it.
-    pub(super) fn packing(&self) -> Option<Packing> {
+    /// Packs the oldest loose runs, if there are too many. That changes nothing here, so it may go on beside readers.
+    pub(super) fn pack_oldest(&self) -> Option<PackedRuns> {
         if self.loose_bytes <= LOOSE_BYTES_MAX {
             return None;
         }
@@ -100,11 +99,11 @@ impl SettledEntries {
             left -= run.entries.bytes();
             packed.push(with_entries([run], |entries| packer.pack(entries).into()));
         }
-        Some(Packing(packed))
+        Some(PackedRuns(packed))
     }
 
     /// Takes what was packed since the last change.
-    pub(super) fn take_packed(&mut self, Packing(packed): Packing) {
+    pub(super) fn take_packed(&mut self, PackedRuns(packed): PackedRuns) {
         let first = self.first_loose();
         for (run, packed) in self.runs[first..].iter_mut().zip(packed) {
             self.loose_bytes -= run.entries.bytes();
@@ -113,7 +112,7 @@ impl SettledEntries {
         }
     }
 
-    /// Adds to `copies` what has the first `limit` entries of a range, and more.
+    /// Adds to `copies` the runs of so many bundles that the first `limit` entries of a range are among them.
     pub(super) fn copy(&self, range: &ScanRange, limit: usize, copies: &mut CopiedRuns) {
         let first = match range.start() {
             Bound::Included(key) | Bound::Excluded(key) => {
@@ -155,8 +154,8 @@ impl SettledEntries {
         self.last_runs.len()
     }
 
-    /// About how many bytes of memory they would take if none were compressed. That is what counts for the bounds of the
-    /// ledger, and whether a disk has room is better not judged by less.
+    /// About how many bytes of memory they would take if none were compressed. Checkpoints are due by this, so that however
+    /// well entries compress the ledger stays near its bounds, which count them uncompressed too.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -183,10 +182,20 @@ impl SettledEntries {
 }
 
 impl Entries {
+    fn get(&self, rest: &[u8]) -> Option<Arc<Record>> {
+        let decode = |record: &[u8]| Stored::Encoded(record).to_record();
+        match self {
+            Self::Loose(loose) => loose.entries().filter(|entry| entry.0 == rest).last().map(|entry| decode(entry.1)),
+            Self::Packed(packed) => {
+                Unpacked::of(packed).and_then(|bundle| Ok(bundle.get(rest)?.map(decode))).expect(SOUND)
+            }
+        }
+    }
+
     fn loose(&self) -> Cow<'_, Loose> {
         match self {
             Self::Loose(loose) => Cow::Borrowed(loose),
-            Self::Packed(packed) => Cow::Owned(Loose::of(packed).expect("it was packed here")),
+            Self::Packed(packed) => Cow::Owned(Loose::of(packed).expect(SOUND)),
         }
     }
 
@@ -234,4 +243,37 @@ fn with_entries<'a, T>(runs: impl IntoIterator<Item = &'a Run>, work: impl FnOnc
     entries.sort_by_key(|(rest, _)| *rest);
     entries.dedup_by_key(|(rest, _)| *rest);
     work(&entries)
+}
+
+#[cfg(test)]
+mod tests {
+    use polyarch_crdt::FieldPath;
+
+    use super::*;
+    use crate::memtable::tests::{OF_CLIENTS, any_sibling};
+
+    #[test]
+    fn old_entries_are_compressed_and_one_that_comes_late_joins_their_bundle() {
+        let entry = |number: u64| {
+            let of = RecordKey::new(OF_CLIENTS, b"k");
+            let (key, record) = Settled::late(&of, &FieldPath::opaque(), &any_sibling(1_000, number)).unwrap();
+            EncodedEntry::of(&key, &record).unwrap()
+        };
+        let (mut entries, late) = (SettledEntries::default(), 7);
+        for number in (0..4_000).filter(|number| *number != late).chain([late]) {
+            entries.insert(&entry(number));
+            entries.pack_oldest().into_iter().for_each(|packed| entries.take_packed(packed));
+        }
+        let held = |run: &Run| match &run.entries {
+            Entries::Loose(loose) => loose.bytes(),
+            Entries::Packed(packed) => packed.len(),
+        };
+        assert!(entries.runs.iter().map(held).sum::<usize>() < 2 * LOOSE_BYTES_MAX && entries.bytes() > 4_000_000);
+        assert_eq!((entries.bundles_len(), entries.runs.len()), (250, 251));
+        let len = |(_, bundle): BatchEntry<'_>| match bundle {
+            Some(BatchRecord::Bundle(packed)) => Loose::of(&packed).unwrap().entries().count(),
+            other => panic!("{other:?}"),
+        };
+        assert!(entries.batch().map(len).all(|len| len == 16));
+    }
 }

@@ -53,11 +53,11 @@ pub(crate) fn unpacked_len(value: &[u8]) -> usize {
 }
 
 /// A bundle that is not compressed.
-pub(super) struct Unpacked<'a>(Cow<'a, [u8]>);
+pub(crate) struct Unpacked<'a>(Cow<'a, [u8]>);
 
 impl<'a> Unpacked<'a> {
     /// Of what a [`Packer`] made.
-    pub(super) fn of(packed: &'a [u8]) -> Result<Self, StateError> {
+    pub(crate) fn of(packed: &'a [u8]) -> Result<Self, StateError> {
         let [COMPRESSED_VERSION, compressed @ ..] = packed else { return Ok(Self(packed.into())) };
         let plain = decompress(compressed, usize::MAX).ok_or_else(|| damaged("does not decompress"))?;
         Ok(Self(plain.into()))
@@ -73,7 +73,7 @@ impl<'a> Unpacked<'a> {
     }
 
     /// The record whose key has this rest.
-    pub(super) fn get(&self, rest: &[u8]) -> Result<Option<&[u8]>, StateError> {
+    pub(crate) fn get(&self, rest: &[u8]) -> Result<Option<&[u8]>, StateError> {
         Ok(self.entries()?.into_iter().find(|entry| entry.0 == rest).map(|(_, record)| record))
     }
 }
@@ -129,4 +129,40 @@ impl Loose {
 
 fn damaged(what: &str) -> StateError {
     StateError::Damaged(format!("a bundle of records {what}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::{btree_map, vec};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn read(packed: &[u8]) -> Result<(), StateError> {
+        Unpacked::of(packed)?.entries().map(drop)
+    }
+
+    #[test]
+    fn entries_that_are_not_in_order_are_damage() {
+        for rests in [[b"b", b"a"], [b"a", b"a"]] {
+            let error = read(Packer::default().pack(&rests.map(|rest| (&rest[..], &b"record"[..])))).unwrap_err();
+            assert_eq!(error.to_string(), "the state is damaged: a bundle of records is not in order");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_bundle_is_a_map_in_postcard_and_no_part_of_one_is_a_bundle(
+            map in btree_map(vec(any::<u8>(), 0..20), (0..400usize).prop_map(|len| vec![7u8; len]), 0..12),
+            cut in any::<prop::sample::Index>(),
+        ) {
+            let entries: Vec<BundleEntry<'_>> = map.iter().map(|(rest, record)| (&rest[..], &record[..])).collect();
+            let packed = Packer::default().pack(&entries).to_vec();
+            let plain = postcard::to_extend(&map, vec![VERSION]).unwrap();
+            prop_assert_eq!(packed[0] == COMPRESSED_VERSION, plain.len() >= COMPRESSED_BYTES_MIN);
+            prop_assert_eq!(&*Unpacked::of(&packed).unwrap().0, &plain[..]);
+            prop_assert!(Loose::of(&packed).unwrap().entries().eq(entries));
+            prop_assert!(read(&packed[..cut.index(packed.len())]).is_err());
+        }
+    }
 }

@@ -280,9 +280,10 @@ fn what_is_weighed_of_the_ledger_can_be_removed_by_its_time(backend: &mut impl B
 
 fn a_bundle_adds_to_the_entries_that_are_there(backend: &mut impl Backend) {
     let state = backend.opener().open().unwrap();
-    for of in [key(1), RecordKey::new(keyspace(), &[b'k'; 65_535])] {
-        let places = [1, 2, 3].map(|seq| settled_place(&of, Dot::new(origin(0), seq), Hlc::new(7, 0)));
-        state.apply_sorted(places[..2].iter().map(|place| put(place.clone(), "old")).collect(), &at(1)).unwrap();
+    let keys = [key(1), RecordKey::new(keyspace(), &[b'k'; 65_535])];
+    for (of, (at_ms, old)) in keys.iter().flat_map(|of| [(of, (7, 2)), (of, (700, 0))]) {
+        let places = [1, 2, 3].map(|seq| settled_place(of, Dot::new(origin(0), seq), Hlc::new(at_ms, 0)));
+        state.apply_sorted(places[..old].iter().map(|place| put(place.clone(), "old")).collect(), &at(1)).unwrap();
         let head_len = Settled::coarse_key_len(&places[0]).unwrap();
         let rest = |at: usize| &places[at].as_bytes()[head_len..];
         let new = postcard::to_extend(&record("new"), vec![1]).unwrap();
@@ -290,10 +291,8 @@ fn a_bundle_adds_to_the_entries_that_are_there(backend: &mut impl Backend) {
         let bundle = BatchRecord::Bundle(postcard::to_extend(&bundle, vec![1]).unwrap().into());
         let head = RecordKey::from_bytes(&places[0].as_bytes()[..head_len]).unwrap();
         state.apply_sorted(vec![(head, Some(bundle))], &at(2)).unwrap();
-        assert_eq!(
-            places.map(|place| state.get(&place).unwrap()),
-            ["old", "new", "new"].map(|value| Some(record(value)))
-        );
+        let wanted = [(old > 0).then(|| record("old")), Some(record("new")), Some(record("new"))];
+        assert_eq!(places.map(|place| state.get(&place).unwrap()), wanted);
     }
 }
 
