@@ -56,7 +56,7 @@ pub struct Settled {
     pub dot: Dot,
     /// Its stamp.
     pub hlc: Hlc,
-    /// By fields, the values; those that are not known here have no stamp ([`Hlc::default`]) and are empty.
+    /// By fields, the values; those that are not known here have the stamp 0 and are empty.
     pub values: Record,
 }
 
@@ -337,9 +337,8 @@ impl Noted<'_> {
         if is_of_a_conflict {
             self.note_settled(records)?;
         }
-        if let Some(replaced) = records.ledger()
-            && replaced.is_wanted(self.write_set.hlc, is_of_a_conflict)
-        {
+        if let Some(replaced) = records.ledger() {
+            replaced.count(self.write_set.hlc, self.outcome.dropped.len(), is_of_a_conflict);
             self.outcome.dropped.iter().for_each(|value| replaced.remember(self.key, &self.change.field, value));
         }
         Ok(is_of_a_conflict)

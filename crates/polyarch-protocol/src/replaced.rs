@@ -10,12 +10,13 @@ use crate::keyspace::RecordKey;
 /// memory is still close to the processor when it is used again. What is older is in the log.
 const VALUES_MIN: usize = 128;
 const BYTES_MIN: usize = 1 << 20;
-/// Chains of values that a run has, so that each is short.
+/// Chains of values that a half has, so that each is short.
 const CHAINS: usize = 2 * VALUES_MIN;
+const _: () = assert!(VALUES_MIN <= u8::MAX as usize, "a place in a chain is a byte");
 /// A longer value is not copied.
 const COPIED_BYTES_MAX: usize = 512;
-/// So many changes without a conflict within so long a time begin a rest, or let it go on.
-const CALM_CHANGES: u32 = 4_096;
+/// So many values that are replaced without a conflict within so long a time begin a rest, or let it go on.
+const CALM_VALUES: usize = 4_096;
 const CALM_MS: u64 = 1_000;
 
 /// The last values that were replaced, in memory: a write that settles one of them may be on its way.
@@ -24,21 +25,21 @@ const CALM_MS: u64 = 1_000;
 /// forgotten many at once. (Rejected: a queue of the values themselves. Their memory is freed late, and is then cold for
 /// whoever gets it next.)
 ///
-/// Where thousands of changes a second come and none is of a conflict, it rests: a value would be forgotten within 60 ms,
+/// Where thousands of values a second are replaced and none in a conflict, it rests: a value would be forgotten within 60 ms,
 /// and is in the log. The first conflict ends that.
 #[derive(Debug, Default)]
 pub struct Replaced {
-    newer: Run,
-    older: Run,
-    /// Changes that were of no conflict since a time, by their stamps.
-    calm_changes: u32,
+    newer: Half,
+    older: Half,
+    /// Values that were replaced without a conflict since a time, by their stamps.
+    calm_values: usize,
     calm_since_ms: u64,
     rests: bool,
 }
 
 /// Values in the order in which they were replaced.
 #[derive(Debug)]
-struct Run {
+struct Half {
     /// By [`chain_of`] a dot, the last place with such a one.
     chains: [Option<u8>; CHAINS],
     places: Vec<Place>,
@@ -48,13 +49,13 @@ struct Run {
     long_bytes: usize,
 }
 
-impl Default for Run {
+impl Default for Half {
     fn default() -> Self {
         Self { chains: [None; CHAINS], places: Vec::new(), copied: Vec::new(), long: Vec::new(), long_bytes: 0 }
     }
 }
 
-/// A value's dot and stamp, and where the rest of it is in its [`Run`].
+/// A value's dot and stamp, and where the rest of it is in its [`Half`].
 #[derive(Debug)]
 struct Place {
     dot: Dot,
@@ -67,19 +68,21 @@ struct Place {
 }
 
 impl Replaced {
-    /// Takes note of a change with this stamp; says whether what it replaced is to be remembered.
-    pub(crate) fn is_wanted(&mut self, hlc: Hlc, is_of_a_conflict: bool) -> bool {
+    /// Counts a change with this stamp that replaced so many values, which may begin a rest or end it.
+    pub(crate) fn count(&mut self, hlc: Hlc, values: usize, is_of_a_conflict: bool) {
         let is_busy = hlc.millis().abs_diff(self.calm_since_ms) < CALM_MS;
-        self.calm_changes += 1;
-        if is_of_a_conflict || !is_busy || self.calm_changes == CALM_CHANGES {
+        self.calm_values += values;
+        if is_of_a_conflict || !is_busy || self.calm_values >= CALM_VALUES {
             self.rests = is_busy && !is_of_a_conflict;
-            (self.calm_changes, self.calm_since_ms) = (0, hlc.millis());
+            (self.calm_values, self.calm_since_ms) = (0, hlc.millis());
         }
-        !self.rests
     }
 
-    /// Remembers a value that a change superseded.
+    /// Remembers a value that a change superseded, unless it rests.
     pub(crate) fn remember(&mut self, key: &RecordKey, field: &FieldPath, value: &Sibling) {
+        if self.rests {
+            return;
+        }
         if self.newer.is_full() {
             mem::swap(&mut self.newer, &mut self.older);
             self.newer.clear();
@@ -93,7 +96,7 @@ impl Replaced {
     }
 }
 
-impl Run {
+impl Half {
     fn is_full(&self) -> bool {
         self.places.len() >= VALUES_MIN || self.copied.len() + self.long_bytes >= BYTES_MIN
     }
@@ -104,7 +107,7 @@ impl Run {
             self.long_bytes += value.len();
             self.long.push(value.clone());
         }
-        // A run is full long before 4 GiB, and before 256 places.
+        // A half is full long before 4 GiB.
         let start = self.copied.len() as u32;
         let mut copy = |part: &[u8]| {
             self.copied.extend_from_slice(part);
@@ -178,7 +181,8 @@ mod tests {
         let mut wanted_of_last = |per_s: u64, conflict_every: u64| {
             let wanted = (1..=3 * per_s).map(|number| {
                 now_us += 1_000_000 / per_s;
-                replaced.is_wanted(Hlc::new(now_us / 1_000, 0), number.is_multiple_of(conflict_every))
+                replaced.count(Hlc::new(now_us / 1_000, 0), 1, number.is_multiple_of(conflict_every));
+                !replaced.rests
             });
             wanted.collect::<Vec<_>>()[2 * per_s as usize..].iter().filter(|is_wanted| **is_wanted).count()
         };
@@ -187,6 +191,23 @@ mod tests {
         assert_eq!(wanted_of_last(50_000, 4_000), 50_000);
         assert_eq!(wanted_of_last(50_000, u64::MAX), 0);
         assert_eq!(wanted_of_last(10, u64::MAX), 10);
+    }
+
+    #[test]
+    fn many_new_keys_begin_no_rest() {
+        let (mut replaced, key, field) = (Replaced::default(), key("k"), FieldPath::opaque());
+        (0..3 * CALM_VALUES).for_each(|_| replaced.count(Hlc::new(5_000, 0), 0, false));
+        replaced.remember(&key, &field, &value(1, 9));
+        assert!(replaced.find(value(1, 9).dot, &key, &field).is_some());
+    }
+
+    #[test]
+    fn values_of_one_chain_are_told_apart_by_their_dots() {
+        let (mut replaced, key, field) = (Replaced::default(), key("k"), FieldPath::opaque());
+        let values = [1, 1 + CHAINS, 1 + 2 * CHAINS].map(|seq| value(seq, seq));
+        values[..2].iter().for_each(|value| replaced.remember(&key, &field, value));
+        let found = values.each_ref().map(|value| replaced.find(value.dot, &key, &field));
+        assert_eq!(found, [Some((&values[0]).into()), Some((&values[1]).into()), None]);
     }
 
     #[test]
