@@ -12,6 +12,8 @@ use super::support::{Cluster, EQUAL_MAX, eventually};
 
 const WRITES: u64 = 20;
 const READS: u64 = 30;
+/// What a node keeps open at a time.
+const CONNECTIONS_MAX: usize = 256;
 /// How long an answer may take on a loaded machine.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 
@@ -48,6 +50,7 @@ async fn a_node_that_is_told_to_shows_what_it_did_and_whether_it_takes_writes() 
     assert_eq!(["/healthz", "/readyz"].map(|page| status(&get(&address, page))), [200, 200]);
 
     what_is_no_scrape_is_refused(&address);
+    connections_that_say_nothing_hold_up_no_health_check(&address);
 
     cluster.polyarch(["node", "drain", "2", "--node", &cluster.address(1)]).ok();
     let refused = eventually("a drained node not to be ready", EQUAL_MAX, || {
@@ -63,7 +66,7 @@ fn what_is_no_scrape_is_refused(address: &str) {
     assert!(status(&posted) == 405 && posted.to_lowercase().contains("allow: get"), "{posted}");
     assert_eq!(status(&ask(address, "\u{1}\u{2} this is no HTTP\r\n\r\n")), 400);
     // A header without an end is not taken in.
-    let mut endless = TcpStream::connect(address).expect("it listens");
+    let mut endless = connect(address);
     endless.set_write_timeout(Some(ANSWER_MAX)).expect("a socket has one");
     endless.write_all(b"GET /metrics HTTP/1.1\r\nX: ").expect("it is read");
     let taken = (0..1_024).take_while(|_| endless.write_all(&[b'x'; 64 << 10]).is_ok()).count();
@@ -71,13 +74,28 @@ fn what_is_no_scrape_is_refused(address: &str) {
     assert_eq!(status(&get(address, "/metrics")), 200, "others are answered");
 }
 
+fn connections_that_say_nothing_hold_up_no_health_check(address: &str) {
+    let mut idle: Vec<TcpStream> = (0..CONNECTIONS_MAX).map(|_| connect(address)).collect();
+    assert_eq!(status(&get(address, "/healthz")), 200);
+    assert_eq!(exchange(idle.swap_remove(0), ""), "", "the oldest was closed");
+    let later = idle.swap_remove(CONNECTIONS_MAX / 2);
+    assert_eq!(status(&exchange(later, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")), 200, "its time was not over");
+}
+
 fn get(address: &str, page: &str) -> String {
     ask(address, &format!("GET {page} HTTP/1.1\r\nHost: x\r\n\r\n"))
 }
 
-/// Sends a request as it is, and reads until the node closes the connection.
 fn ask(address: &str, request: &str) -> String {
-    let mut stream = TcpStream::connect(address).expect("it listens");
+    exchange(connect(address), request)
+}
+
+fn connect(address: &str) -> TcpStream {
+    TcpStream::connect(address).expect("it listens")
+}
+
+/// Sends a request as it is, and reads until the node closes the connection.
+fn exchange(mut stream: TcpStream, request: &str) -> String {
     stream.set_read_timeout(Some(ANSWER_MAX)).expect("a socket has one");
     stream.write_all(request.as_bytes()).expect("it is read");
     let mut answer = String::new();

@@ -99,8 +99,11 @@ impl Measured<'_> {
         .times(&self.latencies.syncs);
         text.counter("polyarch_log_bytes_total", "Bytes appended to the log.").value(counters.log_bytes);
         text.counter("polyarch_checkpoints_total", "Checkpoints finished.").value(counters.checkpoints);
-        text.gauge("polyarch_memtable_bytes", "Memory taken by records that no checkpoint has begun to write.")
-            .value(self.memtable_bytes);
+        text.gauge(
+            "polyarch_memtable_bytes",
+            "Memory taken by records that no checkpoint has begun to write, uncompressed.",
+        )
+        .value(self.memtable_bytes);
         text.gauge("polyarch_snapshot_in_progress", "Whether the node fetches or joins another's snapshot.")
             .value(u8::from(self.condition.snapshot.is_some()));
     }

@@ -14,10 +14,12 @@ mod families;
 mod latency;
 mod text;
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper::body::Incoming;
@@ -27,7 +29,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -36,7 +38,8 @@ use crate::node::StartError;
 pub(crate) use collector::Collector;
 pub(crate) use latency::Latencies;
 
-/// Connections at a time; more wait to be accepted.
+/// Connections at a time. One more ends the oldest that has not asked for anything: else they would hold up a health
+/// check, for which a node is killed.
 const CONNECTIONS_MAX: usize = 256;
 /// Bytes of a request up to its body, of which nothing is read.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -64,12 +67,19 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 /// Answers whoever connects, until its task is aborted, which ends all connections too.
 pub(crate) async fn serve(listener: TcpListener, collector: Collector) {
     let collector = Arc::new(collector);
-    let mut connections = JoinSet::new();
+    let (mut connections, mut silent) = (JoinSet::new(), VecDeque::<(AbortHandle, Arc<AtomicBool>)>::new());
     loop {
         tokio::select! {
-            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
+            // With one too many the next waits until some connection has ended.
+            accepted = listener.accept(), if connections.len() <= CONNECTIONS_MAX => match accepted {
                 Ok((stream, _)) => {
-                    connections.spawn(exchange(stream, collector.clone()));
+                    silent.retain(|(task, has_asked)| !task.is_finished() && !has_asked.load(Ordering::Relaxed));
+                    if connections.len() == CONNECTIONS_MAX && let Some((oldest, _)) = silent.pop_front() {
+                        oldest.abort();
+                    }
+                    let has_asked = Arc::<AtomicBool>::default();
+                    let task = connections.spawn(exchange(stream, collector.clone(), has_asked.clone()));
+                    silent.push_back((task, has_asked));
                 }
                 Err(_) => sleep(ACCEPT_RETRY).await,
             },
@@ -79,8 +89,9 @@ pub(crate) async fn serve(listener: TcpListener, collector: Collector) {
 }
 
 /// Takes one request and answers it.
-async fn exchange(stream: TcpStream, collector: Arc<Collector>) {
+async fn exchange(stream: TcpStream, collector: Arc<Collector>, has_asked: Arc<AtomicBool>) {
     let service = service_fn(move |request: Request<Incoming>| {
+        has_asked.store(true, Ordering::Relaxed);
         let (page, collector) = (Page::of(request.method(), request.uri().path()), collector.clone());
         async move { Ok::<_, Infallible>(answer(page, &collector).await) }
     });
