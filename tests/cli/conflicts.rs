@@ -1,5 +1,6 @@
 //! What two nodes wrote apart is listed by both, brought back, and settled by people.
 
+use polyarch_client::KeyspaceKind;
 use serde_json::{Value, json};
 
 use super::support::{Cluster, EQUAL_MAX, Finished, command, finish};
@@ -22,6 +23,36 @@ fn what_was_written_apart_is_listed_brought_back_and_settled() {
     a_review_shows_all_shapes_of_a_field_together(&cluster);
     what_would_deceive_a_reader_is_printed_and_typed_escaped(&cluster);
     the_whole_ledger_can_be_exported(&cluster);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_value_that_was_replaced_long_before_its_conflict_came_is_found_in_the_log() {
+    let cluster = Cluster::start(2);
+    let client = cluster.client_of(1);
+    client.create_keyspace("carts", KeyspaceKind::Mv).await.expect("it is new");
+    client.create_keyspace("others", KeyspaceKind::Lww).await.expect("it is new");
+    put(&cluster, 1, "carts", "ada", "apples");
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    cluster.cut(1, 2);
+    put(&cluster, 1, "carts", "ada", "figs");
+    // Many more than a node remembers of what was replaced.
+    for value in ["first", "second"] {
+        let batch = (0..1_000).fold(client.batch(), |batch, number| batch.put("others", number.to_string(), value));
+        batch.commit().await.expect("it is writable");
+    }
+    cluster.polyarch(["put", "carts", "ada", "pears", "--nothing-seen", "--node", &cluster.address(2)]).ok();
+    conflicts(&cluster, 2, &["resolve", "carts/ada", "--value", "plums"]).ok();
+    cluster.mend(1, 2);
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+
+    let settled = |at| conflicts(&cluster, at, &["list", "--state", "settled", "--json"]).ok().json();
+    let [here, there] = [1, 2].map(settled);
+    assert_eq!([&here["values"][0]["value"], &here["values"][1]["value"]], ["apples", "pears"]);
+    assert_eq!(here, there);
+    let lost = here["values"][0]["gtid"].as_str().expect("each has one");
+    conflicts(&cluster, 1, &["restore", "carts/ada", "--sibling", lost]).ok();
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    assert_eq!(shown_by_both(&cluster, "carts", "ada"), "apples");
 }
 
 fn write_apart(cluster: &Cluster) {
@@ -75,6 +106,7 @@ fn a_value_that_lost_comes_back(cluster: &Cluster) {
 }
 
 fn a_claim_keeps_others_away(cluster: &Cluster) {
+    conflicts(cluster, 1, &["claim", "carts/adda"]).exits(1).says("this node knows of no conflict of `carts/adda`");
     conflicts(cluster, 1, &["claim", "carts/ada", "--for", "5m"]).ok().keeps_silent();
     let app = cluster.directory().join("client-app.toml");
     let as_app = |verb: &[&str]| conflicts(cluster, 1, &[verb, &["--profile", app.to_str().unwrap()]].concat());

@@ -18,7 +18,9 @@ use bytes::Bytes;
 use clap::builder::styling::{AnsiColor, Style};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use polyarch_client::{Client, ConflictState, ConflictView, Dot, FieldPath, ReviewAction, ReviewRequest};
+use polyarch_client::{
+    Client, ConflictOrder, ConflictQuery, ConflictState, ConflictView, Dot, FieldPath, ReviewAction, ReviewRequest,
+};
 
 pub(crate) use self::reading::{Reading, written_by};
 
@@ -64,7 +66,7 @@ Example:
     /// Say that you are about to settle the conflicts of a key, so that nobody else does
     #[command(after_help = "\
 A claim keeps other people from settling the key, not programs from writing it. It ends by itself. Where somebody else
-has claimed the key: exit status 3. `polyarch review` claims what it shows.
+has claimed the key: exit status 3; where the node knows of no conflict of it: 1. `polyarch review` claims what it shows.
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Example:
@@ -118,6 +120,27 @@ impl ConflictId {
         parsed.filter(is_whole).ok_or("a conflict is named KEYSPACE/KEY, as in carts/ada, with each backslash twice")
     }
 
+    /// Fails unless the node knows of a conflict of this key, which may be settled.
+    async fn check_known(&self, client: &Client) -> Result<(), Failure> {
+        let query = ConflictQuery {
+            keyspace: Some(self.keyspace.clone()),
+            key: Some(self.key.clone()),
+            states: ConflictState::ALL.to_vec(),
+            since_ms: 0,
+            limit: 1,
+            order: ConflictOrder::Newest,
+            after: None,
+        };
+        match client.conflicts(query).await?.conflicts.is_empty() {
+            true => Err(self.unknown()),
+            false => Ok(()),
+        }
+    }
+
+    fn unknown(&self) -> Failure {
+        Failure::not_found(format_args!("this node knows of no conflict of `{self}`"))
+    }
+
     /// What a person does about it, as a node is asked to.
     pub(crate) fn review(&self, action: ReviewAction) -> ReviewRequest {
         ReviewRequest { keyspace: self.keyspace.clone(), key: self.key.clone(), action }
@@ -162,6 +185,7 @@ impl Conflicts {
                     print_written(&written, json)
                 }
                 Self::Claim { which, time, take_over } => {
+                    which.id.check_known(client).await?;
                     let for_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
                     which.review(client, ReviewAction::Claim { for_ms, takes_over: take_over }).await
                 }

@@ -18,7 +18,7 @@ pub(super) async fn run(Which { id, json }: &Which, client: &Client) -> Result<(
     }
     output.flush()?;
     match conflicts.is_empty() {
-        true => Err(Failure::not_found(format_args!("this node knows of no conflict of `{id}`"))),
+        true => Err(id.unknown()),
         false => Ok(()),
     }
 }
