@@ -21,6 +21,9 @@ use crate::terminal::{Output, escaped, note};
 const ALARM: &str = "conflict-rate";
 /// Keys that are named of a keyspace.
 const HOT_KEYS_SHOWN: usize = 3;
+/// The remedy for writers that can be neither sent to one node nor merged.
+const CERTIFICATION: &str = "Where one of two such writes has to be refused, they need certification, which no keyspace \
+                             offers: docs/conflicts.md#have-fewer.";
 
 /// Say which keyspaces have conflicts, why, and what to do about it
 #[derive(Debug, Args)]
@@ -149,7 +152,7 @@ pub(crate) fn to_do(rate: &ConflictRateView) -> Vec<String> {
     match &rate.cause {
         ConflictCause::HotKey(HotKey { key, .. }) => {
             let of_it = one_node(&format!("all writes of `{}`", escaped(key)));
-            [Some(of_it), any_rule()].into_iter().flatten().collect()
+            [Some(of_it), any_rule(), Some(CERTIFICATION.to_owned())].into_iter().flatten().collect()
         }
         ConflictCause::SkewedClock { ahead, behind, .. } => {
             let clock = format!(
@@ -162,7 +165,9 @@ pub(crate) fn to_do(rate: &ConflictRateView) -> Vec<String> {
         | ConflictCause::StaleContext { .. }
         | ConflictCause::WithoutOrStaleContext { .. } => vec![with_context(rate.kind)],
         ConflictCause::MissingRule { field } => vec![rule(pasted(field.as_str())), of_a_key()],
-        ConflictCause::Unclear => [Some(of_a_key()), any_rule()].into_iter().flatten().collect(),
+        ConflictCause::Unclear => {
+            [Some(of_a_key()), any_rule(), Some(CERTIFICATION.to_owned())].into_iter().flatten().collect()
+        }
     }
 }
 
@@ -251,5 +256,6 @@ mod tests {
         let blind = ConflictCause::WithoutContext { conflicts: 40 };
         assert!(first(KeyspaceKind::Mv, blind).contains("put --context"));
         assert!(first(KeyspaceKind::Lww, ConflictCause::Unclear).starts_with("Send all writes of one key"));
+        assert_eq!(to_do(&rate("k", KeyspaceKind::Lww, 40, ConflictCause::Unclear)).last().unwrap(), CERTIFICATION);
     }
 }
