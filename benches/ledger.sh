@@ -23,6 +23,9 @@ Loads [default: all]:
   hot-48        48 clients put 10 keys; the ledger may keep 64 MiB, so that after half a minute it
                 forgets as much as it notes
   mv-48         48 clients read 10 keys and replace what they were shown
+  spread-192    192 clients put 50 keys
+  spread-768    48 clients with 16 requests each put 200 keys: the cheapest writes, and hardly two
+                conflicts lie together
 
 Builds a polyarch that can leave the ledger out, in a target directory of its own, since nobody is to
 run it for anything else. Needs the Debian packages jq and procps. Nothing else should run meanwhile. All data is
@@ -45,6 +48,8 @@ declare -A loads=(
     [hot-16]='hot --clients 16 --keys 4'
     [hot-48]='hot --clients 48 --keys 10 --set conflicts.ledger_mib_max=64'
     [mv-48]='mv --clients 48 --keys 10 --at all'
+    [spread-192]='hot --clients 192 --keys 50'
+    [spread-768]='hot --clients 48 --pipeline 16 --keys 200'
 )
 while [ $# -gt 0 ]; do
     case $1 in
@@ -65,7 +70,7 @@ while [ $# -gt 0 ]; do
     esac
     shift
 done
-[ ${#chosen[@]} -gt 0 ] || chosen=(none hot-3 hot-16 hot-48 mv-48)
+[ ${#chosen[@]} -gt 0 ] || chosen=(none hot-3 hot-16 hot-48 mv-48 spread-192 spread-768)
 hash jq pkill 2> /dev/null || fail 'apt-get install jq procps'
 
 target=target/without-ledger
