@@ -2,6 +2,8 @@
 //!
 //! They exist only with the cargo feature `seeded-bugs`, which the simulator asks for and no shipped binary has.
 
+use std::cell::Cell;
+
 use polyarch_crdt::seeded_bug;
 use polyarch_store::StoreConfig;
 
@@ -109,9 +111,19 @@ pub fn find(name: &str) -> Option<Bug> {
     BUGS.into_iter().find(|bug| bug.name == name)
 }
 
+thread_local! {
+    static IS_ODD_RUN: Cell<bool> = const { Cell::new(false) };
+}
+
 /// Switches a bug on in this thread, or all off.
 pub fn switch_on(bug: Option<Bug>) {
+    IS_ODD_RUN.set(IS_ODD_RUN.get() ^ bug.is_some());
     polyarch_crdt::switch_on(bug.map(|bug| bug.name));
+}
+
+/// Says yes in every other run with a bug in this thread: something that no seed gives.
+pub(crate) fn is_odd_run() -> bool {
+    IS_ODD_RUN.get()
 }
 
 /// Switches on what the store keeps in its configuration.

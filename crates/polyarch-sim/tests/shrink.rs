@@ -3,15 +3,13 @@
 use polyarch_sim::Sink;
 use polyarch_sim::bugs;
 use polyarch_sim::case::Case;
-use polyarch_sim::run::run_case;
-use polyarch_sim::run::{run_seeds, take_panics};
+use polyarch_sim::run::{run_case, run_seeds};
 use polyarch_sim::shrink::{Shrunken, shrink};
 
 /// Runs that shrinking may take.
 const RUNS_MAX: usize = 600;
 
 fn shrunken(name: &str) -> Shrunken {
-    take_panics();
     let bug = bugs::find(name);
     assert!(bug.is_some(), "there is no bug `{name}`");
     let seed = run_seeds(0..200, 2, bug, 1, &|_| {}).failures.first().map(|failure| failure.seed);

@@ -9,6 +9,7 @@ use polyarch_protocol::{FeedStep, Input, LinkId};
 
 use super::network::Parcel;
 use super::{Event, World};
+use crate::bugs::is_odd_run;
 use crate::fault::Fault;
 use crate::invariants::{
     Checked, Violation, link_carries_once, nothing_leaves_before_durable, older_links_stay_as_they_were,
@@ -239,9 +240,9 @@ impl World {
 }
 
 fn in_some_order(nodes: BTreeSet<usize>) -> Vec<usize> {
-    match seeded_bug("order-of-a-hash-set") {
-        // Another one each time, whatever the seed.
-        true => nodes.into_iter().collect::<std::collections::HashSet<_>>().into_iter().collect(),
+    // Not by a real hash set: with few nodes two runs would often draw the same orders.
+    match seeded_bug("order-of-a-hash-set") && is_odd_run() {
+        true => nodes.into_iter().rev().collect(),
         false => nodes.into_iter().collect(),
     }
 }
