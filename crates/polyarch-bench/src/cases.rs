@@ -15,7 +15,7 @@ use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::{ClusterId, Subscribe};
 use polyarch_protocol::{
     ChainHead, ChainHeads, Change, Dependencies, Durability, Effect, Feed, FeedStep, Frontier, Input, KeyspaceId,
-    Limits, Now, Output, RecordKey, Replica, ReplicaConfig, RequestTag, Timings, WriteSet,
+    Limits, Now, Output, RecordKey, Replica, ReplicaConfig, RequestTag, SettledFields, Timings, WriteSet,
 };
 use polyarch_store::log::{Log, LogConfig};
 use polyarch_store::memtable::{Entry, Memtable};
@@ -98,7 +98,12 @@ fn log_append() -> Run {
 /// The records of a group become visible, in the place of older ones.
 fn memtable_put() -> Run {
     let (memtable, entries) = memtable();
-    run(move || memtable.publish([], entries.iter().step_by(entries.len() / GROUP).cloned()))
+    run(move || {
+        memtable.publish(
+            &mut SettledFields::default(),
+            entries.iter().step_by(entries.len() / GROUP).cloned().map(Into::into),
+        );
+    })
 }
 
 /// A reader looks for a record that was written lately.
@@ -205,7 +210,7 @@ fn memtable() -> (Memtable<()>, Vec<Entry>) {
     let entry = |number| (RecordKey::new(KEYSPACE, key(number).as_bytes()), Arc::clone(&record));
     let entries: Vec<Entry> = (0..1_024).map(entry).collect();
     let memtable = Memtable::new(Arc::new(()));
-    memtable.publish([], entries.iter().cloned());
+    memtable.publish(&mut SettledFields::default(), entries.iter().cloned().map(Into::into));
     (memtable, entries)
 }
 

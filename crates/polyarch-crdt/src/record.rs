@@ -17,11 +17,11 @@ use std::borrow::{Borrow, Cow};
 use std::fmt;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::document::DocumentError;
-use crate::{AppliedSet, Dot, Hlc, append_encoded, seeded_bug};
+use crate::{AppliedSet, Dot, Hlc, seeded_bug};
 
 /// The most that a dot takes when it is encoded: 5, 5 and 10 bytes.
 const DOT_BYTES: usize = 20;
@@ -109,15 +109,14 @@ pub struct Sibling {
     pub value: Bytes,
 }
 
-/// A [`Sibling`] whose value lies elsewhere. It is encoded alike.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+/// A [`Sibling`] whose value lies elsewhere.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SiblingRef<'a> {
     /// The write set that put it.
     pub dot: Dot,
     /// That write set's stamp.
     pub hlc: Hlc,
     /// The value's bytes.
-    #[serde(serialize_with = "serialize_bytes")]
     pub value: &'a [u8],
 }
 
@@ -131,10 +130,6 @@ impl From<SiblingRef<'_>> for Sibling {
     fn from(SiblingRef { dot, hlc, value }: SiblingRef<'_>) -> Self {
         Self { dot, hlc, value: Bytes::copy_from_slice(value) }
     }
-}
-
-fn serialize_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_bytes(bytes)
 }
 
 /// Several of something that there is one of nearly always: most records have one field with one value, which then lies
@@ -213,14 +208,6 @@ impl Outcome {
 }
 
 impl Record {
-    /// Appends in postcard the record of one field with these siblings, without making it. They are one at least, in
-    /// order of their dots.
-    pub fn encode_siblings(path: &FieldPath, siblings: &[SiblingRef<'_>], buffer: &mut Vec<u8>) {
-        debug_assert!(!siblings.is_empty() && siblings.is_sorted_by(|one, next| one.dot < next.dot));
-        let absorb: &[Dot] = &[];
-        append_encoded([(path, siblings, absorb)].as_slice(), buffer);
-    }
-
     /// Applies the change that write set `dot` makes to one field.
     ///
     /// `applied` is the applied-set before `dot` joins it. A caller applies each dot once per

@@ -231,7 +231,7 @@ pub struct ConflictsConfig {
     /// A greater share of a keyspace's writes in conflict, in a minute, is an alarm. Percent, from 0.0001 to 100; 0: it
     /// never is. Default 0.1.
     pub rate_percent_max: f64,
-    /// What settled conflicts may take before they are compressed, in MiB, at least 1: beyond it the oldest go. Default 256.
+    /// What settled conflicts may take, not compressed, in MiB, at least 1: beyond it the oldest go. Default 256.
     pub ledger_mib_max: u64,
     /// How many days a settled conflict is kept, at least 1. Default 30.
     pub ledger_days_max: u64,

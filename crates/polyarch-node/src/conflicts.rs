@@ -332,8 +332,8 @@ impl Telling<'_> {
 
     fn take_settled(&mut self, scope: &LedgerScope, key: &RecordKey, entry: Arc<Record>) -> bool {
         let Some(settled) = Settled::read(key, Arc::unwrap_or_clone(entry)) else { return true };
-        // Those of one key come the newest first, but for the order within 16 ms.
-        if matches!(scope, LedgerScope::Key(_)) && self.told.is_beyond(settled.latest_behind()) {
+        // Those of one key come the newest first.
+        if matches!(scope, LedgerScope::Key(_)) && self.told.is_beyond(settled.hlc) {
             self.told.has_more = true;
             return false;
         }

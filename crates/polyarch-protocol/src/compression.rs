@@ -20,7 +20,7 @@ pub fn compress<'a>(header: &[u8], plain: &[u8], buffer: &'a mut Vec<u8>) -> Opt
 }
 
 /// How long it says that it is, of what lies behind the header.
-pub fn decompressed_len(compressed: &[u8]) -> Option<usize> {
+fn decompressed_len(compressed: &[u8]) -> Option<usize> {
     compressed.first_chunk::<LENGTH_BYTES>().map(|len| u32::from_le_bytes(*len) as usize)
 }
 

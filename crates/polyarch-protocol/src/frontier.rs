@@ -135,7 +135,7 @@ impl Frontier {
                 meets_shape,
                 settles_shape: settled_shapes.contains(&at),
             };
-            if noted.write(records)? && in_conflict.last() != Some(&key) {
+            if records.ledger().is_some_and(|notes| noted.write(notes)) && in_conflict.last() != Some(&key) {
                 in_conflict.push(key);
             }
         }

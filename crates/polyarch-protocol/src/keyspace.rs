@@ -49,7 +49,8 @@ impl KeyspaceId {
         self.dot != Self::SYSTEM.dot && !self.is_of_the_ledger()
     }
 
-    pub(crate) fn to_bytes(self) -> [u8; Self::BYTES] {
+    /// What the bytes of its records' keys begin with.
+    pub fn to_bytes(self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
         bytes[..4].copy_from_slice(&self.dot.origin.server_id.to_be_bytes());
         bytes[4..8].copy_from_slice(&self.dot.origin.epoch.to_be_bytes());

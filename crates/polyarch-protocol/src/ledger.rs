@@ -8,38 +8,32 @@
 //! equal applied-sets list the same ones**. (Rejected: to note which values met where. Of a hundred writes that one side
 //! made while it was cut off, the other side sees each meet its own value, and a third sees one.)
 //!
-//! Its entries are records in keyspaces of their own, behind all others. They are written by [`crate::Frontier::apply`],
-//! in the same step as the change that makes them (those of [`KeyspaceId::OPEN`] at the latest when that is published), so
-//! they come and go with the other records in checkpoints, snapshots and recovery. They are not replicated, since each node
-//! comes to the same, and no digest counts them.
+//! Its entries are read as records in keyspaces of their own, behind all others. They are noted by
+//! [`crate::Frontier::apply`], in the same step as the change that makes them, and published with it: so they come and go with
+//! the other records in checkpoints, snapshots and recovery. They are not replicated, since each node comes to the same, and
+//! no digest counts them.
 //!
 //! ```text
 //! OPEN     the record's key                                    the latest value in conflict, without the value
 //! SETTLED  the record's key, as a set's; time falling; GTID    by fields, the values that this write superseded together
 //! ```
 //!
-//! (Of time, the finest part comes last: so what was settled at about the same time begins alike, and whoever keeps it can
-//! keep it together.)
-//!
 //! A value that comes after the write which settled its conflict is absorbed, and noted under its own GTID: the entry of
 //! that write names it. One that a third write had replaced here before is looked for among the last that were
-//! ([`crate::Replaced`]), and is otherwise named by its GTID only. Where another entry of the record has it, or the log, whoever
+//! (`replaced.rs`), and is otherwise named by its GTID only. Where another entry of the record has it, or the log, whoever
 //! reads the ledger finds it there.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use polyarch_crdt::{
-    Dot, Field, FieldPath, Hlc, Origin, Outcome, Record, Sibling, SiblingRef, append_encoded, seeded_bug,
-};
-use smallvec::SmallVec;
+use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Origin, Outcome, Record, Sibling, SiblingRef, seeded_bug};
 
 use crate::keyspace::{
     KeyspaceId, RecordKey, append_elements_prefix, elements_prefix, elements_prefix_len, sets_prefix, split_element,
 };
+use crate::ledger_notes::{LedgerNotes, SettledField, Values};
 use crate::replaced::Replaced;
 use crate::review::Review;
-use crate::storage::{Records, StorageError};
 use crate::write_set::{Change, WriteSet};
 
 /// The field of an entry under which the name stands of who settled it by a review. No document has it.
@@ -63,20 +57,21 @@ pub struct Settled {
 impl Settled {
     /// Reads an entry; `None` for what is none.
     pub fn read(ledger_key: &RecordKey, values: Record) -> Option<Self> {
-        let (key, place) = split_element(ledger_key.key())?;
-        let (hlc, dot) = read_place(place)?;
-        let key = RecordKey::from_bytes(key)?;
-        (ledger_key.keyspace() == KeyspaceId::SETTLED).then_some(Self { key, dot, hlc, values })
+        let (key, hlc, gtid) = Self::split_key(ledger_key)?;
+        let ([origin, seq], []) = gtid.as_chunks() else { return None };
+        let origin = u64::from_be_bytes(*origin);
+        let dot = Dot::new(Origin::new((origin >> 32) as u32, origin as u32), u64::from_be_bytes(*seq));
+        Some(Self { key, dot, hlc, values })
     }
 
     /// The entry of a value that came after the write which settled its conflict, under the value's own GTID. `None`
     /// where there is no conflict to tell of.
-    pub fn late(key: &RecordKey, path: &FieldPath, value: &Sibling) -> Option<(RecordKey, Record)> {
+    pub fn late(key: &RecordKey, path: &FieldPath, value: &Sibling) -> Option<Self> {
         let is_told = key.keyspace().is_of_clients() && path.is_of_the_application() && !is_element(key, &value.value);
         is_told.then(|| {
-            let mut entry = Record::default();
-            entry.add_siblings(path, [value.clone()]);
-            (settled_key(key, value.hlc, value.dot), entry)
+            let mut values = Record::default();
+            values.add_siblings(path, [value.clone()]);
+            Self { key: key.clone(), dot: value.dot, hlc: value.hlc, values }
         })
     }
 
@@ -94,100 +89,58 @@ impl Settled {
         value.hlc != UNKNOWN
     }
 
-    /// When an entry's conflicts were settled, in milliseconds since 1970 and rounded down to 16: by its key, of which
-    /// [`Settled::coarse_key_len`] is enough. `None` for the key of anything else.
-    pub fn coarse_millis(ledger_key: &RecordKey) -> Option<u64> {
-        let end = Self::coarse_key_len(ledger_key)?;
-        let mut falling = [0xff; 8];
-        falling[..COARSE_BYTES].copy_from_slice(&ledger_key.as_bytes()[end - COARSE_BYTES..end]);
-        Some(read_falling(u64::from_be_bytes(falling)).millis())
-    }
-
-    /// The length of an entry's key up to the fine part of its stamp. Entries of one record whose keys are the same so far
-    /// were settled within 16 ms, and have 256 different stamps at most. `None` for the key of anything else.
-    pub fn coarse_key_len(ledger_key: &RecordKey) -> Option<usize> {
-        // Asked of each record that is written to a state.
-        if !ledger_key.as_bytes().starts_with(&KeyspaceId::SETTLED.to_bytes()) {
-            return None;
-        }
-        let end = KeyspaceId::BYTES + elements_prefix_len(ledger_key.key())? + COARSE_BYTES;
-        (end <= ledger_key.as_bytes().len()).then_some(end)
-    }
-
-    /// No entry of the same record that comes behind this one has a later stamp.
-    pub fn latest_behind(&self) -> Hlc {
-        Hlc::new(self.hlc.millis() | FINE, u16::MAX)
-    }
-
     /// The client who settled them by a review.
     pub fn reviewer(&self) -> Option<String> {
         let name = self.values.siblings(&REVIEWER.into()).first()?;
         Some(String::from_utf8_lossy(&name.value).into_owned())
     }
 
-    /// The entry of two nodes that each have it: what one of them knows, both do.
-    pub fn united(one: &Record, other: &Record) -> Record {
+    /// The entry of which these are parts, or which several nodes have so: each value that one of them knows is known.
+    pub fn united<'a>(parts: impl IntoIterator<Item = &'a Record>) -> Record {
+        let mut fields: Vec<&Field> = parts.into_iter().flat_map(Record::fields).collect();
+        fields.sort_by_key(|field| field.path());
         let mut united = Record::default();
-        let fields = [one, other].into_iter().flat_map(Record::fields);
-        for is_known in [true, false] {
-            for field in fields.clone() {
-                let siblings = field.siblings().iter().filter(|sibling| Self::knows(sibling) == is_known);
-                united.add_siblings(field.path(), siblings.cloned());
-            }
+        for alike in fields.chunk_by(|one, next| one.path() == next.path()) {
+            let values = alike.iter().flat_map(|field| field.siblings());
+            let known = values.clone().filter(|value| Self::knows(value));
+            // Of two with one dot the first stays.
+            united.add_siblings(alike[0].path(), known.chain(values.filter(|value| !Self::knows(value))).cloned());
         }
         united
     }
-}
 
-/// An entry on its way to the storage: its key and its record, encoded, in one piece of memory. Where many write the same
-/// keys at once nearly each write makes one, and hardly any is ever read.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EncodedEntry {
-    bytes: Vec<u8>,
-    coarse_key_len: usize,
-    key_len: usize,
-}
-
-impl EncodedEntry {
-    /// Of one that is a record already; `None` under the key of anything else.
-    pub fn of(ledger_key: &RecordKey, values: &Record) -> Option<Self> {
-        let coarse_key_len = Settled::coarse_key_len(ledger_key)?;
-        let mut bytes = ledger_key.as_bytes().to_vec();
-        append_encoded(values, &mut bytes);
-        Some(Self { bytes, coarse_key_len, key_len: ledger_key.as_bytes().len() })
+    /// The key in the ledger of what the write set with this stamp and GTID settled of a record.
+    pub fn key(of: &RecordKey, hlc: Hlc, dot: Dot) -> RecordKey {
+        let origin = u64::from(dot.origin.server_id) << 32 | u64::from(dot.origin.epoch);
+        Self::key_with_rest(of, hlc, [origin, dot.seq].map(u64::to_be_bytes).as_flattened())
     }
 
-    /// Of what a write set settled at one field of a record.
-    fn of_field(key: &RecordKey, write_set: &WriteSet, path: &FieldPath, values: &[SiblingRef<'_>]) -> Self {
-        /// More than the numbers of a sibling take, and those of the record.
-        const NUMBERS_BYTES: usize = 40;
-        let values_bytes: usize = values.iter().map(|sibling| NUMBERS_BYTES + sibling.value.len()).sum();
-        let room = settled_key_bytes_max(key) + NUMBERS_BYTES + path.as_str().len() + values_bytes;
-        let mut bytes = Vec::with_capacity(room);
-        append_settled_key(key, write_set.hlc, write_set.dot, &mut bytes);
-        let key_len = bytes.len();
-        Record::encode_siblings(path, values, &mut bytes);
-        Self { bytes, coarse_key_len: key_len - PLACE_BYTES + COARSE_BYTES, key_len }
+    /// As [`Settled::key`], with other bytes in the place of the GTID.
+    pub fn key_with_rest(of: &RecordKey, hlc: Hlc, rest: &[u8]) -> RecordKey {
+        let stamp = Self::falling(hlc);
+        let mut bytes = Vec::with_capacity(2 * (of.as_bytes().len() + 1) + stamp.len() + rest.len());
+        append_elements_prefix(of.as_bytes(), &mut bytes);
+        bytes.extend_from_slice(&stamp);
+        bytes.extend_from_slice(rest);
+        RecordKey::new(KeyspaceId::SETTLED, &bytes)
     }
 
-    /// Its key.
-    pub fn key(&self) -> RecordKey {
-        RecordKey::from_bytes(&self.bytes[..self.key_len]).expect("it begins with a keyspace")
+    /// What [`Settled::key_with_rest`] made a key of; `None` for any other.
+    pub fn split_key(ledger_key: &RecordKey) -> Option<(RecordKey, Hlc, &[u8])> {
+        let (of, behind) = split_element(ledger_key.key()).filter(|_| ledger_key.keyspace() == KeyspaceId::SETTLED)?;
+        let (stamp, rest) = behind.split_first_chunk()?;
+        Some((RecordKey::from_bytes(of)?, Self::read_falling(*stamp), rest))
     }
 
-    /// The bytes of its key: the [coarse part](Settled::coarse_key_len), and the rest.
-    pub fn parted_key(&self) -> (&[u8], &[u8]) {
-        self.bytes[..self.key_len].split_at(self.coarse_key_len)
+    /// A stamp as keys have it: the newest comes first.
+    pub fn falling(hlc: Hlc) -> [u8; 8] {
+        (!(hlc.millis() << 16 | u64::from(hlc.counter()))).to_be_bytes()
     }
 
-    /// Its record.
-    pub fn record(&self) -> Record {
-        postcard::from_bytes(self.record_bytes()).expect("it was encoded here")
-    }
-
-    /// Its record in postcard.
-    pub fn record_bytes(&self) -> &[u8] {
-        &self.bytes[self.key_len..]
+    /// The stamp that is [falling](Settled::falling) so.
+    pub fn read_falling(bytes: [u8; 8]) -> Hlc {
+        let stamp = !u64::from_be_bytes(bytes);
+        Hlc::new(stamp >> 16, stamp as u16)
     }
 }
 
@@ -198,7 +151,7 @@ pub enum LedgerScope {
     Everything,
     /// Of one keyspace.
     Keyspace(KeyspaceId),
-    /// Of one record: what is settled comes the newest first, but for the order within 16 ms.
+    /// Of one record: what is settled comes the newest first.
     Key(RecordKey),
 }
 
@@ -264,50 +217,6 @@ pub(crate) fn is_element(key: &RecordKey, value: &[u8]) -> bool {
     value.is_empty() && elements_prefix_len(key.key()).is_some()
 }
 
-/// What of the milliseconds of a stamp, and of its counter, comes behind all else: four bits each.
-const FINE: u64 = 0xf;
-/// What the rest takes of an entry's key.
-const COARSE_BYTES: usize = 7;
-/// What stamp and GTID take of it.
-const PLACE_BYTES: usize = 24;
-
-/// A stamp as entries have it in their keys: the newest first.
-fn falling(hlc: Hlc) -> u64 {
-    let (millis, counter) = (hlc.millis(), u64::from(hlc.counter()));
-    !((millis & !FINE) << 16 | (counter & !FINE) << 4 | (millis & FINE) << 4 | counter & FINE)
-}
-
-fn read_falling(falling: u64) -> Hlc {
-    let stamp = !falling;
-    let millis = stamp >> 16 & !FINE | stamp >> 4 & FINE;
-    let counter = stamp >> 4 & !FINE | stamp & FINE;
-    Hlc::new(millis, counter as u16)
-}
-
-fn settled_key(key: &RecordKey, hlc: Hlc, dot: Dot) -> RecordKey {
-    let mut bytes = Vec::with_capacity(settled_key_bytes_max(key));
-    append_settled_key(key, hlc, dot, &mut bytes);
-    RecordKey::from_bytes(bytes).expect("it begins with a keyspace")
-}
-
-fn settled_key_bytes_max(key: &RecordKey) -> usize {
-    KeyspaceId::BYTES + 2 * (key.as_bytes().len() + 1) + PLACE_BYTES
-}
-
-fn append_settled_key(key: &RecordKey, hlc: Hlc, dot: Dot, bytes: &mut Vec<u8>) {
-    let origin = u64::from(dot.origin.server_id) << 32 | u64::from(dot.origin.epoch);
-    bytes.extend_from_slice(&KeyspaceId::SETTLED.to_bytes());
-    append_elements_prefix(key.as_bytes(), bytes);
-    bytes.extend_from_slice([falling(hlc), origin, dot.seq].map(u64::to_be_bytes).as_flattened());
-}
-
-fn read_place(place: &[u8]) -> Option<(Hlc, Dot)> {
-    let (chunks, []) = place.as_chunks::<8>() else { return None };
-    let [falling, origin, seq] = chunks else { return None };
-    let (hlc, origin) = (read_falling(u64::from_be_bytes(*falling)), u64::from_be_bytes(*origin));
-    Some((hlc, Dot::new(Origin::new((origin >> 32) as u32, origin as u32), u64::from_be_bytes(*seq))))
-}
-
 /// What a change did to a record, as far as the ledger asks.
 pub(crate) struct Noted<'a> {
     pub(crate) key: &'a RecordKey,
@@ -321,27 +230,21 @@ pub(crate) struct Noted<'a> {
 }
 
 impl Noted<'_> {
-    /// Writes what the ledger has of it, where there is one. Says whether the record may have come into a conflict or out
-    /// of one.
-    pub(crate) fn write(&self, records: &mut impl Records) -> Result<bool, StorageError> {
-        if records.ledger().is_none() {
-            return Ok(false);
-        }
+    /// Notes what the ledger has of it. Says whether the record may have come into a conflict or out of one.
+    pub(crate) fn write(&self, notes: &mut LedgerNotes) -> bool {
         if self.change.keyspace == KeyspaceId::REVIEWS {
-            return note_reviewer(records, self.write_set, self.change).map(|()| false);
+            self.note_reviewer(notes);
         }
         if !self.change.keyspace.is_of_clients() || !self.change.field.is_of_the_application() {
-            return Ok(false);
+            return false;
         }
         let is_of_a_conflict = self.is_of_a_conflict();
         if is_of_a_conflict {
-            self.note_settled(records)?;
+            self.note_settled(notes);
         }
-        if let Some(replaced) = records.ledger() {
-            replaced.count(self.write_set.hlc, self.outcome.dropped.len(), is_of_a_conflict);
-            self.outcome.dropped.iter().for_each(|value| replaced.remember(self.key, &self.change.field, value));
-        }
-        Ok(is_of_a_conflict)
+        notes.replaced.count(self.write_set.hlc, self.outcome.dropped.len(), is_of_a_conflict);
+        self.outcome.dropped.iter().for_each(|value| notes.replaced.remember(self.key, &self.change.field, value));
+        is_of_a_conflict
     }
 
     /// Whether there is, or was, more than one value. Asked of each change, so it looks at lengths only.
@@ -353,9 +256,8 @@ impl Noted<'_> {
         has_several || *absorbed || self.meets_shape || self.settles_shape
     }
 
-    fn note_settled(&self, records: &mut impl Records) -> Result<(), StorageError> {
+    fn note_settled(&self, LedgerNotes { settled, replaced }: &mut LedgerNotes) {
         let Self { key, write_set, change, .. } = *self;
-        let Some(replaced) = records.ledger() else { return Ok(()) };
         let late = change.effect.value().filter(|value| self.outcome.absorbed && !is_element(key, value));
         let mut values = match change.supersedes.len() > 1 || self.settles_shape {
             true => self.settled(replaced),
@@ -363,21 +265,28 @@ impl Noted<'_> {
         };
         let is_without_value = |sibling: &SiblingRef<'_>| is_element(key, sibling.value) && sibling.hlc != UNKNOWN;
         if late.is_none() && values.iter().all(is_without_value) {
-            return Ok(());
+            return;
         }
         if let Some(value) = late
             && let Err(at) = values.binary_search_by_key(&write_set.dot, |sibling| sibling.dot)
         {
             values.insert(at, SiblingRef { dot: write_set.dot, hlc: write_set.hlc, value });
         }
-        if write_set.changes.len() == 1 {
-            let entry = EncodedEntry::of_field(key, write_set, &change.field, &values);
-            drop(values);
-            return records.add_settled(entry);
-        }
-        let values: Vec<Sibling> = values.into_iter().map(Sibling::from).collect();
-        records.new_record_mut(&settled_key(key, write_set.hlc, write_set.dot))?.add_siblings(&change.field, values);
-        Ok(())
+        settled.push(SettledField {
+            key,
+            dot: write_set.dot,
+            hlc: write_set.hlc,
+            path: &change.field,
+            values: &values,
+        });
+    }
+
+    /// Notes who settled conflicts, where the change says so.
+    fn note_reviewer(&self, notes: &mut LedgerNotes) {
+        let Some((key, reviewer)) = Review::settled(self.change) else { return };
+        let WriteSet { dot, hlc, .. } = *self.write_set;
+        let values = &[SiblingRef { dot, hlc, value: reviewer.as_bytes() }];
+        notes.settled.push(SettledField { key: &key, dot, hlc, path: &REVIEWER.into(), values });
     }
 
     /// What it superseded, in order of dots; known is what was live here or is remembered.
@@ -400,9 +309,6 @@ impl Noted<'_> {
     }
 }
 
-/// Those of one field.
-type Values<'a> = SmallVec<[SiblingRef<'a>; 6]>;
-
 /// The changes that together take the place of different shapes of a document: of values above and below each other, which
 /// nobody can have written who had seen both.
 pub(crate) fn settled_shapes(changes: &[Change]) -> BTreeSet<usize> {
@@ -422,13 +328,4 @@ pub(crate) fn settled_shapes(changes: &[Change]) -> BTreeSet<usize> {
         }
     }
     shapes
-}
-
-/// Notes who settled conflicts, where a change says so.
-fn note_reviewer(records: &mut impl Records, write_set: &WriteSet, change: &Change) -> Result<(), StorageError> {
-    let Some((key, reviewer)) = Review::settled(change) else { return Ok(()) };
-    let entry = records.new_record_mut(&settled_key(&key, write_set.hlc, write_set.dot))?;
-    let value = Bytes::copy_from_slice(reviewer.as_bytes());
-    entry.add_siblings(&REVIEWER.into(), [Sibling { dot: write_set.dot, hlc: write_set.hlc, value }]);
-    Ok(())
 }

@@ -28,7 +28,7 @@ const CALM_MS: u64 = 1_000;
 /// Where thousands of values a second are replaced and none in a conflict, it rests: a value would be forgotten within 60 ms,
 /// and is in the log. The first conflict ends that.
 #[derive(Debug, Default)]
-pub struct Replaced {
+pub(crate) struct Replaced {
     newer: Half,
     older: Half,
     /// Values that were replaced without a conflict since a time, by their stamps.

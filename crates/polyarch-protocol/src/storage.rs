@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::bases::Bases;
 use crate::chain::ChainHeads;
 use crate::keyspace::RecordKey;
-use crate::ledger::{EncodedEntry, open_entry, open_key};
-use crate::replaced::Replaced;
+use crate::ledger::{open_entry, open_key};
+use crate::ledger_notes::LedgerNotes;
 
 /// A place between two frames of a node's log. Segment numbers rise and are never used again.
 /// Displayed as `SEGMENT:OFFSET`.
@@ -61,24 +61,6 @@ pub trait Records {
     /// When it cannot be read; nothing was changed.
     fn record_mut(&mut self, key: &RecordKey) -> Result<&mut Record, StorageError>;
 
-    /// As [`Records::record_mut`], of a key that only the write set which is being applied can have written to. So there is
-    /// nothing to be looked for, but where write sets are applied once more. Default: looks all the same.
-    ///
-    /// # Errors
-    /// As [`Records::record_mut`].
-    fn new_record_mut(&mut self, key: &RecordKey) -> Result<&mut Record, StorageError> {
-        self.record_mut(key)
-    }
-
-    /// Takes a whole entry of [`KeyspaceId::SETTLED`](crate::KeyspaceId::SETTLED): no other change adds to it, so it need
-    /// not be found again before it is published. Default: puts it among the records.
-    ///
-    /// # Errors
-    /// As [`Records::record_mut`].
-    fn add_settled(&mut self, entry: EncodedEntry) -> Result<(), StorageError> {
-        self.new_record_mut(&entry.key()).map(|held| held.unite(entry.record()))
-    }
-
     /// Puts a record in the place of whatever there is, which need not be read for that.
     ///
     /// # Errors
@@ -98,9 +80,9 @@ pub trait Records {
         self.set_record(&open_key(key), entry.unwrap_or_default())
     }
 
-    /// Whether conflicts are noted here, among the records ([`crate::Settled`]): what the ledger remembers meanwhile.
-    /// Default: they are not.
-    fn ledger(&mut self) -> Option<&mut Replaced> {
+    /// Where conflicts are noted ([`crate::Settled`]). What is settled there belongs to the changes that are staged, and is
+    /// to be published with them. Default: no ledger is kept.
+    fn ledger(&mut self) -> Option<&mut LedgerNotes> {
         None
     }
 }

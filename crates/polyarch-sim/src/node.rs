@@ -10,8 +10,8 @@ use polyarch_crdt::{AppliedSet, Record};
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::peer::PeerVersion;
 use polyarch_protocol::{
-    Bases, BucketKeys, BucketReader, BucketsWanted, ChainHeads, EncodedEntry, Feed, Input, KeyspaceId, LinkId,
-    LogPosition, Now, RecordKey, Records, Replaced, Replica, ReplicaConfig, RequestTag, Storage, StorageError,
+    Bases, BucketKeys, BucketReader, BucketsWanted, ChainHeads, Feed, Input, KeyspaceId, LedgerNotes, LinkId,
+    LogPosition, Now, RecordKey, Records, Replica, ReplicaConfig, RequestTag, Storage, StorageError,
 };
 use polyarch_store::state::ScanRange;
 use polyarch_store::{OpenError, StateReport, StoreConfig};
@@ -250,23 +250,15 @@ impl Records for Observed {
         self.store.record_mut(key)
     }
 
-    fn add_settled(&mut self, entry: EncodedEntry) -> Result<(), StorageError> {
-        self.store.add_settled(entry)
-    }
-
     fn set_record(&mut self, key: &RecordKey, record: Record) -> Result<(), StorageError> {
         self.store.set_record(key, record)
-    }
-
-    fn new_record_mut(&mut self, key: &RecordKey) -> Result<&mut Record, StorageError> {
-        self.store.new_record_mut(key)
     }
 
     fn note_contested(&mut self, key: &RecordKey) -> Result<(), StorageError> {
         self.store.note_contested(key)
     }
 
-    fn ledger(&mut self) -> Option<&mut Replaced> {
+    fn ledger(&mut self) -> Option<&mut LedgerNotes> {
         self.store.ledger()
     }
 }

@@ -217,7 +217,7 @@ impl<S: StateStore> Checkpointer<S> {
         let checkpointed = previous.frontier.heads.applied();
         let (void, forgetting) = match &purpose {
             Purpose::Current(_, pins) => {
-                let settled = frozen.generation.settled_extent();
+                let settled = frozen.generation.settled().extent();
                 (pins.void(checkpointed), self.ledger.as_ref().and_then(|ledger| ledger.forgetting(settled)))
             }
             Purpose::Join(_) => (checkpointed.clone(), None),
@@ -250,7 +250,7 @@ impl<S: StateStore> Checkpointer<S> {
         let frozen = frozen.expect("a checkpoint is finished by the store that began it");
         self.published.memtable.drop_frozen();
         if let Some(ledger) = &mut self.ledger {
-            ledger.finish(frozen.generation.settled_extent(), done.forgotten);
+            ledger.finish(frozen.generation.settled().extent(), done.forgotten);
         }
         self.retry_at_log_bytes = 0;
         self.before_last = Some(self.last.position);
@@ -291,7 +291,7 @@ pub struct CheckpointDone {
 pub struct CheckpointSummary {
     /// The state holds all of the log up to here.
     pub position: LogPosition,
-    /// Records written, and keys removed. A bundle of the ledger is one.
+    /// Records written, and keys removed. A run of the ledger is one.
     pub records: usize,
     /// How many of those were written only to remove void absorb entries.
     pub cleaned: usize,
@@ -383,7 +383,7 @@ impl<'a> Batch<'a> {
 
     /// With what the ledger gains and loses of settled conflicts. They lie behind all records, and have nothing to absorb.
     fn with_settled(mut self, generation: &'a Generation, forgotten: &Forgotten) -> Self {
-        let kept = generation.settled().filter(|(key, _)| !forgotten.includes(key));
+        let kept = generation.settled().batch().filter(|(key, _)| !forgotten.includes(key));
         self.entries.extend(newest_first(kept, forgotten.removed.iter().map(|key| (key.clone(), None))));
         self
     }

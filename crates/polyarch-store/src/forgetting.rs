@@ -1,7 +1,7 @@
 //! What of the conflict ledger may go: the oldest of what is too much, and what is too old.
 //!
-//! Checkpoints do it. One *weighs* what is settled, bundle by bundle and without reading their entries, and so finds the
-//! time before which all is to go. Then it *sweeps*: it removes those bundles with its batch, as far as memory and disk have
+//! Checkpoints do it. One *weighs* what is settled, run by run and without reading their entries, and so finds the
+//! time before which all is to go. Then it *sweeps*: it removes those runs with its batch, as far as memory and disk have
 //! room for that, and the next goes on from there. What is open is in the records, and stays. (Rejected: a task that reads
 //! all entries and has the writing thread remove each. That decodes each twice, and holds writes up.)
 
@@ -10,10 +10,11 @@ use std::mem;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use polyarch_protocol::{RecordKey, Settled};
+use polyarch_protocol::RecordKey;
 use tracing::{info, warn};
 
 use crate::memtable::Generation;
+use crate::settled::RunKey;
 use crate::state::{ScanRange, StateError, StateStore};
 
 /// Bytes of keys that one checkpoint removes at most, for they are in its memory.
@@ -28,7 +29,7 @@ const TIMES_MAX: usize = 1 << 16;
 /// How much of the ledger is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LedgerBounds {
-    /// An entry goes once so many bytes of others, before compression, were settled after it.
+    /// An entry goes once so many bytes of others were settled after it.
     pub bytes_max: u64,
     /// Or so long after it was settled, if another was settled that much later.
     pub age_max: Duration,
@@ -72,9 +73,8 @@ impl Default for Extent {
 }
 
 impl Extent {
-    /// When an entry was settled, without its bytes.
-    pub(crate) fn of(key: &RecordKey) -> Self {
-        let at_ms = settled_at_ms(key);
+    /// One time, without any bytes.
+    pub(crate) fn at(at_ms: u64) -> Self {
         Self { bytes: 0, oldest_ms: at_ms, newest_ms: at_ms }
     }
 
@@ -220,8 +220,8 @@ impl Weights {
 
     fn of(state: &impl StateStore, generation: &Generation) -> Result<Self, StateError> {
         let mut weights = Self::new();
-        generation.weigh_settled(|key, bytes| weights.add(settled_at_ms(&key), bytes as u64));
-        state.weigh_settled(&ScanRange::settled(), &mut |key, bytes| {
+        generation.settled().weigh(|at_ms, bytes| weights.add(at_ms, bytes as u64));
+        state.weigh(&ScanRange::settled(), &mut |key, bytes| {
             weights.add(settled_at_ms(&key), bytes as u64);
             ControlFlow::Continue(())
         })?;
@@ -247,7 +247,7 @@ impl Weights {
 pub(crate) struct Sweep {
     before_ms: u64,
     range: ScanRange,
-    /// What the ledger weighed, and the heaviest of its bundles.
+    /// What the ledger weighed, and the heaviest of its runs.
     ledger_bytes: u64,
     heaviest_bytes: u64,
 }
@@ -258,7 +258,7 @@ impl Sweep {
         let mut forgotten = Forgotten { before_ms: Some(self.before_ms), ..Forgotten::default() };
         let two_leaves_bytes = 2 * state.leaf_len() as u64 * self.heaviest_bytes;
         let (mut written_bytes, mut passed_bytes, mut key_bytes) = (two_leaves_bytes, 0, 0);
-        state.weigh_settled(&self.range, &mut |key, bytes| {
+        state.weigh(&self.range, &mut |key, bytes| {
             if !forgotten.includes(&key) {
                 passed_bytes += bytes as u64;
                 return ControlFlow::Continue(());
@@ -302,15 +302,15 @@ impl Forgotten {
         self.unfinished.is_some() && self.removed.is_empty()
     }
 
-    /// Whether an entry or bundle goes.
+    /// Whether a run goes.
     pub(crate) fn includes(&self, key: &RecordKey) -> bool {
         self.before_ms.is_some_and(|before_ms| settled_at_ms(key) < before_ms)
     }
 }
 
-/// Milliseconds since 1970, the same for all entries of a bundle. What is no entry is the oldest.
+/// When the newest entry of a run was settled, in milliseconds since 1970. What is no run is the oldest.
 fn settled_at_ms(key: &RecordKey) -> u64 {
-    Settled::coarse_millis(key).unwrap_or(0)
+    RunKey::read(key).map_or(0, |run| run.span.newest.millis())
 }
 
 #[cfg(test)]

@@ -446,7 +446,7 @@ impl Sides<'_> {
                 continue;
             }
             let joined = match is_of_the_ledger(key.as_bytes()) {
-                true => writer.with_late(&key, Settled::united(mine, other))?,
+                true => Settled::united([mine, other]),
                 false => {
                     let late = mine.absorbed_by(other).chain(other.absorbed_by(mine));
                     late.for_each(|(path, value)| writer.note_late(&key, path, value));

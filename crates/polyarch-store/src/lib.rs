@@ -26,6 +26,7 @@ mod pins;
 mod published;
 mod repair;
 mod salvage;
+mod settled;
 mod snapshot;
 mod store;
 mod verify;

@@ -3,35 +3,54 @@
 //! Records are published into the *active* generation. A checkpoint freezes it, writes it to the
 //! state and drops it, while a new one fills. A key is looked up in the active generation, then in
 //! the frozen one, and only then in the state, which has whatever was dropped here. A reader gets
-//! a record that nobody changes, so it holds no lock while it works on one. `arena.rs` holds the records,
-//! `table.rs` finds them, and `settled.rs` finds ledger entries of settled conflicts.
+//! a record that nobody changes, so it holds no lock while it works on one. `arena.rs` holds the records, and
+//! `table.rs` finds them. The ledger's entries of settled conflicts lie beside them, in runs (`settled/`).
 //!
 //! The state below lies behind the same lock, for when a snapshot is joined all three change places
 //! with another state at one moment. A look-up that goes on to the state takes the one of that moment.
 
 mod arena;
-mod settled;
 mod table;
 
 use std::iter::Peekable;
 use std::sync::Arc;
 use std::{iter, mem};
 
-use parking_lot::{RwLock, RwLockUpgradableReadGuard};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use polyarch_crdt::Record;
-use polyarch_protocol::{EncodedEntry, KeyspaceId, RecordKey};
+use polyarch_protocol::{KeyspaceId, RecordKey, SettledFields};
 
 use crate::forgetting::Extent;
+use crate::settled::{Run, RunKey, Runs};
 use crate::state::{BatchEntry, BatchRecord, ScanRange};
 use arena::{Copies, Stored};
-use settled::{CopiedRuns, SettledEntries};
 use table::{Order, Table};
 
 /// Keys that a scan copies at a time, to put them in order: whoever writes waits meanwhile.
 const KEYS_NOTED_MAX: usize = 4_096;
+/// Records whose open entries are put off at most: all wait while they are made.
+const CONTESTED_MAX: usize = 1_024;
 
 /// Records by key, in order; an empty one stands for a key that the state may still have.
 pub type Entry = (RecordKey, Arc<Record>);
+
+/// A record that is published.
+#[derive(Debug, Clone)]
+pub struct Changed {
+    /// Its key.
+    pub key: RecordKey,
+    /// An empty one removes it.
+    pub record: Arc<Record>,
+    /// Whether it may have come into a conflict or out of one. Readers then find its
+    /// [open entry](polyarch_protocol::open_entry) as if that had been published with it.
+    pub is_contested: bool,
+}
+
+impl From<Entry> for Changed {
+    fn from((key, record): Entry) -> Self {
+        Self { key, record, is_contested: false }
+    }
+}
 
 /// The generations over a state, shared by one writer and any number of readers.
 pub struct Memtable<S> {
@@ -61,9 +80,11 @@ impl<S> Generations<S> {
     }
 
     /// Runs among which the first `limit` settled entries of `range` are.
-    fn settled(&self, range: &ScanRange, limit: usize) -> CopiedRuns {
-        let mut copies = CopiedRuns::default();
-        self.iter().for_each(|generation| generation.settled.copy(range, limit, &mut copies));
+    fn settled(&self, range: &ScanRange, limit: usize) -> Vec<(RunKey, Run)> {
+        let mut copies = Vec::new();
+        if range.reaches_into(KeyspaceId::SETTLED) {
+            self.iter().for_each(|generation| generation.settled.copy(range, limit, &mut copies));
+        }
         copies
     }
 }
@@ -81,13 +102,15 @@ pub enum Found<S> {
 pub struct Generation {
     // All but settled entries.
     records: Table,
-    settled: SettledEntries,
+    settled: Runs,
 }
 
 /// The memtable's part of a scan.
 pub struct MemtablePage<S> {
     /// Records in order of keys, empty ones included.
     pub records: Vec<Entry>,
+    /// Where the ledger's settled entries are, which come behind them.
+    pub(crate) settled: Vec<(RunKey, Run)>,
     /// The state below, at that moment.
     pub state: Arc<S>,
     /// How often the memtable had been frozen when they were read.
@@ -101,10 +124,11 @@ impl<S> Memtable<S> {
         Self { generations: RwLock::new(Generations { active, frozen, state, freezes: 0 }) }
     }
 
-    /// The newest published record, or the state that may have it.
+    /// The newest published record, or the state that may have it. Not for settled entries, of which both may have parts:
+    /// [`StateReader::get`](crate::StateReader::get) unites them.
     pub fn get(&self, key: &RecordKey) -> Found<S> {
-        let generations = self.generations.read();
-        let found = generations.iter().find_map(|generation| generation.get(key));
+        let generations = self.read(|| key.keyspace() == KeyspaceId::OPEN);
+        let found = generations.iter().find_map(|generation| generation.records.get(key)).map(Stored::to_record);
         found.map_or_else(|| Found::InState(Arc::clone(&generations.state)), Found::Record)
     }
 
@@ -133,16 +157,25 @@ impl<S> Memtable<S> {
         if Order::is_put_off(range) {
             self.put_in_order();
         }
-        let generations = self.generations.read();
+        let generations = self.read(|| range.reaches_into(KeyspaceId::OPEN));
         let (state, freezes) = (Arc::clone(&generations.state), generations.freezes);
         let copies = generations.records(range, limit);
         // They lie behind all others.
-        let room = limit - copies.filled_len();
-        let settled = generations.settled(range, room);
+        let settled = generations.settled(range, limit - copies.filled_len());
         drop(generations);
-        let mut records = copies.decoded();
-        records.extend(settled.decoded(range, room));
-        MemtablePage { records, state, freezes }
+        MemtablePage { records: copies.decoded(), settled, state, freezes }
+    }
+
+    /// For a reader. One that wants open entries makes those that were put off.
+    fn read(&self, wants_open_entries: impl FnOnce() -> bool) -> RwLockReadGuard<'_, Generations<S>> {
+        let generations = self.generations.read();
+        if generations.active.records.contested_len() == 0 || !wants_open_entries() {
+            return generations;
+        }
+        drop(generations);
+        let mut generations = self.generations.write();
+        generations.active.records.make_open_entries();
+        RwLockWriteGuard::downgrade(generations)
     }
 
     /// Most keys are put in order before a scan holds the lock, for which a writer would have to wait.
@@ -163,21 +196,16 @@ impl<S> Memtable<S> {
         self.generations.read().freezes
     }
 
-    /// Makes settled entries and records visible, in this order and all at one moment. Of two with one key the later counts.
-    ///
-    /// # Panics
-    /// When a record of [`KeyspaceId::SETTLED`] is empty, or its key is not that of an entry.
-    pub fn publish(&self, settled: impl IntoIterator<Item = EncodedEntry>, records: impl IntoIterator<Item = Entry>) {
+    /// Makes records visible, and what was settled with them, all at one moment. Of two records with one key the later counts.
+    pub fn publish(&self, settled: &mut SettledFields, records: impl IntoIterator<Item = Changed>) {
         let active = &mut self.generations.write().active;
-        settled.into_iter().for_each(|entry| active.settled.insert(&entry));
-        records.into_iter().for_each(|(key, record)| active.insert(&key, record));
-    }
-
-    /// Compresses settled entries where enough have come. Whoever publishes calls it in between; readers go on meanwhile.
-    pub(crate) fn pack_settled(&self) {
-        let generations = self.generations.upgradable_read();
-        if let Some(packed) = generations.active.settled.pack_oldest() {
-            RwLockUpgradableReadGuard::upgrade(generations).active.settled.take_packed(packed);
+        settled.drain(|field| active.settled.insert(field));
+        for Changed { key, record, is_contested } in records {
+            active.records.insert(&key, record, is_contested);
+        }
+        // Not before: among the records may be an open entry that is older.
+        if active.records.contested_len() > CONTESTED_MAX {
+            active.records.make_open_entries();
         }
     }
 
@@ -193,7 +221,11 @@ impl<S> Memtable<S> {
 
     /// What is settled in both generations.
     pub(crate) fn settled_extent(&self) -> Extent {
-        self.generations.read().iter().map(Generation::settled_extent).fold(Extent::default(), Extent::united)
+        self.generations
+            .read()
+            .iter()
+            .map(|generation| generation.settled.extent())
+            .fold(Extent::default(), Extent::united)
     }
 
     /// Freezes the active generation and begins another.
@@ -203,6 +235,7 @@ impl<S> Memtable<S> {
     pub fn freeze(&self) -> Arc<Generation> {
         let generations = &mut *self.generations.write();
         assert!(generations.frozen.is_none(), "one generation is frozen at a time");
+        generations.active.records.make_open_entries();
         let frozen = Arc::new(mem::take(&mut generations.active));
         generations.frozen = Some(Arc::clone(&frozen));
         generations.freezes += 1;
@@ -224,23 +257,14 @@ impl Generation {
         self.records.iter().map(|(key, record)| (key, record.to_batch()))
     }
 
-    /// Settled entries, as a state takes them, in order.
-    pub(crate) fn settled(&self) -> impl Iterator<Item = BatchEntry<'_>> {
-        self.settled.batch()
+    /// The ledger's settled entries.
+    pub(crate) fn settled(&self) -> &Runs {
+        &self.settled
     }
 
-    /// As [`StateStore::weigh_settled`](crate::state::StateStore::weigh_settled).
-    pub(crate) fn weigh_settled(&self, visit: impl FnMut(RecordKey, usize)) {
-        self.settled.weigh(visit);
-    }
-
-    /// How many places records and bundles take in a batch.
+    /// How many places records and runs take in a batch.
     pub(crate) fn batch_len(&self) -> usize {
-        self.records.len() + self.settled.bundles_len()
-    }
-
-    pub(crate) fn settled_extent(&self) -> Extent {
-        self.settled.extent()
+        self.records.len() + self.settled.len()
     }
 
     /// Whether it holds a record, or that there is none, for a key that is not of a settled entry.
@@ -248,24 +272,9 @@ impl Generation {
         self.records.get(key).is_some()
     }
 
-    /// About how many bytes of memory it takes, of settled entries before compression.
+    /// About how many bytes of memory it takes.
     pub fn bytes(&self) -> usize {
         self.records.bytes() + self.settled.bytes()
-    }
-
-    fn get(&self, key: &RecordKey) -> Option<Arc<Record>> {
-        match key.keyspace() == KeyspaceId::SETTLED {
-            true => self.settled.get(key),
-            false => self.records.get(key).map(Stored::to_record),
-        }
-    }
-
-    fn insert(&mut self, key: &RecordKey, record: Arc<Record>) {
-        if key.keyspace() != KeyspaceId::SETTLED {
-            return self.records.insert(key, record);
-        }
-        let entry = EncodedEntry::of(key, &record).filter(|_| !record.is_empty());
-        self.settled.insert(&entry.expect("only the ledger writes there, and it removes nothing"));
     }
 }
 
@@ -352,11 +361,10 @@ mod tests {
 
     use bytes::Bytes;
     use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Sibling};
-    use polyarch_protocol::{LedgerScope, Settled};
+    use polyarch_protocol::{open_entry, open_key};
     use proptest::collection::vec;
     use proptest::prelude::*;
 
-    use super::settled::LOOSE_BYTES_MAX;
     use super::*;
     use crate::state::{Checkpoint, MemoryState, StateStore};
 
@@ -387,7 +395,7 @@ mod tests {
                 let keyspace =
                     |number: u32| if number.is_multiple_of(RECORDS) { KeyspaceId::SYSTEM } else { OF_CLIENTS };
                 let keys = numbers.map(|number| RecordKey::new(keyspace(number), &number.to_be_bytes()));
-                memtable.publish([], keys.map(|key| (key, Arc::default())));
+                memtable.publish(&mut SettledFields::default(), keys.map(|key| (key, Arc::default()).into()));
                 if publication == PUBLICATIONS / 2 {
                     memtable.freeze();
                 }
@@ -402,11 +410,10 @@ mod tests {
         Publish(Vec<(u8, Option<usize>)>),
         Freeze,
         DropFrozen,
-        /// Behind a key, so many; of all keys, or of the settled entries of one record.
+        /// Behind a key, so many.
         Scan {
             after: u8,
             limit: usize,
-            only: Option<u8>,
         },
     }
 
@@ -416,29 +423,15 @@ mod tests {
             5 => vec((0u8..KEYS, value_len), 1..20).prop_map(Step::Publish),
             1 => Just(Step::Freeze),
             1 => Just(Step::DropFrozen),
-            3 => (0u8..KEYS, prop_oneof![0usize..4, 0usize..50], proptest::option::of(0u8..2))
-                .prop_map(|(after, limit, only)| Step::Scan { after, limit, only }),
+            3 => (0u8..KEYS, prop_oneof![0usize..4, 0usize..50]).prop_map(|(after, limit)| Step::Scan { after, limit }),
         ]
     }
 
-    const KEYS: u8 = 90;
+    const KEYS: u8 = 45;
 
-    /// Keys of the system, of a client, and of both parts of the ledger: some in each of several bundles.
+    /// Keys of the system, of a client, and of the ledger.
     fn any_key(number: u8) -> RecordKey {
-        let keyspaces = [KeyspaceId::SYSTEM, OF_CLIENTS, KeyspaceId::OPEN];
-        if let Some(keyspace) = keyspaces.get(usize::from(number / 15)) {
-            return RecordKey::new(*keyspace, &[number]);
-        }
-        let of = RecordKey::new(OF_CLIENTS, &[number % 2]);
-        Settled::late(&of, &FieldPath::opaque(), &any_sibling(1, number.into())).unwrap().0
-    }
-
-    /// A settled entry is never empty, and so long that some are packed and some bundles have several runs.
-    fn len_under(key: &RecordKey, value_len: Option<usize>) -> Option<usize> {
-        match key.keyspace() == KeyspaceId::SETTLED {
-            true => Some(value_len.unwrap_or(0) * LOOSE_BYTES_MAX / 20_000),
-            false => value_len,
-        }
+        RecordKey::new([KeyspaceId::SYSTEM, OF_CLIENTS, KeyspaceId::OPEN][usize::from(number / 15)], &[number])
     }
 
     pub(super) fn any_sibling(len: usize, number: u64) -> Sibling {
@@ -462,27 +455,20 @@ mod tests {
             for step in steps {
                 match step {
                     Step::Publish(keys) => {
-                        let (mut settled, mut records) = (Vec::new(), Vec::new());
-                        let is_encoded = keys.len() % 2 == 0;
+                        let mut records = Vec::new();
                         for (key, value_len) in keys {
                             number += 1;
-                            let key = any_key(key);
-                            let record = any_record(len_under(&key, value_len), number);
+                            let (key, record) = (any_key(key), any_record(value_len, number));
                             model[0].insert(key.clone(), Record::clone(&record));
-                            match EncodedEntry::of(&key, &record).filter(|_| is_encoded) {
-                                Some(entry) => settled.push(entry),
-                                None => records.push((key, record)),
-                            }
+                            records.push((key, record).into());
                         }
-                        memtable.pack_settled();
-                        memtable.publish(settled, records);
+                        memtable.publish(&mut SettledFields::default(), records);
                     }
                     Step::Freeze if !is_frozen => {
                         let frozen = memtable.freeze();
                         model[1] = mem::take(&mut model[0]);
                         let mut batch: Vec<_> = frozen.records().collect();
                         batch.sort_by(|one, two| one.0.cmp(&two.0));
-                        batch.extend(frozen.settled());
                         prop_assert!(batch.is_sorted_by(|one, next| one.0 < next.0));
                         let state = MemoryState::new();
                         state.apply_sorted(batch, &Checkpoint::default()).unwrap();
@@ -497,10 +483,8 @@ mod tests {
                         is_frozen = false;
                     }
                     Step::Freeze => {}
-                    Step::Scan { after, limit, only } => {
-                        let scope = only.map(|only| LedgerScope::Key(RecordKey::new(OF_CLIENTS, &[only])));
-                        let range = scope.map(|scope| ScanRange::prefix(KeyspaceId::SETTLED, &scope.settled_prefix()));
-                        let range = range.unwrap_or_else(ScanRange::with_ledger).after(any_key(after));
+                    Step::Scan { after, limit } => {
+                        let range = ScanRange::with_ledger().after(any_key(after));
                         let merged: BTreeMap<_, _> = model[1].iter().chain(&model[0]).collect();
                         let is_within = |key: &RecordKey| !range.starts_behind(key) && range.reaches(key.as_bytes());
                         let within: Vec<_> = merged.into_iter().filter(|(key, _)| is_within(key)).collect();
@@ -520,6 +504,35 @@ mod tests {
                     prop_assert_eq!(found.as_ref(), model[0].get(&key).or_else(|| model[1].get(&key)));
                 }
             }
+        }
+    }
+
+    /// For a few the reader makes them, or the freeze; for many the publication, in which an older one may come last.
+    #[test]
+    fn open_entries_are_as_their_records_however_long_they_were_put_off() {
+        let key = |number: usize| RecordKey::new(OF_CLIENTS, &number.to_be_bytes());
+        let changed = |number, values: u64| {
+            let mut record = Record::default();
+            record.add_siblings(&FieldPath::opaque(), (0..values).map(|seq| any_sibling(1, seq)));
+            Changed { key: key(number), record: Arc::new(record), is_contested: true }
+        };
+        for (count, freezes) in [(3, false), (3, true), (CONTESTED_MAX + 3, false)] {
+            let memtable = Memtable::new(Arc::new(()));
+            let older = [(open_key(&key(0)), any_record(Some(0), 1)).into()];
+            memtable.publish(&mut SettledFields::default(), (0..count).map(|number| changed(number, 2)));
+            memtable.publish(
+                &mut SettledFields::default(),
+                (0..count).map(|number| changed(number, number as u64 % 3 + 1)).chain(older),
+            );
+            assert!(memtable.generations.read().active.records.contested_len() <= CONTESTED_MAX);
+            freezes.then(|| memtable.freeze());
+            let page = memtable.page(&ScanRange::prefix(KeyspaceId::OPEN, b""), usize::MAX);
+            let wanted = (0..count).map(|number| {
+                let entry = open_entry(&key(number), &changed(number, number as u64 % 3 + 1).record);
+                assert_eq!(entry.is_some(), number % 3 > 0);
+                (open_key(&key(number)), Arc::new(entry.unwrap_or_default()))
+            });
+            assert!(page.records.into_iter().eq(wanted));
         }
     }
 

@@ -4,10 +4,10 @@ use std::mem;
 use std::sync::Arc;
 
 use polyarch_crdt::Record;
-use polyarch_protocol::{EncodedEntry, KeyspaceId, RecordKey, Records, Replaced, StorageError, open_entry, open_key};
+use polyarch_protocol::{KeyspaceId, LedgerNotes, RecordKey, Records, StorageError, open_entry, open_key};
 
 use crate::hashing::ByKey;
-use crate::memtable::{Entry, newest_first};
+use crate::memtable::{Changed, Entry, newest_first};
 use crate::published::Published;
 use crate::state::{ScanRange, StateError, StateStore};
 
@@ -21,19 +21,11 @@ pub(crate) struct Overlay<S> {
     order: Option<BTreeSet<RecordKey>>,
     // A state that takes the place of all that is published with the next publication.
     adopted: Option<Arc<S>>,
-    // For the conflict ledger.
-    replaced: Replaced,
-    // Ledger entries of settled conflicts, which nobody reads before they are published. Those that several changes make, or
-    // that are made once more, are among `records`.
-    settled: Vec<EncodedEntry>,
-    // Whether any of `records` is marked as contested.
-    has_contested: bool,
-    // Ledger entries that say which records are in conflict, once a publication is prepared.
-    open: Vec<Entry>,
-    // Whether what is applied may have been applied before, so that records may be there already which it makes anew.
-    replays: bool,
-    // Whether meanwhile records may be newer than what is applied to them, as a crash leaves them where batches are not
-    // atomic.
+    // For the conflict ledger. Nobody reads what is settled before it is published.
+    notes: LedgerNotes,
+    // The most fields that one of `records` has which is marked as contested.
+    contested_fields_max: usize,
+    // Whether records may be newer than what is replayed over them, as a crash leaves them where batches are not atomic.
     is_torn: bool,
 }
 
@@ -58,29 +50,27 @@ impl Held {
 const READ_MAX: usize = 4_096;
 /// Room for records that stays from one publication to the next.
 const ROOM_KEPT: usize = 4_096;
+/// The open entry of a record with no more is left to the memtable, which makes it while readers wait.
+const FEW_FIELDS: usize = 16;
 
 impl<S: StateStore> Overlay<S> {
     pub(crate) fn new(published: Arc<Published<S>>) -> Self {
-        let (records, replaced) = (ByKey::default(), Replaced::default());
         let is_torn = !published.memtable.state().is_atomic();
         Self {
             published,
-            records,
+            records: ByKey::default(),
             staged: 0,
             order: None,
             adopted: None,
-            replaced,
-            settled: Vec::new(),
-            has_contested: false,
-            open: Vec::new(),
-            replays: true,
+            notes: LedgerNotes::default(),
+            contested_fields_max: 0,
             is_torn,
         }
     }
 
     /// From now on each write set is applied for the first time.
     pub(crate) fn end_replay(&mut self) {
-        (self.replays, self.is_torn) = (false, false);
+        self.is_torn = false;
     }
 
     pub(crate) fn published(&self) -> &Arc<Published<S>> {
@@ -94,7 +84,7 @@ impl<S: StateStore> Overlay<S> {
 
     /// How many records are not published.
     pub(crate) fn len(&self) -> usize {
-        self.staged + self.settled.len()
+        self.staged + self.notes.settled.len()
     }
 
     /// The record as staged.
@@ -126,8 +116,7 @@ impl<S: StateStore> Overlay<S> {
         limit: usize,
     ) -> Result<Vec<Entry>, StateError> {
         if keyspace == KeyspaceId::OPEN {
-            self.tell_of_contested();
-            mem::take(&mut self.open).into_iter().for_each(|(key, entry)| self.put(&key, entry));
+            self.stage_open_entries();
         }
         let range = ScanRange::prefix(keyspace, prefix);
         // What is staged may take records away, or come before them.
@@ -145,8 +134,9 @@ impl<S: StateStore> Overlay<S> {
 
     /// Does the part of a publication that readers need not wait for.
     pub(crate) fn prepare(&mut self) {
-        self.published.memtable.pack_settled();
-        self.tell_of_contested();
+        if self.contested_fields_max > FEW_FIELDS {
+            self.stage_open_entries();
+        }
         // What was only read goes too.
         if self.records.len() > self.staged {
             self.records.retain(|_, held| held.is_staged);
@@ -161,25 +151,24 @@ impl<S: StateStore> Overlay<S> {
         let retired = self.adopted.take().map(|state| self.published.memtable.replace(state));
         assert_eq!(self.records.len(), self.staged, "a staged record that is not counted would be lost");
         if !self.is_empty() {
-            let records = self.records.drain().map(|(key, held)| (key, held.record)).chain(self.open.drain(..));
-            self.published.memtable.publish(self.settled.drain(..), records);
+            let changed = |(key, Held { record, is_contested, .. })| Changed { key, record, is_contested };
+            let records = self.records.drain().map(changed);
+            self.published.memtable.publish(&mut self.notes.settled, records);
         }
-        self.staged = 0;
+        (self.staged, self.contested_fields_max) = (0, 0);
         self.records.shrink_to(ROOM_KEPT);
-        self.settled.shrink_to(ROOM_KEPT);
-        self.open.shrink_to(ROOM_KEPT);
         retired
     }
 
-    /// Makes the open entries of the records that are marked as contested.
-    fn tell_of_contested(&mut self) {
-        if !mem::take(&mut self.has_contested) {
-            return;
-        }
-        for (key, held) in self.records.iter_mut().filter(|(_, held)| held.is_contested) {
-            held.is_contested = false;
-            self.open.push((open_key(key), Arc::new(open_entry(key, &held.record).unwrap_or_default())));
-        }
+    /// Those of the records that are marked as contested.
+    fn stage_open_entries(&mut self) {
+        self.contested_fields_max = 0;
+        let entry = |(key, held): (&RecordKey, &mut Held)| {
+            mem::take(&mut held.is_contested)
+                .then(|| (open_key(key), open_entry(key, &held.record).unwrap_or_default()))
+        };
+        let entries: Vec<_> = self.records.iter_mut().filter_map(entry).collect();
+        entries.into_iter().for_each(|(key, entry)| self.put(&key, Arc::new(entry)));
     }
 
     fn put(&mut self, key: &RecordKey, record: Arc<Record>) {
@@ -215,15 +204,11 @@ fn below<S: StateStore>(
 }
 
 impl<S: StateStore> Overlay<S> {
-    /// `is_new`: nothing can lie below.
-    fn held_mut(&mut self, key: &RecordKey, is_new: bool) -> Result<&mut Record, StorageError> {
+    fn held_mut(&mut self, key: &RecordKey) -> Result<&mut Record, StorageError> {
         let held = match self.records.entry(key.clone()) {
             Place::Occupied(held) => held.into_mut(),
             Place::Vacant(place) => {
-                let record = match is_new {
-                    true => Arc::default(),
-                    false => below(&self.adopted, &self.published, key).map_err(storage_error)?,
-                };
+                let record = below(&self.adopted, &self.published, key).map_err(storage_error)?;
                 place.insert(Held::new(record, false))
             }
         };
@@ -241,23 +226,11 @@ impl<S: StateStore> Overlay<S> {
 impl<S: StateStore> Records for Overlay<S> {
     fn record_mut(&mut self, key: &RecordKey) -> Result<&mut Record, StorageError> {
         if self.is_torn {
-            self.held_mut(key, false)?;
+            self.held_mut(key)?;
             // A change that ended a conflict may find it ended, and would note nothing; the ledger's entry may be older.
             self.note_contested(key)?;
         }
-        self.held_mut(key, false)
-    }
-
-    fn new_record_mut(&mut self, key: &RecordKey) -> Result<&mut Record, StorageError> {
-        self.held_mut(key, !self.replays)
-    }
-
-    fn add_settled(&mut self, entry: EncodedEntry) -> Result<(), StorageError> {
-        match self.replays {
-            true => self.held_mut(&entry.key(), false)?.unite(entry.record()),
-            false => self.settled.push(entry),
-        }
-        Ok(())
+        self.held_mut(key)
     }
 
     fn set_record(&mut self, key: &RecordKey, record: Record) -> Result<(), StorageError> {
@@ -266,13 +239,14 @@ impl<S: StateStore> Records for Overlay<S> {
     }
 
     fn note_contested(&mut self, key: &RecordKey) -> Result<(), StorageError> {
-        self.records.get_mut(key).expect("whoever notes a record has changed it, so it is staged").is_contested = true;
-        self.has_contested = true;
+        let held = self.records.get_mut(key).expect("whoever notes a record has changed it, so it is staged");
+        held.is_contested = true;
+        self.contested_fields_max = self.contested_fields_max.max(held.record.fields().len());
         Ok(())
     }
 
-    fn ledger(&mut self) -> Option<&mut Replaced> {
-        Some(&mut self.replaced)
+    fn ledger(&mut self) -> Option<&mut LedgerNotes> {
+        Some(&mut self.notes)
     }
 }
 
@@ -318,7 +292,10 @@ mod tests {
             };
             let record = overlay.record_mut(&key(number)).unwrap();
             *record = Record::default();
-            record.add_siblings(&FieldPath::opaque(), (0..values).map(value));
+            // The open entry of one is made before the publication.
+            for field in 0..if number == 3 { FEW_FIELDS + 1 } else { 1 } {
+                record.add_siblings(&format!("/{field}").as_str().into(), (0..values).map(value));
+            }
             overlay.note_contested(&key(number)).unwrap();
         };
         let of = |entries: Vec<Entry>| entries.into_iter().map(|(key, _)| key).collect::<Vec<_>>();
@@ -328,9 +305,12 @@ mod tests {
         hold(&mut overlay, 1, 1);
         hold(&mut overlay, 3, 2);
         overlay.prepare();
+        assert!(!overlay.get(&open_key(&key(3))).unwrap().is_empty());
         hold(&mut overlay, 3, 1);
+        overlay.publish();
         hold(&mut overlay, 4, 2);
         overlay.publish();
+        assert!(!published.get(&open_key(&key(4))).unwrap().is_empty());
         assert_eq!(of(published.scan(&ScanRange::prefix(KeyspaceId::OPEN, b""), usize::MAX).unwrap()), open([2, 4]));
     }
 

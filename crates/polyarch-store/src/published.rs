@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use polyarch_crdt::Record;
-use polyarch_protocol::RecordKey;
+use polyarch_protocol::{KeyspaceId, RecordKey};
 
 use crate::memtable::{Entry, Found, Memtable, newest_first};
+use crate::settled::first_entries;
 use crate::state::{ScanRange, StateError, StateStore};
 
 /// The published records of a store.
@@ -23,6 +24,10 @@ impl<S: StateStore> Published<S> {
     /// Between the two look-ups a checkpoint may end and drop what it wrote. That does no harm:
     /// what was not in the memtable then, the state has, or something newer.
     pub(crate) fn get(&self, key: &RecordKey) -> Result<Arc<Record>, StateError> {
+        if key.keyspace() == KeyspaceId::SETTLED {
+            let next = self.scan(&ScanRange::settled().from(key.clone()), 1)?.pop();
+            return Ok(next.filter(|(next, _)| next == key).map_or_else(Arc::default, |(_, entry)| entry));
+        }
         match self.memtable.get(key) {
             Found::Record(record) => Ok(record),
             Found::InState(state) => Ok(state.get(key)?.map_or_else(Arc::default, Arc::new)),
@@ -35,7 +40,10 @@ impl<S: StateStore> Published<S> {
         loop {
             let page = self.memtable.page(range, limit);
             let freezes = page.freezes;
-            let records = merged(&*page.state, range, limit, page.records)?;
+            let mut records = merged(&*page.state, &range.clone().before_settled(), limit, page.records)?;
+            if records.len() < limit && range.reaches_into(KeyspaceId::SETTLED) {
+                records.extend(first_entries(range, limit - records.len(), page.settled, &*page.state)?);
+            }
             // The frozen records of that moment cover what a checkpoint of them changes in the
             // state. Those frozen since do not: what they bring may be one half of a write set
             // whose other half the page has in an older version.

@@ -20,8 +20,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use polyarch_crdt::{Record, seeded_bug};
 use polyarch_protocol::{
-    Bases, ChainHeads, EncodedEntry, Frontier, KeyspaceId, LogPosition, RecordKey, Records, Replaced, Storage,
-    StorageError,
+    Bases, ChainHeads, Frontier, KeyspaceId, LedgerNotes, LogPosition, RecordKey, Records, Storage, StorageError,
 };
 
 use crate::checkpointer::{CheckpointConfig, CheckpointDone, CheckpointJob, CheckpointSummary, Checkpointer, Purpose};
@@ -600,14 +599,6 @@ impl<F: Files, S: StateStore> Records for Store<F, S> {
         self.overlay.record_mut(key)
     }
 
-    fn new_record_mut(&mut self, key: &RecordKey) -> Result<&mut Record, StorageError> {
-        self.overlay.new_record_mut(key)
-    }
-
-    fn add_settled(&mut self, entry: EncodedEntry) -> Result<(), StorageError> {
-        self.overlay.add_settled(entry)
-    }
-
     fn set_record(&mut self, key: &RecordKey, record: Record) -> Result<(), StorageError> {
         self.overlay.set_record(key, record)
     }
@@ -616,7 +607,7 @@ impl<F: Files, S: StateStore> Records for Store<F, S> {
         self.overlay.note_contested(key)
     }
 
-    fn ledger(&mut self) -> Option<&mut Replaced> {
+    fn ledger(&mut self) -> Option<&mut LedgerNotes> {
         #[cfg(feature = "seeded-bugs")]
         if self.bugs.no_ledger {
             return None;

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, Origin, Record, Sibling};
 use polyarch_protocol::client::Supersede;
 use polyarch_protocol::{
-    Change, Dependencies, Effect, EncodedEntry, Frontier, KeyspaceId, RecordKey, Records, Replaced, Settled,
-    StorageError, WriteSet, element_key,
+    Change, Dependencies, Effect, Frontier, KeyspaceId, LedgerNotes, RecordKey, Records, Settled, StorageError,
+    WriteSet, element_key,
 };
 use proptest::prelude::*;
 
@@ -25,7 +25,7 @@ type SettledValues = BTreeMap<(RecordKey, Dot), BTreeMap<Dot, Bytes>>;
 #[derive(Default)]
 struct Table {
     records: BTreeMap<RecordKey, Record>,
-    replaced: Replaced,
+    notes: LedgerNotes,
 }
 
 impl Records for Table {
@@ -33,15 +33,18 @@ impl Records for Table {
         Ok(self.records.entry(key.clone()).or_default())
     }
 
-    /// An entry that was encoded without being made is as one that was.
-    fn add_settled(&mut self, entry: EncodedEntry) -> Result<(), StorageError> {
-        let (key, record) = (entry.key(), entry.record());
-        assert_eq!((record.validate(), EncodedEntry::of(&key, &record)), (Ok(()), Some(entry)));
-        self.record_mut(&key).map(|held| held.unite(record))
+    fn ledger(&mut self) -> Option<&mut LedgerNotes> {
+        Some(&mut self.notes)
     }
+}
 
-    fn ledger(&mut self) -> Option<&mut Replaced> {
-        Some(&mut self.replaced)
+impl Table {
+    /// Puts what a write set settled among the records.
+    fn publish(&mut self) {
+        self.notes.settled.drain(|field| {
+            let entry = self.records.entry(Settled::key(field.key, field.hlc, field.dot)).or_default();
+            entry.add_siblings(field.path, field.values.iter().copied().map(Sibling::from));
+        });
     }
 }
 
@@ -81,6 +84,7 @@ fn step() -> impl Strategy<Value = Step> {
 impl Site {
     fn apply(&mut self, write_set: WriteSet, bytes: Bytes) {
         let _ = self.frontier.apply(&mut self.table, &write_set, &bytes).expect("a table in memory fails never");
+        self.table.publish();
         self.log.push((write_set, bytes));
     }
 
@@ -214,8 +218,7 @@ fn an_empty_value_is_one_like_any_other() {
 fn a_value_that_comes_late_is_noted_under_its_own_gtid_where_it_was_in_a_conflict() {
     let (key, path) = (RecordKey::new(KEYSPACE, b"k"), FieldPath::opaque());
     let value = Sibling { dot: Dot::new(Origin::new(1, 7), 3), hlc: Hlc::new(5, 1), value: "v".into() };
-    let (ledger_key, entry) = Settled::late(&key, &path, &value).expect("it is a client's value");
-    let settled = Settled::read(&ledger_key, entry).expect("it is an entry");
+    let settled = Settled::late(&key, &path, &value).expect("it is a client's value");
     assert_eq!((&settled.key, settled.dot, settled.hlc), (&key, value.dot, value.hlc));
     assert_eq!(settled.values.siblings(&path), std::slice::from_ref(&value));
     let empty = Sibling { value: Bytes::new(), ..value.clone() };
@@ -226,31 +229,15 @@ fn a_value_that_comes_late_is_noted_under_its_own_gtid_where_it_was_in_a_conflic
 }
 
 proptest! {
-    /// States keep together what lies together, so a stamp that stays where it is must not heap up entries there.
     #[test]
-    fn entries_of_a_key_come_the_newest_first_and_those_of_some_milliseconds_lie_together(
-        stamps in prop::collection::btree_set((0..64_u64, 0..64_u16).prop_map(|(ms, n)| Hlc::new(1 << 40 | ms, n)), 1..60),
+    fn entries_of_a_key_come_the_newest_first(
+        stamps in prop::collection::btree_set((0..600_u64, any::<u16>()).prop_map(|(ms, n)| Hlc::new(1 << 40 | ms, n)), 1..60),
     ) {
-        let entry = |hlc: &Hlc| {
-            let value = Sibling { dot: Dot::new(Origin::new(1, 7), 3), hlc: *hlc, value: "v".into() };
-            Settled::late(&RecordKey::new(KEYSPACE, b"k\0k"), &FieldPath::opaque(), &value).expect("it is a client's value")
-        };
-        let entries: BTreeMap<RecordKey, Record> = stamps.iter().map(entry).collect();
-        let place = |hlc: Hlc| (hlc.millis() / 16, hlc.counter() / 16);
-        let beginning = |key: &RecordKey| {
-            let end = Settled::coarse_key_len(key).expect("it is an entry's");
-            key.as_bytes()[..end].to_vec()
-        };
-        let settled: Vec<(Vec<u8>, Settled)> = entries
-            .into_iter()
-            .map(|(key, entry)| (beginning(&key), Settled::read(&key, entry).expect("it is an entry")))
-            .collect();
-        prop_assert_eq!(settled.iter().map(|(_, entry)| entry.hlc).collect::<BTreeSet<_>>(), stamps);
-        for pair in settled.windows(2) {
-            let [(one, newer), (two, older)] = pair else { unreachable!() };
-            prop_assert!(place(newer.hlc) >= place(older.hlc) && older.hlc <= newer.latest_behind());
-            prop_assert_eq!(one == two, place(newer.hlc) == place(older.hlc));
-        }
+        let (of, dot) = (RecordKey::new(KEYSPACE, b"k\0k"), Dot::new(Origin::new(1, 7), 3));
+        let keys: BTreeSet<RecordKey> = stamps.iter().map(|hlc| Settled::key(&of, *hlc, dot)).collect();
+        let read = keys.iter().map(|key| Settled::read(key, Record::default()));
+        let wanted = stamps.into_iter().rev().map(|hlc| Some(Settled { key: of.clone(), dot, hlc, values: Record::default() }));
+        prop_assert!(read.eq(wanted));
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A thread writes one batch while the next is made: each takes about half of the time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::mem;
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use polyarch_protocol::{Digest, RecordKey, Settled, is_of_the_ledger, open_entry
 
 use super::JoinConfig;
 use crate::memtable::footprint;
+use crate::settled::Runs;
 use crate::state::{BatchEntry, Checkpoint, Provenance, StateError, StateStore};
 
 /// Writes records, in order of keys, to a state that holds none.
@@ -25,9 +26,9 @@ pub(super) struct Writer<'scope, 'env, S> {
     batch: Vec<BatchEntry<'static>>,
     // Which of these records are in conflict. That is noted behind all others, so it is a batch of its own.
     open: Vec<BatchEntry<'static>>,
-    // Entries of the ledger for values that one side had, and that the other had superseded before they came.
-    late: BTreeMap<RecordKey, Record>,
-    has_late: bool,
+    // The ledger's entries of settled conflicts: those of either side, and of values that one side had and the other had
+    // superseded before they came.
+    settled: Runs,
     bytes: usize,
     unflushed: usize,
     digest: Digest,
@@ -59,8 +60,7 @@ impl<'scope, 'env, S: StateStore> Writer<'scope, 'env, S> {
             writing: None,
             batch: Vec::new(),
             open: Vec::new(),
-            late: BTreeMap::new(),
-            has_late: false,
+            settled: Runs::default(),
             bytes: 0,
             unflushed: 0,
             digest: Digest::default(),
@@ -70,36 +70,27 @@ impl<'scope, 'env, S: StateStore> Writer<'scope, 'env, S> {
 
     /// Notes a value for the ledger that the join leaves out of its record, as if it had come alone.
     pub(super) fn note_late(&mut self, key: &RecordKey, path: &FieldPath, value: &Sibling) {
-        if let Some((key, entry)) = Settled::late(key, path, value).filter(|_| !seeded_bug("late-values-unnoted")) {
-            self.bytes += footprint(&key, &entry);
-            let noted = self.late.entry(key).or_default();
-            *noted = Settled::united(noted, &entry);
-            self.has_late = true;
+        if let Some(entry) = Settled::late(key, path, value).filter(|_| !seeded_bug("late-values-unnoted")) {
+            self.settled.insert_entry(&entry);
         }
     }
 
-    /// An entry of the ledger, with what was noted for it meanwhile.
-    pub(super) fn with_late(&mut self, key: &RecordKey, entry: Record) -> Result<Record, StateError> {
-        if !self.has_late {
-            return Ok(entry);
-        }
-        // It may be in what is not written yet.
-        match self.late.is_empty() {
-            true => self.wait()?,
-            false => self.write()?,
-        }
-        match self.state.get(key)? {
-            Some(noted) => Ok(Settled::united(&entry, &noted)),
-            None => Ok(entry),
-        }
-    }
-
-    /// Takes a record; says whether a batch was made.
+    /// Takes a record, or an entry of a settled conflict; says whether a batch was made.
     pub(super) fn push(&mut self, key: RecordKey, record: Record) -> Result<bool, StateError> {
-        if !is_of_the_ledger(key.as_bytes()) {
-            for field in record.fields() {
-                field.siblings().iter().for_each(|sibling| self.digest.add(&key, field.path(), sibling));
-            }
+        match is_of_the_ledger(key.as_bytes()) {
+            // Of what is no entry nobody would be told.
+            true => Settled::read(&key, record).iter().for_each(|entry| self.settled.insert_entry(entry)),
+            false => self.push_record(key, record),
+        }
+        match self.bytes + self.settled.bytes() >= self.config.batch_bytes {
+            true => self.hand_over().map(|()| true),
+            false => Ok(false),
+        }
+    }
+
+    fn push_record(&mut self, key: RecordKey, record: Record) {
+        for field in record.fields() {
+            field.siblings().iter().for_each(|sibling| self.digest.add(&key, field.path(), sibling));
         }
         if let Some(entry) = open_entry(&key, &record) {
             let ledger_key = open_key(&key);
@@ -111,10 +102,6 @@ impl<'scope, 'env, S: StateStore> Writer<'scope, 'env, S> {
         }
         self.bytes += footprint(&key, &record);
         self.batch.push((key, Some(Arc::new(record).into())));
-        match self.bytes >= self.config.batch_bytes {
-            true => self.hand_over().map(|()| true),
-            false => Ok(false),
-        }
     }
 
     /// Has a thread write what was taken, once the batch before is written.
@@ -127,12 +114,6 @@ impl<'scope, 'env, S: StateStore> Writer<'scope, 'env, S> {
         Ok(())
     }
 
-    /// Writes what was taken, where there is nothing else to do meanwhile.
-    fn write(&mut self) -> Result<(), StateError> {
-        self.wait()?;
-        self.take_batch().write(self.state)
-    }
-
     /// Waits until all that was handed over is written.
     fn wait(&mut self) -> Result<(), StateError> {
         let written = self.writing.take().map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
@@ -140,9 +121,9 @@ impl<'scope, 'env, S: StateStore> Writer<'scope, 'env, S> {
     }
 
     fn take_batch(&mut self) -> Batch {
-        let late = mem::take(&mut self.late).into_iter().map(|(key, entry)| (key, Some(Arc::new(entry).into())));
-        let parts = [mem::take(&mut self.batch), mem::take(&mut self.open), late.collect()];
-        self.unflushed += mem::take(&mut self.bytes);
+        let settled = mem::take(&mut self.settled);
+        let parts = [mem::take(&mut self.batch), mem::take(&mut self.open), settled.batch().collect()];
+        self.unflushed += mem::take(&mut self.bytes) + settled.bytes();
         let ends_with_flush = self.unflushed >= self.config.flush_bytes;
         if ends_with_flush {
             self.unflushed = 0;
@@ -152,7 +133,8 @@ impl<'scope, 'env, S: StateStore> Writer<'scope, 'env, S> {
 
     /// The digest of all records, and the keys of those that absorb.
     pub(super) fn finish(mut self) -> Result<(Digest, BTreeSet<RecordKey>), StateError> {
-        self.write()?;
+        self.wait()?;
+        self.take_batch().write(self.state)?;
         self.state.flush()?;
         Ok((self.digest, self.absorbing))
     }

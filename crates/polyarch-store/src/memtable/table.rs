@@ -9,7 +9,7 @@ use hashbrown::HashTable;
 use hashbrown::hash_table::Entry as Place;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use polyarch_crdt::Record;
-use polyarch_protocol::{KeyspaceId, RecordKey};
+use polyarch_protocol::{KeyspaceId, RecordKey, open_entry, open_key};
 
 use super::arena::{Arena, Cell, Stored};
 use super::{batch_bytes, whole_key};
@@ -30,6 +30,9 @@ pub(super) struct Table {
     order: Arc<Order>,
     /// What keys take beside their cells.
     keys_bytes: usize,
+    /// Records whose entries in [`KeyspaceId::OPEN`] are out of date. One that many write at once comes into a conflict and out
+    /// of it hundreds of times before anybody asks.
+    contested: Vec<RecordKey>,
 }
 
 #[derive(Debug)]
@@ -37,6 +40,8 @@ struct Slot {
     /// Kept, so that the table grows without a look at any key.
     hash: u32,
     cell: Cell,
+    /// Whether it is among [`Table::contested`].
+    is_contested: bool,
 }
 
 impl Table {
@@ -46,22 +51,45 @@ impl Table {
         Some(self.arena.record(slot.cell))
     }
 
-    pub(super) fn insert(&mut self, key: &RecordKey, record: Arc<Record>) {
+    /// `is_contested`: its open entry is to be made anew.
+    pub(super) fn insert(&mut self, key: &RecordKey, record: Arc<Record>, is_contested: bool) {
         let hash = self.hasher.hash_one(key) as u32;
-        match self.slots.entry(widened(hash), |slot| slot.is_of(key, hash, &self.arena), |slot| widened(slot.hash)) {
+        let place =
+            self.slots.entry(widened(hash), |slot| slot.is_of(key, hash, &self.arena), |slot| widened(slot.hash));
+        let slot = match place {
             Place::Occupied(place) => {
                 let slot = place.into_mut();
                 slot.cell = self.arena.put(key.as_bytes(), Some(slot.cell), record);
+                slot
             }
             Place::Vacant(place) => {
                 let cell = self.arena.put(key.as_bytes(), None, record);
-                place.insert(Slot { hash, cell });
                 self.keys_bytes += KEY_BYTES + key.memory_bytes() + batch_bytes(key);
                 match key.keyspace() == KeyspaceId::SYSTEM {
                     true => _ = self.order.sorted.write().insert(key.clone()),
                     false => self.arrivals.push(cell),
                 }
+                place.insert(Slot { hash, cell, is_contested: false }).into_mut()
             }
+        };
+        if is_contested && !mem::replace(&mut slot.is_contested, true) {
+            self.contested.push(key.clone());
+        }
+    }
+
+    /// How many entries of [`KeyspaceId::OPEN`] are out of date.
+    pub(super) fn contested_len(&self) -> usize {
+        self.contested.len()
+    }
+
+    pub(super) fn make_open_entries(&mut self) {
+        while let Some(key) = self.contested.pop() {
+            let hash = self.hasher.hash_one(&key) as u32;
+            let slot = self.slots.find_mut(widened(hash), |slot| slot.is_of(&key, hash, &self.arena));
+            let slot = slot.expect("no slot is ever removed");
+            slot.is_contested = false;
+            let entry = open_entry(&key, &self.arena.record(slot.cell).to_record());
+            self.insert(&open_key(&key), Arc::new(entry.unwrap_or_default()), false);
         }
     }
 

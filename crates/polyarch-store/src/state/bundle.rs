@@ -8,31 +8,30 @@
 //! The backends compress too, but keep in their memory what they were given.
 
 use std::borrow::Cow;
-use std::iter;
 
 use polyarch_crdt::append_encoded;
-use polyarch_protocol::compression::{compress, decompress, decompressed_len};
+use polyarch_protocol::compression::{compress, decompress};
 
 use super::StateError;
-use super::layout::{VERSION, decode, encode};
+use super::layout::{decode, encode};
 
 const COMPRESSED_VERSION: u8 = 2;
 /// What is shorter is not worth it.
 const COMPRESSED_BYTES_MIN: usize = 1 << 10;
 
 /// The rest of a record's key, and the record as in [`BatchRecord::Encoded`](super::BatchRecord::Encoded).
-pub(crate) type BundleEntry<'a> = (&'a [u8], &'a [u8]);
+pub(super) type BundleEntry<'a> = (&'a [u8], &'a [u8]);
 
 /// Makes bundles, one after the other in the same memory.
 #[derive(Default)]
-pub(crate) struct Packer {
+pub(super) struct Packer {
     plain: Vec<u8>,
     compressed: Vec<u8>,
 }
 
 impl Packer {
     /// A bundle as it lies on a disk, of entries in order of their keys.
-    pub(crate) fn pack(&mut self, entries: &[BundleEntry<'_>]) -> &[u8] {
+    pub(super) fn pack(&mut self, entries: &[BundleEntry<'_>]) -> &[u8] {
         self.plain.clear();
         encode(&entries.len(), &mut self.plain);
         // Not by serde, which takes the bytes of a slice one by one.
@@ -47,17 +46,12 @@ impl Packer {
     }
 }
 
-/// How long a value of a backend is before compression.
-pub(crate) fn unpacked_len(value: &[u8]) -> usize {
-    value.strip_prefix(&[COMPRESSED_VERSION]).and_then(decompressed_len).unwrap_or(value.len())
-}
-
 /// A bundle that is not compressed.
-pub(crate) struct Unpacked<'a>(Cow<'a, [u8]>);
+pub(super) struct Unpacked<'a>(Cow<'a, [u8]>);
 
 impl<'a> Unpacked<'a> {
     /// Of what a [`Packer`] made.
-    pub(crate) fn of(packed: &'a [u8]) -> Result<Self, StateError> {
+    pub(super) fn of(packed: &'a [u8]) -> Result<Self, StateError> {
         let [COMPRESSED_VERSION, compressed @ ..] = packed else { return Ok(Self(packed.into())) };
         let plain = decompress(compressed, usize::MAX).ok_or_else(|| damaged("does not decompress"))?;
         Ok(Self(plain.into()))
@@ -73,57 +67,8 @@ impl<'a> Unpacked<'a> {
     }
 
     /// The record whose key has this rest.
-    pub(crate) fn get(&self, rest: &[u8]) -> Result<Option<&[u8]>, StateError> {
+    pub(super) fn get(&self, rest: &[u8]) -> Result<Option<&[u8]>, StateError> {
         Ok(self.entries()?.into_iter().find(|entry| entry.0 == rest).map(|(_, record)| record))
-    }
-}
-
-/// The entries of a bundle that is still growing, in the order in which they came. Only memory has it.
-///
-/// ```text
-/// entry   rest's length | record's length | rest | record
-/// ```
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Loose(Vec<u8>);
-
-impl Loose {
-    /// Those of what a [`Packer`] made.
-    pub(crate) fn of(packed: &[u8]) -> Result<Self, StateError> {
-        let mut loose = Self::default();
-        Unpacked::of(packed)?.entries()?.into_iter().for_each(|(rest, record)| loose.append(rest, &[], record));
-        Ok(loose)
-    }
-
-    /// Adds one, whose record is in postcard.
-    pub(crate) fn push(&mut self, rest: &[u8], record: &[u8]) {
-        self.append(rest, &[VERSION], record);
-    }
-
-    pub(crate) fn entries(&self) -> impl Iterator<Item = BundleEntry<'_>> {
-        let mut left = &self.0[..];
-        iter::from_fn(move || {
-            let (rest_len, behind) = left.split_first_chunk()?;
-            let (record_len, behind) = behind.split_first_chunk()?;
-            let (rest, behind) = behind.split_at(usize::from_ne_bytes(*rest_len));
-            let record;
-            (record, left) = behind.split_at(usize::from_ne_bytes(*record_len));
-            Some((rest, record))
-        })
-    }
-
-    /// More than they take in a bundle.
-    pub(crate) fn bytes(&self) -> usize {
-        self.0.len()
-    }
-
-    #[inline]
-    fn append(&mut self, rest: &[u8], version: &[u8], record: &[u8]) {
-        let lengths = [rest.len(), version.len() + record.len()];
-        self.0.reserve(size_of_val(&lengths) + lengths[0] + lengths[1]);
-        self.0.extend_from_slice(lengths.map(usize::to_ne_bytes).as_flattened());
-        self.0.extend_from_slice(rest);
-        self.0.extend_from_slice(version);
-        self.0.extend_from_slice(record);
     }
 }
 
@@ -137,6 +82,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::state::layout::VERSION;
 
     fn read(packed: &[u8]) -> Result<(), StateError> {
         Unpacked::of(packed)?.entries().map(drop)
@@ -161,7 +107,7 @@ mod tests {
             let plain = postcard::to_extend(&map, vec![VERSION]).unwrap();
             prop_assert_eq!(packed[0] == COMPRESSED_VERSION, plain.len() >= COMPRESSED_BYTES_MIN);
             prop_assert_eq!(&*Unpacked::of(&packed).unwrap().0, &plain[..]);
-            prop_assert!(Loose::of(&packed).unwrap().entries().eq(entries));
+            prop_assert!(Unpacked::of(&packed).unwrap().entries().unwrap() == entries);
             prop_assert!(read(&packed[..cut.index(packed.len())]).is_err());
         }
     }

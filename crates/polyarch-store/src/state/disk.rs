@@ -102,8 +102,8 @@ impl StateStore for DiskState {
         self.0.scan(range, limit)
     }
 
-    fn weigh_settled(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {
-        self.0.weigh_settled(range, visit)
+    fn weigh(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {
+        self.0.weigh(range, visit)
     }
 
     fn apply_sorted(&self, batch: Vec<BatchEntry>, checkpoint: &Checkpoint) -> Result<(), StateError> {

@@ -164,8 +164,8 @@ impl StateStore for FjallState {
         self.read(|handles| LAYOUT.scan(range, limit, handles.entries(range)))
     }
 
-    fn weigh_settled(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {
-        self.read(|handles| LAYOUT.weigh(range, handles.entries(range), visit))
+    fn weigh(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {
+        self.read(|handles| LAYOUT.weigh(range, handles.entries(range), <[u8]>::len, visit))
     }
 
     fn apply_sorted(&self, batch: Vec<BatchEntry>, checkpoint: &Checkpoint) -> Result<(), StateError> {

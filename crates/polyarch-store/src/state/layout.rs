@@ -1,19 +1,18 @@
 //! How records lie in a backend on disk, whichever orders them: a record's key is `r` and the bytes of its
 //! [`RecordKey`], its value a version byte (1) and the record in postcard.
 //!
-//! Some lie together in a *bundle*, under what their keys begin with: settled entries of the conflict ledger, of which a
-//! record that many write at once has thousands a second, and hardly anybody reads one; and those with keys that are too
-//! long for the backend. `bundle.rs` has their form.
+//! Those with keys that are too long for the backend lie together in a *bundle*, under as much of their keys as fits.
+//! `bundle.rs` has its form.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 
 use polyarch_crdt::{Record, append_encoded};
-use polyarch_protocol::{RecordKey, Settled};
+use polyarch_protocol::RecordKey;
 use serde::{Deserialize, Serialize};
 
-use super::bundle::{Packer, Unpacked, unpacked_len};
+use super::bundle::{Packer, Unpacked};
 use super::{BatchEntry, BatchRecord, ScanRange, StateError, WeightVisitor};
 
 /// Sets the keys of records apart from that of the metadata.
@@ -30,8 +29,7 @@ impl Layout {
     /// A record's key in two: under what it lies, and the rest if it lies there in a bundle.
     fn parted<'a>(&self, key: &'a RecordKey) -> (&'a [u8], Option<&'a [u8]>) {
         let bytes = key.as_bytes();
-        let end = Settled::coarse_key_len(key).unwrap_or(usize::MAX).min(self.key_bytes_max);
-        match bytes.split_at_checked(end) {
+        match bytes.split_at_checked(self.key_bytes_max) {
             Some((head, rest)) => (head, Some(rest)),
             None => (bytes, None),
         }
@@ -73,14 +71,8 @@ impl Layout {
                     encode(record, &mut buffer);
                     Some(&buffer[..])
                 }
-                (None, Some(BatchRecord::Bundle(_))) => unreachable!("a bundle comes under a coarse key"),
-                (Some(rest), _) => {
-                    let is_removed_whole = rest.is_empty() && record.is_none() && is_coarse(key);
-                    let held = if is_removed_whole { None } else { held(&place)? };
-                    match (held, alike) {
-                        (None, [(_, Some(BatchRecord::Bundle(packed)))]) if rest.is_empty() => Some(&packed[..]),
-                        (held, _) => changed_bundle(held.as_ref().map(AsRef::as_ref), alike, head.len(), &mut packer)?,
-                    }
+                (Some(_), _) => {
+                    changed_bundle(held(&place)?.as_ref().map(AsRef::as_ref), alike, head.len(), &mut packer)?
                 }
             };
             write(place, value)?;
@@ -101,58 +93,64 @@ impl Layout {
         &self,
         range: &ScanRange,
         limit: usize,
-        mut entries: impl Iterator<Item = Result<(K, V), StateError>>,
+        entries: impl Iterator<Item = Result<(K, V), StateError>>,
     ) -> Result<Vec<(RecordKey, Record)>, StateError> {
-        let mut page = Page { range, limit, found: Vec::new() };
-        let mut goes_on = limit > 0;
-        while goes_on && let Some(entry) = entries.next() {
-            let (place, value) = entry?;
-            goes_on = self.take(&mut page, place.as_ref(), value.as_ref())?;
+        let mut found = Vec::new();
+        if limit > 0 {
+            self.walk(range, entries, |key, value| {
+                let record = decode_record(&key, value)?;
+                found.push((key, record));
+                Ok(if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+            })?;
         }
-        Ok(page.found)
+        Ok(found)
     }
 
-    /// [`StateStore::weigh_settled`](super::StateStore::weigh_settled), out of what lies there.
+    /// [`StateStore::weigh`](super::StateStore::weigh), out of what lies there from [`Layout::first`] on.
+    /// `len`: of the record that a value stands for.
     pub(super) fn weigh<K: AsRef<[u8]>, V: AsRef<[u8]>>(
         &self,
         range: &ScanRange,
         entries: impl Iterator<Item = Result<(K, V), StateError>>,
+        len: impl Fn(&[u8]) -> usize,
         visit: &mut WeightVisitor<'_>,
     ) -> Result<(), StateError> {
+        self.walk(range, entries, |key, value| {
+            let bytes = key.as_bytes().len() + len(value);
+            Ok(visit(key, bytes))
+        })
+    }
+
+    /// Calls `visit` with each key of `range` and its record, encoded, until it has enough.
+    fn walk<K: AsRef<[u8]>, V: AsRef<[u8]>>(
+        &self,
+        range: &ScanRange,
+        entries: impl Iterator<Item = Result<(K, V), StateError>>,
+        mut visit: impl FnMut(RecordKey, &[u8]) -> Result<ControlFlow<()>, StateError>,
+    ) -> Result<(), StateError> {
+        let mut is_last = |key: RecordKey, value: &[u8]| match range.starts_behind(&key) {
+            true => Ok(false),
+            false => Ok(!range.reaches(key.as_bytes()) || visit(key, value)?.is_break()),
+        };
         for entry in entries {
             let (place, value) = entry?;
-            let (head, value) = (head_at(place.as_ref())?, value.as_ref());
-            let flow = if is_coarse(&head) || self.parted(&head).1.is_none() {
-                visit(head, place.as_ref().len() + unpacked_len(value))
-            } else {
-                // The key was too long for the backend, so entries of all times lie here.
-                let bundle = Unpacked::of(value)?;
-                let entries = bundle.entries()?.into_iter();
-                let weights = entries.map(|(rest, entry)| (whole_key(&head, rest), rest.len() + entry.len()));
-                weights.filter(|(key, _)| !range.starts_behind(key)).try_for_each(|(key, bytes)| visit(key, bytes))
-            };
-            if flow.is_break() {
-                break;
+            let head = head_at(place.as_ref())?;
+            if self.parted(&head).1.is_none() {
+                if is_last(head, value.as_ref())? {
+                    return Ok(());
+                }
+                continue;
+            }
+            if !range.reaches_some(head.as_bytes()) {
+                return Ok(());
+            }
+            for (rest, value) in Unpacked::of(value.as_ref())?.entries()? {
+                if is_last(whole_key(&head, rest), value)? {
+                    return Ok(());
+                }
             }
         }
         Ok(())
-    }
-
-    /// Takes what lies at the next place; says whether there may be more to take.
-    fn take(&self, page: &mut Page<'_>, place: &[u8], value: &[u8]) -> Result<bool, StateError> {
-        let head = head_at(place)?;
-        if self.parted(&head).1.is_none() {
-            return page.take(head, value);
-        }
-        if !page.range.reaches_some(head.as_bytes()) {
-            return Ok(false);
-        }
-        for (rest, value) in Unpacked::of(value)?.entries()? {
-            if !page.take(whole_key(&head, rest), value)? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
     }
 }
 
@@ -169,34 +167,8 @@ fn head_at(place: &[u8]) -> Result<RecordKey, StateError> {
     head.ok_or_else(|| StateError::Damaged("a record's key is too short".into()))
 }
 
-pub(super) fn whole_key(head: &RecordKey, rest: &[u8]) -> RecordKey {
+fn whole_key(head: &RecordKey, rest: &[u8]) -> RecordKey {
     RecordKey::from_bytes([head.as_bytes(), rest].concat()).expect("it is longer than its beginning")
-}
-
-/// Whether it is what the keys of settled entries that lie together begin with, and no more.
-fn is_coarse(key: &RecordKey) -> bool {
-    Settled::coarse_key_len(key) == Some(key.as_bytes().len())
-}
-
-/// What a scan has found so far.
-struct Page<'a> {
-    range: &'a ScanRange,
-    limit: usize,
-    found: Vec<(RecordKey, Record)>,
-}
-
-impl Page<'_> {
-    fn take(&mut self, key: RecordKey, value: &[u8]) -> Result<bool, StateError> {
-        if self.range.starts_behind(&key) {
-            return Ok(true);
-        }
-        if !self.range.reaches(key.as_bytes()) {
-            return Ok(false);
-        }
-        let record = decode_record(&key, value)?;
-        self.found.push((key, record));
-        Ok(self.found.len() < self.limit)
-    }
 }
 
 /// A bundle with some of its records changed, if any are left. `head_len`: how much of their keys is not in it.
@@ -208,23 +180,17 @@ fn changed_bundle<'a>(
 ) -> Result<Option<&'a [u8]>, StateError> {
     let held = held.map(Unpacked::of).transpose()?;
     let held = held.as_ref().map_or(Ok(Vec::new()), Unpacked::entries)?;
-    let mut bundle: BTreeMap<Cow<'_, [u8]>, Cow<'_, [u8]>> =
-        held.into_iter().map(|(rest, entry)| (rest.into(), entry.into())).collect();
+    let mut bundle: BTreeMap<&[u8], Cow<'_, [u8]>> =
+        held.into_iter().map(|(rest, entry)| (rest, entry.into())).collect();
     for (key, record) in changes {
         let rest = &key.as_bytes()[head_len..];
         match record {
             None => _ = bundle.remove(rest),
-            Some(BatchRecord::Encoded(bytes)) => _ = bundle.insert(rest.into(), Cow::Borrowed(bytes)),
-            Some(BatchRecord::Decoded(record)) => _ = bundle.insert(rest.into(), encoded(record).into()),
-            Some(BatchRecord::Bundle(packed)) => {
-                for (end, entry) in Unpacked::of(packed)?.entries()? {
-                    // There is a rest where the coarse key is too long for the backend.
-                    bundle.insert([rest, end].concat().into(), entry.to_vec().into());
-                }
-            }
+            Some(BatchRecord::Encoded(bytes)) => _ = bundle.insert(rest, Cow::Borrowed(bytes)),
+            Some(BatchRecord::Decoded(record)) => _ = bundle.insert(rest, encoded(record).into()),
         }
     }
-    let entries: Vec<_> = bundle.iter().map(|(rest, entry)| (&**rest, &**entry)).collect();
+    let entries: Vec<_> = bundle.iter().map(|(rest, entry)| (*rest, &**entry)).collect();
     Ok((!entries.is_empty()).then(|| packer.pack(&entries)))
 }
 

@@ -6,8 +6,7 @@ use parking_lot::RwLock;
 use polyarch_crdt::Record;
 use polyarch_protocol::RecordKey;
 
-use super::bundle::Unpacked;
-use super::layout::{decode_record, whole_key};
+use super::layout::decode_record;
 use super::{BatchEntry, BatchRecord, Checkpoint, ScanRange, StateError, StateOpener, StateStore, Succession};
 
 /// How many flushed images are kept to roll back to.
@@ -193,11 +192,6 @@ fn apply(records: &mut BTreeMap<RecordKey, Arc<Record>>, (key, record): BatchEnt
         None => _ = records.remove(&key),
         Some(BatchRecord::Decoded(record)) => _ = records.insert(key, record),
         Some(BatchRecord::Encoded(bytes)) => _ = records.insert(key.clone(), Arc::new(decode_record(&key, &bytes)?)),
-        Some(BatchRecord::Bundle(packed)) => {
-            for (rest, entry) in Unpacked::of(&packed)?.entries()? {
-                apply(records, (whole_key(&key, rest), Some(BatchRecord::Encoded(entry.into()))))?;
-            }
-        }
     }
     Ok(())
 }

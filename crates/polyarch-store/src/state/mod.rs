@@ -8,7 +8,7 @@
 //! **Architecture Invariant:** nothing above this module depends on which backend there is, but for the setting
 //! that names one. That all of them pass one test suite (`tests/it/storage_suite.rs`) keeps the trait honest.
 
-pub(crate) mod bundle;
+mod bundle;
 mod checkpoint;
 mod directory;
 mod disk;
@@ -17,6 +17,7 @@ mod fjall;
 mod health;
 mod layout;
 mod memory;
+mod run_files;
 mod sled;
 mod watch;
 
@@ -29,7 +30,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_crdt::Record;
-use polyarch_protocol::{Digest, KeyspaceId, RecordKey, is_of_the_ledger};
+use polyarch_protocol::{Digest, KeyspaceId, RecordKey};
 
 use crate::files::is_full;
 
@@ -43,19 +44,16 @@ pub use memory::{MemoryOpener, MemoryState, Rollback};
 /// One record of a batch; `None` removes it.
 pub type BatchEntry<'a> = (RecordKey, Option<BatchRecord<'a>>);
 
-/// Is told a key of the ledger and the bytes under it, and says whether to go on.
+/// Is told a key and the bytes under it, and says whether to go on.
 pub type WeightVisitor<'a> = dyn FnMut(RecordKey, usize) -> ControlFlow<()> + 'a;
 
-/// A record on its way into a state, or several that lie together.
+/// A record on its way into a state.
 #[derive(Debug, Clone)]
 pub enum BatchRecord<'a> {
     /// As it is in memory.
     Decoded(Arc<Record>),
     /// As it lies on a disk, alone or in a bundle: a version byte and the record in postcard.
     Encoded(Cow<'a, [u8]>),
-    /// Settled entries of the ledger, under the [coarse key](polyarch_protocol::Settled::coarse_key_len) that theirs begin
-    /// with: a bundle of them as it lies on a disk. Others that the state has there stay.
-    Bundle(Cow<'a, [u8]>),
 }
 
 impl From<Arc<Record>> for BatchRecord<'_> {
@@ -81,15 +79,15 @@ pub trait StateStore: Send + Sync + 'static {
     /// When they cannot be read, or what was read is no record.
     fn scan(&self, range: &ScanRange, limit: usize) -> Result<Vec<(RecordKey, Record)>, StateError>;
 
-    /// Calls `visit` for all that the conflict ledger has of settled conflicts, in order, with about how many bytes that
-    /// is before compression. A key is that of an entry, or the [coarse one](polyarch_protocol::Settled::coarse_key_len) of
-    /// several that lie together: a batch that removes it removes all of them. `range` is [`ScanRange::settled`], or
-    /// that from a key on which was visited before. Default: reads each entry.
+    /// Calls `visit` with each key of `range`, in order, and about how many bytes key and record have before compression.
+    /// It may read the state meanwhile. Default: decodes each record.
     ///
     /// # Errors
     /// When they cannot be read.
-    fn weigh_settled(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {
-        for_each_of(self, range.clone(), |key, entry| visit(key.clone(), key.as_bytes().len() + entry.encoded_bytes()))
+    fn weigh(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {
+        for_each_of(self, range.clone(), |key, record| {
+            visit(key.clone(), key.as_bytes().len() + record.encoded_bytes())
+        })
     }
 
     /// Writes a batch, sorted by key without repetitions, and the metadata that goes with it. What
@@ -304,27 +302,28 @@ pub struct ScanRange {
     start: Bound<RecordKey>,
     // Of whole record keys; empty, or a keyspace's 18 bytes and more.
     prefix: Bytes,
-    with_ledger: bool,
+    /// The first part of the ledger that it does not have.
+    end: Option<KeyspaceId>,
 }
 
 impl ScanRange {
     /// All records of all keyspaces: what members hold alike.
     pub fn everything() -> Self {
-        Self { start: Bound::Unbounded, prefix: Bytes::new(), with_ledger: false }
+        Self { start: Bound::Unbounded, prefix: Bytes::new(), end: Some(KeyspaceId::OPEN) }
     }
 
     /// The same, and behind it this node's conflict ledger.
     pub fn with_ledger() -> Self {
-        Self { with_ledger: true, ..Self::everything() }
+        Self { end: None, ..Self::everything() }
     }
 
     /// All records of one keyspace whose keys begin with `prefix`.
     pub fn prefix(keyspace: KeyspaceId, prefix: &[u8]) -> Self {
         let first = RecordKey::new(keyspace, prefix);
-        Self { prefix: Bytes::copy_from_slice(first.as_bytes()), start: Bound::Included(first), with_ledger: true }
+        Self { prefix: Bytes::copy_from_slice(first.as_bytes()), start: Bound::Included(first), end: None }
     }
 
-    /// The ledger's entries of settled conflicts, which lie behind all else.
+    /// The ledger's entries of settled conflicts, which lie behind all else; in a state, the runs that have them.
     pub fn settled() -> Self {
         Self::prefix(KeyspaceId::SETTLED, b"")
     }
@@ -337,6 +336,16 @@ impl ScanRange {
     /// The part behind `key`, without it.
     pub fn after(self, key: RecordKey) -> Self {
         self.starting(Bound::Excluded(key))
+    }
+
+    /// The part before [`ScanRange::settled`].
+    pub(crate) fn before_settled(self) -> Self {
+        Self { end: self.end.or(Some(KeyspaceId::SETTLED)), ..self }
+    }
+
+    /// Whether it may have keys of this keyspace.
+    pub(crate) fn reaches_into(&self, keyspace: KeyspaceId) -> bool {
+        self.reaches_some(&keyspace.to_bytes()) && self.end.is_none_or(|end| keyspace.to_bytes() < end.to_bytes())
     }
 
     /// Where it starts.
@@ -355,7 +364,12 @@ impl ScanRange {
 
     /// Whether `key`, which is not before the start, is still within the range.
     pub fn reaches(&self, key: &[u8]) -> bool {
-        key.starts_with(&self.prefix) && (self.with_ledger || !is_of_the_ledger(key))
+        key.starts_with(&self.prefix) && self.end.is_none_or(|end| key < end.to_bytes().as_slice())
+    }
+
+    /// Whether `key` lies behind its end, with all that begin so.
+    pub(crate) fn ends_before(&self, key: &RecordKey) -> bool {
+        !self.starts_behind(key) && !self.reaches(key.as_bytes())
     }
 
     /// Whether it may have keys that begin so, and do not lie before the start.

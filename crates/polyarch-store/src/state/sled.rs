@@ -1,7 +1,7 @@
 //! The state in sled 1.0.0-alpha.124.
 //!
 //! Layout: one tree. The checkpoint's metadata is under the key `m`, with the records, so that both come
-//! and go in one.
+//! and go in one. Long runs of the conflict ledger lie in files beside it (`run_files.rs`).
 //!
 //! What one has to know about this sled, read from its source and tried:
 //!
@@ -25,22 +25,26 @@
 //! - Its own comments name a deadlock between node merges and batches. Batches merge nothing, and
 //!   [`Tree::remove`](sled::Tree::remove), which does, is not called.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::mem;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use polyarch_crdt::Record;
-use polyarch_protocol::RecordKey;
+use polyarch_protocol::{KeyspaceId, RecordKey};
 use sled::{Batch, InlineArray};
 
 use super::directory::caught;
 use super::health::Health;
 use super::layout::{Layout, RECORD_PREFIX};
+use super::run_files::{Pointer, RUNS, RunFiles, RunWriter, is_long_run, is_of_a_run};
 use super::watch::{Beat, Watch};
 use super::{BatchEntry, Checkpoint, ScanRange, StateConfig, StateError, StateStore, WeightVisitor};
+use crate::files::Directory;
 
 /// Entries in a leaf: small enough that a changed record does not rewrite much.
 const LEAF_FANOUT: usize = 128;
@@ -59,6 +63,9 @@ type Tree = sled::Tree<LEAF_FANOUT>;
 pub(super) struct SledState {
     // Taken by the drop alone.
     handles: Option<Handles>,
+    runs: RunFiles<Directory>,
+    /// Whether some of those may be of no more use: runs were removed, or a crash left what nothing points into.
+    may_reclaim: AtomicBool,
     health: Health,
     watch: Arc<Watch>,
     /// So much may have been written, compressed, before the next warning that all of it is in memory.
@@ -68,6 +75,12 @@ pub(super) struct SledState {
 struct Handles {
     db: Mutex<sled::Db<LEAF_FANOUT>>,
     idle: Mutex<Vec<Handle>>,
+}
+
+/// What sled has under a key.
+enum Lying {
+    Here(Option<Record>),
+    InFile(Pointer),
 }
 
 /// sled's handle, and what its user is at.
@@ -121,6 +134,8 @@ impl SledState {
             .flush_every_ms(Some(NEVER_MS));
         let db = sled.open().map_err(failed("opened"))?;
         Ok(Self {
+            runs: RunFiles(Directory::open(dir.join(RUNS)).map_err(StateError::io("opened"))?),
+            may_reclaim: AtomicBool::new(true),
             handles: Some(Handles { db: Mutex::new(db), idle: Mutex::default() }),
             health: Health::of(dir),
             watch: Watch::begin(dir.to_path_buf(), config.open_timeout),
@@ -155,6 +170,76 @@ impl SledState {
         self.with_tree(work)
     }
 
+    /// What sled is to take of a part of a batch. The runs that it points to can be read.
+    fn writes_of(
+        &self,
+        part: &[BatchEntry],
+        lent: &Lent<'_>,
+        runs: &mut RunWriter<'_, Directory>,
+    ) -> Result<Batch, StateError> {
+        let mut writes = Batch::default();
+        let held = |place: &[u8]| lent.step().get(place).map_err(failed("read"));
+        LAYOUT.write(part, held, |place, value| {
+            match value {
+                Some(value) if is_long_run(&place[1..], value) => {
+                    writes.insert(place, runs.append(value).map_err(failed("written"))?);
+                }
+                Some(value) => writes.insert(place, value),
+                None => {
+                    self.may_reclaim.fetch_or(is_of_a_run(&place[1..]), Ordering::Relaxed);
+                    writes.remove(place);
+                }
+            }
+            Ok(())
+        })?;
+        runs.write_out().map_err(failed("written"))?;
+        Ok(writes)
+    }
+
+    /// Calls `visit` with each pointer and its place.
+    fn for_each_pointer(&self, mut visit: impl FnMut(InlineArray, Pointer)) -> Result<(), StateError> {
+        self.with_tree(|lent| {
+            for entry in lent.entries(&ScanRange::settled()) {
+                let (place, value) = entry?;
+                Pointer::of(&value).into_iter().for_each(|pointer| visit(place.clone(), pointer));
+            }
+            Ok(())
+        })
+    }
+
+    /// Gives the disk back what forgotten runs took, when all is flushed. What fails with a file is tried again after the
+    /// next flush.
+    fn reclaim(&self) -> Result<(), StateError> {
+        let Some(mut sparse) = self.remove_unused_files()? else { return Ok(()) };
+        if !sparse.is_empty() {
+            let mut moved = Vec::new();
+            self.for_each_pointer(|place, pointer| {
+                moved.extend(sparse.contains(&pointer.file).then_some((place, pointer)));
+            })?;
+            let Some(moved) = unless_failed(self.runs.copy(moved)) else { return Ok(()) };
+            self.write(|lent| {
+                let insert = |(place, pointer): (_, Vec<u8>)| lent.step().insert(place, pointer).map(drop);
+                moved.into_iter().try_for_each(insert).map_err(failed("written"))
+            })?;
+            self.flush_tree()?;
+            sparse = self.remove_unused_files()?.unwrap_or(sparse);
+        }
+        self.may_reclaim.store(!sparse.is_empty(), Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Returns those that are to be emptied.
+    fn remove_unused_files(&self) -> Result<Option<BTreeSet<u64>>, StateError> {
+        let mut used_bytes = BTreeMap::new();
+        self.for_each_pointer(|_, pointer| *used_bytes.entry(pointer.file).or_default() += pointer.len as u64)?;
+        Ok(unless_failed(self.runs.remove_unused(&used_bytes)))
+    }
+
+    fn flush_tree(&self) -> Result<(), StateError> {
+        // As long as the disk takes.
+        self.write(|lent| lent.tree.flush().map(drop).map_err(failed("flushed")))
+    }
+
     /// How many bytes, compressed, it may keep in memory beside its cache, each time that this has doubled.
     fn outgrown_bytes(&self) -> Option<u64> {
         let bytes_max = self.unwarned_bytes_max.load(Ordering::Relaxed);
@@ -163,7 +248,7 @@ impl SledState {
             return None;
         }
         // A leaf that was written twice is there once.
-        let bytes = written_bytes.min(self.size().ok()?);
+        let bytes = written_bytes.min(self.size().ok()?.saturating_sub(self.runs.bytes().ok()?));
         (bytes > bytes_max).then(|| {
             self.unwarned_bytes_max.store(2 * bytes, Ordering::Relaxed);
             bytes
@@ -173,44 +258,70 @@ impl SledState {
 
 impl StateStore for SledState {
     fn get(&self, key: &RecordKey) -> Result<Option<Record>, StateError> {
-        self.with_tree(|lent| {
-            let value = lent.step().get(LAYOUT.place(key)).map_err(failed("read"))?;
-            Ok(value.map(|value| LAYOUT.record(key, &value)).transpose()?.flatten())
-        })
+        let mut gone = None;
+        loop {
+            let lying = self.with_tree(|lent| {
+                let value = lent.step().get(LAYOUT.place(key)).map_err(failed("read"))?;
+                match value.as_deref().and_then(Pointer::of) {
+                    Some(pointer) => Ok(Lying::InFile(pointer)),
+                    None => Ok(Lying::Here(value.map_or(Ok(None), |value| LAYOUT.record(key, &value))?)),
+                }
+            })?;
+            let pointer = match lying {
+                Lying::Here(record) => return Ok(record),
+                Lying::InFile(pointer) if gone.as_ref() == Some(&pointer) => return Ok(None),
+                Lying::InFile(pointer) => pointer,
+            };
+            // Without a handle: what is amiss with a file says nothing of sled, which stays in use.
+            if let Some(value) = self.runs.read(&pointer)? {
+                return LAYOUT.record(key, &value);
+            }
+            // It may have been moved a moment ago.
+            gone = Some(pointer);
+        }
     }
 
     fn scan(&self, range: &ScanRange, limit: usize) -> Result<Vec<(RecordKey, Record)>, StateError> {
-        self.with_tree(|lent| LAYOUT.scan(range, limit, lent.entries(range)))
+        let records = range.clone().before_settled();
+        let mut found = self.with_tree(|lent| LAYOUT.scan(&records, limit, lent.entries(range)))?;
+        if found.len() == limit || !range.reaches_into(KeyspaceId::SETTLED) {
+            return Ok(found);
+        }
+        // Runs may lie in files.
+        let (runs, mut read) = (range.clone().from(RecordKey::new(KeyspaceId::SETTLED, b"")), Ok(()));
+        self.weigh(&runs, &mut |key, _| {
+            read = self.get(&key).map(|run| found.extend(run.map(|run| (key, run))));
+            if read.is_ok() && found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        read.map(|()| found)
     }
 
-    fn weigh_settled(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {
-        self.with_tree(|lent| LAYOUT.weigh(range, lent.entries(range), visit))
+    fn weigh(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {
+        let len = |value: &[u8]| Pointer::of(value).map_or(value.len(), |pointer| pointer.len);
+        self.with_tree(|lent| LAYOUT.weigh(range, lent.entries(range), len, visit))
     }
 
     fn apply_sorted(&self, batch: Vec<BatchEntry>, checkpoint: &Checkpoint) -> Result<(), StateError> {
         debug_assert!(batch.windows(2).all(|pair| pair[0].0 < pair[1].0), "a batch is sorted");
+        let mut runs = self.runs.writer();
         self.write(|lent| {
             for part in batch.chunks(PART_RECORDS) {
-                let mut writes = Batch::default();
-                let held = |place: &[u8]| lent.step().get(place).map_err(failed("read"));
-                LAYOUT.write(part, held, |place, value| {
-                    match value {
-                        Some(value) => writes.insert(place, value),
-                        None => writes.remove(place),
-                    }
-                    Ok(())
-                })?;
+                let writes = self.writes_of(part, lent, &mut runs)?;
                 lent.step().apply_batch(writes).map_err(failed("written"))?;
             }
             let mut writes = Batch::default();
             writes.insert(METADATA_KEY, checkpoint.encode());
             lent.step().apply_batch(writes).map_err(failed("written"))
-        })
+        })?;
+        // As long as the disk takes. After a failure nothing is flushed.
+        self.write(|_| runs.finish().map_err(failed("written")))
     }
 
     fn flush(&self) -> Result<(), StateError> {
-        // As long as the disk takes.
-        self.write(|lent| lent.tree.flush().map(drop).map_err(failed("flushed")))?;
+        self.flush_tree()?;
+        if self.may_reclaim.load(Ordering::Relaxed) {
+            self.reclaim()?;
+        }
         if let Some(bytes) = self.outgrown_bytes() {
             tracing::warn!(
                 written_mib = bytes >> 20,
@@ -251,6 +362,11 @@ impl Drop for SledState {
         }
         self.health.close(handles);
     }
+}
+
+fn unless_failed<T>(reclaimed: io::Result<T>) -> Option<T> {
+    let warn = |error: &io::Error| tracing::warn!(%error, "forgotten conflicts still take room; the next checkpoint tries again");
+    reclaimed.inspect_err(warn).ok()
 }
 
 /// An error of sled's, without the places in its source that it went through.

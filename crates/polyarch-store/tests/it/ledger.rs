@@ -97,7 +97,7 @@ fn settle_on(node: &mut MemoryNode, day: u32) {
 
 /// When what the ledger has was settled, the newest first.
 fn days(node: &MemoryNode) -> Vec<u64> {
-    let day = |(key, _): &(RecordKey, _)| Settled::coarse_millis(key).unwrap() / DAY_MS;
+    let day = |(key, _): &(RecordKey, _)| Settled::split_key(key).unwrap().1.millis() / DAY_MS;
     entries(node, KeyspaceId::SETTLED).iter().map(day).collect()
 }
 

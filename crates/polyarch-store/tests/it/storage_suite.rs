@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, thread};
 
 use bytes::Bytes;
-use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Record, Sibling};
+use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Record};
 use polyarch_protocol::{KeyspaceId, LogPosition, RecordKey, Settled};
 use polyarch_store::state::{
     BatchEntry, BatchRecord, Checkpoint, DiskState, MemoryOpener, MemoryState, ScanRange, StateBackend, StateConfig,
@@ -22,7 +24,7 @@ trait Backend {
 }
 
 struct Memory(MemoryOpener);
-struct Disk(StateDirectory<DiskState>, #[allow(dead_code, reason = "kept until the end")] tempfile::TempDir);
+struct Disk(StateDirectory<DiskState>, tempfile::TempDir);
 
 impl Memory {
     fn new() -> Self {
@@ -66,7 +68,6 @@ macro_rules! storage_suite {
                 large_values_and_keys_fit
                 keys_that_are_alike_for_long_stay_apart
                 what_is_weighed_of_the_ledger_can_be_removed_by_its_time
-                a_bundle_adds_to_the_entries_that_are_there
                 many_records_fit
                 a_state_set_aside_is_empty_again
             );
@@ -245,13 +246,13 @@ fn keys_that_are_alike_for_long_stay_apart(backend: &mut impl Backend) {
     assert!(scan(ScanRange::everything(), 10) == [&all[..2], &all[6..]].concat());
 }
 
-/// However its entries lie: alone, together, compressed, or under a key that is too long.
+/// However its runs lie: among the records, in a file, or under a key that is too long.
 fn what_is_weighed_of_the_ledger_can_be_removed_by_its_time(backend: &mut impl Backend) {
-    const VALUE_BYTES: usize = 1_000;
+    const VALUE_BYTES: usize = 2_000;
     let state = backend.opener().open().unwrap();
     let records = [key(1), key(2), RecordKey::new(keyspace(), &[b'k'; 65_535])];
     let settled = |millis: std::ops::Range<u64>| {
-        let of_each = |at| records.iter().map(move |of| settled_place(of, Dot::new(origin(0), 1), Hlc::new(at, 0)));
+        let of_each = |at| records.iter().map(move |of| Settled::key(of, Hlc::new(at, 0), Dot::new(origin(0), 1)));
         let mut places: Vec<_> = millis.flat_map(of_each).chain([key(1)]).collect();
         places.sort();
         places
@@ -264,7 +265,7 @@ fn what_is_weighed_of_the_ledger_can_be_removed_by_its_time(backend: &mut impl B
             weighed.push((key, bytes));
             if weighed.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
-        state.weigh_settled(&range, &mut visit).unwrap();
+        state.weigh(&range, &mut visit).unwrap();
         weighed
     };
     let weighed = weigh(ScanRange::settled(), usize::MAX);
@@ -273,27 +274,79 @@ fn what_is_weighed_of_the_ledger_can_be_removed_by_its_time(backend: &mut impl B
     }
     let of_short_keys = weighed.iter().filter(|(key, _)| key.key().len() < 100).map(|(_, bytes)| bytes);
     assert!((VALUE_BYTES..VALUE_BYTES * 6 / 5).contains(&(of_short_keys.sum::<usize>() / (2 * 35))));
-    let old = weighed.into_iter().filter(|(key, _)| Settled::coarse_millis(key).unwrap() < 32);
+    let old = weighed.into_iter().filter(|(key, _)| Settled::split_key(key).unwrap().1.millis() < 32);
     state.apply_sorted(old.map(|(key, _)| (key, None)).collect(), &at(2)).unwrap();
     assert!(keys(&state.scan(&ScanRange::with_ledger(), usize::MAX).unwrap()) == settled(32..50));
 }
 
-fn a_bundle_adds_to_the_entries_that_are_there(backend: &mut impl Backend) {
+/// A state in sled with three batches of a hundred runs, which lie in three files; and where those are.
+fn with_files_of_runs(backend: &mut Disk) -> (DiskState, PathBuf) {
     let state = backend.opener().open().unwrap();
-    let keys = [key(1), RecordKey::new(keyspace(), &[b'k'; 65_535])];
-    for (of, (at_ms, old)) in keys.iter().flat_map(|of| [(of, (7, 2)), (of, (700, 0))]) {
-        let places = [1, 2, 3].map(|seq| settled_place(of, Dot::new(origin(0), seq), Hlc::new(at_ms, 0)));
-        state.apply_sorted(places[..old].iter().map(|place| put(place.clone(), "old")).collect(), &at(1)).unwrap();
-        let head_len = Settled::coarse_key_len(&places[0]).unwrap();
-        let rest = |at: usize| &places[at].as_bytes()[head_len..];
-        let new = postcard::to_extend(&record("new"), vec![1]).unwrap();
-        let bundle = BTreeMap::from([(rest(1), &new), (rest(2), &new)]);
-        let bundle = BatchRecord::Bundle(postcard::to_extend(&bundle, vec![1]).unwrap().into());
-        let head = RecordKey::from_bytes(&places[0].as_bytes()[..head_len]).unwrap();
-        state.apply_sorted(vec![(head, Some(bundle))], &at(2)).unwrap();
-        let wanted = [(old > 0).then(|| record("old")), Some(record("new")), Some(record("new"))];
-        assert_eq!(places.map(|place| state.get(&place).unwrap()), wanted);
+    for batch in 0..3 {
+        let runs = (100 * batch..100 * (batch + 1)).map(|number| put(run_place(number), &run_value(number)));
+        state.apply_sorted(runs.collect(), &at(1)).unwrap();
+        state.flush().unwrap();
     }
+    (state, backend.1.path().join("state/0001/runs"))
+}
+
+fn run_place(number: u32) -> RecordKey {
+    Settled::key(&key(1), Hlc::new(1, 0), Dot::new(origin(0), number.into()))
+}
+
+fn run_value(number: u32) -> String {
+    format!("{number:04}").repeat(1_000)
+}
+
+fn files_in(dir: &Path) -> Vec<PathBuf> {
+    fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect()
+}
+
+#[test]
+fn in_sled_the_room_of_removed_runs_is_given_back_though_one_of_each_file_stays() {
+    let mut backend = Disk::new(StateBackend::Sled);
+    let (state, dir) = with_files_of_runs(&mut backend);
+    let runs_on_disk = || files_in(&dir).iter().map(|file| file.metadata().unwrap().len()).sum::<u64>() / 4_000;
+    let remove = |numbers: &mut dyn Iterator<Item = u32>| {
+        state.apply_sorted(numbers.map(|number| (run_place(number), None)).collect(), &at(2)).unwrap();
+    };
+    remove(&mut (0..140));
+    assert_eq!(runs_on_disk(), 301, "a crash would bring them back");
+    state.flush().unwrap();
+    assert_eq!((files_in(&dir).len(), runs_on_disk()), (2, 200));
+    let stays = |number: &u32| number % 100 == 99;
+    remove(&mut (140..300).filter(|number| !stays(number)));
+    thread::scope(|scope| {
+        let flush = scope.spawn(|| state.flush().unwrap());
+        while !flush.is_finished() {
+            assert_eq!(state.get(&run_place(199)).unwrap(), Some(record(run_value(199))));
+        }
+    });
+    assert_eq!((files_in(&dir).len(), runs_on_disk()), (1, 2));
+    drop(state);
+    // As a crash in a checkpoint leaves it.
+    fs::write(dir.join("00000000000000ff.runs"), [0; 40_000]).unwrap();
+    let state = backend.opener().open().unwrap();
+    state.flush().unwrap();
+    let left = [199, 299].map(|number| (run_place(number), record(run_value(number))));
+    assert_eq!((state.scan(&ScanRange::settled(), 9).unwrap(), runs_on_disk()), (left.to_vec(), 2));
+}
+
+#[test]
+fn in_sled_a_damaged_file_of_runs_is_named_and_costs_no_more_than_those() {
+    let mut backend = Disk::new(StateBackend::Sled);
+    let (state, dir) = with_files_of_runs(&mut backend);
+    let damaged = files_in(&dir).remove(0);
+    fs::write(&damaged, b"something else").unwrap();
+    let errors: Vec<_> = (0..300).filter_map(|number| state.get(&run_place(number)).err()).collect();
+    assert_eq!(errors.len(), 100);
+    assert!(errors[0].to_string().contains(damaged.file_name().unwrap().to_str().unwrap()), "{}", errors[0]);
+    state.apply_sorted(vec![put(key(1), "a")], &at(2)).unwrap();
+    state.flush().unwrap();
+    drop(state);
+    fs::remove_file(damaged).unwrap();
+    let state = backend.opener().open().expect("it is not taken for damaged");
+    assert_eq!((0..300).filter_map(|number| state.get(&run_place(number)).unwrap()).count(), 200);
 }
 
 fn many_records_fit(backend: &mut impl Backend) {
@@ -332,23 +385,21 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let batch = proptest::collection::btree_map(0u32..400, proptest::option::weighted(0.7, "[a-z]{0,80}"), 0..120);
+    let batch = proptest::collection::btree_map(
+        0u32..400,
+        proptest::option::weighted(0.7, prop_oneof![9 => "[a-z]{0,80}", 1 => "a{900,1100}"]),
+        0..120,
+    );
     prop_oneof![6 => batch.prop_map(Step::Batch), 1 => Just(Step::Reopen)]
 }
 
-/// A record of a client's, or a settled entry of the conflict ledger: many of one record lie together.
+/// A record of a client's, or of the conflict ledger.
 fn place(number: u32) -> RecordKey {
     if number < 200 {
         return key(number);
     }
     let (dot, hlc) = (Dot::new(origin(number % 2), number.into()), Hlc::new(u64::from(number) / 4, number as u16 % 40));
-    settled_place(&key(number % 3), dot, hlc)
-}
-
-fn settled_place(of: &RecordKey, dot: Dot, hlc: Hlc) -> RecordKey {
-    let value = Sibling { dot, hlc, value: Bytes::from_static(b"v") };
-    let (place, _) = Settled::late(of, &FieldPath::opaque(), &value).expect("it is a client's value");
-    place
+    Settled::key(&key(number % 3), hlc, dot)
 }
 
 fn it_behaves_like_an_ordered_map(mut backend: impl Backend, steps: Vec<Step>) -> Result<(), TestCaseError> {

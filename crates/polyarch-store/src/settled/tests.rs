@@ -1,0 +1,206 @@
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record, Sibling, SiblingRef};
+use polyarch_protocol::{KeyspaceId, LedgerScope, RecordKey, Settled, SettledField, SettledFields};
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use super::RunKey;
+use crate::published::Published;
+use crate::state::{Checkpoint, DiskState, MemoryState, ScanRange, StateBackend, StateConfig, StateStore};
+
+const KEYSPACE: KeyspaceId = KeyspaceId { dot: Dot::new(Origin::new(1, 1), 9), index: 0 };
+
+/// A store as far as settled entries ask, and all parts that it was given.
+struct Ledger<S> {
+    published: Published<S>,
+    is_frozen: bool,
+    parts: BTreeMap<RecordKey, Vec<Record>>,
+}
+
+/// What a write set settled at one field. Of its three values those are known whose bits are set.
+#[derive(Debug, Clone, Copy)]
+struct Drawn {
+    record: u8,
+    hlc: Hlc,
+    server_id: u32,
+    field: usize,
+    known: u8,
+}
+
+impl Drawn {
+    /// Of keys that begin alike.
+    fn of(&self) -> RecordKey {
+        RecordKey::new(KEYSPACE, &vec![0; self.record.into()])
+    }
+
+    fn dot(&self) -> Dot {
+        Dot::new(Origin::new(self.server_id, 1), self.hlc.counter().into())
+    }
+
+    fn key(&self) -> RecordKey {
+        Settled::key(&self.of(), self.hlc, self.dot())
+    }
+
+    /// So long that a few parts fill a run; the next write set names two of them again.
+    fn values(&self) -> Vec<Sibling> {
+        let value = |at: u16| {
+            let seq = self.hlc.counter().wrapping_add(at);
+            let dot = Dot::new(Origin::new(7, 1), seq.into());
+            match self.known >> at & 1 {
+                1 => Sibling { dot, hlc: Hlc::new(1, seq), value: vec![seq as u8; 300 + self.field].into() },
+                _ => Sibling { dot, hlc: Hlc::default(), value: Vec::new().into() },
+            }
+        };
+        (0..3).map(value).collect()
+    }
+}
+
+impl<S: StateStore> Ledger<S> {
+    fn over(state: S) -> Self {
+        Self { published: Published::new(Arc::new(state)), is_frozen: false, parts: BTreeMap::new() }
+    }
+
+    fn publish(&mut self, parts: impl IntoIterator<Item = Drawn>) {
+        let mut settled = SettledFields::default();
+        for drawn in parts {
+            let (path, values) = (&FieldPath::from(["/a", "/b"][drawn.field]), drawn.values());
+            let lent: Vec<SiblingRef<'_>> = values.iter().map(SiblingRef::from).collect();
+            settled.push(SettledField { key: &drawn.of(), dot: drawn.dot(), hlc: drawn.hlc, path, values: &lent });
+            let mut part = Record::default();
+            part.add_siblings(path, values);
+            self.parts.entry(drawn.key()).or_default().push(part);
+        }
+        self.published.memtable.publish(&mut settled, []);
+    }
+
+    /// Begins a checkpoint and writes it, or ends it: in between, memtable and state have the same.
+    fn step_checkpoint(&mut self) {
+        let memtable = &self.published.memtable;
+        self.is_frozen = !self.is_frozen;
+        if !self.is_frozen {
+            return memtable.drop_frozen();
+        }
+        let batch: Vec<_> = memtable.freeze().settled().batch().collect();
+        assert!(batch.is_sorted_by(|one, next| one.0 < next.0));
+        memtable.state().apply_sorted(batch, &Checkpoint::default()).unwrap();
+    }
+
+    fn check(&self, range: &ScanRange, limit: usize) {
+        let within = self.parts.iter().filter(|(key, _)| !range.starts_behind(key) && range.reaches(key.as_bytes()));
+        let wanted: Vec<_> =
+            within.take(limit).map(|(key, parts)| (key.clone(), Arc::new(Settled::united(parts)))).collect();
+        assert_eq!(self.published.scan(range, limit).unwrap(), wanted);
+    }
+}
+
+#[derive(Debug, Clone)]
+enum Step {
+    Publish(Vec<Drawn>),
+    Checkpoint,
+    /// Behind an entry, so many; of all records, or of its own.
+    Scan(Drawn, usize, bool),
+}
+
+/// In three windows, and at their borders.
+fn drawn() -> impl Strategy<Value = Drawn> {
+    let hlc = (prop::sample::select(&[1_000, 1_023, 1_024, 1_025, 1_026, 2_047, 2_048][..]), 0..6u16);
+    (0..2u8, hlc, 1..3u32, 0..2usize, 0..8u8).prop_map(|(record, (ms, counter), server_id, field, known)| Drawn {
+        record,
+        hlc: Hlc::new(ms, counter),
+        server_id,
+        field,
+        known,
+    })
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        3 => vec(drawn(), 1..80).prop_map(Step::Publish),
+        2 => Just(Step::Checkpoint),
+        4 => (drawn(), prop_oneof![0..4usize, 0..60usize], any::<bool>()).prop_map(|(after, limit, is_alone)| Step::Scan(after, limit, is_alone)),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(96))]
+
+    #[test]
+    fn an_entry_is_all_its_parts_wherever_they_lie_and_in_whatever_order_they_came(steps in vec(step(), 1..25)) {
+        let mut ledger = Ledger::over(MemoryState::new());
+        for step in steps {
+            match step {
+                Step::Publish(parts) => ledger.publish(parts),
+                Step::Checkpoint => ledger.step_checkpoint(),
+                Step::Scan(after, limit, is_alone) => {
+                    let range = match is_alone {
+                        true => ScanRange::prefix(KeyspaceId::SETTLED, &LedgerScope::Key(after.of()).settled_prefix()),
+                        false => ScanRange::with_ledger(),
+                    };
+                    ledger.check(&range, limit);
+                    ledger.check(&range.after(after.key()), limit);
+                    let wanted = Settled::united(ledger.parts.get(&after.key()).into_iter().flatten());
+                    prop_assert_eq!(&*ledger.published.get(&after.key()).unwrap(), &wanted);
+                }
+            }
+        }
+        ledger.check(&ScanRange::with_ledger(), usize::MAX);
+        ledger.check(&ScanRange::everything(), usize::MAX);
+    }
+}
+
+/// As behind a clock that was ahead: all stamps have one millisecond.
+#[test]
+fn stamps_that_stand_still_make_no_long_run_and_the_newest_page_reads_no_old_one() {
+    let mut ledger = Ledger::over(MemoryState::new());
+    let drawn = |counter| Drawn { record: 1, hlc: Hlc::new(5_000, counter), server_id: 1, field: 0, known: 7 };
+    ledger.publish((0..4_000).map(drawn));
+    (0..2).for_each(|_| ledger.step_checkpoint());
+    let state = ledger.published.memtable.state();
+    let runs = state.scan(&ScanRange::settled(), usize::MAX).unwrap();
+    // Each part has one value that the one before had not.
+    assert!(runs.len() == 250 && runs.iter().all(|(_, run)| run.encoded_bytes() < 6_000));
+    let emptied = runs[4..].iter().map(|(key, _)| (key.clone(), Some(Arc::<Record>::default().into())));
+    state.apply_sorted(emptied.collect(), &Checkpoint::default()).unwrap();
+    ledger.check(&ScanRange::settled(), 4 * 16);
+    assert!(ledger.published.scan(&ScanRange::settled(), 4 * 16 + 1).is_err());
+}
+
+#[test]
+fn entries_are_read_page_by_page_out_of_runs_that_overlap_on_a_disk() {
+    for backend in [StateBackend::Sled, StateBackend::Fjall] {
+        let dir = tempfile::tempdir().unwrap();
+        let config = StateConfig { backend: Some(backend), ..StateConfig::default() };
+        let mut ledger = Ledger::over(DiskState::open(dir.path(), &config).unwrap());
+        // Each origin's come after all of the one before; the last stay in memory.
+        for server_id in 1..=3 {
+            (0..2).for_each(|_| ledger.step_checkpoint());
+            let hlc = |number: u16| Hlc::new(u64::from(number) * 20, number);
+            ledger.publish((0..200).map(|number| Drawn {
+                record: number as u8 % 2,
+                hlc: hlc(number),
+                server_id,
+                field: 0,
+                known: 7,
+            }));
+        }
+        for after in ledger.parts.keys().step_by(25) {
+            ledger.check(&ScanRange::with_ledger().after(after.clone()), 25);
+        }
+        ledger.check(&ScanRange::with_ledger(), usize::MAX);
+    }
+}
+
+/// Else one of two runs might be forgotten, and half an entry be told.
+#[test]
+fn the_fields_that_one_write_set_settled_lie_in_one_run() {
+    let mut ledger = Ledger::over(MemoryState::new());
+    let drawn = |counter, field| Drawn { record: 1, hlc: Hlc::new(5, counter), server_id: 1, field, known: 7 };
+    ledger.publish(
+        [drawn(0, 0)].into_iter().chain((1..100).flat_map(|counter| [0, 1].map(|field| drawn(counter, field)))),
+    );
+    let frozen = ledger.published.memtable.freeze();
+    let spans: Vec<_> = frozen.settled().batch().map(|(key, _)| RunKey::read(&key).unwrap().span).collect();
+    assert!(spans.len() > 9 && spans.is_sorted_by(|one, next| one.oldest > next.newest), "{spans:?}");
+}
