@@ -20,12 +20,11 @@ Loads [default: all]:
   none          64 clients put at one node
   hot-3         3 clients put one key, at all nodes
   hot-16        16 clients put 4 keys
-  hot-48        48 clients put 10 keys; the ledger may keep 64 MiB, so that after half a minute it
+  hot-48        48 clients put 10 keys; the ledger may keep 64 MiB, so that in a long run it
                 forgets as much as it notes
   mv-48         48 clients read 10 keys and replace what they were shown
   spread-192    192 clients put 50 keys
-  spread-768    48 clients with 16 requests each put 200 keys: the cheapest writes, and hardly two
-                conflicts lie together
+  spread-768    48 clients with 16 requests each put 200 keys: the cheapest writes
 
 Builds a polyarch that can leave the ledger out, in a target directory of its own, since nobody is to
 run it for anything else. Needs the Debian packages jq and procps. Nothing else should run meanwhile. All data is
