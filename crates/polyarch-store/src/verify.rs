@@ -8,7 +8,8 @@
 //! and, where the log still begins at the
 //! beginning, all records with what the log adds up to from nothing. A *boundary*, where a joined
 //! snapshot brought what the log does not have, is none of these differences, and ends that last
-//! comparison. A snapshot on its way in is looked at, and how far it is is told.
+//! comparison. A snapshot on its way in is looked at, and how far it is is told. The conflict ledger is
+//! read, with nothing to compare it to.
 
 mod scratch;
 
@@ -31,6 +32,7 @@ use crate::overlay::Overlay;
 use crate::published::Published;
 use crate::repair;
 use crate::salvage::{SALVAGE, Salvage};
+use crate::settled::read_all_runs;
 use crate::snapshot::{INCOMING, SnapshotError, SnapshotProgress, look};
 use crate::state::{
     Checkpoint, Provenance, STATE, ScanRange, StateConfig, StateDirectory, StateOpener, StateStore, count_digest,
@@ -263,6 +265,10 @@ impl<S: StateStore> Base<S> {
             })?;
             Ok((reading.checkpoint()?, count_digest(&*reading)?, absorbing, records))
         })?;
+        let reading = Arc::clone(&state);
+        if let Err(error) = opener.guarded(move || read_all_runs(&*reading)) {
+            findings.add("conflict ledger", error);
+        }
         let is_empty = held.is_none();
         let held = held.unwrap_or_default();
         if held.provenance == Provenance::Joining {

@@ -17,7 +17,7 @@ mod page;
 mod run;
 mod runs;
 
-pub(crate) use page::first_entries;
+pub(crate) use page::{first_entries, read_all_runs};
 pub(crate) use run::{Run, RunKey};
 pub(crate) use runs::Runs;
 

@@ -33,6 +33,19 @@ pub(crate) fn first_entries(
     Ok(page.entries.into_iter().map(whole).collect())
 }
 
+/// Reads and decodes each run of a state, up to the first that is damaged.
+pub(crate) fn read_all_runs(state: &impl StateStore) -> Result<(), StateError> {
+    let decode = |run: Option<Record>| run.map_or(Ok(()), |run| parts(Run::bytes_in(&run)?).map(drop));
+    let mut read = Ok(());
+    state.weigh(&ScanRange::settled(), &mut |place, _| {
+        if RunKey::read(&place).is_some() {
+            read = state.get(&place).and_then(decode);
+        }
+        if read.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    read
+}
+
 /// From which key on runs may have entries of a range: from the beginning of the window in which it starts.
 pub(super) fn first_run_key(range: &ScanRange) -> RecordKey {
     let (Bound::Included(start) | Bound::Excluded(start)) = range.start() else {

@@ -6,7 +6,7 @@ use polyarch_protocol::{KeyspaceId, LedgerScope, RecordKey, Settled, SettledFiel
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::RunKey;
+use super::{RunKey, read_all_runs};
 use crate::published::Published;
 use crate::state::{Checkpoint, DiskState, MemoryState, ScanRange, StateBackend, StateConfig, StateStore};
 
@@ -161,10 +161,11 @@ fn stamps_that_stand_still_make_no_long_run_and_the_newest_page_reads_no_old_one
     let runs = state.scan(&ScanRange::settled(), usize::MAX).unwrap();
     // Each part has one value that the one before had not.
     assert!(runs.len() == 250 && runs.iter().all(|(_, run)| run.encoded_bytes() < 6_000));
+    assert!(read_all_runs(&*state).is_ok());
     let emptied = runs[4..].iter().map(|(key, _)| (key.clone(), Some(Arc::<Record>::default().into())));
     state.apply_sorted(emptied.collect(), &Checkpoint::default()).unwrap();
     ledger.check(&ScanRange::settled(), 4 * 16);
-    assert!(ledger.published.scan(&ScanRange::settled(), 4 * 16 + 1).is_err());
+    assert!(ledger.published.scan(&ScanRange::settled(), 4 * 16 + 1).is_err() && read_all_runs(&*state).is_err());
 }
 
 #[test]

@@ -305,6 +305,8 @@ impl StateStore for SledState {
         debug_assert!(batch.windows(2).all(|pair| pair[0].0 < pair[1].0), "a batch is sorted");
         let mut runs = self.runs.writer();
         self.write(|lent| {
+            // Who was told to move a file away may have taken all.
+            Directory::open(self.runs.0.path()).map_err(failed("written"))?;
             for part in batch.chunks(PART_RECORDS) {
                 let writes = self.writes_of(part, lent, &mut runs)?;
                 lent.step().apply_batch(writes).map_err(failed("written"))?;

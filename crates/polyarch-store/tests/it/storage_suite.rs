@@ -347,6 +347,9 @@ fn in_sled_a_damaged_file_of_runs_is_named_and_costs_no_more_than_those() {
     fs::remove_file(damaged).unwrap();
     let state = backend.opener().open().expect("it is not taken for damaged");
     assert_eq!((0..300).filter_map(|number| state.get(&run_place(number)).unwrap()).count(), 200);
+    fs::remove_dir_all(dir).unwrap();
+    state.apply_sorted(vec![put(run_place(300), &run_value(300))], &at(3)).unwrap();
+    assert_eq!(keys(&state.scan(&ScanRange::settled(), 9).unwrap()), [run_place(300)]);
 }
 
 fn many_records_fit(backend: &mut impl Backend) {
