@@ -164,6 +164,11 @@ fn catch_bugs(seeds: u64, jobs: Option<usize>, near: bool) -> ExitCode {
         });
         clear_progress();
         match totals.failures.first() {
+            // Such a seed has found something else, and says nothing of this bug.
+            Some(failure) if run_seeds(failure.seed..failure.seed + 1, 1, None, 1, &|_| {}).passed == 0 => {
+                missed += 1;
+                println!("{:<32} seed {} FAILS WITHOUT IT: {}", bug.name, failure.seed, failure.violation);
+            }
             Some(failure) => println!("{:<32} {:<36} {}", bug.name, failure.violation.invariant, totals.passed + 1),
             None => {
                 missed += 1;

@@ -561,8 +561,10 @@ impl World {
     fn adopt(&mut self, at: usize, joined: SimJoined) -> Checked {
         let server_id = self.nodes[at].server_id;
         let now = self.nodes[at].now(self.now_us);
+        // A checkpoint may end during a pause, in which the driver could not sync what had waited for the snapshot.
+        let is_paused = self.pause_left(at).is_some();
         let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
-        if !process.replica.storage().store.may_adopt() {
+        if is_paused || !process.replica.storage().store.may_adopt() {
             process.snapshots.joining = Joining::Done(Box::new(joined));
             return Ok(());
         }
