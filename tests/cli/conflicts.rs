@@ -97,7 +97,7 @@ fn a_value_that_lost_comes_back(cluster: &Cluster) {
         assert_eq!(values, ["100", "200"], "both are still there");
     }
     let nobodys = conflicts(cluster, 1, &["restore", "settings/rate-limit", "--sibling", "9-00000009:9"]).exits(1);
-    nobodys.says("no value of 9-00000009:9").says("--node names another node");
+    nobodys.says("no value of 9-00000009:9").says("`polyarch conflicts show` prints");
 
     let lost = gtid_of(cluster, "profiles/ada", "\"Lady\"");
     conflicts(cluster, 1, &["restore", "profiles/ada", "--sibling", &lost, "--field", "/title"]).ok();

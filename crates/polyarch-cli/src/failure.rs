@@ -150,7 +150,7 @@ impl From<polyarch_client::Error> for Failure {
             }
             Error::Refused(_) | Error::SnapshotGivenUp { .. } => Self::refused(&error),
             Error::ValueNotKnown { .. } => Self::not_found(&error)
-                .hint("`polyarch conflicts show` prints the values that a node knows; --node names another node"),
+                .hint("`polyarch conflicts show` prints the values that are known; a member that is away may have more"),
             Error::Unreachable { .. } => match error.obstacle() {
                 Some(Obstacle::NotTrusted) => Self::usage(&error).hint(
                     "`ca` of the profile must be the authority of these nodes; `polyarch certs show FILE` says whose a certificate is",

@@ -60,7 +60,8 @@ impl Client {
 
     /// A client of one node only, with a connection of its own: for what must be asked of that node and no other.
     ///
-    /// The address need not be one of the profile. A session goes on in it.
+    /// The address need not be one of the profile. A session goes on in it. Only for values of
+    /// [conflicts](Client::conflicts) that the node lacks does it turn to others.
     #[must_use]
     pub fn only(&self, node: &NodeAddress) -> Self {
         Self { nodes: Arc::new(Nodes::new(self.nodes.dialler().clone(), [node.clone()], 0)), ..self.clone() }

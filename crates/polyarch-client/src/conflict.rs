@@ -8,14 +8,14 @@ use polyarch_crdt::document::FieldEdit;
 use polyarch_crdt::{Dot, Hlc};
 use polyarch_protocol::client::{Request, Response, Supersede, Written};
 use polyarch_protocol::conflict::{
-    ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValueQuery, ConflictView, ReviewAction,
-    ReviewRequest,
+    ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictView, ReviewAction, ReviewRequest,
 };
 use polyarch_protocol::edit::Action;
 
 use crate::batch::written;
 use crate::client::Client;
 use crate::error::Error;
+use crate::value_search::ValueSearch;
 
 /// Conflicts asked for in one page.
 const PAGE_CONFLICTS: u32 = 1_000;
@@ -23,31 +23,35 @@ const PAGE_CONFLICTS: u32 = 1_000;
 impl Client {
     /// Some of the conflicts that the node knows: the newest of all, or a page of its ledger. Nodes that have applied the
     /// same list the same ones; of those that were settled each keeps the newest, as far as its ledger has room. What its
-    /// answer leaves out of their values is asked for one by one: those that are then missing it does not have.
+    /// answer leaves out of their values is asked for one by one, and what it does not have is asked of the other members,
+    /// also by an [`only`](Client::only) client. A value that is then missing no member has that answered in time.
     ///
     /// # Errors
     /// As [`Client::get`].
     pub async fn conflicts(&self, query: ConflictQuery) -> Result<ConflictPage, Error> {
+        let mut search = ValueSearch::new(self);
         let mut page = match query.order {
-            ConflictOrder::Newest => self.newest_conflicts(query.clone()).await?,
+            ConflictOrder::Newest => self.newest_conflicts(query.clone(), &mut search).await?,
             ConflictOrder::Ledger => self.conflict_page(query.clone()).await?,
         };
         for conflict in &mut page.conflicts {
-            self.complete(conflict).await?;
+            search.complete(conflict).await?;
         }
         page.conflicts.retain(|conflict| query.is_for(conflict.state));
         Ok(page)
     }
 
     /// All conflicts of one key, in whatever state: first those whose values are live, then those that were settled,
-    /// each time the newest first. It may be as much as the node's ledger holds.
+    /// each time the newest first. It may be as much as the node's ledger holds. Values are looked for as by
+    /// [`Client::conflicts`].
     ///
     /// # Errors
     /// As [`Client::get`].
     pub async fn conflicts_of(&self, keyspace: &str, key: impl AsRef<[u8]>) -> Result<Vec<ConflictView>, Error> {
         let mut conflicts = self.conflicts_in_pages(keyspace, key.as_ref()).await?;
+        let mut search = ValueSearch::new(self);
         for conflict in &mut conflicts {
-            self.complete(conflict).await?;
+            search.complete(conflict).await?;
         }
         conflicts.sort_by_key(|conflict| (conflict.state >= ConflictState::Settled, Reverse(conflict.latest())));
         Ok(conflicts)
@@ -76,8 +80,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As [`Client::get`] and [`Client::review`]; [`Error::ValueNotKnown`] when the node does not have the value. Another
-    /// one may.
+    /// As [`Client::get`] and [`Client::review`]; [`Error::ValueNotKnown`] when the node knows of no such value
+    /// in a conflict of the key, or no member that answers has it.
     pub async fn restore(
         &self,
         keyspace: &str,
@@ -85,9 +89,9 @@ impl Client {
         field: Option<&str>,
         dot: Dot,
     ) -> Result<Written, Error> {
-        let mut values = BTreeMap::new();
+        let (mut values, mut search) = (BTreeMap::new(), ValueSearch::new(self));
         for mut conflict in written_by(dot, field, self.conflicts_in_pages(keyspace, key.as_ref()).await?) {
-            self.complete(&mut conflict).await?;
+            search.complete(&mut conflict).await?;
             let known = conflict.values.into_iter().find_map(|value| value.known);
             values.extend(known.map(|(_, value)| (conflict.field, value)));
         }
@@ -106,13 +110,17 @@ impl Client {
     }
 
     /// The newest of the whole ledger, of which each answer has the newest of a part.
-    async fn newest_conflicts(&self, mut query: ConflictQuery) -> Result<ConflictPage, Error> {
+    async fn newest_conflicts(
+        &self,
+        mut query: ConflictQuery,
+        search: &mut ValueSearch<'_>,
+    ) -> Result<ConflictPage, Error> {
         let (mut newest, mut told_since) = (ConflictPage::default(), Hlc::default());
         loop {
             let mut page = self.conflict_page(query.clone()).await?;
             // The stamps of values that are left out say when it was, unless somebody settled it later.
             for conflict in page.conflicts.iter_mut().filter(|conflict| conflict.state < ConflictState::Settled) {
-                self.complete(conflict).await?;
+                search.complete(conflict).await?;
             }
             // Nothing is told that is older than what was left out, or the list had gaps.
             if let Some(oldest) = page.conflicts.last().filter(|_| page.has_more) {
@@ -160,24 +168,6 @@ impl Client {
             _ => None,
         };
         self.call(Request::Conflicts(query), page).await
-    }
-
-    /// Asks for the values that are missing, and says anew what the conflict is with them.
-    async fn complete(&self, conflict: &mut ConflictView) -> Result<(), Error> {
-        let ConflictView { keyspace, key, field, state, values, .. } = conflict;
-        for value in values.iter_mut().filter(|value| value.known.is_none()) {
-            let (keyspace, key, field, dot) = (keyspace.clone(), key.clone(), field.clone(), value.dot);
-            let known = |response| match response {
-                Response::ConflictValue { known, .. } => Some(known),
-                _ => None,
-            };
-            let query = ConflictValueQuery { keyspace, key, field, dot };
-            value.known = self.call(Request::ConflictValue(query), known).await?;
-        }
-        if *state == ConflictState::Settled {
-            *state = ConflictState::of_settled(values);
-        }
-        Ok(())
     }
 }
 

@@ -69,9 +69,9 @@ pub enum Error {
         /// What happened.
         cause: String,
     },
-    /// The node that answered does not have the value that was to be brought back: that write was in no conflict of the
-    /// key, or the node's ledger has let go of the value. Nothing was written. Ask another node, which may have it.
-    #[error("this node has no value of {dot} among the conflicts of that key; another one may")]
+    /// The value that was to be brought back is not to be had: that write was in no conflict of the key, the ledgers have
+    /// let go of it, or the member that has it does not answer. Nothing was written.
+    #[error("no value of {dot} is known among the conflicts of that key")]
     ValueNotKnown {
         /// The write that put it.
         dot: Dot,

@@ -59,6 +59,7 @@ mod record;
 mod scan;
 mod session;
 mod snapshot;
+mod value_search;
 
 pub use address::{AddressError, NodeAddress};
 pub use batch::Batch;

@@ -4,12 +4,12 @@ mod support;
 
 use bytes::Bytes;
 use polyarch_client::{
-    Action, ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValue, ConflictView, Dot, Error, Hlc,
-    Refusal, ReviewAction, SealedContext, Supersede,
+    Action, ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValue, ConflictView, CountersView, Dot,
+    Error, Hlc, MemberStatus, PeerView, Refusal, ReviewAction, SealedContext, StatusView, Supersede, Topology,
 };
 use polyarch_protocol::client::{Request, Response};
 
-use support::{Cluster, Stream, dot, in_time, record, token, written};
+use support::{Cluster, Node, Stream, dot, in_time, record, seen, token, written};
 
 /// A conflict of two values, `v` and the number of the write, the second of which is left out.
 fn conflict(first: u64) -> ConflictView {
@@ -42,6 +42,42 @@ async fn tell_value(stream: &mut Stream, dot: Dot, value: Option<&'static str>) 
     assert_eq!((query.keyspace.as_str(), &query.key[..], query.dot), ("k", &b"a"[..], dot));
     let known = value.map(|value| (Hlc::new(1, 0), Bytes::from(value)));
     stream.answer(&request, Ok(Response::ConflictValue { known, token: token(&[]) })).await;
+}
+
+/// Answers the question who else there is.
+async fn tell_members(stream: &mut Stream, others: &[Node]) {
+    let request = stream.next().await;
+    assert_eq!(request.request, Request::Status);
+    let peer = |(node, server_id): (&Node, u32)| PeerView {
+        server_id,
+        name: String::new(),
+        status: MemberStatus::Active,
+        addresses: vec!["no address".to_owned(), node.address().to_string()],
+        linked: false,
+        planned: true,
+        reachable: false,
+        links: Vec::new(),
+        cut: false,
+        behind: 0,
+        ahead: 0,
+        equal: None,
+        clock_offset_ms: None,
+    };
+    let status = StatusView {
+        cluster_id: String::new(),
+        server_id: 1,
+        version: String::new(),
+        writes_refused: None,
+        name: String::new(),
+        status: Some(MemberStatus::Active),
+        topology: Topology::Mesh,
+        applied: Vec::new(),
+        digest: String::new(),
+        peers: others.iter().zip(2..).map(peer).collect(),
+        feeds: Vec::new(),
+        counters: CountersView::default(),
+    };
+    stream.answer(&request, Ok(Response::Status(Box::new(status)))).await;
 }
 
 /// Lets the key be read, and then this be put in the place of what was shown.
@@ -82,8 +118,9 @@ async fn a_value_of_any_page_is_written_anew_in_place_of_what_is_shown() {
             let request = stream.next().await;
             stream.answer(&request, page(5, None)).await;
             tell_value(&mut stream, dot(2, 5), value).await;
-            if let Some(value) = value {
-                take_restored(&mut stream, value).await;
+            match value {
+                Some(value) => take_restored(&mut stream, value).await,
+                None => tell_members(&mut stream, &[]).await,
             }
         }
         let request = stream.next().await;
@@ -93,7 +130,7 @@ async fn a_value_of_any_page_is_written_anew_in_place_of_what_is_shown() {
 }
 
 #[tokio::test]
-async fn a_value_is_missing_only_if_the_node_does_not_have_it() {
+async fn a_value_is_missing_only_if_nobody_has_it() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
     let query = |states| ConflictQuery {
@@ -127,9 +164,43 @@ async fn a_value_is_missing_only_if_the_node_does_not_have_it() {
             let request = stream.next().await;
             stream.answer(&request, page(6, None)).await;
             tell_value(&mut stream, dot(2, 6), value).await;
+            if value.is_none() {
+                tell_members(&mut stream, &[]).await;
+            }
         }
     };
     in_time(async { tokio::join!(calls, node) }).await;
+}
+
+#[tokio::test]
+async fn what_a_node_lacks_is_asked_of_the_other_members_once_and_no_more_of_one_that_fails() {
+    let cluster = Cluster::of(3);
+    let session = cluster.client().only(&cluster.nodes[0].address()).session();
+    let calls = async {
+        let told = session.conflicts_of("k", "a").await.unwrap();
+        let known = told.iter().map(|conflict| conflict.values[1].known.as_ref().map(|(_, value)| &value[..]));
+        assert_eq!(known.collect::<Vec<_>>(), [Some(&b"from afar"[..]), Some(b"from afar"), None]);
+        assert_eq!(seen(&session.token()), [], "its own node need not have what the others have");
+    };
+    let nodes = async {
+        let mut asked = cluster.nodes[0].accept().await;
+        for page in [page(5, Some("on")), page(6, Some("further")), page(6, None)] {
+            let request = asked.next().await;
+            asked.answer(&request, page).await;
+        }
+        tell_value(&mut asked, dot(2, 5), None).await;
+        tell_members(&mut asked, &cluster.nodes[1..]).await;
+        let (mut old, mut other) = tokio::join!(cluster.nodes[1].accept(), cluster.nodes[2].accept());
+        let request = old.next().await;
+        old.answer(&request, Err(Refusal::Malformed("it is of an earlier version".to_owned()))).await;
+        tell_value(&mut other, dot(2, 5), None).await;
+
+        tell_value(&mut asked, dot(2, 6), None).await;
+        let (request, known) = (other.next().await, Some((Hlc::new(1, 0), Bytes::from("from afar"))));
+        other.answer(&request, Ok(Response::ConflictValue { known, token: token(&[dot(3, 9)]) })).await;
+        assert!(old.ends().await);
+    };
+    in_time(async { tokio::join!(calls, nodes) }).await;
 }
 
 #[tokio::test]

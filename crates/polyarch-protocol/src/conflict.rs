@@ -153,7 +153,7 @@ pub struct ConflictValue {
 }
 
 /// Which value of a conflict to tell.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ConflictValueQuery {
     /// The keyspace's name, or its id as text.
     pub keyspace: String,

@@ -32,7 +32,8 @@ the same ones, under the same names.
 With --json, a line for each:
   {\"keyspace\", \"key\", \"field\", \"state\", \"rule\", \"values\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}],
    \"claims\": [{\"by\", \"until_ms\"}], \"settled_by\": {\"gtid\", \"hlc\", \"server_id\", \"reviewer\"}}
-A value that the node no longer has is left out, and its \"hlc\" is null. What does not apply is null, or empty.
+A value that the node lacks is asked of the other members, also with --node. If none that answers has it, it is left out,
+and its \"hlc\" is null. What does not apply is null, or empty.
 
 Examples:
   polyarch conflicts list --state open
@@ -105,14 +106,19 @@ impl List {
         let session = client.session();
         let mut output = Output::stdout();
         let mut query = self.query(PAGE_CONFLICTS, ConflictOrder::Ledger);
+        let mut lacking = 0;
         loop {
             let page = session.conflicts(query.clone()).await?;
+            lacking += count_lacking(&page.conflicts);
             page.conflicts.iter().try_for_each(|conflict| output.json(&ConflictObject::from(conflict)))?;
             match page.next {
                 Some(next) => query.after = Some(next),
-                None => return output.flush(),
+                None => break,
             }
         }
+        output.flush()?;
+        note_lacking(lacking);
+        Ok(())
     }
 
     async fn newest(&self, client: &Client) -> Result<(), Failure> {
@@ -126,10 +132,23 @@ impl List {
             (false, conflicts) => print_table(conflicts, &mut output)?,
         }
         output.flush()?;
+        note_lacking(count_lacking(&page.conflicts));
         if page.has_more {
             note("there are more: --limit says how many are listed, and --all lists the whole ledger");
         }
         Ok(())
+    }
+}
+
+fn count_lacking(conflicts: &[ConflictView]) -> usize {
+    conflicts.iter().filter(|conflict| conflict.lacks_values()).count()
+}
+
+fn note_lacking(conflicts: usize) {
+    if conflicts > 0 {
+        note(&format!(
+            "{conflicts} of these lack a value that no answering member has; `polyarch status --all` says who is away"
+        ));
     }
 }
 

@@ -38,7 +38,7 @@ pub(crate) enum Conflicts {
     /// Show all conflicts of a key: every value, who wrote it and when, and what took its place
     #[command(after_help = "\
 Those whose values are all there come first, then those that were settled, the newest first. Each value has the GTID
-that `conflicts restore` and `conflicts resolve` know it by. One that is not known here any more another node may have.
+that `conflicts restore` and `conflicts resolve` know it by. What the node lacks is asked of the other members.
 With --json: lines as those of `polyarch conflicts list`. A key that was in no conflict: exit status 1.
 
 Example:
@@ -47,8 +47,8 @@ Example:
     /// Bring back a value that lost, in place of what is there now
     #[command(after_help = "\
 The value is written anew, in place of what a fresh read shows, and so gets to all nodes. Of a document only the fields
-are changed in which that write was in conflict, or the one of --field. When the node does not have the value (exit
-status 1) another one may: name it with --node. Where somebody else has claimed the key: exit status 3.
+are changed in which that write was in conflict, or the one of --field. When no member that answers has the value:
+exit status 1. Where somebody else has claimed the key: exit status 3.
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Example:

@@ -41,7 +41,7 @@ fn value(ConflictValue { dot, known }: &ConflictValue) -> String {
     let by = format!("by server {}", dot.origin.server_id);
     match known {
         Some((hlc, value)) => format!("  {}  {by} at {}  {dot}", escaped(value), moment(hlc.millis())),
-        None => format!("  not known here any more  {by}  {dot}"),
+        None => format!("  known to no member that answers  {by}  {dot}"),
     }
 }
 
@@ -77,7 +77,7 @@ mod tests {
         let expected = [
             "carts/ada  /fruit  settled by rule `review`",
             "  apples  by server 1 at 2025-12-05T12:00:00.000Z  1-00000007:1",
-            "  not known here any more  by server 2  2-00000007:1",
+            "  known to no member that answers  by server 2  2-00000007:1",
             "  claimed by bob until 2025-12-05T12:00:00.000Z",
             "  settled by ada at server 3 at 2025-12-05T12:00:00.000Z  3-00000007:1",
         ];
