@@ -25,7 +25,7 @@ async fn a_member_that_was_away_for_long_returns_and_nothing_deleted_does() {
     away.cluster.node(3).serve();
     away.cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
     watch.finish().await;
-    assert!(away.joined_snapshots() > 0, "its log reached back to where node 3 was: nothing was tested");
+    assert!(joined_snapshots(&away.cluster, 3) > 0, "its log reached back to where node 3 was: nothing was tested");
     away.verify().await;
 }
 
@@ -89,12 +89,6 @@ impl Away {
         Self { cluster, written, deleted }
     }
 
-    /// How many snapshots node 3 joined, by its ledger of events.
-    fn joined_snapshots(&self) -> usize {
-        let events = self.cluster.polyarch(["events", "--json", "--limit", "1000", "--node", &self.cluster.address(3)]);
-        events.ok().text().matches("joined a snapshot").count()
-    }
-
     /// All nodes show the same: what was written, what node 3 wrote alone, and nothing deleted.
     async fn verify(&mut self) {
         let clients = [1, 2, 3].map(|id| self.cluster.client_of(id));
@@ -149,11 +143,17 @@ async fn watch(client: Client, id: u32, most: usize, stop: Arc<AtomicBool>) -> u
     looks
 }
 
-fn first_segment(cluster: &mut Cluster, id: u32) -> u64 {
+/// How many snapshots a node joined, by its ledger of events.
+pub(crate) fn joined_snapshots(cluster: &Cluster, id: u32) -> usize {
+    let events = cluster.polyarch(["events", "--json", "--limit", "1000", "--node", &cluster.address(id)]);
+    events.ok().text().matches("joined a snapshot").count()
+}
+
+pub(crate) fn first_segment(cluster: &mut Cluster, id: u32) -> u64 {
     segments(cluster, id).0
 }
 
-fn last_segment(cluster: &mut Cluster, id: u32) -> u64 {
+pub(crate) fn last_segment(cluster: &mut Cluster, id: u32) -> u64 {
     segments(cluster, id).1
 }
 

@@ -19,9 +19,14 @@ pub(crate) const SHORT_LOG: &str = "[storage]\nlog_retention = \"members\"\nlog_
 
 /// A cluster of three with the `mv` keyspace `k` on all nodes.
 pub(crate) async fn cluster(settings: &str) -> Cluster {
-    let cluster = Cluster::start_with(3, settings);
+    cluster_of(3, settings).await
+}
+
+/// The same, of so many nodes.
+pub(crate) async fn cluster_of(nodes: u32, settings: &str) -> Cluster {
+    let cluster = Cluster::start_with(nodes, settings);
     cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");
-    cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
+    cluster.wait_until_equal(&cluster.server_ids(), EQUAL_WITHIN);
     cluster
 }
 

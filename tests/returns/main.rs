@@ -1,13 +1,15 @@
 //! Members that come back: after a long time, from an old image, beside a member that never does, with damaged files.
 //!
-//! `POLYARCH_RETURN_KEYS` says how many keys are written while a member is away (default 10,000), and
-//! `POLYARCH_RETURN_KILLS` how often a donor or the receiver of a snapshot is killed (default 4).
+//! `POLYARCH_RETURN_KEYS` says how many keys are written while a member is away (default 10,000),
+//! `POLYARCH_RETURN_KILLS` how often a donor or the receiver of a snapshot is killed (default 4), and
+//! `POLYARCH_RETURN_CUTS` how often a member is cut off in a history of conflicts (default 2).
 
 #[path = "../support/mod.rs"]
 mod support;
 
 mod away;
 mod catch_up;
+mod conflicts;
 mod damage;
 mod forged;
 mod forks;

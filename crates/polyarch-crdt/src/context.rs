@@ -76,6 +76,15 @@ impl CausalContext {
         self.fields.get(path).map_or(&[], Vec::as_slice)
     }
 
+    /// Whether the document had values above a field or below it, as [`Record::has_another_shape`] said then.
+    pub fn has_another_shape(&self, path: &FieldPath) -> bool {
+        let is_next_below = || {
+            let next = self.fields.range(path.children_from()..).next();
+            next.is_some_and(|(next, _)| next.is_below(path))
+        };
+        self.fields.len() > 1 && (path.ancestors().any(|above| self.fields.contains_key(above)) || is_next_below())
+    }
+
     /// How many dots the context names in all.
     pub fn len(&self) -> usize {
         self.fields.values().map(Vec::len).sum()

@@ -278,6 +278,17 @@ impl Record {
         })
     }
 
+    /// The values that stand beside others here, or against another shape, and are no longer live in a `later` record,
+    /// with their fields.
+    pub fn siblings_left_out_of<'a>(&'a self, later: &'a Record) -> impl Iterator<Item = (&'a FieldPath, &'a Sibling)> {
+        let has_several = |field: &&Field| field.siblings.len() > 1 || self.has_another_shape(&field.path);
+        self.fields.iter().filter(has_several).flat_map(|field| {
+            let live = later.siblings(&field.path);
+            let is_gone = move |sibling: &&Sibling| live.binary_search_by_key(&sibling.dot, |s| s.dot).is_err();
+            field.siblings.iter().filter(is_gone).map(|sibling| (&field.path, sibling))
+        })
+    }
+
     /// Takes in what another piece of the same record holds: the union of both. Neither side takes
     /// anything from the other, so this is for pieces of one record only ([`Record::pieces`]).
     pub fn unite(&mut self, piece: Record) {
@@ -368,18 +379,23 @@ impl Record {
 
     /// Whether a document has values above a field or below it, so that only one of the two can be shown.
     pub fn has_another_shape(&self, path: &FieldPath) -> bool {
+        self.has_another_shape_with(path, |_| true)
+    }
+
+    /// The same, of values that count.
+    pub fn has_another_shape_with(&self, path: &FieldPath, counts: impl Fn(&Sibling) -> bool) -> bool {
         // What is no document has one field, or parts that are no fields of the application.
         if self.fields.len() < 2 || !path.is_of_the_application() {
             return false;
         }
         let is_live = |path: &str| {
             let found = self.fields.binary_search_by(|field| field.path.as_str().cmp(path));
-            found.is_ok_and(|at| !self.fields[at].siblings.is_empty())
+            found.is_ok_and(|at| self.fields[at].siblings.iter().any(&counts))
         };
         let behind = &self.fields[self.fields.partition_point(|field| field.path <= *path)..];
         let mut beginning_alike = behind.iter().take_while(|field| field.path.0.starts_with(&*path.0));
         path.ancestors().any(is_live)
-            || beginning_alike.any(|field| field.path.is_below(path) && !field.siblings.is_empty())
+            || beginning_alike.any(|field| field.path.is_below(path) && field.siblings.iter().any(&counts))
     }
 
     /// Whether no field has a live sibling.

@@ -3,6 +3,7 @@
 //! Open conflicts are read off the records themselves: the ledger only says which. What was settled is in the ledger. A
 //! value that an entry names without having it may be in another entry of its key, or in the log.
 
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +33,9 @@ const ANSWER_BYTES: usize = 4 << 20;
 /// that is asked for.
 const EXAMINED_MAX: usize = 10_000;
 const EXAMINED_BYTES_MAX: usize = 64 << 20;
-/// Values of one answer that are looked for in other entries of their keys: further ones are asked for one by one.
+/// Of those so many bytes are kept until its end, for the values that others name.
+const PASSED_BYTES_MAX: usize = 2 * ANSWER_BYTES;
+/// Values of one answer that are looked for in yet other entries of their keys: further ones are asked for one by one.
 const LOOKUPS_MAX: usize = 256;
 /// Bytes of the log that are read at once.
 const LOG_BYTES: usize = 1 << 20;
@@ -46,14 +49,14 @@ impl Service {
             (Some(name), Some(key)) => LedgerScope::Key(RecordKey::new(self.resolve(name)?.keyspace, key)),
         };
         let catalog = self.view.published().catalog;
-        let mut telling =
-            Telling { service: self, catalog, query, told: Told::new(query), examined: 0, examined_bytes: 0 };
+        let (told, passed) = (Told::new(query), Vec::new());
+        let mut telling = Telling { service: self, catalog, query, told, passed, examined: 0, examined_bytes: 0 };
         let next = telling.go_through(&scope)?;
         let token = self.view.published().token;
-        let Telling { told, .. } = telling;
+        let Telling { told, passed, .. } = telling;
         let mut page = ConflictPage { has_more: told.has_more, next, token, conflicts: Vec::new() };
         page.conflicts = told.conflicts.into_values().collect();
-        self.complete(&mut page.conflicts)?;
+        self.complete(&mut page.conflicts, &passed)?;
         page.conflicts.retain(|conflict| query.may_be_for(conflict));
         make_fit(&mut page.conflicts);
         Ok(Response::Conflicts(Box::new(page)))
@@ -74,19 +77,22 @@ impl Service {
         Ok(Response::ConflictValue { known, token })
     }
 
-    /// Looks for some of the values that entries name and do not have. Not in the log, where each may take the reading of
-    /// a segment.
-    fn complete(&self, conflicts: &mut [ConflictView]) -> Result<(), Refusal> {
-        let (mut lookups, mut bytes) = (0, 0);
+    /// Looks for some of the values that entries name and do not have. Most are in entries close by, which the answer has
+    /// `passed`. Not in the log, where each may take the reading of a segment.
+    fn complete(&self, conflicts: &mut [ConflictView], passed: &[Settled]) -> Result<(), Refusal> {
+        let (close_by, mut lookups, mut bytes) = (LazyCell::new(|| known_values(passed)), 0, 0);
         for conflict in conflicts.iter_mut().filter(|conflict| conflict.lacks_values()) {
             let place = self.place(&conflict.keyspace, &conflict.key, &conflict.field)?;
             for value in conflict.values.iter_mut().filter(|value| value.known.is_none()) {
-                if lookups == LOOKUPS_MAX || bytes >= ANSWER_BYTES {
+                if bytes >= ANSWER_BYTES {
                     return Ok(());
                 }
-                let found = self.value_in_ledger(&place, value.dot, PAGE_RECORDS)?;
-                value.known = found.and_then(|found| found.known);
-                lookups += 1;
+                if let Some(found) = close_by.get(&(&place.key, &place.field, value.dot)) {
+                    value.known = Some((found.hlc, found.value.clone()));
+                } else if lookups < LOOKUPS_MAX {
+                    value.known = self.value_in_ledger(&place, value.dot, PAGE_RECORDS)?.and_then(|found| found.known);
+                    lookups += 1;
+                }
                 bytes += len(value);
             }
             conflict.state = ConflictState::of_settled(&conflict.values);
@@ -95,7 +101,7 @@ impl Service {
     }
 
     /// A value as settled conflicts of its key have it, the newest first: what one of them only names another may know,
-    /// and its own write does, if the value came late. `None` when none of so many names it.
+    /// and one under its own GTID does. `None` when none of so many names it.
     fn value_in_ledger(&self, place: &Place, dot: Dot, entries_max: usize) -> Result<Option<ConflictValue>, Refusal> {
         let range = ScanRange::prefix(KeyspaceId::SETTLED, &LedgerScope::Key(place.key.clone()).settled_prefix());
         let (mut entries, mut found) = (Entries::of(&self.view.records, range), None);
@@ -113,6 +119,17 @@ impl Service {
     fn place(&self, keyspace: &str, key: &[u8], field: &FieldPath) -> Result<Place, Refusal> {
         Ok(Place { key: RecordKey::new(self.resolve(keyspace)?.keyspace, key), field: field.clone() })
     }
+}
+
+fn known_values(entries: &[Settled]) -> BTreeMap<(&RecordKey, &FieldPath, Dot), &Sibling> {
+    let mut known = BTreeMap::new();
+    for Settled { key, values, .. } in entries {
+        for field in values.fields() {
+            let values = field.siblings().iter().filter(|value| Settled::knows(value));
+            known.extend(values.map(|value| ((key, field.path(), value.dot), value)));
+        }
+    }
+    known
 }
 
 /// Whether a query is for conflicts that this part of the ledger has.
@@ -231,6 +248,8 @@ struct Telling<'a> {
     catalog: Arc<Catalog>,
     query: &'a ConflictQuery,
     told: Told,
+    /// The first settled entries that were gone through.
+    passed: Vec<Settled>,
     examined: usize,
     examined_bytes: usize,
 }
@@ -349,6 +368,9 @@ impl Telling<'_> {
             let state = ConflictState::of_settled(&values);
             let settled_by = Some(Settler { hlc: settled.hlc, dot: settled.dot, reviewer: reviewer.clone() });
             self.tell(ConflictView { values, settled_by, ..self.view(&settled.key, path, state) });
+        }
+        if self.examined_bytes <= PASSED_BYTES_MAX {
+            self.passed.push(settled);
         }
         true
     }

@@ -380,6 +380,10 @@ impl Catalog {
         Some((if is_by_name { definition.name.clone() } else { id.to_string() }, definition))
     }
 
+    pub(crate) fn kind(&self, id: KeyspaceId) -> Option<KeyspaceKind> {
+        self.keyspaces.get(&id).map(|definition| definition.kind)
+    }
+
     /// All keyspaces, each with whether its name answers to it, in order of ids.
     pub fn keyspaces(&self) -> impl Iterator<Item = (KeyspaceId, &KeyspaceDefinition, bool)> {
         self.keyspaces.iter().map(|(id, definition)| (*id, definition, self.names.get(&definition.name) == Some(id)))

@@ -108,6 +108,17 @@ impl Frontier {
         write_set: &WriteSet,
         bytes: &[u8],
     ) -> Result<ApplySummary, StorageError> {
+        self.apply_sparing(records, write_set, bytes, || true)
+    }
+
+    /// The same, by one who is asked whether the ledger shall keep a value that is replaced alone while it has siblings.
+    pub(crate) fn apply_sparing(
+        &mut self,
+        records: &mut impl Records,
+        write_set: &WriteSet,
+        bytes: &[u8],
+        mut keeps_lone_value: impl FnMut() -> bool,
+    ) -> Result<ApplySummary, StorageError> {
         let (mut summary, mut in_conflict) = (ApplySummary::default(), SmallVec::<[RecordKey; 1]>::new());
         let settled_shapes = ledger::settled_shapes(&write_set.changes);
         for (at, change) in write_set.changes.iter().enumerate() {
@@ -124,6 +135,8 @@ impl Frontier {
                 summary.crowded = Some(key.clone());
             }
             let meets_shape = record.has_another_shape(&change.field);
+            let meets_shape_of_others =
+                meets_shape && record.has_another_shape_with(&change.field, |value| value.dot != write_set.dot);
             summary.absorbed += usize::from(outcome.absorbed);
             summary.system_changed |= change.keyspace == KeyspaceId::SYSTEM;
             self.digest_change(&key, &field_change, &outcome, write_set);
@@ -133,9 +146,12 @@ impl Frontier {
                 change,
                 outcome: &outcome,
                 meets_shape,
+                meets_shape_of_others,
                 settles_shape: settled_shapes.contains(&at),
             };
-            if records.ledger().is_some_and(|notes| noted.write(notes)) && in_conflict.last() != Some(&key) {
+            if records.ledger().is_some_and(|notes| noted.write(notes, &mut keeps_lone_value))
+                && in_conflict.last() != Some(&key)
+            {
                 in_conflict.push(key);
             }
         }

@@ -18,10 +18,11 @@
 //! SETTLED  the record's key, as a set's; time falling; GTID    by fields, the values that this write superseded together
 //! ```
 //!
-//! A value that comes after the write which settled its conflict is absorbed, and noted under its own GTID: the entry of
-//! that write names it. One that a third write had replaced here before is looked for among the last that were
-//! (`replaced.rs`), and is otherwise named by its GTID only. Where another entry of the record has it, or the log, whoever
-//! reads the ledger finds it there.
+//! Two kinds of values are noted under their own GTIDs, where they tell of no conflict and are there for entries that name
+//! them: one that comes after the write which settled its conflict, and one that is replaced alone while it has siblings.
+//! So **a node that has shown siblings keeps their values**, within a quota (`replica/quota.rs`). What a third write had
+//! replaced before a conflict is settled is looked for among the last values that were (`replaced.rs`), and is otherwise named
+//! by its GTID only. Whoever reads the ledger finds it in another entry of the record, in the log, or at another member.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,14 +65,14 @@ impl Settled {
         Some(Self { key, dot, hlc, values })
     }
 
-    /// The entry of a value that came after the write which settled its conflict, under the value's own GTID. `None`
-    /// where there is no conflict to tell of.
-    pub fn late(key: &RecordKey, path: &FieldPath, value: &Sibling) -> Option<Self> {
+    /// The entry that keeps a value for others that name it, under the value's own GTID. It is forgotten with what was
+    /// settled at `hlc`. `None` where there is no conflict to tell of.
+    pub fn of_value(key: &RecordKey, path: &FieldPath, value: &Sibling, hlc: Hlc) -> Option<Self> {
         let is_told = key.keyspace().is_of_clients() && path.is_of_the_application() && !is_element(key, &value.value);
         is_told.then(|| {
             let mut values = Record::default();
             values.add_siblings(path, [value.clone()]);
-            Self { key: key.clone(), dot: value.dot, hlc: value.hlc, values }
+            Self { key: key.clone(), dot: value.dot, hlc, values }
         })
     }
 
@@ -225,13 +226,15 @@ pub(crate) struct Noted<'a> {
     pub(crate) outcome: &'a Outcome,
     /// Whether the record has another shape there, above or below the field.
     pub(crate) meets_shape: bool,
+    /// Whether that is not the write set's own.
+    pub(crate) meets_shape_of_others: bool,
     /// Whether another change of the write set takes the place of such a shape ([`settled_shapes`]).
     pub(crate) settles_shape: bool,
 }
 
 impl Noted<'_> {
     /// Notes what the ledger has of it. Says whether the record may have come into a conflict or out of one.
-    pub(crate) fn write(&self, notes: &mut LedgerNotes) -> bool {
+    pub(crate) fn write(&self, notes: &mut LedgerNotes, keeps_lone_value: impl FnOnce() -> bool) -> bool {
         if self.change.keyspace == KeyspaceId::REVIEWS {
             self.note_reviewer(notes);
         }
@@ -241,6 +244,7 @@ impl Noted<'_> {
         let is_of_a_conflict = self.is_of_a_conflict();
         if is_of_a_conflict {
             self.note_settled(notes);
+            self.note_lone_value(notes, keeps_lone_value);
         }
         notes.replaced.count(self.write_set.hlc, self.outcome.dropped.len(), is_of_a_conflict);
         self.outcome.dropped.iter().for_each(|value| notes.replaced.remember(self.key, &self.change.field, value));
@@ -249,20 +253,23 @@ impl Noted<'_> {
 
     /// Whether there is, or was, more than one value. Asked of each change, so it looks at lengths only.
     fn is_of_a_conflict(&self) -> bool {
-        let Outcome { dropped, siblings, added, absorbed } = self.outcome;
-        let before = siblings + dropped.len() - usize::from(*added);
         let settles_several = self.change.supersedes.len() > 1 && !seeded_bug("early-settlement-unnoted");
-        let has_several = settles_several || *siblings > 1 || before > 1;
-        has_several || *absorbed || self.meets_shape || self.settles_shape
+        let has_several = settles_several || self.outcome.siblings > 1 || self.siblings_before() > 1;
+        has_several || self.outcome.absorbed || self.meets_shape || self.settles_shape
+    }
+
+    fn siblings_before(&self) -> usize {
+        self.outcome.siblings + self.outcome.dropped.len() - usize::from(self.outcome.added)
+    }
+
+    fn settles(&self) -> bool {
+        self.change.supersedes.len() > 1 || self.settles_shape
     }
 
     fn note_settled(&self, LedgerNotes { settled, replaced }: &mut LedgerNotes) {
         let Self { key, write_set, change, .. } = *self;
         let late = change.effect.value().filter(|value| self.outcome.absorbed && !is_element(key, value));
-        let mut values = match change.supersedes.len() > 1 || self.settles_shape {
-            true => self.settled(replaced),
-            false => Values::new(),
-        };
+        let mut values = if self.settles() { self.settled(replaced) } else { Values::new() };
         let is_without_value = |sibling: &SiblingRef<'_>| is_element(key, sibling.value) && sibling.hlc != UNKNOWN;
         if late.is_none() && values.iter().all(is_without_value) {
             return;
@@ -279,6 +286,19 @@ impl Noted<'_> {
             path: &change.field,
             values: &values,
         });
+    }
+
+    /// Keeps a value that leaves a conflict without settling it: whoever was shown that may settle it yet. It has the stamp
+    /// of this write, since the ledger forgets the oldest first.
+    fn note_lone_value(&self, notes: &mut LedgerNotes, keeps: impl FnOnce() -> bool) {
+        let Self { key, write_set, change, .. } = *self;
+        let [value] = self.outcome.dropped.as_slice() else { return };
+        let was_contested = self.siblings_before() > 1 || self.meets_shape_of_others;
+        let is_lone = was_contested && !self.settles() && !is_element(key, &value.value);
+        if is_lone && keeps() && !seeded_bug("lone-value-unnoted") {
+            let (dot, hlc, path) = (value.dot, write_set.hlc, &change.field);
+            notes.settled.push(SettledField { key, dot, hlc, path, values: &[value.into()] });
+        }
     }
 
     /// Notes who settled conflicts, where the change says so.

@@ -22,14 +22,14 @@ impl Bug {
     pub fn first_seed(self) -> u64 {
         match self.name {
             "twins-take-writes" => 550,
-            "late-values-unnoted" => 440,
+            "lone-value-unnoted" => 95,
             _ => 0,
         }
     }
 }
 
 /// All bugs there are.
-pub const BUGS: [Bug; 50] = [
+pub const BUGS: [Bug; 51] = [
     Bug { name: "no-sync", what: "the log says that it is synced and is not" },
     Bug { name: "no-sync-at-recovery", what: "what a start finds in the page cache is taken for durable" },
     Bug {
@@ -101,9 +101,10 @@ pub const BUGS: [Bug; 50] = [
     },
     Bug { name: "no-ledger", what: "conflicts are in no ledger" },
     Bug {
-        name: "late-values-unnoted",
-        what: "a join leaves out of the ledger what one side had and the other had settled",
+        name: "conflict-named-in-part",
+        what: "a write leaves out what was superseded of the siblings that it was shown",
     },
+    Bug { name: "lone-value-unnoted", what: "a value is forgotten that is replaced alone while it has siblings" },
 ];
 
 /// The bug of a name.

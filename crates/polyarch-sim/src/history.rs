@@ -467,8 +467,8 @@ impl NodeHistory {
         let mut found: BTreeMap<FieldKey, _> =
             decoded.changes.iter().map(|change| (FieldKey::of(change), change)).collect();
         for intended in all {
-            let meant = self.names(intended);
             let found = found.remove(&intended.place);
+            let meant = self.names(intended, found.map_or(0, |change| change.supersedes.len()));
             if found.is_none() && intended.put.is_none() && meant.is_empty() {
                 // A delete of nothing.
                 continue;
@@ -485,8 +485,9 @@ impl NodeHistory {
         Ok(changes)
     }
 
-    /// The dots that a change replaces: what was superseded already is left out.
-    fn names(&self, intended: &IntendedChange) -> Vec<Dot> {
+    /// The dots that a change replaces: what was superseded already is left out, unless it was shown with siblings.
+    /// Where a write has named those together it may be either, and `named` says how many the node has.
+    fn names(&self, intended: &IntendedChange, named: usize) -> Vec<Dot> {
         let live = self.staged.live_dots(&intended.place);
         let mut names = match (&intended.replaces, intended.kind) {
             (Replaces::Held, _) | (Replaces::Nothing, KeyspaceKind::Lww) => live.clone(),
@@ -498,7 +499,10 @@ impl NodeHistory {
         names.dedup();
         let is_to_come =
             |dot: Dot| !self.staged.seen().includes(dot) && !self.staged.is_superseded(&intended.place, dot);
-        names.retain(|dot| live.contains(dot) || is_to_come(*dot));
+        let names_them = |change: &Meant| change.place == intended.place && change.names == names;
+        let was_named = || self.order.iter().any(|written| written.changes.iter().any(names_them));
+        let is_whole = intended.kind != KeyspaceKind::Lww && names.len() > 1 && (named == names.len() || !was_named());
+        names.retain(|dot| is_whole || live.contains(dot) || is_to_come(*dot));
         names
     }
 }

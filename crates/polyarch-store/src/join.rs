@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::{mem, thread};
 
 use bytes::Bytes;
-use polyarch_crdt::{AppliedSet, Dot, Origin, Record, seeded_bug};
+use polyarch_crdt::{AppliedSet, Dot, Hlc, Origin, Record, seeded_bug};
 use polyarch_protocol::{
     ChainHeads, Frontier, LogPosition, LogReadError, LogSource, Settled, StorageError, WriteSet, WriteSetError,
     is_of_the_ledger, is_open_entry,
@@ -236,7 +236,8 @@ impl<F: Files, S: StateStore> JoinJob<F, S> {
         let mut reader = snapshot.reader()?;
         // Seeded bug: the records are taken for those of the donor's end.
         let end = snapshot.heads().filter(|_| seeded_bug("join-under-the-end")).unwrap_or(&start.heads);
-        let ours = Sides { applied: pin.start().heads.applied(), other_applied: end.applied() };
+        let hlc = pin.start().hlc.max(start.hlc);
+        let ours = Sides { applied: pin.start().heads.applied(), other_applied: end.applied(), hlc };
         let state = next.state();
         let (digest, absorbing) = thread::scope(|scope| {
             let mut writer = Writer::new(scope, &*state, &config);
@@ -415,6 +416,8 @@ impl Told<'_> {
 struct Sides<'a> {
     applied: &'a AppliedSet,
     other_applied: &'a AppliedSet,
+    /// The greatest stamp of the two.
+    hlc: Hlc,
 }
 
 impl Sides<'_> {
@@ -448,9 +451,12 @@ impl Sides<'_> {
             let joined = match is_of_the_ledger(key.as_bytes()) {
                 true => Settled::united([mine, other]),
                 false => {
+                    let joined = mine.join(self.applied, other, self.other_applied);
                     let late = mine.absorbed_by(other).chain(other.absorbed_by(mine));
-                    late.for_each(|(path, value)| writer.note_late(&key, path, value));
-                    mine.join(self.applied, other, self.other_applied)
+                    let left_out = late.chain(mine.siblings_left_out_of(&joined));
+                    let kept = left_out.filter_map(|(path, value)| Settled::of_value(&key, path, value, self.hlc));
+                    kept.for_each(|entry| writer.note(&entry));
+                    joined
                 }
             };
             if !joined.is_empty() {

@@ -120,7 +120,7 @@ impl<S: Storage> Replica<S> {
         let held = field.others.iter().any(|(_, other)| {
             self.conflict_rates.had_applied(writer.origin, *other) || said.is_some_and(|said| said.includes(*other))
         });
-        // A node leaves out of a write what a context names and is gone, so one that replaces nothing may have had one.
+        // A node may leave out of a write what a context names and is gone, so one that replaces nothing may have had one.
         held.then_some(if field.replaces { ContextFault::Stale } else { ContextFault::Either })
     }
 

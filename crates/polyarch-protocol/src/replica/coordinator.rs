@@ -211,7 +211,7 @@ impl<S: Storage> Replica<S> {
         let write_set = WriteSet { dot, hlc, dependencies: self.dependencies(dot), changes: changes(dot, hlc) };
         debug_assert_eq!(write_set.check(), Ok(()), "what is written here is read everywhere");
         let bytes = write_set.encode();
-        match self.commit(&write_set, &bytes) {
+        match self.commit(&write_set, &bytes, now) {
             Ok(_) => self.counters.written += 1,
             Err(StorageError::Full(reason)) => {
                 self.take_back(write_set.dependencies);

@@ -20,8 +20,10 @@ mod differences;
 mod hot_keys;
 mod links;
 mod members;
+mod named;
 mod progress;
 mod quarantine;
+mod quota;
 mod resolve;
 mod review;
 mod rules;
@@ -309,6 +311,8 @@ pub struct Replica<S> {
     stamped_ahead: BTreeSet<Origin>,
     counters: CountersView,
     conflict_rates: ConflictRates,
+    named: named::Named,
+    lone_values: quota::Quota,
     outputs: VecDeque<(LogPosition, Output)>,
     /// Answers that wait for no sync, nor behind what does.
     at_once: VecDeque<Output>,
@@ -409,6 +413,8 @@ impl<S: Storage> Replica<S> {
             stamped_ahead: BTreeSet::new(),
             counters: CountersView::default(),
             conflict_rates: ConflictRates::new(now),
+            named: named::Named::default(),
+            lone_values: quota::Quota::default(),
             outputs: VecDeque::new(),
             at_once: VecDeque::new(),
         };
@@ -682,14 +688,16 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Appends a write set to the log and applies it: the one way in.
-    fn commit(&mut self, write_set: &WriteSet, bytes: &Bytes) -> Result<ApplySummary, StorageError> {
+    fn commit(&mut self, write_set: &WriteSet, bytes: &Bytes, now: Now) -> Result<ApplySummary, StorageError> {
         let end = self.storage.append(bytes, &self.frontier.heads)?;
-        let summary = self.frontier.apply(&mut self.storage, write_set, bytes)?;
+        let keeps_lone_value = || self.lone_values.take(now.mono_ms);
+        let summary = self.frontier.apply_sparing(&mut self.storage, write_set, bytes, keeps_lone_value)?;
         self.durable.staged.push_back((end, write_set.dot));
         self.durable.digest = None;
         self.counters.conflicts += summary.conflicts as u64;
         self.counters.log_bytes += bytes.len() as u64;
         self.count_writes(write_set, &summary.contested);
+        self.note_named(&write_set.changes);
         if let Some(key) = summary.crowded.clone() {
             let name = self.catalog.keyspaces().find(|(id, ..)| *id == key.keyspace());
             let name = name.map_or_else(|| key.keyspace().to_string(), |(_, definition, _)| definition.name.clone());
@@ -716,7 +724,7 @@ impl<S: Storage> Replica<S> {
             // A server's own stamps only rise, whichever process made them.
             self.clock.rise_above(write_set.hlc);
         }
-        let _ = self.commit(write_set, bytes)?;
+        let _ = self.commit(write_set, bytes, now)?;
         self.counters.received += 1;
         if let Some(epoch) = &mut self.epoch {
             epoch.note_applied(write_set.dot);

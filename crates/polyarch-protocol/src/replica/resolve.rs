@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use polyarch_crdt::document::{self, DocumentError, FieldEdit, FieldWrite};
-use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, SealedContext, Sibling, counter};
+use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, SealedContext, Sibling, counter, seeded_bug};
 
 use super::Replica;
 use super::coordinator::{CHANGE_BYTES, DOT_BYTES, context_scope};
@@ -108,28 +108,56 @@ impl<S: Storage> Replica<S> {
         supersede: &Supersede,
     ) -> Result<Change, Refusal> {
         let record = self.staged(place)?;
-        let held: Vec<Dot> = dots(&record, &FieldPath::opaque());
+        let path = FieldPath::opaque();
+        let held = dots(&record, &path);
         let supersedes = match (supersede, kind) {
             (Supersede::Held, _) | (Supersede::Nothing, KeyspaceKind::Lww) => held.clone(),
             (Supersede::Nothing, _) => Vec::new(),
             (Supersede::Shown(context), kind) => {
-                let shown = self.open_context(context, &place.record_key, self.config.limits.context_dots_max)?;
-                let mut shown = shown.dots(&FieldPath::opaque()).to_vec();
-                if kind == KeyspaceKind::Lww {
-                    shown.extend(&held);
+                let seen = self.open_context(context, &place.record_key, self.config.limits.context_dots_max)?;
+                match kind {
+                    KeyspaceKind::Lww => self.still_superseding([seen.dots(&path), &held].concat(), &record, &path),
+                    _ => self.superseding(seen.dots(&path).to_vec(), &seen, place, &record, &path),
                 }
-                shown
             }
         };
-        let supersedes = self.still_superseding(supersedes, &record, &FieldPath::opaque());
         self.check_siblings(&held, &supersedes, put.is_some())?;
-        let stay = record.siblings(&FieldPath::opaque()).iter().filter(|s| supersedes.binary_search(&s.dot).is_err());
+        let stay = record.siblings(&path).iter().filter(|s| supersedes.binary_search(&s.dot).is_err());
         let stay_bytes: usize = stay.map(|sibling| sibling.value.len()).sum();
         let (len, max) = (stay_bytes + put.as_ref().map_or(0, Bytes::len), self.config.limits.write_set_bytes_max);
         if put.is_some() && stay_bytes > 0 && len > max {
             return Err(Refusal::RecordTooLong { len: len as u64, max: max as u64 });
         }
-        Ok(place.change(FieldPath::opaque(), supersedes, put))
+        Ok(place.change(path, supersedes, put))
+    }
+
+    /// What a write names of `dots`, which its writer has `seen` at a field, and are in order.
+    ///
+    /// A conflict is named whole, also where some of it was superseded since, for the ledger knows of it by nothing else;
+    /// unless a write that is applied here has just done that.
+    fn superseding(
+        &self,
+        dots: Vec<Dot>,
+        seen: &CausalContext,
+        place: &Place,
+        record: &Record,
+        path: &FieldPath,
+    ) -> Vec<Dot> {
+        let has_new_siblings = dots.len() > 1 && !self.named.contains(&place.record_key, path, &dots);
+        match (has_new_siblings || seen.has_another_shape(path)) && !seeded_bug("conflict-named-in-part") {
+            true => dots,
+            false => self.still_superseding(dots, record, path),
+        }
+    }
+
+    /// Remembers the siblings that applied changes have settled, where it is contexts that say which.
+    pub(super) fn note_named(&mut self, changes: &[Change]) {
+        let is_review = changes.last().is_some_and(|change| change.keyspace == KeyspaceId::REVIEWS);
+        for change in changes.iter().filter(|change| change.supersedes.len() > 1) {
+            if is_review || matches!(self.catalog.kind(change.keyspace), Some(KeyspaceKind::Mv | KeyspaceKind::Doc)) {
+                self.named.insert(&change.record_key(), &change.field, &change.supersedes);
+            }
+        }
     }
 
     /// What of `dots` there is still anything to do about at a field: in order, once each.
@@ -185,7 +213,7 @@ impl<S: Storage> Replica<S> {
         let writes = document::field_writes(edits, seen.fields());
         for FieldWrite { path, supersedes, put } in writes {
             let held = dots(&record, &path);
-            let supersedes = self.still_superseding(supersedes, &record, &path);
+            let supersedes = self.superseding(supersedes, &seen, place, &record, &path);
             self.check_siblings(&held, &supersedes, put.is_some())?;
             if put.is_some() || !supersedes.is_empty() {
                 changes.push(place.change(path, supersedes, put));

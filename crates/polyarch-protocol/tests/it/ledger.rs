@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, Origin, Record, Sibling};
+use polyarch_crdt::{AppliedSet, CausalContext, Dot, FieldChange, FieldPath, Hlc, Origin, Record, Sibling};
+use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::Supersede;
 use polyarch_protocol::{
     Change, Dependencies, Effect, Frontier, KeyspaceId, LedgerNotes, RecordKey, Records, Settled, StorageError,
@@ -89,13 +90,17 @@ impl Site {
     }
 
     fn write(&mut self, site: usize, key: u8, sees: usize, puts: bool) {
-        let origin = Origin::new(site as u32 + 1, 7);
-        let dot = Dot::new(origin, self.frontier.heads.applied().seq(origin) + 1);
         let record = self.table.records.get(&RecordKey::new(KEYSPACE, &[key])).cloned().unwrap_or_default();
         let shown = record.siblings(&FieldPath::opaque()).iter().map(|sibling| sibling.dot);
+        self.write_over(site, key, shown.take(sees).collect(), puts);
+    }
+
+    fn write_over(&mut self, site: usize, key: u8, supersedes: Vec<Dot>, puts: bool) {
+        let origin = Origin::new(site as u32 + 1, 7);
+        let dot = Dot::new(origin, self.frontier.heads.applied().seq(origin) + 1);
         let effect = if puts { Effect::Put(dot.to_string().into()) } else { Effect::Delete };
         let (key, field) = (Bytes::copy_from_slice(&[key]), FieldPath::opaque());
-        let change = Change { keyspace: KEYSPACE, key, field, supersedes: shown.take(sees).collect(), effect };
+        let change = Change { keyspace: KEYSPACE, key, field, supersedes, effect };
         let dependencies = match dot.seq {
             1 => Dependencies::Whole { predecessor: None, applied: self.frontier.heads.applied().clone() },
             _ => Dependencies::Changed(Default::default()),
@@ -204,6 +209,84 @@ fn what_a_context_names_is_in_no_conflict_with_what_took_its_place() {
     assert_eq!(settled_in_log_of(&node), []);
 }
 
+/// Or it would depend on what came first, the write or the other's, whether anybody hears of the conflict.
+#[test]
+fn a_conflict_that_was_shown_is_settled_also_where_its_values_were_replaced_since() {
+    for replaced in 0..=2 {
+        let mut node = Node::founded(1);
+        let mut put = |value| node.put_over("k", value, Supersede::Nothing).expect("it is writable").dot;
+        let shown = ["x", "y"].map(|value| put(value).expect("it is written"));
+        for dot in &shown[..replaced] {
+            let alone = node.context_of("k", &[*dot]);
+            node.put_over("k", "alone", Supersede::Shown(alone)).expect("it is writable");
+        }
+        let both = node.context_of("k", &shown);
+        node.put_over("k", "over both", Supersede::Shown(both)).expect("it is writable");
+        let settled = settled_in_log_of(&node);
+        let told = settled.iter().flat_map(Settled::fields).flat_map(|(_, values)| values);
+        assert_eq!(told.map(|value| &value.value).collect::<Vec<_>>(), ["x", "y"], "{replaced} were replaced");
+    }
+}
+
+/// Or a client that tries again and again would push all else out of the ledger.
+#[test]
+fn a_context_that_is_used_again_settles_nothing_anew() {
+    let mut node = Node::founded(1);
+    let mut put = |value| node.put_over("k", value, Supersede::Nothing).expect("it is writable").dot;
+    let shown = ["x", "y"].map(|value| put(value).expect("it is written"));
+    let both = node.context_of("k", &shown);
+    for value in ["1", "2", "3"] {
+        node.put_over("k", value, Supersede::Shown(both.clone())).expect("it is writable");
+    }
+    assert_eq!(settled_in_log_of(&node).len(), 1);
+}
+
+fn with_documents() -> Node {
+    let mut node = Node::founded(1);
+    node.create_keyspace("d", KeyspaceKind::Doc).expect("it is new");
+    node
+}
+
+#[test]
+fn so_it_is_with_shapes_of_a_document() {
+    let mut node = with_documents();
+    let [alone, both] = [r#"{"a": 1}"#, r#"{"a": {"b": 2}}"#].map(|document| {
+        node.put_over("d/k", document, Supersede::Nothing).expect("it is writable");
+        let shown = CausalContext::of(&node.record("d/k"));
+        Supersede::Shown(node.seal("d/k", &shown))
+    });
+    node.put_over("d/k", r#"{"a": {"c": 3}}"#, alone).expect("it is writable");
+    assert_eq!(settled_in_log_of(&node).len(), 1, "the shape that was replaced alone is kept");
+    node.put_over("d/k", r#"{"a": 4}"#, both).expect("it is writable");
+    let settled = settled_in_log_of(&node);
+    let told = settled.iter().flat_map(Settled::fields).map(|(path, values)| (path.as_str(), &values[0].value[..]));
+    assert_eq!(told.collect::<Vec<_>>(), [("/a", &b"1"[..]), ("/a/b", b"2")]);
+}
+
+/// Also where the other shape is the write's own.
+#[test]
+fn what_is_replaced_in_order_is_in_no_entry() {
+    let mut node = with_documents();
+    for document in [r#"{"a": 1}"#, r#"{"a": {"b": 2}}"#, r#"{"a": 3}"#, r#"{"a": 4}"#] {
+        node.put_over("d/k", document, Supersede::Held).expect("it is writable");
+    }
+    assert_eq!(settled_in_log_of(&node), []);
+}
+
+#[test]
+fn a_value_that_is_replaced_alone_out_of_a_conflict_is_kept_for_whoever_was_shown_that() {
+    let mut site = Site::default();
+    (0..2).for_each(|_| site.write(0, 1, 0, true));
+    let shown: Vec<Dot> = site.log.iter().map(|(write_set, _)| write_set.dot).collect();
+    site.write(0, 1, 1, true);
+    assert_eq!(site.told().0, BTreeMap::new(), "nobody has settled anything");
+    // As after a restart.
+    site.table.notes = LedgerNotes::default();
+    site.write_over(0, 1, shown.clone(), true);
+    let values = shown.iter().map(|dot| (*dot, Bytes::from(dot.to_string()))).collect();
+    assert_eq!(site.told().0.into_values().collect::<Vec<_>>(), [values]);
+}
+
 #[test]
 fn an_empty_value_is_one_like_any_other() {
     let mut node = Node::founded(1);
@@ -218,14 +301,15 @@ fn an_empty_value_is_one_like_any_other() {
 fn a_value_that_comes_late_is_noted_under_its_own_gtid_where_it_was_in_a_conflict() {
     let (key, path) = (RecordKey::new(KEYSPACE, b"k"), FieldPath::opaque());
     let value = Sibling { dot: Dot::new(Origin::new(1, 7), 3), hlc: Hlc::new(5, 1), value: "v".into() };
-    let settled = Settled::late(&key, &path, &value).expect("it is a client's value");
-    assert_eq!((&settled.key, settled.dot, settled.hlc), (&key, value.dot, value.hlc));
+    let hlc = Hlc::new(9, 0);
+    let settled = Settled::of_value(&key, &path, &value, hlc).expect("it is a client's value");
+    assert_eq!((&settled.key, settled.dot, settled.hlc), (&key, value.dot, hlc));
     assert_eq!(settled.values.siblings(&path), std::slice::from_ref(&value));
     let empty = Sibling { value: Bytes::new(), ..value.clone() };
-    assert!(Settled::late(&key, &path, &empty).is_some());
+    assert!(Settled::of_value(&key, &path, &empty, hlc).is_some());
     // Elements of sets have no values, and what operators set is in no ledger.
-    assert_eq!(Settled::late(&RecordKey::new(KEYSPACE, &element_key(b"k", b"e")), &path, &empty), None);
-    assert_eq!(Settled::late(&RecordKey::new(KeyspaceId::SYSTEM, b"k"), &path, &value), None);
+    assert_eq!(Settled::of_value(&RecordKey::new(KEYSPACE, &element_key(b"k", b"e")), &path, &empty, hlc), None);
+    assert_eq!(Settled::of_value(&RecordKey::new(KeyspaceId::SYSTEM, b"k"), &path, &value, hlc), None);
 }
 
 proptest! {

@@ -69,6 +69,24 @@ pub fn check_values(applied: &[&Rc<Written>], told: &[Told], is_excused: impl Fn
     }
 }
 
+/// In the end a node has each value that it has `shown` beside others: it is `live`, or in its ledger, whatever became of
+/// its log.
+pub fn check_shown<'a>(
+    server_id: u32,
+    mut shown: impl Iterator<Item = &'a (FieldKey, Dot)>,
+    live: &BTreeMap<FieldKey, BTreeSet<Dot>>,
+    told: &Told,
+) -> Checked {
+    let is_live = |(place, dot): &(FieldKey, Dot)| live.get(place).is_some_and(|live| live.contains(dot));
+    match shown.find(|value| !is_live(value) && !told.values.contains(value)) {
+        None => Ok(()),
+        Some((place, dot)) => {
+            let what = format!("node {server_id} has shown {dot} of {place:?} beside others, and has it no more");
+            Err(Violation::new(NAME, what))
+        }
+    }
+}
+
 fn is_of_clients(place: &FieldKey) -> bool {
     let is_created = place.key.keyspace().dot != KeyspaceId::SYSTEM.dot;
     is_created && place.field.is_of_the_application()

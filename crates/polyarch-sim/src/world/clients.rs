@@ -413,6 +413,10 @@ impl World {
         let (place, kind) = self.place(key);
         let values: Vec<_> = record.siblings.iter().map(|s| (s.dot, String::from_utf8_lossy(&s.value))).collect();
         self.trace.note(self.now_us, format_args!("client {client} is shown by node {server_id}: {key} = {values:?}"));
+        if kind == KeyspaceKind::Mv && record.siblings.len() > 1 {
+            let shown = record.siblings.iter().map(|sibling| (place.clone(), sibling.dot));
+            self.siblings_shown.entry(server_id).or_default().extend(shown);
+        }
         if let Some(sealed) = record.context {
             let dots = match kind {
                 // Of an `lww` record the client sees the winner, and its context names all.

@@ -207,6 +207,8 @@ pub struct World {
     ever_durable: Vec<Seen>,
     /// All that was written before something last destroyed data: its values may be in no ledger.
     destroyed: BTreeSet<polyarch_crdt::Dot>,
+    /// By server ids, the values that clients were shown beside others.
+    siblings_shown: BTreeMap<u32, BTreeSet<(FieldKey, polyarch_crdt::Dot)>>,
     /// Some disk gave back something else than was written, at some time.
     was_damaged: bool,
     /// What each node had when it heard that it is drained, while it is.
@@ -368,6 +370,7 @@ impl World {
             evidence: vec![Evidence::default(); nodes.len()],
             ever_durable: vec![Seen::default(); nodes.len()],
             destroyed: BTreeSet::new(),
+            siblings_shown: BTreeMap::new(),
             drains: vec![None; nodes.len()],
             was_damaged: false,
             refusals: BTreeMap::new(),
@@ -672,6 +675,7 @@ impl World {
             no_lost_sibling::check(server_id, &applied, acked, &shown)?;
             if let Some(mut told) = self.told_conflicts(at)? {
                 ledger_tells_each_conflict::check(server_id, &applied, &mut told)?;
+                ledger_tells_each_conflict::check_shown(server_id, self.siblings_kept(at), &shown, &told)?;
                 ledgers.push(told);
             }
         }
@@ -680,6 +684,14 @@ impl World {
         let is_excused = |dot| is_gone(dot) || self.evidence.iter().any(|e| e.is_in_log(dot));
         let applied: Vec<_> = self.history.node(0).order().iter().collect();
         ledger_tells_each_conflict::check_values(&applied, &ledgers, is_excused)
+    }
+
+    /// Of the values that a member has shown beside others, those that nothing may have taken from it. One that
+    /// acknowledges first shows what a power cut takes, and what a clone showed its twin never had.
+    fn siblings_kept(&self, at: usize) -> impl Iterator<Item = &(FieldKey, polyarch_crdt::Dot)> {
+        let keeps = self.scenario.durability[at] == Durability::Sync && !self.report.faults.contains_key(&Fault::Clone);
+        let shown = self.siblings_shown.get(&self.nodes[at].server_id).filter(|_| keeps);
+        shown.into_iter().flatten().filter(|(_, dot)| !self.destroyed.contains(dot))
     }
 
     /// Notes what was written until a node starts, if anything has destroyed data by then: ledgers may lack values of
@@ -720,7 +732,7 @@ impl World {
             let Some(settled) = Settled::read(&key, Record::clone(&entry)) else {
                 return Err(Violation::new(ledger_tells_each_conflict::NAME, format!("{key:?} is no entry")));
             };
-            // One that came late is under its own GTID.
+            // One that came late, or was replaced alone, is under its own GTID.
             for field in settled.values.fields() {
                 let place = FieldKey { key: settled.key.clone(), field: field.path().clone() };
                 let known = field.siblings().iter().filter(|sibling| Settled::knows(sibling));

@@ -8,7 +8,7 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::thread::{self, Scope, ScopedJoinHandle};
 
-use polyarch_crdt::{FieldPath, Record, Sibling, seeded_bug};
+use polyarch_crdt::Record;
 use polyarch_protocol::{Digest, RecordKey, Settled, is_of_the_ledger, open_entry, open_key};
 
 use super::JoinConfig;
@@ -26,8 +26,7 @@ pub(super) struct Writer<'scope, 'env, S> {
     batch: Vec<BatchEntry<'static>>,
     // Which of these records are in conflict. That is noted behind all others, so it is a batch of its own.
     open: Vec<BatchEntry<'static>>,
-    // The ledger's entries of settled conflicts: those of either side, and of values that one side had and the other had
-    // superseded before they came.
+    // The ledger's entries of settled conflicts: those of either side, and of values that the join leaves out.
     settled: Runs,
     bytes: usize,
     unflushed: usize,
@@ -68,11 +67,9 @@ impl<'scope, 'env, S: StateStore> Writer<'scope, 'env, S> {
         }
     }
 
-    /// Notes a value for the ledger that the join leaves out of its record, as if it had come alone.
-    pub(super) fn note_late(&mut self, key: &RecordKey, path: &FieldPath, value: &Sibling) {
-        if let Some(entry) = Settled::late(key, path, value).filter(|_| !seeded_bug("late-values-unnoted")) {
-            self.settled.insert_entry(&entry);
-        }
+    /// Takes an entry that neither side has, of a value that the join leaves out.
+    pub(super) fn note(&mut self, entry: &Settled) {
+        self.settled.insert_entry(entry);
     }
 
     /// Takes a record, or an entry of a settled conflict; says whether a batch was made.

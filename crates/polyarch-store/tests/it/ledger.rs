@@ -258,6 +258,23 @@ fn a_join_loses_no_value_that_one_side_had_settled_before_it_came() {
     }
 }
 
+/// Whoever was shown the two at the receiver may settle them yet.
+#[test]
+fn a_join_keeps_a_value_that_it_takes_from_its_siblings() {
+    let [mut receiver, mut donor] = [1, 2].map(|seed| Place::new(seed).open());
+    let [left, right, _] = conflict();
+    apply(&mut receiver, &left);
+    apply(&mut receiver, &right);
+    apply(&mut donor, &left);
+    apply(&mut donor, &write_set(3, &[left.dot]));
+    join(&mut donor, &mut receiver);
+    let [(key, entry)] = &entries(&receiver, KeyspaceId::SETTLED)[..] else { panic!("one value has left") };
+    assert_eq!(entry.siblings(&FieldPath::opaque())[0].value, left.dot.to_string());
+    let entry = Settled::read(key, Record::clone(entry)).expect("an entry");
+    assert_eq!(entry.hlc, donor.frontier.hlc, "it is not the first to be forgotten");
+    assert_eq!(entry.fields().count(), 0, "nobody has settled anything");
+}
+
 /// Makes of a state what version 1 would have written: no ledger, and a frontier without stamps.
 fn take_back_to_version_1(state: &MemoryState) {
     let mut held = state.checkpoint().unwrap().expect("there was a checkpoint");

@@ -1,0 +1,34 @@
+//! The conflicts that the last write sets have named whole, so that a context which is used again settles none anew.
+
+use polyarch_crdt::{Dot, FieldPath};
+
+use crate::keyspace::RecordKey;
+
+/// Conflicts that are remembered at most. One that is forgotten is listed once more, if it is named again.
+const CONFLICTS_MAX: usize = 4_096;
+
+/// Hashes of conflicts, each in the slot that it says: the later takes the place of the earlier.
+#[derive(Debug, Default)]
+pub(super) struct Named {
+    /// Empty until there was a conflict.
+    slots: Vec<u128>,
+}
+
+impl Named {
+    pub(super) fn insert(&mut self, key: &RecordKey, field: &FieldPath, dots: &[Dot]) {
+        let hash = hash(key, field, dots);
+        self.slots.resize(CONFLICTS_MAX, 0);
+        self.slots[hash as usize % CONFLICTS_MAX] = hash;
+    }
+
+    pub(super) fn contains(&self, key: &RecordKey, field: &FieldPath, dots: &[Dot]) -> bool {
+        let hash = hash(key, field, dots);
+        self.slots.get(hash as usize % CONFLICTS_MAX) == Some(&hash)
+    }
+}
+
+fn hash(key: &RecordKey, field: &FieldPath, dots: &[Dot]) -> u128 {
+    let mut bytes = Vec::with_capacity(256);
+    polyarch_crdt::append_encoded(&(key.as_bytes(), field, dots), &mut bytes);
+    u128::from_le_bytes(*blake3::hash(&bytes).as_bytes().first_chunk().expect("a BLAKE3 hash has 32 bytes"))
+}

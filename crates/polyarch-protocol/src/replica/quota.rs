@@ -1,0 +1,38 @@
+//! How many values the ledger keeps that are replaced alone while they have siblings.
+//!
+//! A node that catches up with a key which it has written too sees each of the other side's values so, for microseconds.
+//! To keep them all would push what really lost out of its ledger.
+
+/// So many at once, and then one in so many milliseconds.
+const BURST_MAX: u64 = 4_096;
+const INTERVAL_MS: u64 = 4;
+
+/// A token bucket, kept as the time at which it is full again (the generic cell rate algorithm, ITU-T I.371).
+#[derive(Debug, Default)]
+pub(super) struct Quota {
+    full_ms: u64,
+}
+
+impl Quota {
+    /// Takes one, if there is one left.
+    pub(super) fn take(&mut self, mono_ms: u64) -> bool {
+        let full_ms = self.full_ms.max(mono_ms) + INTERVAL_MS;
+        let is_left = full_ms - mono_ms <= BURST_MAX * INTERVAL_MS;
+        if is_left {
+            self.full_ms = full_ms;
+        }
+        is_left
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_gives_a_burst_and_then_as_much_as_time_goes_by() {
+        let mut quota = Quota::default();
+        let taken = [7, 7, 1_007, 9_000_000].map(|mono_ms| (0..10_000).filter(|_| quota.take(mono_ms)).count());
+        assert_eq!(taken, [4_096, 0, 250, 4_096]);
+    }
+}

@@ -1,0 +1,152 @@
+//! Whatever members have missed, and however they caught up, each tells the conflicts that clients were shown.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use polyarch_client::{Client, Dot, Record, Supersede};
+
+use super::away::{first_segment, joined_snapshots, last_segment};
+use super::load::{SHORT_LOG, cluster_of, put};
+use super::{EQUAL_WITHIN, turn};
+use crate::support::Cluster;
+use crate::support::writers::{Rng, size};
+
+const KEYS: [&str; 4] = ["a", "b", "c", "d"];
+/// Reads and writes while a member is cut off, and as many while it catches up.
+const STEPS: usize = 60;
+
+/// Two values of a key, by their writes, the lesser first.
+type Pair = [(Dot, Option<String>); 2];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_members_tell_the_conflicts_of_a_random_history() {
+    check_history(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn so_do_five() {
+    check_history(5).await;
+}
+
+async fn check_history(nodes: u32) {
+    let _turn = turn().await;
+    let mut history = History::of(cluster_of(nodes, SHORT_LOG).await);
+    for _ in 0..size("POLYARCH_RETURN_CUTS", 2) {
+        history.cut_off_and_heal().await;
+    }
+    // What was read before the last cut is written over when no log has it any more.
+    history.take_steps().await;
+    history.cluster.wait_until_equal(&history.cluster.server_ids(), EQUAL_WITHIN);
+
+    for key in KEYS {
+        let live = history.clients[&1].get("k", key).await.expect("the node answers");
+        let mut expected = history.settled.remove(key).unwrap_or_default();
+        expected.extend(live.iter().flat_map(pairs_of));
+        assert!(!expected.is_empty(), "`{key}` was in no conflict: nothing was tested");
+        for (id, client) in &history.clients {
+            let told = told(client, key).await;
+            let (missing, others): (Vec<_>, Vec<_>) =
+                (expected.difference(&told).collect(), told.difference(&expected).collect());
+            assert!(told == expected, "of `{key}` node {id} lacks {missing:#?} and tells {others:#?}");
+        }
+    }
+}
+
+/// A cluster, and all that its clients know.
+struct History {
+    cluster: Cluster,
+    clients: BTreeMap<u32, Client>,
+    rng: Rng,
+    /// What was read, and not yet written over.
+    reads: Vec<(&'static str, Record)>,
+    /// By keys, what stood together in the context of an acknowledged write.
+    settled: BTreeMap<&'static str, BTreeSet<Pair>>,
+}
+
+impl History {
+    fn of(cluster: Cluster) -> Self {
+        let clients = cluster.server_ids().into_iter().map(|id| (id, cluster.client_of(id))).collect();
+        Self { cluster, clients, rng: Rng::from_environment().1, reads: Vec::new(), settled: BTreeMap::new() }
+    }
+
+    /// One member is alone for so long that it needs a snapshot; when it has that, some member is killed.
+    async fn cut_off_and_heal(&mut self) {
+        let (alone, ids) = (self.any_node(), self.cluster.server_ids());
+        let joined_before = joined_snapshots(&self.cluster, alone);
+        self.cluster.isolate(alone);
+        self.take_steps().await;
+        self.cut_logs(&ids.iter().copied().filter(|id| *id != alone).collect::<Vec<_>>()).await;
+        self.cluster.heal(alone);
+        self.take_steps().await;
+        self.cluster.wait_until_equal(&ids, EQUAL_WITHIN);
+        assert!(joined_snapshots(&self.cluster, alone) > joined_before, "a log reached back: nothing was tested");
+
+        let victim = self.any_node();
+        self.cluster.node(victim).kill();
+        self.cluster.node(victim).serve();
+        self.clients.insert(victim, self.cluster.client_of(victim));
+    }
+
+    /// Writes until these nodes' logs have nothing of what they have now.
+    async fn cut_logs(&mut self, ids: &[u32]) {
+        self.cluster.wait_until_equal(ids, EQUAL_WITHIN);
+        let last: Vec<u64> = ids.iter().map(|id| last_segment(&mut self.cluster, *id)).collect();
+        for _ in 0..200 {
+            if ids.iter().zip(&last).all(|(id, last)| first_segment(&mut self.cluster, *id) > *last) {
+                return;
+            }
+            put(&self.clients[&ids[0]], "filler", 1_000).await;
+        }
+        panic!("the log is not cut");
+    }
+
+    async fn take_steps(&mut self) {
+        for _ in 0..STEPS {
+            let (at, key) = (self.any_node(), KEYS[self.rng.below(KEYS.len() as u64) as usize]);
+            match self.rng.below(8) {
+                0..2 => self.write(at, key, None).await,
+                2..5 => {
+                    let read = self.clients[&at].get("k", key).await.expect("the node answers");
+                    self.reads.extend(read.map(|record| (key, record)));
+                }
+                // Any read, however old, and wherever it was made.
+                _ if !self.reads.is_empty() => {
+                    let (key, read) = self.reads.swap_remove(self.rng.below(self.reads.len() as u64) as usize);
+                    self.write(at, key, Some(read)).await;
+                }
+                _ => {}
+            }
+        }
+    }
+
+    async fn write(&mut self, at: u32, key: &'static str, read: Option<Record>) {
+        let (value, supersede) = (self.rng.next().to_string(), read.as_ref().map_or(Supersede::Nothing, Record::shown));
+        self.clients[&at].put_with("k", key, value, supersede).await.expect("the node takes writes");
+        self.settled.entry(key).or_default().extend(read.iter().flat_map(pairs_of));
+    }
+
+    fn any_node(&mut self) -> u32 {
+        1 + self.rng.below(self.clients.len() as u64) as u32
+    }
+}
+
+async fn told(client: &Client, key: &str) -> BTreeSet<Pair> {
+    let conflicts = client.conflicts_of("k", key).await.expect("the node answers").into_iter();
+    let values = conflicts.map(|conflict| conflict.values.into_iter());
+    values
+        .flat_map(|values| pairs(values.map(|value| (value.dot, value.known.map(|(_, value)| text(&value))))))
+        .collect()
+}
+
+fn pairs_of(record: &Record) -> Vec<Pair> {
+    pairs(record.siblings().iter().map(|sibling| (sibling.dot, Some(text(&sibling.value)))))
+}
+
+fn pairs(values: impl Iterator<Item = (Dot, Option<String>)>) -> Vec<Pair> {
+    let values: Vec<_> = values.collect();
+    let all = values.iter().flat_map(|one| values.iter().map(move |other| [one.clone(), other.clone()]));
+    all.filter(|[one, other]| one < other).collect()
+}
+
+fn text(value: &[u8]) -> String {
+    String::from_utf8_lossy(value).into_owned()
+}
