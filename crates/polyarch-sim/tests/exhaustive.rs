@@ -1,4 +1,5 @@
-//! Every order of a few events keeps what is promised, and shows the bugs that it can.
+//! Every order of a few events keeps what is promised, and shows the bugs that it can. `.ci/run` goes one event further,
+//! beside the tests that wait.
 
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_sim::bugs;
@@ -33,15 +34,15 @@ fn found(search: &Search) -> Found {
 }
 
 #[test]
-fn every_order_of_four_events_keeps_what_is_promised() {
-    let orders = found(&search(ALL)).orders;
-    assert!(orders[4] > 15_000, "{orders:?}");
+fn every_order_of_three_events_keeps_what_is_promised() {
+    let orders = found(&search(Scope { events: 3, ..ALL })).orders;
+    assert!(orders[3] > 500, "{orders:?}");
 }
 
 #[test]
-fn every_order_of_five_puts_deletes_feeds_and_power_cuts_does() {
-    let orders = found(&search(Scope { events: 5, ..PLAIN })).orders;
-    assert!(orders[5] > 30_000, "{orders:?}");
+fn every_order_of_four_puts_deletes_feeds_and_power_cuts_does() {
+    let orders = found(&search(Scope { events: 4, ..PLAIN })).orders;
+    assert!(orders[4] > 1_500, "{orders:?}");
 }
 
 #[test]
