@@ -278,14 +278,15 @@ impl Record {
         })
     }
 
-    /// The values that stand beside others here, or against another shape, and are no longer live in a `later` record,
-    /// with their fields.
-    pub fn siblings_left_out_of<'a>(&'a self, later: &'a Record) -> impl Iterator<Item = (&'a FieldPath, &'a Sibling)> {
-        let has_several = |field: &&Field| field.siblings.len() > 1 || self.has_another_shape(&field.path);
-        self.fields.iter().filter(has_several).flat_map(|field| {
-            let live = later.siblings(&field.path);
-            let is_gone = move |sibling: &&Sibling| live.binary_search_by_key(&sibling.dot, |s| s.dot).is_err();
-            field.siblings.iter().filter(is_gone).map(|sibling| (&field.path, sibling))
+    /// The values that stand beside others here, or against another shape, and no longer do in a `later` record: they are
+    /// gone, or alone. With their fields.
+    pub fn siblings_parted_in<'a>(&'a self, later: &'a Record) -> impl Iterator<Item = (&'a FieldPath, &'a Sibling)> {
+        let has_several =
+            |record: &Self, path: &FieldPath| record.siblings(path).len() > 1 || record.has_another_shape(path);
+        self.fields.iter().filter(move |field| has_several(self, &field.path)).flat_map(move |field| {
+            let together = if has_several(later, &field.path) { later.siblings(&field.path) } else { &[] };
+            let is_parted = move |sibling: &&Sibling| together.binary_search_by_key(&sibling.dot, |s| s.dot).is_err();
+            field.siblings.iter().filter(is_parted).map(|sibling| (&field.path, sibling))
         })
     }
 
@@ -385,7 +386,7 @@ impl Record {
     /// The same, of values that count.
     pub fn has_another_shape_with(&self, path: &FieldPath, counts: impl Fn(&Sibling) -> bool) -> bool {
         // What is no document has one field, or parts that are no fields of the application.
-        if self.fields.len() < 2 || !path.is_of_the_application() {
+        if self.fields.iter().all(|field| field.path == *path) || !path.is_of_the_application() {
             return false;
         }
         let is_live = |path: &str| {

@@ -137,6 +137,10 @@ impl Frontier {
             let meets_shape = record.has_another_shape(&change.field);
             let meets_shape_of_others =
                 meets_shape && record.has_another_shape_with(&change.field, |value| value.dot != write_set.dot);
+            let left_alone = match !outcome.added && outcome.siblings == 1 && !outcome.dropped.is_empty() {
+                true => record.siblings(&change.field).first().cloned(),
+                false => None,
+            };
             summary.absorbed += usize::from(outcome.absorbed);
             summary.system_changed |= change.keyspace == KeyspaceId::SYSTEM;
             self.digest_change(&key, &field_change, &outcome, write_set);
@@ -147,6 +151,7 @@ impl Frontier {
                 outcome: &outcome,
                 meets_shape,
                 meets_shape_of_others,
+                left_alone,
                 settles_shape: settled_shapes.contains(&at),
             };
             if records.ledger().is_some_and(|notes| noted.write(notes, &mut keeps_lone_value))

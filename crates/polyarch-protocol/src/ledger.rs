@@ -19,7 +19,7 @@
 //! ```
 //!
 //! Two kinds of values are noted under their own GTIDs, where they tell of no conflict and are there for entries that name
-//! them: one that comes after the write which settled its conflict, and one that is replaced alone while it has siblings.
+//! them: one that comes after the write which settled its conflict, and one that is replaced or left alone of its siblings.
 //! So **a node that has shown siblings keeps their values**, within a quota (`replica/quota.rs`). What a third write had
 //! replaced before a conflict is settled is looked for among the last values that were (`replaced.rs`), and is otherwise named
 //! by its GTID only. Whoever reads the ledger finds it in another entry of the record, in the log, or at another member.
@@ -228,13 +228,15 @@ pub(crate) struct Noted<'a> {
     pub(crate) meets_shape: bool,
     /// Whether that is not the write set's own.
     pub(crate) meets_shape_of_others: bool,
+    /// The value that it has left of several. Whatever replaces that will not know that it had siblings.
+    pub(crate) left_alone: Option<Sibling>,
     /// Whether another change of the write set takes the place of such a shape ([`settled_shapes`]).
     pub(crate) settles_shape: bool,
 }
 
 impl Noted<'_> {
     /// Notes what the ledger has of it. Says whether the record may have come into a conflict or out of one.
-    pub(crate) fn write(&self, notes: &mut LedgerNotes, keeps_lone_value: impl FnOnce() -> bool) -> bool {
+    pub(crate) fn write(&self, notes: &mut LedgerNotes, keeps_lone_value: impl FnMut() -> bool) -> bool {
         if self.change.keyspace == KeyspaceId::REVIEWS {
             self.note_reviewer(notes);
         }
@@ -244,7 +246,7 @@ impl Noted<'_> {
         let is_of_a_conflict = self.is_of_a_conflict();
         if is_of_a_conflict {
             self.note_settled(notes);
-            self.note_lone_value(notes, keeps_lone_value);
+            self.note_lone_values(notes, keeps_lone_value);
         }
         notes.replaced.count(self.write_set.hlc, self.outcome.dropped.len(), is_of_a_conflict);
         self.outcome.dropped.iter().for_each(|value| notes.replaced.remember(self.key, &self.change.field, value));
@@ -288,16 +290,17 @@ impl Noted<'_> {
         });
     }
 
-    /// Keeps a value that leaves a conflict without settling it: whoever was shown that may settle it yet. It has the stamp
-    /// of this write, since the ledger forgets the oldest first.
-    fn note_lone_value(&self, notes: &mut LedgerNotes, keeps: impl FnOnce() -> bool) {
+    /// Keeps values that leave a conflict without its being settled, replaced alone or left alone: whoever was shown it may
+    /// settle it yet. They have the stamp of this write, since the ledger forgets the oldest first.
+    fn note_lone_values(&self, notes: &mut LedgerNotes, mut keeps: impl FnMut() -> bool) {
         let Self { key, write_set, change, .. } = *self;
-        let [value] = self.outcome.dropped.as_slice() else { return };
         let was_contested = self.siblings_before() > 1 || self.meets_shape_of_others;
-        let is_lone = was_contested && !self.settles() && !is_element(key, &value.value);
-        if is_lone && keeps() && !seeded_bug("lone-value-unnoted") {
-            let (dot, hlc, path) = (value.dot, write_set.hlc, &change.field);
-            notes.settled.push(SettledField { key, dot, hlc, path, values: &[value.into()] });
+        let replaced_alone = self.outcome.dropped.first().filter(|_| was_contested && !self.settles());
+        for value in replaced_alone.into_iter().chain(&self.left_alone) {
+            if !is_element(key, &value.value) && keeps() && !seeded_bug("lone-value-unnoted") {
+                let (dot, hlc, path) = (value.dot, write_set.hlc, &change.field);
+                notes.settled.push(SettledField { key, dot, hlc, path, values: &[value.into()] });
+            }
         }
     }
 

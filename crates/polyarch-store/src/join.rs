@@ -453,7 +453,7 @@ impl Sides<'_> {
                 false => {
                     let joined = mine.join(self.applied, other, self.other_applied);
                     let late = mine.absorbed_by(other).chain(other.absorbed_by(mine));
-                    let left_out = late.chain(mine.siblings_left_out_of(&joined));
+                    let left_out = late.chain(mine.siblings_parted_in(&joined));
                     let kept = left_out.filter_map(|(path, value)| Settled::of_value(&key, path, value, self.hlc));
                     kept.for_each(|entry| writer.note(&entry));
                     joined

@@ -274,17 +274,20 @@ fn what_is_replaced_in_order_is_in_no_entry() {
 }
 
 #[test]
-fn a_value_that_is_replaced_alone_out_of_a_conflict_is_kept_for_whoever_was_shown_that() {
-    let mut site = Site::default();
-    (0..2).for_each(|_| site.write(0, 1, 0, true));
-    let shown: Vec<Dot> = site.log.iter().map(|(write_set, _)| write_set.dot).collect();
-    site.write(0, 1, 1, true);
-    assert_eq!(site.told().0, BTreeMap::new(), "nobody has settled anything");
-    // As after a restart.
-    site.table.notes = LedgerNotes::default();
-    site.write_over(0, 1, shown.clone(), true);
-    let values = shown.iter().map(|dot| (*dot, Bytes::from(dot.to_string()))).collect();
-    assert_eq!(site.told().0.into_values().collect::<Vec<_>>(), [values]);
+fn values_that_leave_a_conflict_one_by_one_are_kept_for_whoever_was_shown_it() {
+    // After a delete the other is alone when it is replaced.
+    for puts in [true, false] {
+        let mut site = Site::default();
+        (0..2).for_each(|_| site.write(0, 1, 0, true));
+        let shown: Vec<Dot> = site.log.iter().map(|(write_set, _)| write_set.dot).collect();
+        shown.iter().for_each(|dot| site.write_over(0, 1, vec![*dot], puts));
+        assert_eq!(site.told().0, BTreeMap::new(), "nobody has settled anything");
+        // As after a restart.
+        site.table.notes = LedgerNotes::default();
+        site.write_over(0, 1, shown.clone(), true);
+        let values = shown.iter().map(|dot| (*dot, Bytes::from(dot.to_string()))).collect();
+        assert_eq!(site.told().0.into_values().collect::<Vec<_>>(), [values]);
+    }
 }
 
 #[test]

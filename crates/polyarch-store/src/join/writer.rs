@@ -67,7 +67,7 @@ impl<'scope, 'env, S: StateStore> Writer<'scope, 'env, S> {
         }
     }
 
-    /// Takes an entry that neither side has, of a value that the join leaves out.
+    /// Takes an entry that neither side has, of a value that came late or that the join parts from its siblings.
     pub(super) fn note(&mut self, entry: &Settled) {
         self.settled.insert_entry(entry);
     }
