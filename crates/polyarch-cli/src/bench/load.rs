@@ -175,6 +175,7 @@ impl<'a> Clients<'a> {
                 let worker = Worker {
                     run: run.clone(),
                     client: self.connections[at].clone(),
+                    rival: self.connections[(at + 1) % self.connections.len()].clone(),
                     latencies: latencies[at].clone(),
                     workload: self.point.workload,
                     draw: self.draw((client * pipeline + slot) as u64),
@@ -230,6 +231,8 @@ impl Run {
 struct Worker {
     run: Arc<Run>,
     client: Client,
+    /// At the next node, where all are asked.
+    rival: Client,
     latencies: Arc<Mutex<Histogram<u64>>>,
     workload: Workload,
     draw: Draw,
@@ -254,6 +257,7 @@ impl Worker {
             Workload::Get => self.get().await,
             Workload::Mixed if self.draw.coin() => self.get().await,
             Workload::Put | Workload::Hot | Workload::Mixed => self.put().await,
+            Workload::Pair => self.put_pair().await,
             Workload::Batch => self.put_batch().await,
             Workload::Mv => self.replace().await,
         }
@@ -270,6 +274,12 @@ impl Worker {
     async fn put(&mut self) -> Result<u64, Failure> {
         self.client.put(KEYSPACE, self.draw.key(), self.draw.value()).await?;
         Ok(1)
+    }
+
+    async fn put_pair(&mut self) -> Result<u64, Failure> {
+        let (key, value, other) = (self.draw.key(), self.draw.value(), self.draw.value());
+        tokio::try_join!(self.client.put(KEYSPACE, &key, value), self.rival.put(KEYSPACE, &key, other))?;
+        Ok(2)
     }
 
     async fn put_batch(&mut self) -> Result<u64, Failure> {

@@ -65,7 +65,7 @@ pub(crate) struct Bench {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Put, get, mixed, batch, hot or mv, by many clients: rate, latency, CPU, bytes, syncs, memory
+    /// Put, get, mixed, batch, hot, pair or mv, by many clients: rate, latency, CPU, bytes, syncs, memory
     Load {
         #[command(flatten)]
         point: Point,

@@ -69,8 +69,9 @@ pub(super) struct Point {
     /// Connections that the clients share [default: one for every 16 clients]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=256))]
     pub(super) connections: Option<u32>,
-    /// The node that is asked: the first, or each client another one; for `hot` all unless told otherwise
-    #[arg(long, value_enum, default_value_if("workload", "hot", "all"), default_value = "one")]
+    /// The node that is asked: the first, or each client another one; for `hot` and `pair` all unless told otherwise
+    #[arg(long, value_enum, default_value = "one")]
+    #[arg(default_value_ifs([("workload", "hot", "all"), ("workload", "pair", "all")]))]
     pub(super) at: Placement,
     /// End after so many requests, or an hour
     #[arg(long, value_name = "N", conflicts_with_all = ["seconds", "sustained"])]
@@ -95,6 +96,8 @@ pub(super) enum Workload {
     Batch,
     /// Put one of 100 keys that all clients write at the same time, each at another node
     Hot,
+    /// Put one of many keys at two nodes at the same time; both count
+    Pair,
     /// Get a key that keeps concurrent values, and put one in the place of what was shown
     Mv,
 }
@@ -268,7 +271,7 @@ impl Workload {
     pub(super) fn keyspace(self) -> &'static str {
         match self {
             Self::Mv => MV_KEYSPACE,
-            Self::Put | Self::Get | Self::Mixed | Self::Batch | Self::Hot => KEYSPACE,
+            Self::Put | Self::Get | Self::Mixed | Self::Batch | Self::Hot | Self::Pair => KEYSPACE,
         }
     }
 
@@ -276,6 +279,7 @@ impl Workload {
     pub(super) fn operations(self) -> u64 {
         match self {
             Self::Batch => BATCH_KEYS,
+            Self::Pair => 2,
             Self::Put | Self::Get | Self::Mixed | Self::Hot | Self::Mv => 1,
         }
     }
