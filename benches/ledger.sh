@@ -25,6 +25,8 @@ Loads [default: all]:
   mv-48         48 clients read 10 keys and replace what they were shown
   spread-192    192 clients put 50 keys
   spread-768    48 clients with 16 requests each put 200 keys: the cheapest writes
+  pair-96       48 clients put each of 100,000 keys at two nodes at once
+  pair-768      the same, with 8 requests each: the cheapest writes whose conflicts share nothing
 
 Builds a polyarch that can leave the ledger out, in a target directory of its own, since nobody is to
 run it for anything else. Needs the Debian packages jq and procps. Nothing else should run meanwhile. All data is
@@ -49,6 +51,8 @@ declare -A loads=(
     [mv-48]='mv --clients 48 --keys 10 --at all'
     [spread-192]='hot --clients 192 --keys 50'
     [spread-768]='hot --clients 48 --pipeline 16 --keys 200'
+    [pair-96]='pair --clients 48'
+    [pair-768]='pair --clients 48 --pipeline 8'
 )
 while [ $# -gt 0 ]; do
     case $1 in
@@ -69,7 +73,7 @@ while [ $# -gt 0 ]; do
     esac
     shift
 done
-[ ${#chosen[@]} -gt 0 ] || chosen=(none hot-3 hot-16 hot-48 mv-48 spread-192 spread-768)
+[ ${#chosen[@]} -gt 0 ] || chosen=(none hot-3 hot-16 hot-48 mv-48 spread-192 spread-768 pair-96 pair-768)
 hash jq pkill 2> /dev/null || fail 'apt-get install jq procps'
 
 target=target/without-ledger

@@ -28,7 +28,7 @@ use polyarch_store::state::DiskState;
 use polyarch_store::{CheckpointDone, CheckpointError, DiskStore, JoinError, Salvage};
 use polyarch_transport::CloseCode;
 use tokio::sync::{OwnedSemaphorePermit, mpsc as tokio_mpsc, oneshot, watch};
-use tracing::{error, info, warn};
+use tracing::{debug, error, info, warn};
 
 use crate::answers::{Answer, Outbox};
 use crate::buckets::keys_of;
@@ -576,8 +576,11 @@ impl Driver {
         match result {
             Ok(done) => {
                 let summary = self.replica.storage_mut().finish_checkpoint(done);
-                self.checkpoints += 1;
                 self.checkpoint_after = None;
+                if summary.is_spill {
+                    return debug!(records = summary.records, "the conflict ledger was spilled");
+                }
+                self.checkpoints += 1;
                 info!(position = %summary.position, records = summary.records, "checkpoint");
             }
             Err(error) => {

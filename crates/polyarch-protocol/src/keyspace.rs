@@ -34,7 +34,8 @@ impl KeyspaceId {
     /// Of the conflict ledger: conflicts that were settled.
     pub const SETTLED: Self = Self::of_the_ledger(0xffff);
 
-    pub(crate) const BYTES: usize = 18;
+    /// What it takes at the beginning of a [`RecordKey`].
+    pub const BYTES: usize = 18;
 
     const fn of_the_ledger(index: u16) -> Self {
         Self { dot: Dot::new(Origin::new(u32::MAX, u32::MAX), u64::MAX), index }
@@ -175,6 +176,7 @@ impl RecordKey {
     }
 
     /// All bytes, in sort order.
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         match &self.0 {
             KeyBytes::Short { len, bytes } => &bytes[..usize::from(*len)],

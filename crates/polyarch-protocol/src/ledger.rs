@@ -203,13 +203,29 @@ pub fn open_key(key: &RecordKey) -> RecordKey {
 /// What the ledger has there: of the values that are in conflict the latest, without the value itself. `None` when there
 /// are none.
 pub fn open_entry(key: &RecordKey, record: &Record) -> Option<Record> {
-    if !key.keyspace().is_of_clients() {
-        return None;
+    key.keyspace().is_of_clients().then(|| OpenEntry::of(record))?.map(OpenEntry::to_record)
+}
+
+/// An [`open_entry`], before it is a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OpenEntry {
+    dot: Dot,
+    hlc: Hlc,
+}
+
+impl OpenEntry {
+    /// Of a record in a keyspace of clients.
+    pub fn of(record: &Record) -> Option<Self> {
+        let latest = record.contested().flat_map(Field::siblings).max_by_key(|sibling| (sibling.hlc, sibling.dot))?;
+        Some(Self { dot: latest.dot, hlc: latest.hlc })
     }
-    let latest = record.contested().flat_map(Field::siblings).max_by_key(|sibling| (sibling.hlc, sibling.dot))?;
-    let mut entry = Record::default();
-    entry.add_siblings(&FieldPath::opaque(), [Sibling { value: Bytes::new(), ..*latest }]);
-    Some(entry)
+
+    /// As it is read and stored.
+    pub fn to_record(self) -> Record {
+        let mut entry = Record::default();
+        entry.add_siblings(&FieldPath::opaque(), [Sibling { dot: self.dot, hlc: self.hlc, value: Bytes::new() }]);
+        entry
+    }
 }
 
 /// Elements of sets have no values, and are in no conflict. They are known by their form: a change is applied also where the

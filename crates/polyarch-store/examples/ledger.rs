@@ -24,7 +24,7 @@ const WRITES: u64 = 400_000;
 const ROUNDS: usize = 5;
 /// Writes in a millisecond, as far as the stamps say.
 const WRITES_PER_MS: u64 = 20;
-/// Conflicts of the ledger that is read from.
+/// Entries of the ledger that is read from.
 const ENTRIES: u32 = 1_000_000;
 
 /// Seconds of processor time of this process so far.
@@ -119,10 +119,15 @@ fn main() {
     compared("a write in no conflict", Node::in_turn);
     compared("one of two in conflict, 10,000 keys", |node| node.at_once(2, 10_000));
     compared("one of five in conflict, 10 keys", |node| node.at_once(5, 10));
+    // Of many keys none fills a page, so that each SSTable is read.
+    [1_000, 100_000].into_iter().for_each(time_newest_pages);
+}
+
+fn time_newest_pages(keys: u32) {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Node::open(dir.path(), true);
-    for number in 0..ENTRIES {
-        let key = key(number % 1_000);
+    for number in 0..keys + ENTRIES / 2 {
+        let key = key(number % keys);
         let held = node.held(&key);
         (0..2).for_each(|writer| node.write(writer, &key, held.clone()));
     }
@@ -132,9 +137,10 @@ fn main() {
     for number in 0..1_000 {
         let start = Instant::now();
         let range = ScanRange::prefix(KeyspaceId::SETTLED, &LedgerScope::Key(key(number)).settled_prefix());
-        assert_eq!(reader.scan(&range, 50).unwrap().len(), 50);
+        assert_eq!(reader.scan(&range, 50).unwrap().len(), (ENTRIES / keys).min(50) as usize);
         times.push(start.elapsed().as_secs_f64() * 1e3);
     }
-    let slowest = times.into_iter().fold(0.0, f64::max);
-    println!("the newest 50 of a key, of {} conflicts: {slowest:.2} ms at most", 2 * ENTRIES);
+    times.sort_by(f64::total_cmp);
+    let (median, slowest) = (times[times.len() / 2], times[times.len() - 1]);
+    println!("the newest 50 of one of {keys} keys, of {ENTRIES} entries: {median:.2} ms, at most {slowest:.2} ms");
 }

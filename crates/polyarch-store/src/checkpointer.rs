@@ -15,9 +15,14 @@
 //! records with absorb entries.
 //!
 //! Now and then it also takes the oldest out of the conflict ledger (`forgetting.rs`).
+//!
+//! Where many writes are in conflict the ledger would fill the memtable long before the records do, and have them written
+//! again and again. So its settled entries are *spilled*: a checkpoint of them alone, which leaves the position where it is
+//! and notes in [`Checkpoint::spilled`] how far they go.
 
 use std::collections::BTreeSet;
 use std::io;
+use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 
@@ -25,18 +30,23 @@ use polyarch_crdt::{AppliedSet, Record, seeded_bug};
 use polyarch_protocol::{Frontier, LogPosition, RecordKey};
 
 use crate::files::{Files, is_full};
-use crate::forgetting::{Forgetting, Forgotten, LedgerBounds, LedgerWatch};
+use crate::forgetting::{Extent, Forgetting, Forgotten, LedgerBounds, LedgerWatch};
 use crate::marks::{CHECKPOINT, write_mark};
 use crate::memtable::{Generation, newest_first};
 use crate::pins::Pins;
 use crate::published::Published;
+use crate::settled::SortedRuns;
 use crate::state::{BatchEntry, BatchRecord, Checkpoint, Provenance, StateError, StateStore, panic_message};
+
+/// The journal is spilled when it has so many bytes. A reader of the ledger looks through all of it, and into each SSTable,
+/// of which a smaller one would make more.
+const SPILL_BYTES_MIN: usize = 16 << 20;
 
 /// When a checkpoint is due.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckpointConfig {
     /// Bytes of published records that are not in the state. Default 64 MiB; about twice that is
-    /// held in memory while a checkpoint runs.
+    /// held in memory while a checkpoint runs. The conflict ledger may take half as much besides.
     pub memtable_bytes_max: usize,
     /// How many times `memtable_bytes_max` those records may take at all, while a checkpoint runs
     /// or fails. Then writers wait for it ([`Store::is_memtable_full`](crate::Store::is_memtable_full)),
@@ -114,6 +124,8 @@ pub(crate) struct Checkpointer<S> {
     retry_at_log_bytes: u64,
     // From the first review on.
     ledger: Option<LedgerWatch>,
+    // Where the last spill wrote its runs, some MiB, for the next. A checkpoint frees it.
+    runs_memory: Vec<u8>,
 }
 
 /// Which state a checkpoint is written to.
@@ -128,6 +140,8 @@ pub(crate) enum Purpose<F> {
 
 struct Frozen {
     generation: Arc<Generation>,
+    /// Whether it has the settled entries alone.
+    is_spill: bool,
     position: LogPosition,
     frontier: Frontier,
     // Alive as long as the job or its result is.
@@ -139,6 +153,7 @@ impl<S: StateStore> Checkpointer<S> {
     pub(crate) fn new(config: CheckpointConfig, published: Arc<Published<S>>, held: Checkpoint) -> Self {
         Self {
             ledger: None,
+            runs_memory: Vec::new(),
             config,
             published,
             last: Arc::new(held),
@@ -166,7 +181,10 @@ impl<S: StateStore> Checkpointer<S> {
 
     /// Whether one should begin.
     pub(crate) fn is_due(&self) -> bool {
-        let much_in_memory = self.published.memtable.active_bytes() >= self.config.memtable_bytes_max;
+        let (bytes_max, (bytes, ledger_bytes)) =
+            (self.config.memtable_bytes_max, self.published.memtable.active_bytes_parted());
+        // Else conflicts would have the records written sooner and more often, which costs more than all else of the ledger.
+        let much_in_memory = bytes + ledger_bytes.saturating_sub(bytes_max / 2) >= bytes_max;
         let much_in_log = self.log_bytes >= self.config.log_bytes_max;
         let much_in_ledger = self.ledger.as_ref().is_some_and(LedgerWatch::is_due);
         let may_begin = self.log_bytes >= self.retry_at_log_bytes;
@@ -197,21 +215,34 @@ impl<S: StateStore> Checkpointer<S> {
         frontier: &Frontier,
         position: LogPosition,
     ) -> Option<CheckpointJob<F, S>> {
-        let running = Arc::new(());
-        match &mut self.frozen {
-            Some(frozen) if frozen.running.strong_count() > 0 => return None,
-            Some(frozen) => frozen.running = Arc::downgrade(&running),
-            None => {
-                self.log_bytes = 0;
-                self.frozen = Some(Frozen {
-                    generation: self.published.memtable.freeze(),
-                    position,
-                    frontier: frontier.clone(),
-                    running: Arc::downgrade(&running),
-                });
-            }
+        if self.frozen.is_none() {
+            self.log_bytes = 0;
+            let (generation, frontier) = (self.published.memtable.freeze(), frontier.clone());
+            self.frozen = Some(Frozen { generation, is_spill: false, position, frontier, running: Weak::new() });
         }
-        let frozen = self.frozen.as_ref()?;
+        self.job(purpose)
+    }
+
+    /// Begins a spill if one is due. `frontier` is that of what is published.
+    pub(crate) fn begin_spill<F: Files>(
+        &mut self,
+        purpose: impl FnOnce() -> Purpose<F>,
+        frontier: &Frontier,
+    ) -> Option<CheckpointJob<F, S>> {
+        if self.frozen.is_some() || self.published.memtable.active_settled_bytes() < SPILL_BYTES_MIN {
+            return None;
+        }
+        let (generation, frontier) = (self.published.memtable.freeze_settled(), frontier.clone());
+        let position = self.last.position;
+        self.frozen = Some(Frozen { generation, is_spill: true, position, frontier, running: Weak::new() });
+        self.job(purpose())
+    }
+
+    /// For what is frozen, unless one is at it.
+    fn job<F: Files>(&mut self, purpose: Purpose<F>) -> Option<CheckpointJob<F, S>> {
+        let (frozen, running) =
+            (self.frozen.as_mut().filter(|frozen| frozen.running.strong_count() == 0)?, Arc::new(()));
+        frozen.running = Arc::downgrade(&running);
         self.retry_at_log_bytes = self.log_bytes + self.config.retry_log_bytes;
         let previous = Arc::clone(&self.last);
         let checkpointed = previous.frontier.heads.applied();
@@ -226,11 +257,13 @@ impl<S: StateStore> Checkpointer<S> {
             purpose,
             state: self.published.memtable.state(),
             generation: Arc::clone(&frozen.generation),
+            is_spill: frozen.is_spill,
             position: frozen.position,
             frontier: frozen.frontier.clone(),
             previous,
             void,
             forgetting,
+            runs_memory: mem::take(&mut self.runs_memory),
             running,
         })
     }
@@ -246,14 +279,17 @@ impl<S: StateStore> Checkpointer<S> {
 
     /// Takes the result of a job.
     pub(crate) fn finish(&mut self, done: CheckpointDone) -> CheckpointSummary {
-        let frozen = self.frozen.take().filter(|frozen| frozen.position == done.checkpoint.position);
+        let frozen = self.frozen.take().filter(|frozen| frozen.running.ptr_eq(&Arc::downgrade(&done.running)));
         let frozen = frozen.expect("a checkpoint is finished by the store that began it");
         self.published.memtable.drop_frozen();
         if let Some(ledger) = &mut self.ledger {
-            ledger.finish(frozen.generation.settled().extent(), done.forgotten);
+            ledger.finish(done.settled, done.forgotten);
         }
         self.retry_at_log_bytes = 0;
-        self.before_last = Some(self.last.position);
+        match frozen.is_spill {
+            true => self.runs_memory = done.runs_memory,
+            false => self.before_last = Some(self.last.position),
+        }
         self.last = Arc::new(done.checkpoint);
         done.summary
     }
@@ -267,12 +303,14 @@ pub struct CheckpointJob<F, S> {
     purpose: Purpose<F>,
     state: Arc<S>,
     generation: Arc<Generation>,
+    is_spill: bool,
     position: LogPosition,
     frontier: Frontier,
     previous: Arc<Checkpoint>,
     /// Absorb entries of these dots go.
     void: AppliedSet,
     forgetting: Option<Forgetting>,
+    runs_memory: Vec<u8>,
     running: Arc<()>,
 }
 
@@ -281,9 +319,12 @@ pub struct CheckpointJob<F, S> {
 pub struct CheckpointDone {
     checkpoint: Checkpoint,
     summary: CheckpointSummary,
+    /// What it added to the ledger.
+    settled: Extent,
     forgotten: Option<Forgotten>,
+    runs_memory: Vec<u8>,
     // Until the store has it back no other may begin.
-    _running: Arc<()>,
+    running: Arc<()>,
 }
 
 /// What a checkpoint did.
@@ -291,12 +332,14 @@ pub struct CheckpointDone {
 pub struct CheckpointSummary {
     /// The state holds all of the log up to here.
     pub position: LogPosition,
-    /// Records written, and keys removed. A run of the ledger is one.
+    /// Records written, and keys removed. A run or a block of the ledger is one.
     pub records: usize,
     /// How many of those were written only to remove void absorb entries.
     pub cleaned: usize,
     /// Records that still hold absorb entries.
     pub absorbing: usize,
+    /// Whether it was of the ledger's settled entries alone, and left the position where it was.
+    pub is_spill: bool,
 }
 
 impl<F: Files, S: StateStore> CheckpointJob<F, S> {
@@ -311,29 +354,53 @@ impl<F: Files, S: StateStore> CheckpointJob<F, S> {
             .unwrap_or_else(|panic| Err(CheckpointError::Abandoned(panic_message(&*panic))))
     }
 
-    fn write(self) -> Result<CheckpointDone, CheckpointError> {
+    fn write(mut self) -> Result<CheckpointDone, CheckpointError> {
         // The log is written meanwhile.
         let spare_bytes = self.check_room()? / 2;
-        let forget = |forgetting: Forgetting| forgetting.run(&*self.state, &self.generation, spare_bytes);
-        let forgotten = self.forgetting.map(forget).transpose()?;
-        let Batch { entries, absorbing, cleaned } =
-            Batch::of(&self.generation, &self.previous, &*self.state, &self.void)?
-                .with_settled(&self.generation, forgotten.as_ref().unwrap_or(&Forgotten::default()));
-        let summary =
-            CheckpointSummary { position: self.position, records: entries.len(), cleaned, absorbing: absorbing.len() };
-        let (mark_in, provenance) = match self.purpose {
-            Purpose::Current(data, _) => (Some(data), Provenance::Log),
-            Purpose::Join(provenance) => (None, provenance),
+        let mut runs = SortedRuns::of(self.generation.settled(), mem::take(&mut self.runs_memory));
+        let forget = |forgetting: &Forgetting| forgetting.run(&*self.state, &runs, spare_bytes);
+        let forgotten = self.forgetting.as_ref().map(forget).transpose()?;
+        runs.keep_since(forgotten.as_ref().map_or(0, Forgotten::kept_since_ms));
+        let settled = self.generation.settled().extent().with_bytes(runs.weights().map(|(_, bytes)| bytes).sum());
+        let batch = match self.is_spill {
+            true => Batch::after(&self.previous),
+            false => Batch::of(&self.generation, &self.previous, &*self.state, &self.void)?,
         };
-        let checkpoint = Checkpoint { position: self.position, frontier: self.frontier, absorbing, provenance };
+        let Batch { entries, absorbing, cleaned } = batch.with_settled(&runs, forgotten.as_ref());
+        let (checkpoint, is_spill) = (self.metadata(absorbing), self.is_spill);
+        let (position, absorbing) = (checkpoint.position, checkpoint.absorbing.len());
+        let summary = CheckpointSummary { position, records: entries.len(), cleaned, absorbing, is_spill };
         self.state.apply_sorted(entries, &checkpoint)?;
         if !seeded_bug("mark-without-flush") {
             self.state.flush()?;
         }
-        if let Some(data) = mark_in {
-            write_mark(&data, self.position).map_err(CheckpointError::Mark)?;
+        if let (Purpose::Current(data, _), false) = (&self.purpose, is_spill) {
+            write_mark(data, position).map_err(CheckpointError::Mark)?;
         }
-        Ok(CheckpointDone { checkpoint, summary, forgotten, _running: self.running })
+        Ok(CheckpointDone {
+            checkpoint,
+            summary,
+            settled,
+            forgotten,
+            runs_memory: runs.into_memory(),
+            running: self.running,
+        })
+    }
+
+    /// What the state is to say of itself afterwards.
+    fn metadata(&self, absorbing: BTreeSet<RecordKey>) -> Checkpoint {
+        let (applied, previous) = (self.frontier.heads.applied(), &*self.previous);
+        if self.is_spill {
+            return Checkpoint { spilled: applied.clone(), ..previous.clone() };
+        }
+        let provenance = match &self.purpose {
+            Purpose::Current(..) => Provenance::Log,
+            Purpose::Join(provenance) => provenance.clone(),
+        };
+        // A checkpoint during replay may lie before the end of what was spilled.
+        let spilled =
+            if applied.includes_all(&previous.spilled) { AppliedSet::new() } else { previous.spilled.clone() };
+        Checkpoint { position: self.position, frontier: self.frontier.clone(), absorbing, provenance, spilled }
     }
 
     /// A state that meets a full disk may be of no more use until the node is restarted, and then not
@@ -356,6 +423,11 @@ struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
+    /// Without any records.
+    fn after(previous: &Checkpoint) -> Self {
+        Self { entries: Vec::new(), absorbing: previous.absorbing.clone(), cleaned: 0 }
+    }
+
     /// The records of a generation, and those of `state` that have `void` absorb entries; without those entries.
     fn of(
         generation: &'a Generation,
@@ -363,8 +435,7 @@ impl<'a> Batch<'a> {
         state: &impl StateStore,
         void: &AppliedSet,
     ) -> Result<Self, StateError> {
-        let entries = Vec::with_capacity(generation.batch_len());
-        let mut batch = Self { entries, absorbing: previous.absorbing.clone(), cleaned: 0 };
+        let mut batch = Self { entries: Vec::with_capacity(generation.batch_len()), ..Self::after(previous) };
         for (key, record) in generation.records() {
             match record {
                 Some(BatchRecord::Decoded(record)) => batch.add(key, without_void_absorb(record, void)),
@@ -382,9 +453,10 @@ impl<'a> Batch<'a> {
     }
 
     /// With what the ledger gains and loses of settled conflicts. They lie behind all records, and have nothing to absorb.
-    fn with_settled(mut self, generation: &'a Generation, forgotten: &Forgotten) -> Self {
-        let kept = generation.settled().batch().filter(|(key, _)| !forgotten.includes(key));
-        self.entries.extend(newest_first(kept, forgotten.removed.iter().map(|key| (key.clone(), None))));
+    fn with_settled(mut self, runs: &SortedRuns, forgotten: Option<&Forgotten>) -> Self {
+        let removed = forgotten.into_iter().flat_map(|forgotten| &forgotten.removed).map(|key| (key.clone(), None));
+        let added: Vec<BatchEntry<'a>> = runs.packed();
+        self.entries.extend(newest_first(added.into_iter(), removed));
         self
     }
 

@@ -1,7 +1,7 @@
 //! What of the conflict ledger may go: the oldest of what is too much, and what is too old.
 //!
-//! Checkpoints do it. One *weighs* what is settled, run by run and without reading their entries, and so finds the
-//! time before which all is to go. Then it *sweeps*: it removes those runs with its batch, as far as memory and disk have
+//! Checkpoints do it. One *weighs* what is settled, by runs and blocks, without reading their entries, and so finds the
+//! time before which all is to go. Then it *sweeps*: it removes those with its batch, as far as memory and disk have
 //! room for that, and the next goes on from there. What is open is in the records, and stays. (Rejected: a task that reads
 //! all entries and has the writing thread remove each. That decodes each twice, and holds writes up.)
 
@@ -13,8 +13,7 @@ use std::time::Duration;
 use polyarch_protocol::RecordKey;
 use tracing::{info, warn};
 
-use crate::memtable::Generation;
-use crate::settled::RunKey;
+use crate::settled::{SortedRuns, newest_under};
 use crate::state::{ScanRange, StateError, StateStore};
 
 /// Bytes of keys that one checkpoint removes at most, for they are in its memory.
@@ -26,7 +25,7 @@ const SLACK_PARTS: u64 = 16;
 /// Times that are told apart when the ledger is weighed.
 const TIMES_MAX: usize = 1 << 16;
 
-/// How much of the ledger is kept.
+/// How much of the ledger is kept. What lies together in a run or a block goes when the newest of it does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LedgerBounds {
     /// An entry goes once so many bytes of others were settled after it.
@@ -145,9 +144,9 @@ impl LedgerWatch {
         self.unfinished.clone().map(Forgetting::GoOn).or(weigh)
     }
 
-    /// Takes note of a checkpoint of `frozen` that was written.
-    pub(crate) fn finish(&mut self, frozen: Extent, forgotten: Option<Forgotten>) {
-        self.added = self.added.united(frozen);
+    /// Takes note of a checkpoint, and of what it has written.
+    pub(crate) fn finish(&mut self, written: Extent, forgotten: Option<Forgotten>) {
+        self.added = self.added.united(written);
         let Some(forgotten) = forgotten else { return };
         forgotten.tell();
         if forgotten.kept.is_some() {
@@ -179,18 +178,18 @@ pub(crate) enum Forgetting {
 }
 
 impl Forgetting {
-    /// Finds what goes, of a state and of the generation that is written to it. `spare_bytes`: what the disk has for it.
+    /// Finds what goes, of a state and of the runs that are written to it. `spare_bytes`: what the disk has for it.
     pub(crate) fn run(
         &self,
         state: &impl StateStore,
-        generation: &Generation,
+        runs: &SortedRuns,
         spare_bytes: u64,
     ) -> Result<Forgotten, StateError> {
         let (bounds, now_ms) = match self {
             Self::Weigh { bounds, now_ms } => (bounds, *now_ms),
             Self::GoOn(sweep) => return sweep.run(state, spare_bytes),
         };
-        let Weights { mut bytes_at_ms, heaviest_bytes, .. } = Weights::of(state, generation)?;
+        let Weights { mut bytes_at_ms, heaviest_bytes, .. } = Weights::of(state, runs)?;
         let ledger_bytes = bytes_at_ms.values().sum();
         let before_ms = bounds.kept_since_ms(&bytes_at_ms, now_ms).unwrap_or_default();
         let kept = bytes_at_ms.split_off(&before_ms).into_iter();
@@ -218,9 +217,9 @@ impl Weights {
         Self { bytes_at_ms: BTreeMap::new(), step_ms: 1, heaviest_bytes: 0 }
     }
 
-    fn of(state: &impl StateStore, generation: &Generation) -> Result<Self, StateError> {
+    fn of(state: &impl StateStore, runs: &SortedRuns) -> Result<Self, StateError> {
         let mut weights = Self::new();
-        generation.settled().weigh(|at_ms, bytes| weights.add(at_ms, bytes as u64));
+        runs.weights().for_each(|(at_ms, bytes)| weights.add(at_ms, bytes as u64));
         state.weigh(&ScanRange::settled(), &mut |key, bytes| {
             weights.add(settled_at_ms(&key), bytes as u64);
             ControlFlow::Continue(())
@@ -247,7 +246,7 @@ impl Weights {
 pub(crate) struct Sweep {
     before_ms: u64,
     range: ScanRange,
-    /// What the ledger weighed, and the heaviest of its runs.
+    /// What the ledger weighed, and the heaviest of its runs and blocks.
     ledger_bytes: u64,
     heaviest_bytes: u64,
 }
@@ -259,7 +258,7 @@ impl Sweep {
         let two_leaves_bytes = 2 * state.leaf_len() as u64 * self.heaviest_bytes;
         let (mut written_bytes, mut passed_bytes, mut key_bytes) = (two_leaves_bytes, 0, 0);
         state.weigh(&self.range, &mut |key, bytes| {
-            if !forgotten.includes(&key) {
+            if settled_at_ms(&key) >= self.before_ms {
                 passed_bytes += bytes as u64;
                 return ControlFlow::Continue(());
             }
@@ -302,15 +301,15 @@ impl Forgotten {
         self.unfinished.is_some() && self.removed.is_empty()
     }
 
-    /// Whether a run goes.
-    pub(crate) fn includes(&self, key: &RecordKey) -> bool {
-        self.before_ms.is_some_and(|before_ms| settled_at_ms(key) < before_ms)
+    /// What was settled since then stays, in milliseconds since 1970.
+    pub(crate) fn kept_since_ms(&self) -> u64 {
+        self.before_ms.unwrap_or_default()
     }
 }
 
-/// When the newest entry of a run was settled, in milliseconds since 1970. What is no run is the oldest.
+/// When the newest entry of a run or a block was settled, in milliseconds since 1970. What is neither is the oldest.
 fn settled_at_ms(key: &RecordKey) -> u64 {
-    RunKey::read(key).map_or(0, |run| run.span.newest.millis())
+    newest_under(key).map_or(0, |newest| newest.millis())
 }
 
 #[cfg(test)]

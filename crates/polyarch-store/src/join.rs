@@ -248,7 +248,7 @@ impl<F: Files, S: StateStore> JoinJob<F, S> {
 
         let position = pin.position();
         let provenance = Provenance::Joining;
-        let held = Checkpoint { position, frontier: frontier.clone(), absorbing, provenance };
+        let held = Checkpoint { position, frontier: frontier.clone(), absorbing, provenance, ..Checkpoint::default() };
         let mut replay = Replay::new(state, checkpoint, held);
         told.phase(JoinPhase::SnapshotLog)?;
         if !leaves_out_log {

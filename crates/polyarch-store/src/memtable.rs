@@ -4,7 +4,7 @@
 //! state and drops it, while a new one fills. A key is looked up in the active generation, then in
 //! the frozen one, and only then in the state, which has whatever was dropped here. A reader gets
 //! a record that nobody changes, so it holds no lock while it works on one. `arena.rs` holds the records, and
-//! `table.rs` finds them. The ledger's entries of settled conflicts lie beside them, in runs (`settled/`).
+//! `table.rs` finds them. The ledger's entries of settled conflicts lie beside them, in a journal (`settled/`).
 //!
 //! The state below lies behind the same lock, for when a snapshot is joined all three change places
 //! with another state at one moment. A look-up that goes on to the state takes the one of that moment.
@@ -16,20 +16,18 @@ use std::iter::Peekable;
 use std::sync::Arc;
 use std::{iter, mem};
 
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::RwLock;
 use polyarch_crdt::Record;
 use polyarch_protocol::{KeyspaceId, RecordKey, SettledFields};
 
 use crate::forgetting::Extent;
-use crate::settled::{Run, RunKey, Runs};
+use crate::settled::Journal;
 use crate::state::{BatchEntry, BatchRecord, ScanRange};
 use arena::{Copies, Stored};
 use table::{Order, Table};
 
 /// Keys that a scan copies at a time, to put them in order: whoever writes waits meanwhile.
 const KEYS_NOTED_MAX: usize = 4_096;
-/// Records whose open entries are put off at most: all wait while they are made.
-const CONTESTED_MAX: usize = 1_024;
 
 /// Records by key, in order; an empty one stands for a key that the state may still have.
 pub type Entry = (RecordKey, Arc<Record>);
@@ -76,16 +74,13 @@ impl<S> Generations<S> {
         let records = self.iter().zip(&keys).map(|(generation, keys)| {
             range.of(keys).filter_map(|key| Some((key.clone(), generation.records.get(key)?)))
         });
-        Copies::of(up_to(newest_of_two(records), limit, |(_, record)| record.is_empty()))
+        Copies::of(up_to(newest_of_two(records), limit, |(_, record)| record.may_be_empty()))
     }
 
-    /// Runs among which the first `limit` settled entries of `range` are.
-    fn settled(&self, range: &ScanRange, limit: usize) -> Vec<(RunKey, Run)> {
-        let mut copies = Vec::new();
-        if range.reaches_into(KeyspaceId::SETTLED) {
-            self.iter().for_each(|generation| generation.settled.copy(range, limit, &mut copies));
-        }
-        copies
+    /// The journals, unless `range` has no settled entries.
+    fn settled(&self, range: &ScanRange) -> Vec<Journal> {
+        let generations = self.iter().filter(|_| range.reaches_into(KeyspaceId::SETTLED));
+        generations.map(|generation| generation.settled.clone()).collect()
     }
 }
 
@@ -102,7 +97,7 @@ pub enum Found<S> {
 pub struct Generation {
     // All but settled entries.
     records: Table,
-    settled: Runs,
+    settled: Journal,
 }
 
 /// The memtable's part of a scan.
@@ -110,7 +105,7 @@ pub struct MemtablePage<S> {
     /// Records in order of keys, empty ones included.
     pub records: Vec<Entry>,
     /// Where the ledger's settled entries are, which come behind them.
-    pub(crate) settled: Vec<(RunKey, Run)>,
+    pub(crate) settled: Vec<Journal>,
     /// The state below, at that moment.
     pub state: Arc<S>,
     /// How often the memtable had been frozen when they were read.
@@ -127,7 +122,7 @@ impl<S> Memtable<S> {
     /// The newest published record, or the state that may have it. Not for settled entries, of which both may have parts:
     /// [`StateReader::get`](crate::StateReader::get) unites them.
     pub fn get(&self, key: &RecordKey) -> Found<S> {
-        let generations = self.read(|| key.keyspace() == KeyspaceId::OPEN);
+        let generations = self.generations.read();
         let found = generations.iter().find_map(|generation| generation.records.get(key)).map(Stored::to_record);
         found.map_or_else(|| Found::InState(Arc::clone(&generations.state)), Found::Record)
     }
@@ -152,30 +147,18 @@ impl<S> Memtable<S> {
         state
     }
 
-    /// Records of `range` up to the `limit`-th that is not empty, as they were at one moment.
+    /// Records of `range`, at least up to the `limit`-th that is not empty, as they were at one moment.
     pub fn page(&self, range: &ScanRange, limit: usize) -> MemtablePage<S> {
         if Order::is_put_off(range) {
             self.put_in_order();
         }
-        let generations = self.read(|| range.reaches_into(KeyspaceId::OPEN));
+        let generations = self.generations.read();
         let (state, freezes) = (Arc::clone(&generations.state), generations.freezes);
         let copies = generations.records(range, limit);
         // They lie behind all others.
-        let settled = generations.settled(range, limit - copies.filled_len());
+        let settled = if copies.filled_len() < limit { generations.settled(range) } else { Vec::new() };
         drop(generations);
         MemtablePage { records: copies.decoded(), settled, state, freezes }
-    }
-
-    /// For a reader. One that wants open entries makes those that were put off.
-    fn read(&self, wants_open_entries: impl FnOnce() -> bool) -> RwLockReadGuard<'_, Generations<S>> {
-        let generations = self.generations.read();
-        if generations.active.records.contested_len() == 0 || !wants_open_entries() {
-            return generations;
-        }
-        drop(generations);
-        let mut generations = self.generations.write();
-        generations.active.records.make_open_entries();
-        RwLockWriteGuard::downgrade(generations)
     }
 
     /// Most keys are put in order before a scan holds the lock, for which a writer would have to wait.
@@ -199,19 +182,25 @@ impl<S> Memtable<S> {
     /// Makes records visible, and what was settled with them, all at one moment. Of two records with one key the later counts.
     pub fn publish(&self, settled: &mut SettledFields, records: impl IntoIterator<Item = Changed>) {
         let active = &mut self.generations.write().active;
-        settled.drain(|field| active.settled.insert(field));
-        for Changed { key, record, is_contested } in records {
-            active.records.insert(&key, record, is_contested);
-        }
-        // Not before: among the records may be an open entry that is older.
-        if active.records.contested_len() > CONTESTED_MAX {
-            active.records.make_open_entries();
-        }
+        active.settled.append(settled);
+        records.into_iter().for_each(|changed| active.records.insert(changed));
+    }
+
+    /// The bytes of what is settled in the active generation.
+    pub(crate) fn active_settled_bytes(&self) -> usize {
+        self.generations.read().active.settled.bytes()
     }
 
     /// The bytes of the active generation.
     pub fn active_bytes(&self) -> usize {
         self.generations.read().active.bytes()
+    }
+
+    /// The same in two: of its records, and of its conflict ledger.
+    pub(crate) fn active_bytes_parted(&self) -> (usize, usize) {
+        let active = &self.generations.read().active;
+        let ledger_bytes = active.records.open_bytes() + active.settled.bytes();
+        (active.bytes() - ledger_bytes, ledger_bytes)
     }
 
     /// The bytes of both generations.
@@ -233,10 +222,21 @@ impl<S> Memtable<S> {
     /// # Panics
     /// When there is a frozen generation already.
     pub fn freeze(&self) -> Arc<Generation> {
+        self.freeze_of_active(mem::take)
+    }
+
+    /// The same of its settled entries alone: its records stay active.
+    pub(crate) fn freeze_settled(&self) -> Arc<Generation> {
+        self.freeze_of_active(|active| Generation {
+            records: Table::default(),
+            settled: mem::take(&mut active.settled),
+        })
+    }
+
+    fn freeze_of_active(&self, take: impl FnOnce(&mut Generation) -> Generation) -> Arc<Generation> {
         let generations = &mut *self.generations.write();
         assert!(generations.frozen.is_none(), "one generation is frozen at a time");
-        generations.active.records.make_open_entries();
-        let frozen = Arc::new(mem::take(&mut generations.active));
+        let frozen = Arc::new(take(&mut generations.active));
         generations.frozen = Some(Arc::clone(&frozen));
         generations.freezes += 1;
         frozen
@@ -258,13 +258,13 @@ impl Generation {
     }
 
     /// The ledger's settled entries.
-    pub(crate) fn settled(&self) -> &Runs {
+    pub(crate) fn settled(&self) -> &Journal {
         &self.settled
     }
 
-    /// How many places records and runs take in a batch.
+    /// How many places its records take in a batch at most.
     pub(crate) fn batch_len(&self) -> usize {
-        self.records.len() + self.settled.len()
+        self.records.len()
     }
 
     /// Whether it holds a record, or that there is none, for a key that is not of a settled entry.
@@ -507,33 +507,40 @@ mod tests {
         }
     }
 
-    /// For a few the reader makes them, or the freeze; for many the publication, in which an older one may come last.
+    /// One that was put as a record, as at the first start after version 1, is older.
     #[test]
-    fn open_entries_are_as_their_records_however_long_they_were_put_off() {
+    fn open_entries_are_as_their_records() {
+        const RECORDS: usize = KEYS_NOTED_MAX / 2 + 3;
         let key = |number: usize| RecordKey::new(OF_CLIENTS, &number.to_be_bytes());
         let changed = |number, values: u64| {
             let mut record = Record::default();
-            record.add_siblings(&FieldPath::opaque(), (0..values).map(|seq| any_sibling(1, seq)));
+            // Some are documents with many fields.
+            for field in 0..if number % 50 < 3 { 200 } else { 1 } {
+                record.add_siblings(&format!("/{field}").as_str().into(), (0..values).map(|seq| any_sibling(9, seq)));
+            }
             Changed { key: key(number), record: Arc::new(record), is_contested: true }
         };
-        for (count, freezes) in [(3, false), (3, true), (CONTESTED_MAX + 3, false)] {
-            let memtable = Memtable::new(Arc::new(()));
-            let older = [(open_key(&key(0)), any_record(Some(0), 1)).into()];
-            memtable.publish(&mut SettledFields::default(), (0..count).map(|number| changed(number, 2)));
-            memtable.publish(
-                &mut SettledFields::default(),
-                (0..count).map(|number| changed(number, number as u64 % 3 + 1)).chain(older),
-            );
-            assert!(memtable.generations.read().active.records.contested_len() <= CONTESTED_MAX);
-            freezes.then(|| memtable.freeze());
-            let page = memtable.page(&ScanRange::prefix(KeyspaceId::OPEN, b""), usize::MAX);
-            let wanted = (0..count).map(|number| {
-                let entry = open_entry(&key(number), &changed(number, number as u64 % 3 + 1).record);
-                assert_eq!(entry.is_some(), number % 3 > 0);
-                (open_key(&key(number)), Arc::new(entry.unwrap_or_default()))
-            });
-            assert!(page.records.into_iter().eq(wanted));
-        }
+        let last = |number| changed(number, number as u64 % 3 + 1);
+        let wanted = (0..RECORDS).map(|number| {
+            let entry = open_entry(&key(number), &last(number).record);
+            assert_eq!(entry.is_some(), number % 3 > 0);
+            (open_key(&key(number)), Arc::new(entry.unwrap_or_default()))
+        });
+        let wanted: Vec<Entry> = wanted.collect();
+        let memtable = Memtable::new(Arc::new(()));
+        let older = [(open_key(&key(0)), any_record(Some(0), 1)).into()];
+        memtable.publish(&mut SettledFields::default(), (0..RECORDS).map(|number| changed(number, 2)));
+        memtable.publish(&mut SettledFields::default(), (0..RECORDS).map(last).chain(older));
+        // A change that is of no conflict leaves it as it is.
+        memtable.publish(&mut SettledFields::default(), [Changed { is_contested: false, ..last(1) }]);
+        assert_eq!(memtable.page(&ScanRange::prefix(KeyspaceId::OPEN, b""), usize::MAX).records, wanted);
+        let first = memtable.page(&ScanRange::prefix(KeyspaceId::OPEN, b""), 3).records;
+        assert!(first.starts_with(&wanted[..5]) && first.len() < 10);
+        let frozen = memtable.freeze();
+        let batch = frozen.records().filter(|(key, _)| key.keyspace() == KeyspaceId::OPEN);
+        let mut batch: Vec<_> = batch.map(|(key, entry)| (key, entry.is_none())).collect();
+        batch.sort_unstable();
+        assert!(batch.into_iter().eq(wanted.into_iter().map(|(key, entry)| (key, entry.is_empty()))));
     }
 
     #[test]

@@ -447,7 +447,11 @@ impl<F: Files, S: StateStore> Replay<'_, F, S> {
     /// Applies one write set, which ends at `end`.
     pub(crate) fn apply(&mut self, end: LogPosition, bytes: &Bytes) -> Result<(), OpenError> {
         let write_set = decode_next(&self.frontier, end, bytes)?;
-        let applied = self.frontier.apply(&mut self.overlay, &write_set, bytes);
+        let mut apply = |overlay: &mut Overlay<S>| self.frontier.apply(overlay, &write_set, bytes);
+        let applied = match self.checkpointer.last().spilled.includes(write_set.dot) {
+            true => self.overlay.without_settling(apply),
+            false => apply(&mut self.overlay),
+        };
         let _counted_when_it_was_new = applied.map_err(OpenError::Replay)?;
         #[cfg(feature = "seeded-bugs")]
         if self.bugs.absorb_removed_at_once {

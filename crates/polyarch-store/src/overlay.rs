@@ -23,8 +23,6 @@ pub(crate) struct Overlay<S> {
     adopted: Option<Arc<S>>,
     // For the conflict ledger. Nobody reads what is settled before it is published.
     notes: LedgerNotes,
-    // The most fields that one of `records` has which is marked as contested.
-    contested_fields_max: usize,
     // Whether records may be newer than what is replayed over them, as a crash leaves them where batches are not atomic.
     is_torn: bool,
 }
@@ -50,8 +48,6 @@ impl Held {
 const READ_MAX: usize = 4_096;
 /// Room for records that stays from one publication to the next.
 const ROOM_KEPT: usize = 4_096;
-/// The open entry of a record with no more is left to the memtable, which makes it while readers wait.
-const FEW_FIELDS: usize = 16;
 
 impl<S: StateStore> Overlay<S> {
     pub(crate) fn new(published: Arc<Published<S>>) -> Self {
@@ -63,7 +59,6 @@ impl<S: StateStore> Overlay<S> {
             order: None,
             adopted: None,
             notes: LedgerNotes::default(),
-            contested_fields_max: 0,
             is_torn,
         }
     }
@@ -71,6 +66,14 @@ impl<S: StateStore> Overlay<S> {
     /// From now on each write set is applied for the first time.
     pub(crate) fn end_replay(&mut self) {
         self.is_torn = false;
+    }
+
+    /// Applies a write set whose settled entries the state has already.
+    pub(crate) fn without_settling<T>(&mut self, apply: impl FnOnce(&mut Self) -> T) -> T {
+        let len = self.notes.settled.len();
+        let applied = apply(self);
+        self.notes.settled.truncate(len);
+        applied
     }
 
     pub(crate) fn published(&self) -> &Arc<Published<S>> {
@@ -134,9 +137,6 @@ impl<S: StateStore> Overlay<S> {
 
     /// Does the part of a publication that readers need not wait for.
     pub(crate) fn prepare(&mut self) {
-        if self.contested_fields_max > FEW_FIELDS {
-            self.stage_open_entries();
-        }
         // What was only read goes too.
         if self.records.len() > self.staged {
             self.records.retain(|_, held| held.is_staged);
@@ -155,20 +155,16 @@ impl<S: StateStore> Overlay<S> {
             let records = self.records.drain().map(changed);
             self.published.memtable.publish(&mut self.notes.settled, records);
         }
-        (self.staged, self.contested_fields_max) = (0, 0);
+        self.staged = 0;
         self.records.shrink_to(ROOM_KEPT);
         retired
     }
 
-    /// Those of the records that are marked as contested.
+    /// Those of the records that are marked as contested, for whoever reads what is staged.
     fn stage_open_entries(&mut self) {
-        self.contested_fields_max = 0;
-        let entry = |(key, held): (&RecordKey, &mut Held)| {
-            mem::take(&mut held.is_contested)
-                .then(|| (open_key(key), open_entry(key, &held.record).unwrap_or_default()))
-        };
-        let entries: Vec<_> = self.records.iter_mut().filter_map(entry).collect();
-        entries.into_iter().for_each(|(key, entry)| self.put(&key, Arc::new(entry)));
+        let contested = self.records.iter().filter(|(_, held)| held.is_contested);
+        let entries: Vec<_> = contested.map(|(key, held)| (open_key(key), open_entry(key, &held.record))).collect();
+        entries.into_iter().for_each(|(key, entry)| self.put(&key, Arc::new(entry.unwrap_or_default())));
     }
 
     fn put(&mut self, key: &RecordKey, record: Arc<Record>) {
@@ -241,7 +237,6 @@ impl<S: StateStore> Records for Overlay<S> {
     fn note_contested(&mut self, key: &RecordKey) -> Result<(), StorageError> {
         let held = self.records.get_mut(key).expect("whoever notes a record has changed it, so it is staged");
         held.is_contested = true;
-        self.contested_fields_max = self.contested_fields_max.max(held.record.fields().len());
         Ok(())
     }
 
@@ -292,10 +287,7 @@ mod tests {
             };
             let record = overlay.record_mut(&key(number)).unwrap();
             *record = Record::default();
-            // The open entry of one is made before the publication.
-            for field in 0..if number == 3 { FEW_FIELDS + 1 } else { 1 } {
-                record.add_siblings(&format!("/{field}").as_str().into(), (0..values).map(value));
-            }
+            record.add_siblings(&FieldPath::opaque(), (0..values).map(value));
             overlay.note_contested(&key(number)).unwrap();
         };
         let of = |entries: Vec<Entry>| entries.into_iter().map(|(key, _)| key).collect::<Vec<_>>();
@@ -304,8 +296,6 @@ mod tests {
         assert_eq!(of(overlay.records(KeyspaceId::OPEN, b"", usize::MAX).unwrap()), open([1, 2]));
         hold(&mut overlay, 1, 1);
         hold(&mut overlay, 3, 2);
-        overlay.prepare();
-        assert!(!overlay.get(&open_key(&key(3))).unwrap().is_empty());
         hold(&mut overlay, 3, 1);
         overlay.publish();
         hold(&mut overlay, 4, 2);

@@ -42,7 +42,7 @@ impl<S: StateStore> Published<S> {
             let freezes = page.freezes;
             let mut records = merged(&*page.state, &range.clone().before_settled(), limit, page.records)?;
             if records.len() < limit && range.reaches_into(KeyspaceId::SETTLED) {
-                records.extend(first_entries(range, limit - records.len(), page.settled, &*page.state)?);
+                records.extend(first_entries(range, limit - records.len(), &page.settled, &*page.state)?);
             }
             // The frozen records of that moment cover what a checkpoint of them changes in the
             // state. Those frozen since do not: what they bring may be one half of a write set

@@ -75,9 +75,9 @@ pub struct Parting<'a> {
 }
 
 impl Parting<'_> {
-    /// Whether a state adds up to what is left out.
+    /// Whether a state adds up to what is left out, or its ledger does: the other history has the same GTIDs.
     fn is_in(&self, held: &Checkpoint) -> bool {
-        held.frontier.heads.applied().seq(self.origin) > self.common
+        held.frontier.heads.applied().seq(self.origin).max(held.spilled.seq(self.origin)) > self.common
     }
 }
 

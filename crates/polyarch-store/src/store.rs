@@ -254,8 +254,8 @@ impl<F: Files, S: StateStore> Store<F, S> {
         self.log.sync()
     }
 
-    /// Does what [`Store::publish_staged`] would else do first, for a caller that holds readers up meanwhile: brings the
-    /// conflict ledger up to what is staged. To be called right before it.
+    /// Does what [`Store::publish_staged`] would else do first, for a caller that holds readers up meanwhile: frees the
+    /// records that were only read. To be called right before it.
     pub fn prepare_publication(&mut self) {
         self.overlay.prepare();
     }
@@ -314,7 +314,8 @@ impl<F: Files, S: StateStore> Store<F, S> {
         self.log.reader()
     }
 
-    /// Begins a checkpoint if one is due. `frontier` is that of all that was appended.
+    /// Begins a checkpoint if one is due, or else a [spill](CheckpointSummary::is_spill) if one is. `frontier` is that of all
+    /// that was appended.
     ///
     /// To be called right after [`Store::sync`]: `None` is the answer, too, while anything is
     /// staged, and while a checkpoint is running. Run the job on a thread in the background and
@@ -324,6 +325,9 @@ impl<F: Files, S: StateStore> Store<F, S> {
     pub fn begin_checkpoint(&mut self, frontier: &Frontier) -> Option<CheckpointJob<F, S>> {
         match self.checkpointer.is_due() {
             true => self.begin_checkpoint_now(frontier),
+            false if self.is_all_durable() => {
+                self.checkpointer.begin_spill(|| Purpose::Current(self.data.clone(), self.pins.clone()), frontier)
+            }
             false => None,
         }
     }

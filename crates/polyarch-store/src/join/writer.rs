@@ -13,7 +13,7 @@ use polyarch_protocol::{Digest, RecordKey, Settled, is_of_the_ledger, open_entry
 
 use super::JoinConfig;
 use crate::memtable::footprint;
-use crate::settled::Runs;
+use crate::settled::{Journal, SortedRuns};
 use crate::state::{BatchEntry, Checkpoint, Provenance, StateError, StateStore};
 
 /// Writes records, in order of keys, to a state that holds none.
@@ -27,7 +27,7 @@ pub(super) struct Writer<'scope, 'env, S> {
     // Which of these records are in conflict. That is noted behind all others, so it is a batch of its own.
     open: Vec<BatchEntry<'static>>,
     // The ledger's entries of settled conflicts: those of either side, and of values that the join leaves out.
-    settled: Runs,
+    settled: Journal,
     bytes: usize,
     unflushed: usize,
     digest: Digest,
@@ -59,7 +59,7 @@ impl<'scope, 'env, S: StateStore> Writer<'scope, 'env, S> {
             writing: None,
             batch: Vec::new(),
             open: Vec::new(),
-            settled: Runs::default(),
+            settled: Journal::default(),
             bytes: 0,
             unflushed: 0,
             digest: Digest::default(),
@@ -69,14 +69,14 @@ impl<'scope, 'env, S: StateStore> Writer<'scope, 'env, S> {
 
     /// Takes an entry that neither side has, of a value that came late or that the join parts from its siblings.
     pub(super) fn note(&mut self, entry: &Settled) {
-        self.settled.insert_entry(entry);
+        self.settled.push_entry(entry);
     }
 
     /// Takes a record, or an entry of a settled conflict; says whether a batch was made.
     pub(super) fn push(&mut self, key: RecordKey, record: Record) -> Result<bool, StateError> {
         match is_of_the_ledger(key.as_bytes()) {
             // Of what is no entry nobody would be told.
-            true => Settled::read(&key, record).iter().for_each(|entry| self.settled.insert_entry(entry)),
+            true => Settled::read(&key, record).iter().for_each(|entry| self.settled.push_entry(entry)),
             false => self.push_record(key, record),
         }
         match self.bytes + self.settled.bytes() >= self.config.batch_bytes {
@@ -119,7 +119,9 @@ impl<'scope, 'env, S: StateStore> Writer<'scope, 'env, S> {
 
     fn take_batch(&mut self) -> Batch {
         let settled = mem::take(&mut self.settled);
-        let parts = [mem::take(&mut self.batch), mem::take(&mut self.open), settled.batch().collect()];
+        // They come in order, so nothing that the state has is written anew for them.
+        let parts =
+            [mem::take(&mut self.batch), mem::take(&mut self.open), SortedRuns::of(&settled, Vec::new()).loose()];
         self.unflushed += mem::take(&mut self.bytes) + settled.bytes();
         let ends_with_flush = self.unflushed >= self.config.flush_bytes;
         if ends_with_flush {

@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use polyarch_crdt::Record;
-use polyarch_protocol::RecordKey;
+use polyarch_protocol::{OpenEntry, RecordKey};
 
 use super::{Entry, record_footprint};
 use crate::state::{BatchRecord, StateError, decode, encode};
@@ -24,6 +24,8 @@ use crate::state::{BatchRecord, StateError, decode, encode};
 const PIECE_BYTES: usize = 64 << 10;
 /// A record is long that has more, by [`Record::encoded_bytes`].
 const SHORT_BYTES_MAX: usize = 2 << 10;
+/// The open entry of a long record with no more is made while the writer waits.
+const FEW_FIELDS_MAX: usize = 16;
 const HEADER_BYTES: usize = 8;
 /// Room beyond a record, for the next: its numbers grow.
 const SPARE_BYTES: usize = 4;
@@ -47,7 +49,7 @@ pub(super) struct Cell {
     offset: u32,
 }
 
-/// A record as an [`Arena`] has it.
+/// A record as a generation has it.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Stored<'a> {
     /// Stands for a key that the state may still have.
@@ -56,6 +58,10 @@ pub(super) enum Stored<'a> {
     Encoded(&'a [u8]),
     /// One that is long, or has absorb entries, which checkpoints look at.
     Decoded(&'a Arc<Record>),
+    /// The ledger's open entry of a record.
+    Open(OpenEntry),
+    /// That of this document with many fields, which may have none. A scan finds out when it holds no lock any more.
+    OpenOf(&'a Arc<Record>),
 }
 
 impl Arena {
@@ -139,8 +145,16 @@ impl Arena {
 }
 
 impl<'a> Stored<'a> {
-    pub(super) fn is_empty(self) -> bool {
-        matches!(self, Self::Empty)
+    pub(super) fn may_be_empty(self) -> bool {
+        matches!(self, Self::Empty | Self::OpenOf(_))
+    }
+
+    /// The open entry of this record.
+    pub(super) fn open_entry(self) -> Self {
+        match self {
+            Self::Decoded(record) if record.fields().len() > FEW_FIELDS_MAX => Self::OpenOf(record),
+            other => OpenEntry::of(&other.to_record()).map_or(Self::Empty, Self::Open),
+        }
     }
 
     pub(super) fn to_record(self) -> Arc<Record> {
@@ -150,6 +164,8 @@ impl<'a> Stored<'a> {
                 Arc::new(decode(bytes, |what| StateError::Damaged(what.into())).expect("it was encoded here"))
             }
             Self::Decoded(record) => Arc::clone(record),
+            Self::Open(entry) => Arc::new(entry.to_record()),
+            Self::OpenOf(record) => Arc::new(OpenEntry::of(record).map(OpenEntry::to_record).unwrap_or_default()),
         }
     }
 
@@ -158,7 +174,8 @@ impl<'a> Stored<'a> {
         match self {
             Self::Empty => None,
             Self::Encoded(bytes) => Some(BatchRecord::Encoded(Cow::Borrowed(bytes))),
-            Self::Decoded(record) => Some(BatchRecord::Decoded(Arc::clone(record))),
+            Self::Decoded(_) | Self::Open(_) => Some(BatchRecord::Decoded(self.to_record())),
+            Self::OpenOf(record) => Self::Open(OpenEntry::of(record)?).to_batch(),
         }
     }
 }
@@ -173,6 +190,7 @@ enum Copied {
     Empty,
     Encoded(Range<usize>),
     Decoded(Arc<Record>),
+    OpenOf(Arc<Record>),
 }
 
 impl Copies {
@@ -184,15 +202,16 @@ impl Copies {
                 bytes.extend_from_slice(encoded);
                 Copied::Encoded(bytes.len() - encoded.len()..bytes.len())
             }
-            Stored::Decoded(record) => Copied::Decoded(Arc::clone(record)),
+            Stored::Decoded(_) | Stored::Open(_) => Copied::Decoded(record.to_record()),
+            Stored::OpenOf(record) => Copied::OpenOf(Arc::clone(record)),
         };
         let records = records.map(|(key, record)| (key, copy(record))).collect();
         Self { bytes, records }
     }
 
-    /// How many are not empty.
+    /// How many at least are not empty.
     pub(super) fn filled_len(&self) -> usize {
-        self.records.iter().filter(|(_, record)| !matches!(record, Copied::Empty)).count()
+        self.records.iter().filter(|(_, record)| !matches!(record, Copied::Empty | Copied::OpenOf(_))).count()
     }
 
     pub(super) fn decoded(self) -> Vec<Entry> {
@@ -200,6 +219,7 @@ impl Copies {
             Copied::Empty => Arc::default(),
             Copied::Encoded(place) => Stored::Encoded(&self.bytes[place]).to_record(),
             Copied::Decoded(record) => record,
+            Copied::OpenOf(record) => Stored::OpenOf(&record).to_record(),
         };
         self.records.into_iter().map(|(key, record)| (key, decode(record))).collect()
     }

@@ -8,11 +8,10 @@ use std::sync::Arc;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry as Place;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
-use polyarch_crdt::Record;
-use polyarch_protocol::{KeyspaceId, RecordKey, open_entry, open_key};
+use polyarch_protocol::{KeyspaceId, RecordKey, is_open_entry, open_key};
 
 use super::arena::{Arena, Cell, Stored};
-use super::{batch_bytes, whole_key};
+use super::{Changed, batch_bytes, whole_key};
 use crate::hashing::BuildKeyHasher;
 use crate::state::ScanRange;
 
@@ -30,9 +29,10 @@ pub(super) struct Table {
     order: Arc<Order>,
     /// What keys take beside their cells.
     keys_bytes: usize,
-    /// Records whose entries in [`KeyspaceId::OPEN`] are out of date. One that many write at once comes into a conflict and out
-    /// of it hundreds of times before anybody asks.
-    contested: Vec<RecordKey>,
+    /// A cell of each record that [is contested](Slot::is_contested), in the order in which they became so.
+    contested: Vec<Cell>,
+    /// What their open entries take.
+    open_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -40,22 +40,23 @@ struct Slot {
     /// Kept, so that the table grows without a look at any key.
     hash: u32,
     cell: Cell,
-    /// Whether it is among [`Table::contested`].
+    /// Whether the record came into a conflict or out of one. Its entry in [`KeyspaceId::OPEN`] is then made of it by whoever
+    /// reads that, in the place of any other. (Rejected: to put the entry. It doubles what a write in conflict costs here.)
     is_contested: bool,
 }
 
 impl Table {
     pub(super) fn get(&self, key: &RecordKey) -> Option<Stored<'_>> {
-        let hash = self.hasher.hash_one(key) as u32;
-        let slot = self.slots.find(widened(hash), |slot| slot.is_of(key, hash, &self.arena))?;
-        Some(self.arena.record(slot.cell))
+        match self.contested_under(key) {
+            Some(slot) => Some(self.arena.record(slot.cell).open_entry()),
+            None => Some(self.arena.record(self.slot(key)?.cell)),
+        }
     }
 
-    /// `is_contested`: its open entry is to be made anew.
-    pub(super) fn insert(&mut self, key: &RecordKey, record: Arc<Record>, is_contested: bool) {
-        let hash = self.hasher.hash_one(key) as u32;
+    pub(super) fn insert(&mut self, Changed { key, record, is_contested }: Changed) {
+        let hash = self.hasher.hash_one(&key) as u32;
         let place =
-            self.slots.entry(widened(hash), |slot| slot.is_of(key, hash, &self.arena), |slot| widened(slot.hash));
+            self.slots.entry(widened(hash), |slot| slot.is_of(&key, hash, &self.arena), |slot| widened(slot.hash));
         let slot = match place {
             Place::Occupied(place) => {
                 let slot = place.into_mut();
@@ -64,7 +65,7 @@ impl Table {
             }
             Place::Vacant(place) => {
                 let cell = self.arena.put(key.as_bytes(), None, record);
-                self.keys_bytes += KEY_BYTES + key.memory_bytes() + batch_bytes(key);
+                self.keys_bytes += KEY_BYTES + key.memory_bytes() + batch_bytes(&key);
                 match key.keyspace() == KeyspaceId::SYSTEM {
                     true => _ = self.order.sorted.write().insert(key.clone()),
                     false => self.arrivals.push(cell),
@@ -72,39 +73,35 @@ impl Table {
                 place.insert(Slot { hash, cell, is_contested: false }).into_mut()
             }
         };
-        if is_contested && !mem::replace(&mut slot.is_contested, true) {
-            self.contested.push(key.clone());
-        }
-    }
-
-    /// How many entries of [`KeyspaceId::OPEN`] are out of date.
-    pub(super) fn contested_len(&self) -> usize {
-        self.contested.len()
-    }
-
-    pub(super) fn make_open_entries(&mut self) {
-        while let Some(key) = self.contested.pop() {
-            let hash = self.hasher.hash_one(&key) as u32;
-            let slot = self.slots.find_mut(widened(hash), |slot| slot.is_of(&key, hash, &self.arena));
-            let slot = slot.expect("no slot is ever removed");
-            slot.is_contested = false;
-            let entry = open_entry(&key, &self.arena.record(slot.cell).to_record());
-            self.insert(&open_key(&key), Arc::new(entry.unwrap_or_default()), false);
+        if is_contested && !slot.is_contested && key.keyspace().is_of_clients() {
+            slot.is_contested = true;
+            self.contested.push(slot.cell);
+            self.open_bytes += size_of::<Cell>() + batch_bytes(&key);
         }
     }
 
     /// All records, in no order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (RecordKey, Stored<'_>)> {
-        self.slots.iter().map(|slot| (whole_key(self.arena.key(slot.cell)), self.arena.record(slot.cell)))
+        self.slots.iter().flat_map(|slot| {
+            let (key, record) = (whole_key(self.arena.key(slot.cell)), self.arena.record(slot.cell));
+            let open = slot.is_contested.then(|| (open_key(&key), record.open_entry()));
+            self.contested_under(&key).is_none().then_some((key, record)).into_iter().chain(open)
+        })
     }
 
+    /// How many there are at most.
     pub(super) fn len(&self) -> usize {
-        self.slots.len()
+        self.slots.len() + self.contested.len()
     }
 
     /// About how many bytes of memory it takes, with the copies of its keys that a scan and a checkpoint make.
     pub(super) fn bytes(&self) -> usize {
-        self.arena.bytes() + self.keys_bytes
+        self.arena.bytes() + self.keys_bytes + self.open_bytes
+    }
+
+    /// How many of those are of open entries.
+    pub(super) fn open_bytes(&self) -> usize {
+        self.open_bytes
     }
 
     pub(super) fn order(&self) -> &Arc<Order> {
@@ -113,11 +110,13 @@ impl Table {
 
     /// Gives its [`Order`] at most `limit` keys that it lacks; says whether it has all now.
     pub(super) fn note_keys(&self, limit: usize) -> bool {
-        let Noted { keys, count } = &mut *self.order.noted.lock();
+        let Noted { keys, count, open_count } = &mut *self.order.noted.lock();
         let lacking = self.arrivals[*count..].iter().take(limit);
-        *count += lacking.len();
+        let lacking_open = self.contested[*open_count..].iter().take(limit - lacking.len());
+        (*count, *open_count) = (*count + lacking.len(), *open_count + lacking_open.len());
         keys.extend(lacking.map(|cell| whole_key(self.arena.key(*cell))));
-        *count == self.arrivals.len()
+        keys.extend(lacking_open.map(|cell| open_key(&whole_key(self.arena.key(*cell)))));
+        (*count, *open_count) == (self.arrivals.len(), self.contested.len())
     }
 
     /// All keys of a range, and others.
@@ -127,6 +126,17 @@ impl Table {
             self.order.sort();
         }
         self.order.sorted.read()
+    }
+
+    fn slot(&self, key: &RecordKey) -> Option<&Slot> {
+        let hash = self.hasher.hash_one(key) as u32;
+        self.slots.find(widened(hash), |slot| slot.is_of(key, hash, &self.arena))
+    }
+
+    /// The record of which this is the key of the open entry, if that is to be made of it.
+    fn contested_under(&self, key: &RecordKey) -> Option<&Slot> {
+        let of = is_open_entry(key).then(|| RecordKey::from_bytes(key.key()))??;
+        self.slot(&of).filter(|slot| slot.is_contested)
     }
 }
 
@@ -157,8 +167,9 @@ pub(super) struct Order {
 #[derive(Debug, Default)]
 struct Noted {
     keys: Vec<RecordKey>,
-    /// How many there ever were.
+    /// How many there ever were, of records and of open entries.
     count: usize,
+    open_count: usize,
 }
 
 impl Order {

@@ -139,7 +139,8 @@ pub fn settle<O: StateOpener>(opener: &mut O) -> Result<(), StateError> {
     let state = opener.open()?;
     opener.guarded(move || {
         let Some(held) = state.checkpoint()? else { return Ok(()) };
-        let held = Checkpoint { provenance: Provenance::Log, ..held };
+        // What was spilled is of a log that is gone.
+        let held = Checkpoint { provenance: Provenance::Log, spilled: AppliedSet::new(), ..held };
         for _ in 0..2 {
             state.apply_sorted(Vec::new(), &held)?;
             state.flush()?;

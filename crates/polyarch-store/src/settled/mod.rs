@@ -1,25 +1,29 @@
-//! How the conflict ledger's entries of settled conflicts are kept.
+//! How the conflict ledger's entries of settled conflicts are kept: as in a log-structured merge tree (O'Neil et al. 1996).
 //!
-//! Where many write the same keys at once nearly each write makes one, and hardly any is ever read. So whoever writes does
-//! as little as can be: what a write settled is appended to a *run* of its record (`run.rs`), in the order in which it
-//! comes. The memtable has the runs that are new (`runs.rs`). A checkpoint gives them to the state as records, and there
-//! none is ever changed, until it is forgotten whole. To put entries in order, and to unite the parts of each, is left to
-//! whoever reads (`page.rs`), as in a log-structured merge tree (O'Neil et al. 1996).
+//! Where two sites write the same keys nearly each write makes one, and hardly any is ever read. So whoever writes does
+//! as little as can be: what a write settled, its *parts*, is appended to the memtable's *journal* (`journal.rs`). A
+//! checkpoint sorts that into *runs*, each of one record (`run.rs`), and gives those to the state as records: each by itself
+//! where they are few, and else packed into the *blocks* of an *SSTable* (`sstable.rs`). There none is ever changed, until it
+//! is forgotten whole. To merge all that, and to unite the parts of each entry, is left to whoever reads (`page.rs`).
 //!
 //! Runs of one record overlap in time, since its writes come from several origins. So that a reader knows where to begin,
 //! none reaches over the border of a *window* of about a second.
 //!
 //! (Rejected: a record for each entry, or for all of some milliseconds. Where conflicts are spread over many keys that is
 //! a place in the memtable's order and in the state for nearly each write; and with more milliseconds nothing bounds what
-//! lies together while stamps stand still, as they do behind a clock that was ahead.)
+//! lies together while stamps stand still, as they do behind a clock that was ahead. Also rejected: to keep runs in the
+//! memtable. To find the run of a part is to wait for memory three times, in the thread that writes.)
 
+mod journal;
 mod page;
 mod run;
-mod runs;
+mod sorted;
+mod sstable;
 
+pub(crate) use journal::Journal;
 pub(crate) use page::{first_entries, read_all_runs};
-pub(crate) use run::{Run, RunKey};
-pub(crate) use runs::Runs;
+pub(crate) use sorted::SortedRuns;
+pub(crate) use sstable::newest_under;
 
 #[cfg(test)]
 mod tests;

@@ -1,62 +1,51 @@
-//! Entries in order, out of runs.
+//! Entries in order, out of journals, SSTables and loose runs.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
+use std::vec;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Hlc, Origin, Record, Sibling, SiblingRef};
 use polyarch_protocol::{KeyspaceId, RecordKey, Settled};
 
-use super::run::{Part, Run, RunKey, parts, window_of};
+use super::journal::Journal;
+use super::run::{Part, RunKey, bytes_in, parts, window_of};
+use super::sstable::{SsTable, all_blocks, loose_runs, runs_in};
 use crate::memtable::Entry;
 use crate::state::{ScanRange, StateError, StateStore};
 
-/// The first `limit` entries of a range, out of runs that were [copied](super::Runs::copy) for it and those of the state
-/// below them.
+/// The first `limit` entries of a range, out of journals and the state below them.
 pub(crate) fn first_entries(
     range: &ScanRange,
     limit: usize,
-    mut copies: Vec<(RunKey, Run)>,
+    journals: &[Journal],
     state: &impl StateStore,
 ) -> Result<Vec<Entry>, StateError> {
     let mut page = Page { range, limit, entries: BTreeMap::new() };
-    // In order, so that most need not be read.
-    copies.sort_by(|(one, _), (other, _)| one.of.cmp(&other.of).then(other.span.newest.cmp(&one.span.newest)));
-    for (key, run) in &copies {
-        if !page.ends_before(key) && !page.starts_behind(key) {
-            page.take(key, run.bytes())?;
-        }
-    }
-    page.take_of(state)?;
+    // What has most comes first: once the page is full, little is made that is then pushed out of it.
+    page.take_of_sstables(state)?;
+    page.take_loose_runs(state)?;
+    page.take_of_journals(journals);
     let whole = |(key, parts): (RecordKey, Vec<Record>)| (key, Arc::new(Settled::united(&parts)));
     Ok(page.entries.into_iter().map(whole).collect())
 }
 
 /// Reads and decodes each run of a state, up to the first that is damaged.
 pub(crate) fn read_all_runs(state: &impl StateStore) -> Result<(), StateError> {
-    let decode = |run: Option<Record>| run.map_or(Ok(()), |run| parts(Run::bytes_in(&run)?).map(drop));
-    let mut read = Ok(());
-    state.weigh(&ScanRange::settled(), &mut |place, _| {
-        if RunKey::read(&place).is_some() {
-            read = state.get(&place).and_then(decode);
+    for_each_key(state, &ScanRange::settled(), |place| {
+        let is_block = SsTable::of(place).is_some();
+        if (is_block || RunKey::read(place).is_some())
+            && let Some(bytes) = bytes_under(state, place)?
+        {
+            match is_block {
+                true => runs_in(&bytes)?.iter().try_for_each(|run| parts(run.bytes).map(drop))?,
+                false => drop(parts(&bytes)?),
+            }
         }
-        if read.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-    read
-}
-
-/// From which key on runs may have entries of a range: from the beginning of the window in which it starts.
-pub(super) fn first_run_key(range: &ScanRange) -> RecordKey {
-    let (Bound::Included(start) | Bound::Excluded(start)) = range.start() else {
-        return RecordKey::new(KeyspaceId::SETTLED, b"");
-    };
-    Settled::split_key(start).map_or_else(|| start.clone(), |(of, hlc, _)| first_of(&of, window_of(hlc)))
-}
-
-/// What comes before all entries and runs of a record that are no newer than this.
-pub(super) fn first_of(of: &RecordKey, hlc: Hlc) -> RecordKey {
-    Settled::key_with_rest(of, hlc, &[])
+        Ok(ControlFlow::Continue(()))
+    })
 }
 
 /// The first entries of a range among those that were seen so far, each in its parts.
@@ -66,55 +55,186 @@ struct Page<'a> {
     entries: BTreeMap<RecordKey, Vec<Record>>,
 }
 
-impl Page<'_> {
-    fn take_of(&mut self, state: &impl StateStore) -> Result<(), StateError> {
-        let mut taken = Ok(());
-        state.weigh(&ScanRange::settled().from(first_run_key(self.range)), &mut |place, _| {
-            // What is no run is forgotten first.
-            let Some(key) = RunKey::read(&place) else { return ControlFlow::Continue(()) };
-            if self.ends_before(&key) {
-                return ControlFlow::Break(());
-            }
-            if !self.starts_behind(&key) {
-                // It may have been forgotten just now.
-                let take = |run: Option<Record>| run.map_or(Ok(()), |run| self.take(&key, Run::bytes_in(&run)?));
-                taken = state.get(&place).and_then(take);
-            }
-            if taken.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        })?;
-        taken
-    }
+/// Ordered as the keys of entries are, and made without a copy: a record's key, a stamp and a GTID.
+type Position<'a> = (&'a [u8], Reverse<Hlc>, Dot);
 
-    fn take(&mut self, key: &RunKey, run: &Bytes) -> Result<(), StateError> {
-        for Part { hlc, dot, path, values } in parts(run)?.into_iter().rev() {
-            let place = Settled::key(&key.of, hlc, dot);
-            if self.range.starts_behind(&place) || self.has_no_room_for(&place) {
+impl Page<'_> {
+    fn take_of_journals(&mut self, journals: &[Journal]) {
+        // The nearest parts that were found to lie before the page and behind it. Most others are passed over by a
+        // comparison with these, without a key being made for them.
+        let start = start_of(self.range).and_then(Settled::split_key);
+        let mut before: Option<Position<'_>> =
+            start.as_ref().map(|(of, hlc, _)| (of.as_bytes(), Reverse(*hlc), FIRST_DOT));
+        let mut behind: Option<Position<'_>> = None;
+        for part in journals.iter().flat_map(|journal| journal.parts().rev()) {
+            let position = (part.key.as_bytes(), Reverse(part.hlc), part.dot);
+            if behind.is_some_and(|behind| position >= behind) || before.is_some_and(|before| position < before) {
                 continue;
             }
-            let shared = |SiblingRef { dot, hlc, value }| Sibling { dot, hlc, value: run.slice_ref(value) };
-            let mut part = Record::default();
-            part.add_siblings(&path.into(), values.into_iter().map(shared));
-            self.entries.entry(place).or_default().push(part);
-            if self.entries.len() > self.limit {
-                self.entries.pop_last();
+            let place = Settled::key(part.key, part.hlc, part.dot);
+            if self.range.starts_behind(&place) {
+                before = Some(position);
+            } else if self.has_no_room_for(&place) {
+                behind = Some(position);
+            } else {
+                self.add(place, part.path, part.values().map(Sibling::from));
+            }
+        }
+    }
+
+    /// Merges their runs: of the next of each the first is taken, until that lies behind the page.
+    fn take_of_sstables(&mut self, state: &impl StateStore) -> Result<(), StateError> {
+        let mut cursors = Cursor::of_all(state, &first_run_key(self.range))?;
+        let (mut next_runs, mut advanced) = (BTreeMap::new(), 0..cursors.len());
+        loop {
+            for number in advanced {
+                if let Some((key, run)) = cursors[number].next(state)? {
+                    next_runs.insert((key.of.clone(), Reverse(key.span.newest), number), (key, run));
+                }
+            }
+            let next = next_runs.pop_first().filter(|(_, (key, _))| !self.ends_before(key));
+            let Some(((.., number), (key, run))) = next else { return Ok(()) };
+            if !self.starts_behind(&key) {
+                self.take_run(&key, &run)?;
+            }
+            advanced = number..number + 1;
+        }
+    }
+
+    fn take_loose_runs(&mut self, state: &impl StateStore) -> Result<(), StateError> {
+        for_each_key(state, &loose_runs().from(first_run_key(self.range)), |place| {
+            // What is no run is forgotten first.
+            let Some(key) = RunKey::read(place) else { return Ok(ControlFlow::Continue(())) };
+            if self.ends_before(&key) {
+                return Ok(ControlFlow::Break(()));
+            }
+            if !self.starts_behind(&key)
+                && let Some(run) = bytes_under(state, place)?
+            {
+                self.take_run(&key, &run)?;
+            }
+            Ok(ControlFlow::Continue(()))
+        })
+    }
+
+    fn take_run(&mut self, key: &RunKey, run: &Bytes) -> Result<(), StateError> {
+        for Part { hlc, dot, path, values } in parts(run)? {
+            let place = Settled::key(&key.of, hlc, dot);
+            if !self.range.starts_behind(&place) && !self.has_no_room_for(&place) {
+                let shared = |SiblingRef { dot, hlc, value }| Sibling { dot, hlc, value: run.slice_ref(value) };
+                self.add(place, path, values.into_iter().map(shared));
             }
         }
         Ok(())
     }
 
+    fn add(&mut self, place: RecordKey, path: &str, values: impl Iterator<Item = Sibling>) {
+        let mut part = Record::default();
+        part.add_siblings(&path.into(), values);
+        self.entries.entry(place).or_default().push(part);
+        if self.entries.len() > self.limit {
+            self.entries.pop_last();
+        }
+    }
+
     /// Whether all of a run lies before it.
     fn starts_behind(&self, RunKey { of, span }: &RunKey) -> bool {
-        let last = Dot::new(Origin::new(u32::MAX, u32::MAX), u64::MAX);
-        self.range.starts_behind(&Settled::key(of, span.oldest, last))
+        self.range.starts_behind(&Settled::key(of, span.oldest, LAST_DOT))
     }
 
     /// Whether all of a run lies behind it, and so all runs with greater keys do.
     fn ends_before(&self, RunKey { of, span }: &RunKey) -> bool {
-        self.has_no_room_for(&first_of(of, span.newest))
+        self.has_no_room_for(&Settled::key_with_rest(of, span.newest, &[]))
     }
 
     fn has_no_room_for(&self, key: &RecordKey) -> bool {
         let is_full = self.entries.len() >= self.limit;
         self.range.ends_before(key) || is_full && self.entries.last_key_value().is_none_or(|(last, _)| last < key)
     }
+}
+
+/// Goes through the runs of one SSTable.
+struct Cursor {
+    /// Runs of records before this one are passed over.
+    first_record: Option<RecordKey>,
+    /// What is left of the block that was read last, and the blocks behind it.
+    runs: vec::IntoIter<(RunKey, Bytes)>,
+    blocks: ScanRange,
+}
+
+impl Cursor {
+    /// One for each SSTable of a state, at the block in which runs from this key on begin.
+    fn of_all(state: &impl StateStore, first_run: &RecordKey) -> Result<Vec<Self>, StateError> {
+        let first_record = Settled::split_key(first_run).map(|(of, ..)| of);
+        let (mut cursors, mut left) = (Vec::new(), Some(all_blocks()));
+        while let Some(sstable) = left.map_or(Ok(None), |blocks| first_of(state, &blocks, SsTable::of))? {
+            let (first_record, blocks) = (first_record.clone(), sstable.blocks_from(first_run));
+            cursors.push(Self { first_record, runs: vec::IntoIter::default(), blocks });
+            left = sstable.blocks_behind();
+        }
+        Ok(cursors)
+    }
+
+    fn next(&mut self, state: &impl StateStore) -> Result<Option<(RunKey, Bytes)>, StateError> {
+        while self.runs.len() == 0 {
+            let Some(place) = first_of(state, &self.blocks, |place| Some(place.clone()))? else { return Ok(None) };
+            let block = bytes_under(state, &place)?.unwrap_or_default();
+            let is_before = |of: &[u8]| self.first_record.as_ref().is_some_and(|first| of < first.as_bytes());
+            let runs = runs_in(&block)?.into_iter().skip_while(|run| is_before(run.of));
+            self.runs = runs.map(|run| (run.to_key(), block.slice_ref(run.bytes))).collect::<Vec<_>>().into_iter();
+            self.blocks = self.blocks.clone().after(place);
+        }
+        Ok(self.runs.next())
+    }
+}
+
+const FIRST_DOT: Dot = Dot::new(Origin::new(0, 0), 0);
+const LAST_DOT: Dot = Dot::new(Origin::new(u32::MAX, u32::MAX), u64::MAX);
+
+/// Where a range starts, unless that is before all settled entries.
+fn start_of(range: &ScanRange) -> Option<&RecordKey> {
+    let (Bound::Included(start) | Bound::Excluded(start)) = range.start() else { return None };
+    Some(start).filter(|start| start.keyspace() == KeyspaceId::SETTLED)
+}
+
+/// From which key on runs may have entries of a range: from the beginning of the window in which it starts.
+fn first_run_key(range: &ScanRange) -> RecordKey {
+    let Some(start) = start_of(range) else { return RecordKey::new(KeyspaceId::SETTLED, b"") };
+    let of_its_window = |(of, hlc, _): (RecordKey, Hlc, &[u8])| Settled::key_with_rest(&of, window_of(hlc), &[]);
+    Settled::split_key(start).map_or_else(|| start.clone(), of_its_window)
+}
+
+/// The first key of a range that `read` makes something of.
+fn first_of<T>(
+    state: &impl StateStore,
+    range: &ScanRange,
+    read: impl Fn(&RecordKey) -> Option<T>,
+) -> Result<Option<T>, StateError> {
+    let mut first = None;
+    for_each_key(state, range, |place| {
+        first = read(place);
+        Ok(if first.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    Ok(first)
+}
+
+/// The run or block that a state has under a key. `None` where it has been forgotten since the key was seen.
+fn bytes_under(state: &impl StateStore, place: &RecordKey) -> Result<Option<Bytes>, StateError> {
+    state.get(place)?.map(|record| bytes_in(&record).cloned()).transpose()
+}
+
+/// Calls `visit` with each key of a range, until it has enough or fails.
+fn for_each_key(
+    state: &impl StateStore,
+    range: &ScanRange,
+    mut visit: impl FnMut(&RecordKey) -> Result<ControlFlow<()>, StateError>,
+) -> Result<(), StateError> {
+    let mut visited = Ok(());
+    state.weigh(range, &mut |place, _| {
+        visit(&place).unwrap_or_else(|error| {
+            visited = Err(error);
+            ControlFlow::Break(())
+        })
+    })?;
+    visited
 }

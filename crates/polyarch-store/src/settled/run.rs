@@ -1,4 +1,4 @@
-//! A run: what one record settled within one window, some KiB of it, in the order in which it came.
+//! A run: what one record settled within one window, some KiB of it.
 //!
 //! ```text
 //! key     as that of an entry, up to the newest stamp in the run | the oldest stamp (8) | XXH3 of the run (8)
@@ -15,17 +15,15 @@
 //! The hash keeps two runs of the same times apart, so one is written without a look at what is there.
 
 use std::collections::VecDeque;
-use std::mem;
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record, Sibling, SiblingRef, append_encoded};
-use polyarch_protocol::{RecordKey, Settled, SettledField};
+use polyarch_protocol::{RecordKey, Settled, SettledCopy};
 use serde::Deserialize;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::state::{BatchEntry, StateError};
+use crate::state::{BatchRecord, StateError};
 
 /// Milliseconds of a window.
 const WINDOW_MS: u64 = 1_024;
@@ -34,74 +32,70 @@ const WINDOW_MS: u64 = 1_024;
 const FULL_BYTES: usize = 3_584;
 const FULL_PARTS: usize = 16;
 const FULL_BYTES_MAX: usize = 64 << 10;
-/// What a full run has room for, unless its values are long.
-const ROOM_BYTES: usize = 4_096;
 /// The last values of a run, among which one is looked for that comes again, or its origin.
 const RECENT_VALUES: usize = 16;
 /// In the place of a distance: here it comes.
 const FOLLOWS: usize = 0;
 
-/// A run that takes no more.
-#[derive(Debug, Clone)]
-pub(crate) struct Run {
-    span: Span,
-    hash: u64,
-    bytes: Bytes,
+/// A run of a record.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Run<'a> {
+    /// The bytes of the record's key.
+    pub(super) of: &'a [u8],
+    pub(super) span: Span,
+    pub(super) bytes: &'a [u8],
 }
 
 /// Stamps from one to another, with both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Span {
-    pub(crate) newest: Hlc,
-    pub(crate) oldest: Hlc,
+pub(super) struct Span {
+    pub(super) newest: Hlc,
+    pub(super) oldest: Hlc,
 }
 
-impl Run {
-    /// Its key in a state, as a run of this record.
-    pub(super) fn key(&self, of: &RecordKey) -> RecordKey {
-        let rest = [Settled::falling(self.span.oldest), self.hash.to_be_bytes()];
-        Settled::key_with_rest(of, self.span.newest, rest.as_flattened())
+impl Run<'_> {
+    /// Its key in a state, where it is in no block.
+    pub(super) fn key(&self) -> RecordKey {
+        self.key_with_rest([Settled::falling(self.span.oldest), xxh3_64(self.bytes).to_be_bytes()].as_flattened())
     }
 
-    /// As a state takes it: the one value of a record, which nobody wrote.
-    pub(super) fn to_batch<'a>(&self, of: &RecordKey) -> BatchEntry<'a> {
-        let value = Sibling { dot: Dot::new(Origin::new(0, 0), 0), hlc: Hlc::default(), value: self.bytes.clone() };
-        let mut record = Record::default();
-        record.add_siblings(&FieldPath::opaque(), [value]);
-        (self.key(of), Some(Arc::new(record).into()))
+    /// The same, with other bytes behind the newest stamp.
+    pub(super) fn key_with_rest(&self, rest: &[u8]) -> RecordKey {
+        Settled::key_with_rest(&self.to_key().of, self.span.newest, rest)
     }
 
-    /// The bytes of one that a state gives back.
-    pub(super) fn bytes_in(record: &Record) -> Result<&Bytes, StateError> {
-        match record.siblings(&FieldPath::opaque()) {
-            [only] => Ok(&only.value),
-            _ => Err(damaged()),
-        }
+    pub(super) fn to_key(self) -> RunKey {
+        RunKey { of: RecordKey::from_bytes(self.of).expect("they are those of a key"), span: self.span }
     }
+}
 
-    pub(super) fn span(&self) -> Span {
-        self.span
-    }
+/// A run or a block as a state takes it: the one value of a record, which nobody wrote.
+pub(super) fn as_record(bytes: Bytes) -> BatchRecord<'static> {
+    let value = Sibling { dot: Dot::new(Origin::new(0, 0), 0), hlc: Hlc::default(), value: bytes };
+    let mut record = Record::default();
+    record.add_siblings(&FieldPath::opaque(), [value]);
+    Arc::new(record).into()
+}
 
-    pub(super) fn bytes(&self) -> &Bytes {
-        &self.bytes
+/// The bytes of one that a state gives back.
+pub(super) fn bytes_in(record: &Record) -> Result<&Bytes, StateError> {
+    match record.siblings(&FieldPath::opaque()) {
+        [only] => Ok(&only.value),
+        _ => Err(damaged()),
     }
 }
 
 /// What the key of a run says.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct RunKey {
+pub(super) struct RunKey {
     /// The record.
-    pub(crate) of: RecordKey,
-    pub(crate) span: Span,
+    pub(super) of: RecordKey,
+    pub(super) span: Span,
 }
 
 impl RunKey {
-    /// What it has behind the newest stamp.
-    pub(super) const REST_BYTES: usize = 16;
-
     /// `None` for the key of anything else.
-    pub(crate) fn read(key: &RecordKey) -> Option<Self> {
+    pub(super) fn read(key: &RecordKey) -> Option<Self> {
         let (of, newest, rest) = Settled::split_key(key)?;
         let ([oldest, _hash], []) = rest.as_chunks() else { return None };
         Some(Self { of, span: Span { newest, oldest: Settled::read_falling(*oldest) } })
@@ -113,107 +107,68 @@ pub(super) fn window_of(hlc: Hlc) -> Hlc {
     Hlc::new(hlc.millis() | (WINDOW_MS - 1), u16::MAX)
 }
 
-/// A run that is being written.
-#[derive(Debug)]
-pub(super) struct OpenRun {
+/// Writes runs, each in the memory of the last.
+#[derive(Debug, Default)]
+pub(super) struct RunWriter<'a> {
     bytes: Vec<u8>,
+    /// Of the run that is being written.
     base_ms: u64,
-    span: Span,
-    parts: usize,
-    /// The write set of the last.
-    last: Dot,
-    /// The newest first. Not read from `bytes`, which the processor's cache has lost by the time that a record's next part
-    /// comes.
-    recent: VecDeque<Recent>,
+    /// Its last values, the newest first.
+    recent: VecDeque<Recent<'a>>,
 }
 
 /// A value that a run has in full. Its write and its field say which it is, since a GTID never names two payloads.
 #[derive(Debug)]
-struct Recent {
+struct Recent<'a> {
     dot: Dot,
     hlc: Hlc,
-    /// Offsets in the run.
-    path: Range<u16>,
-    origin: u16,
-    value: u16,
+    path: &'a str,
+    /// Where it is written, and its origin.
+    value: usize,
+    origin: usize,
 }
 
-impl OpenRun {
-    pub(super) fn begin(first: SettledField<'_>) -> Self {
-        /// More than the numbers of a part take, or those of a value.
-        const NUMBERS_BYTES: usize = 24;
-        let values_bytes: usize = first.values.iter().map(|sibling| NUMBERS_BYTES + sibling.value.len()).sum();
-        Self::with_room(NUMBERS_BYTES + first.path.as_str().len() + values_bytes, VecDeque::new(), first)
-    }
-
-    /// Ends it, and begins the next, which is likely to become full too.
-    pub(super) fn close_before(&mut self, next: SettledField<'_>) -> Run {
+impl<'a> RunWriter<'a> {
+    /// Makes a run of the first of `parts`, which are of one record and window, the newest first, and takes those away.
+    /// `None` when there are no more.
+    pub(super) fn write(&mut self, parts: &mut &[SettledCopy<'a>]) -> Option<Run<'_>> {
+        let SettledCopy { key, hlc: newest, .. } = *parts.first()?;
+        let (mut len, mut oldest) = (0, newest);
+        self.base_ms = newest.millis();
+        self.bytes.clear();
         self.recent.clear();
-        let next = Self::with_room(ROOM_BYTES, mem::take(&mut self.recent), next);
-        let Self { span, bytes, .. } = mem::replace(self, next);
-        Run { span, hash: xxh3_64(&bytes), bytes: bytes.into() }
+        append_encoded(&self.base_ms, &mut self.bytes);
+        // Those of one write set stay together, to be forgotten together.
+        for of_a_write_set in parts.chunk_by(|one, next| one.dot == next.dot) {
+            let bytes = self.bytes.len();
+            if bytes >= FULL_BYTES && (len >= FULL_PARTS || bytes >= FULL_BYTES_MAX) {
+                break;
+            }
+            for part in of_a_write_set {
+                self.push(part);
+                (len, oldest) = (len + 1, part.hlc);
+            }
+        }
+        *parts = &parts[len..];
+        Some(Run { of: key.as_bytes(), span: Span { newest, oldest }, bytes: &self.bytes })
     }
 
-    /// Adds a part, which is of the same record and window.
-    pub(super) fn push(&mut self, SettledField { dot, hlc, path, values, .. }: SettledField<'_>) {
-        self.span = Span { newest: self.span.newest.max(hlc), oldest: self.span.oldest.min(hlc) };
-        (self.parts, self.last) = (self.parts + 1, dot);
-        self.push_write(dot, hlc);
-        let path = self.push_bytes(path.as_str().as_bytes());
-        append_encoded(&values.len(), &mut self.bytes);
-        values.iter().for_each(|value| self.push_value(path.clone(), value));
+    fn push(&mut self, part: &SettledCopy<'a>) {
+        self.push_write(part.dot, part.hlc);
+        append_encoded(&(part.path, part.values().count()), &mut self.bytes);
+        part.values().for_each(|value| self.push_value(part.path, value));
     }
 
-    /// Whether a part of this write set belongs into the next. Those of one stay together, to be forgotten together.
-    pub(super) fn is_full_for(&self, dot: Dot) -> bool {
-        let len = self.bytes.len();
-        dot != self.last && len >= FULL_BYTES && (self.parts >= FULL_PARTS || len >= FULL_BYTES_MAX)
-    }
-
-    /// The bytes of memory that it will take when it is closed.
-    pub(super) fn room_bytes(&self) -> usize {
-        self.bytes.capacity()
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.bytes.len()
-    }
-
-    pub(super) fn span(&self) -> Span {
-        self.span
-    }
-
-    /// A copy of what it has so far.
-    pub(super) fn to_run(&self) -> Run {
-        Run { span: self.span, hash: xxh3_64(&self.bytes), bytes: Bytes::copy_from_slice(&self.bytes) }
-    }
-
-    fn with_room(bytes: usize, recent: VecDeque<Recent>, first: SettledField<'_>) -> Self {
-        let (base_ms, span) = (first.hlc.millis(), Span { newest: first.hlc, oldest: first.hlc });
-        let mut run = Self { bytes: Vec::with_capacity(bytes), base_ms, span, parts: 0, last: first.dot, recent };
-        append_encoded(&base_ms, &mut run.bytes);
-        run.push(first);
-        run
-    }
-
-    /// `path`: where the run has its field.
-    fn push_value(&mut self, path: Range<usize>, &SiblingRef { dot, hlc, value }: &SiblingRef<'_>) {
-        let is_of_the_field = |other: &Range<u16>| {
-            other.len() == path.len()
-                && (path.is_empty() || self.bytes[other.start.into()..other.end.into()] == self.bytes[path.clone()])
-        };
-        let is_same = |other: &&Recent| (other.dot, other.hlc) == (dot, hlc) && is_of_the_field(&other.path);
+    fn push_value(&mut self, path: &'a str, SiblingRef { dot, hlc, value }: SiblingRef<'_>) {
+        let is_same = |other: &&Recent<'_>| other.dot == dot && other.hlc == hlc && other.path == path;
         if let Some(same) = self.recent.iter().find(is_same) {
             return self.push_distance(same.value);
         }
         let offset = self.push_follows();
         let origin = self.push_write(dot, hlc);
-        // What lies further back is in a run that is full.
-        if let [Ok(start), Ok(end), Ok(origin), Ok(value)] = [path.start, path.end, origin, offset].map(u16::try_from) {
-            self.recent.truncate(RECENT_VALUES - 1);
-            self.recent.push_front(Recent { dot, hlc, path: start..end, origin, value });
-        }
-        self.push_bytes(value);
+        self.recent.truncate(RECENT_VALUES - 1);
+        self.recent.push_front(Recent { dot, hlc, path, value: offset, origin });
+        append_bytes(value, &mut self.bytes);
     }
 
     /// Returns the offset of its origin.
@@ -221,7 +176,7 @@ impl OpenRun {
         let offset = match self.recent.iter().find(|other| other.dot.origin == origin) {
             Some(&Recent { origin: offset, .. }) => {
                 self.push_distance(offset);
-                offset.into()
+                offset
             }
             None => {
                 let offset = self.push_follows();
@@ -234,15 +189,8 @@ impl OpenRun {
         offset
     }
 
-    /// Returns where they are.
-    fn push_bytes(&mut self, bytes: &[u8]) -> Range<usize> {
-        append_encoded(&bytes.len(), &mut self.bytes);
-        self.bytes.extend_from_slice(bytes);
-        self.bytes.len() - bytes.len()..self.bytes.len()
-    }
-
-    fn push_distance(&mut self, offset: u16) {
-        append_encoded(&(self.bytes.len() - usize::from(offset)), &mut self.bytes);
+    fn push_distance(&mut self, offset: usize) {
+        append_encoded(&(self.bytes.len() - offset), &mut self.bytes);
     }
 
     /// Returns the offset of what follows.
@@ -250,6 +198,12 @@ impl OpenRun {
         append_encoded(&FOLLOWS, &mut self.bytes);
         self.bytes.len()
     }
+}
+
+/// Appends bytes as postcard has them. Serde would take those of a slice one by one.
+pub(super) fn append_bytes(bytes: &[u8], buffer: &mut Vec<u8>) {
+    append_encoded(&bytes.len(), buffer);
+    buffer.extend_from_slice(bytes);
 }
 
 /// A part of a run, as it is read.
@@ -261,7 +215,7 @@ pub(super) struct Part<'a> {
     pub(super) values: Vec<SiblingRef<'a>>,
 }
 
-/// All parts of a run, in the order in which they came.
+/// All parts of a run.
 pub(super) fn parts(run: &[u8]) -> Result<Vec<Part<'_>>, StateError> {
     let (mut reader, mut parts) = (Reader { run, base_ms: 0, at: 0 }, Vec::new());
     reader.base_ms = reader.take().ok_or_else(damaged)?;
@@ -319,7 +273,7 @@ fn damaged() -> StateError {
 
 #[cfg(test)]
 mod tests {
-    use polyarch_protocol::KeyspaceId;
+    use polyarch_protocol::{KeyspaceId, SettledField, SettledFields};
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -333,16 +287,15 @@ mod tests {
         RecordKey::new(KeyspaceId { dot: dot(1), index: 0 }, b"k")
     }
 
-    fn run_of(parts: &[Part<'_>]) -> Run {
-        let (key, mut run) = (record(), None::<OpenRun>);
+    /// The runs of these, one behind the other, each with its span.
+    fn runs_of(parts: &[Part<'_>]) -> Vec<(Span, Vec<u8>)> {
+        let mut copies = SettledFields::default();
         for Part { hlc, dot, path, values } in parts {
-            let field = SettledField { key: &key, dot: *dot, hlc: *hlc, path: &(*path).into(), values };
-            match &mut run {
-                Some(run) => run.push(field),
-                None => run = Some(OpenRun::begin(field)),
-            }
+            copies.push(SettledField { key: &record(), dot: *dot, hlc: *hlc, path: &(*path).into(), values });
         }
-        run.unwrap().to_run()
+        let (copies, mut writer): (Vec<_>, _) = (copies.iter().collect(), RunWriter::default());
+        let mut left = &copies[..];
+        std::iter::from_fn(|| writer.write(&mut left).map(|run| (run.span, run.bytes.to_vec()))).collect()
     }
 
     /// As docs/disk-format.md has it.
@@ -350,11 +303,12 @@ mod tests {
     fn a_value_that_comes_again_is_named_by_its_distance() {
         let values = || vec![SiblingRef { dot: dot(2), hlc: Hlc::new(0, 3), value: b"v" }];
         let part = |seq: u16| Part { hlc: Hlc::new(0, seq), dot: dot(seq.into()), path: "/a", values: values() };
-        let run = run_of(&[part(5), part(4)]);
+        let (span, bytes) = runs_of(&[part(5), part(4)]).remove(0);
         let first = [0, 0, 1, 1, 5, 0, 5, 2, b'/', b'a', 1, 0, 0, 1, 1, 2, 0, 3, 1, b'v'];
-        assert_eq!(run.bytes, [&first[..], &[7, 4, 0, 4, 2, b'/', b'a', 1, 16]].concat());
-        let span = Span { newest: Hlc::new(0, 5), oldest: Hlc::new(0, 4) };
-        assert_eq!(RunKey::read(&run.key(&record())), Some(RunKey { of: record(), span }));
+        assert_eq!(bytes, [&first[..], &[7, 4, 0, 4, 2, b'/', b'a', 1, 16]].concat());
+        assert_eq!(span, Span { newest: Hlc::new(0, 5), oldest: Hlc::new(0, 4) });
+        let key = Run { of: record().as_bytes(), span, bytes: &bytes }.key();
+        assert_eq!(RunKey::read(&key), Some(RunKey { of: record(), span }));
     }
 
     proptest! {
@@ -372,8 +326,7 @@ mod tests {
                 Part { hlc: Hlc::new(1 << 40, 7), dot: dot(9), path: ["", "/a", "/b"][*field], values }
             };
             let taken: Vec<Part<'_>> = taken.iter().map(part).collect();
-            let run = run_of(&taken);
-            prop_assert!(parts(&run.bytes).unwrap() == taken);
+            prop_assert!(parts(&runs_of(&taken)[0].1).unwrap() == taken);
         }
 
         #[test]
@@ -382,7 +335,7 @@ mod tests {
         ) {
             let value = |seq| SiblingRef { dot: dot(seq), hlc: Hlc::new(0, 3), value: b"v" };
             let part = |seq| Part { hlc: Hlc::new(1, 0), dot: dot(seq), path: "", values: vec![value(seq), value(seq + 1)] };
-            let mut bytes = run_of(&[1, 2, 3].map(part)).bytes.to_vec();
+            let (_, mut bytes) = runs_of(&[1, 2, 3].map(part)).remove(0);
             changes.into_iter().for_each(|(at, byte)| *at.get_mut(&mut bytes) = byte);
             let values: usize = parts(&bytes).unwrap_or_default().iter().map(|part| part.values.len()).sum();
             prop_assert!(values <= bytes.len());

@@ -6,7 +6,9 @@ use polyarch_protocol::{KeyspaceId, LedgerScope, RecordKey, Settled, SettledFiel
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::{RunKey, read_all_runs};
+use super::run::RunKey;
+use super::sstable::{SsTable, all_blocks};
+use super::{SortedRuns, newest_under, read_all_runs};
 use crate::published::Published;
 use crate::state::{Checkpoint, DiskState, MemoryState, ScanRange, StateBackend, StateConfig, StateStore};
 
@@ -16,6 +18,8 @@ const KEYSPACE: KeyspaceId = KeyspaceId { dot: Dot::new(Origin::new(1, 1), 9), i
 struct Ledger<S> {
     published: Published<S>,
     is_frozen: bool,
+    /// Runs with fewer bytes make no SSTable.
+    sstable_bytes_min: usize,
     parts: BTreeMap<RecordKey, Vec<Record>>,
 }
 
@@ -59,7 +63,12 @@ impl Drawn {
 
 impl<S: StateStore> Ledger<S> {
     fn over(state: S) -> Self {
-        Self { published: Published::new(Arc::new(state)), is_frozen: false, parts: BTreeMap::new() }
+        Self {
+            published: Published::new(Arc::new(state)),
+            is_frozen: false,
+            sstable_bytes_min: usize::MAX,
+            parts: BTreeMap::new(),
+        }
     }
 
     fn publish(&mut self, parts: impl IntoIterator<Item = Drawn>) {
@@ -82,7 +91,7 @@ impl<S: StateStore> Ledger<S> {
         if !self.is_frozen {
             return memtable.drop_frozen();
         }
-        let batch: Vec<_> = memtable.freeze().settled().batch().collect();
+        let batch = SortedRuns::of(memtable.freeze().settled(), Vec::new()).packed_from(self.sstable_bytes_min);
         assert!(batch.is_sorted_by(|one, next| one.0 < next.0));
         memtable.state().apply_sorted(batch, &Checkpoint::default()).unwrap();
     }
@@ -98,27 +107,31 @@ impl<S: StateStore> Ledger<S> {
 #[derive(Debug, Clone)]
 enum Step {
     Publish(Vec<Drawn>),
-    Checkpoint,
+    /// With so many bytes it makes an SSTable.
+    Checkpoint(usize),
     /// Behind an entry, so many; of all records, or of its own.
     Scan(Drawn, usize, bool),
 }
 
-/// In three windows, and at their borders.
+/// In three windows, and at their borders; and at that of an hour, which lies within a window.
 fn drawn() -> impl Strategy<Value = Drawn> {
-    let hlc = (prop::sample::select(&[1_000, 1_023, 1_024, 1_025, 1_026, 2_047, 2_048][..]), 0..6u16);
-    (0..2u8, hlc, 1..3u32, 0..2usize, 0..8u8).prop_map(|(record, (ms, counter), server_id, field, known)| Drawn {
-        record,
-        hlc: Hlc::new(ms, counter),
-        server_id,
-        field,
-        known,
-    })
+    let hlc =
+        (prop::sample::select(&[1_000, 1_023, 1_024, 1_025, 1_026, 2_047, 2_048, 3_599_999, 3_600_000][..]), 0..6u16);
+    (prop::sample::select(&[0, 1, 9, 10, 40][..]), hlc, 1..3u32, 0..2usize, 0..8u8).prop_map(
+        |(record, (ms, counter), server_id, field, known)| Drawn {
+            record,
+            hlc: Hlc::new(ms, counter),
+            server_id,
+            field,
+            known,
+        },
+    )
 }
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         3 => vec(drawn(), 1..80).prop_map(Step::Publish),
-        2 => Just(Step::Checkpoint),
+        2 => prop_oneof![Just(0), 0..60_000usize].prop_map(Step::Checkpoint),
         4 => (drawn(), prop_oneof![0..4usize, 0..60usize], any::<bool>()).prop_map(|(after, limit, is_alone)| Step::Scan(after, limit, is_alone)),
     ]
 }
@@ -132,7 +145,10 @@ proptest! {
         for step in steps {
             match step {
                 Step::Publish(parts) => ledger.publish(parts),
-                Step::Checkpoint => ledger.step_checkpoint(),
+                Step::Checkpoint(sstable_bytes_min) => {
+                    ledger.sstable_bytes_min = sstable_bytes_min;
+                    ledger.step_checkpoint();
+                }
                 Step::Scan(after, limit, is_alone) => {
                     let range = match is_alone {
                         true => ScanRange::prefix(KeyspaceId::SETTLED, &LedgerScope::Key(after.of()).settled_prefix()),
@@ -170,10 +186,11 @@ fn stamps_that_stand_still_make_no_long_run_and_the_newest_page_reads_no_old_one
 
 #[test]
 fn entries_are_read_page_by_page_out_of_runs_that_overlap_on_a_disk() {
-    for backend in [StateBackend::Sled, StateBackend::Fjall] {
+    let backends = [StateBackend::Sled, StateBackend::Fjall];
+    for (backend, sstable_bytes_min) in backends.into_iter().flat_map(|backend| [(backend, 0), (backend, usize::MAX)]) {
         let dir = tempfile::tempdir().unwrap();
         let config = StateConfig { backend: Some(backend), ..StateConfig::default() };
-        let mut ledger = Ledger::over(DiskState::open(dir.path(), &config).unwrap());
+        let mut ledger = Ledger { sstable_bytes_min, ..Ledger::over(DiskState::open(dir.path(), &config).unwrap()) };
         // Each origin's come after all of the one before; the last stay in memory.
         for server_id in 1..=3 {
             (0..2).for_each(|_| ledger.step_checkpoint());
@@ -202,6 +219,59 @@ fn the_fields_that_one_write_set_settled_lie_in_one_run() {
         [drawn(0, 0)].into_iter().chain((1..100).flat_map(|counter| [0, 1].map(|field| drawn(counter, field)))),
     );
     let frozen = ledger.published.memtable.freeze();
-    let spans: Vec<_> = frozen.settled().batch().map(|(key, _)| RunKey::read(&key).unwrap().span).collect();
+    let runs = SortedRuns::of(frozen.settled(), Vec::new()).loose();
+    let spans: Vec<_> = runs.iter().map(|(key, _)| RunKey::read(key).unwrap().span).collect();
     assert!(spans.len() > 9 && spans.is_sorted_by(|one, next| one.oldest > next.newest), "{spans:?}");
+}
+
+/// 250 records, each with a conflict in each of two hours.
+fn in_two_sstables() -> (Ledger<MemoryState>, Vec<RecordKey>) {
+    let mut ledger = Ledger { sstable_bytes_min: 0, ..Ledger::over(MemoryState::new()) };
+    let drawn =
+        |record, ms| Drawn { record, hlc: Hlc::new(ms + u64::from(record), 0), server_id: 1, field: 0, known: 7 };
+    ledger.publish((0..250).flat_map(|record| [0, 3_600_000].map(|ms| drawn(record, ms))));
+    (0..2).for_each(|_| ledger.step_checkpoint());
+    let blocks = ledger.published.memtable.state().scan(&all_blocks(), usize::MAX).unwrap();
+    (ledger, blocks.into_iter().map(|(key, _)| key).collect())
+}
+
+#[test]
+fn a_block_is_as_old_as_its_newest_run_and_has_none_of_another_hour() {
+    let (ledger, blocks) = in_two_sstables();
+    let state = ledger.published.memtable.state();
+    assert!(blocks.len() > 50 && blocks.len() == state.scan(&ScanRange::settled(), usize::MAX).unwrap().len());
+    let before_ms = 100;
+    let forgotten = blocks.into_iter().filter(|key| newest_under(key).unwrap().millis() < before_ms);
+    state.apply_sorted(forgotten.map(|key| (key, None)).collect(), &Checkpoint::default()).unwrap();
+    let left = ledger.published.scan(&ScanRange::settled(), usize::MAX).unwrap();
+    let left_ms: Vec<u64> = left.iter().map(|(key, _)| Settled::split_key(key).unwrap().1.millis()).collect();
+    assert_eq!(left_ms.iter().filter(|ms| **ms >= before_ms).count(), 400);
+    assert!(left_ms.iter().all(|ms| *ms > before_ms - 10), "{left_ms:?}");
+}
+
+#[test]
+fn a_block_that_is_damaged_is_an_error_for_those_who_need_it_and_for_no_others() {
+    let (ledger, blocks) = in_two_sstables();
+    let state = ledger.published.memtable.state();
+    assert!(read_all_runs(&*state).is_ok() && SsTable::of(&blocks[0]).is_some());
+    let whole = super::run::bytes_in(&state.get(&blocks[0]).unwrap().unwrap()).unwrap().clone();
+    let of = |record| Drawn { record, hlc: Hlc::default(), server_id: 1, field: 0, known: 0 }.of();
+    let range = |record| ScanRange::prefix(KeyspaceId::SETTLED, &LedgerScope::Key(of(record)).settled_prefix());
+    for damaged in [whole.slice(..whole.len() - 1), [1, 7, 0, 0, 0].as_slice().into()] {
+        let batch = vec![(blocks[0].clone(), Some(super::run::as_record(damaged)))];
+        state.apply_sorted(batch, &Checkpoint::default()).unwrap();
+        assert!(read_all_runs(&*state).is_err() && ledger.published.scan(&range(0), 9).is_err());
+        ledger.check(&range(100), 9);
+    }
+}
+
+#[test]
+fn what_a_reader_has_of_the_journal_stays_as_it_was() {
+    let mut ledger = Ledger::over(MemoryState::new());
+    let drawn = |counter| Drawn { record: 1, hlc: Hlc::new(5, counter), server_id: 1, field: 0, known: 7 };
+    ledger.publish([drawn(1)]);
+    let page = ledger.published.memtable.page(&ScanRange::settled(), 9);
+    ledger.publish([drawn(2)]);
+    assert_eq!(page.settled[0].parts().count(), 1);
+    ledger.check(&ScanRange::settled(), 9);
 }

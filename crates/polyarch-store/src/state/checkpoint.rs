@@ -1,6 +1,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use polyarch_crdt::{AppliedSet, append_encoded};
 use polyarch_protocol::{ChainHeads, Frontier, FrontierV1, LogPosition, RecordKey};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -14,9 +15,9 @@ const VERSION_1: u8 = 1;
 
 /// What a state knows about itself: how far it is, and which of its records await a clean-up.
 ///
-/// On disk: version (1), then in postcard the position, the frontier, the keys in
-/// [`Checkpoint::absorbing`] as byte strings, and the provenance. Version 1, of polyarch 0.1.0, has no
-/// provenance, and in its frontier no stamps of each server.
+/// On disk: version (1), then in postcard the position, the frontier, the keys in [`Checkpoint::absorbing`] as byte strings,
+/// the provenance, and [`Checkpoint::spilled`] unless that is empty. Version 1, of polyarch 0.1.0, has no provenance, and in
+/// its frontier no stamps of each server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Checkpoint {
     /// Replay goes on from here: all that lies before is in the records.
@@ -28,6 +29,9 @@ pub struct Checkpoint {
     pub absorbing: BTreeSet<RecordKey>,
     /// Whether the log adds up to it.
     pub provenance: Provenance,
+    /// Write sets whose settled conflicts the state has, though some lie behind the position: replay does not note them again.
+    /// Empty unless the ledger was spilled since.
+    pub spilled: AppliedSet,
 }
 
 /// How a state came to what it holds. Variants are appended only.
@@ -58,7 +62,12 @@ impl Checkpoint {
             frontier: self.frontier.clone(),
             absorbing: self.absorbing.iter().map(|key| Bytes::copy_from_slice(key.as_bytes())).collect(),
         };
-        postcard::to_extend(&(body, &self.provenance), vec![VERSION]).expect("a Vec takes all that is written")
+        let mut bytes = vec![VERSION];
+        append_encoded(&(body, &self.provenance), &mut bytes);
+        if !self.spilled.is_empty() {
+            append_encoded(&self.spilled, &mut bytes);
+        }
+        bytes
     }
 
     /// Reads what [`Checkpoint::encode`] wrote.
@@ -68,14 +77,18 @@ impl Checkpoint {
     pub fn decode(bytes: &[u8]) -> Result<Self, StateError> {
         let damaged = |what: &str| StateError::Damaged(format!("its checkpoint {what}"));
         let undecodable = || damaged("does not decode");
-        let (body, provenance): (Body<Frontier>, Provenance) = match bytes {
-            [VERSION, body @ ..] => read(body).ok_or_else(undecodable)?,
+        let ((body, provenance), rest): ((Body<Frontier>, Provenance), &[u8]) = match bytes {
+            [VERSION, body @ ..] => postcard::take_from_bytes(body).map_err(|_| undecodable())?,
             [VERSION_1, body @ ..] => {
                 let Body { position, frontier, absorbing } = read::<Body<FrontierV1>>(body).ok_or_else(undecodable)?;
-                (Body { position, frontier: frontier.into(), absorbing }, Provenance::Log)
+                ((Body { position, frontier: frontier.into(), absorbing }, Provenance::Log), &[])
             }
             [version, ..] => return Err(StateError::Version(*version)),
             [] => return Err(damaged("is empty")),
+        };
+        let spilled = match rest {
+            [] => AppliedSet::new(),
+            rest => read(rest).filter(|spilled: &AppliedSet| !spilled.is_empty()).ok_or_else(undecodable)?,
         };
         if !body.frontier.digest.is_consistent() {
             return Err(damaged("holds a digest whose sums do not fit together"));
@@ -86,6 +99,7 @@ impl Checkpoint {
             frontier: body.frontier,
             absorbing: absorbing.ok_or_else(|| damaged("names a key that is too short"))?,
             provenance,
+            spilled,
         })
     }
 }
@@ -115,8 +129,9 @@ mod tests {
     fn a_checkpoint_decodes_as_itself() {
         let mut heads = ChainHeads::default();
         heads.extend(Dot::new(Origin::new(1, 2), 1), b"bytes");
-        for provenance in [Provenance::Log, Provenance::Joining, Provenance::Joined(heads)] {
-            let checkpoint = some(provenance);
+        let spilled = Checkpoint { spilled: heads.applied().clone(), ..some(Provenance::Log) };
+        let provenances = [Provenance::Log, Provenance::Joining, Provenance::Joined(heads)];
+        for checkpoint in provenances.map(some).into_iter().chain([spilled]) {
             assert_eq!(Checkpoint::decode(&checkpoint.encode()).unwrap(), checkpoint);
         }
     }

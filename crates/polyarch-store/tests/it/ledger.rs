@@ -10,7 +10,7 @@ use polyarch_protocol::{
 use polyarch_store::files::Files;
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::state::{MemoryOpener, MemoryState, Rollback, ScanRange, StateStore};
-use polyarch_store::{LedgerBounds, StoreConfig};
+use polyarch_store::{CheckpointSummary, LedgerBounds, StoreConfig};
 
 use crate::snapshots::joins::join;
 use crate::support::{Node, key, keyspace, origin};
@@ -167,6 +167,82 @@ fn what_was_forgotten_stays_so_over_a_crash_and_comes_back_with_a_snapshot() {
     join(&mut two, &mut one);
     assert_eq!(entries(&one, KeyspaceId::SETTLED), settled);
     assert_eq!(entries(&places[0].reopen(one), KeyspaceId::SETTLED), settled);
+}
+
+/// Keys of a flood: the ledger is spilled after each.
+const FLOODED_KEYS: u32 = 6_000;
+
+/// Settles a conflict of two long values in each of many keys, on that day.
+fn flood_on(node: &mut MemoryNode, day: u32) {
+    let held = node.store.record(&key(0)).unwrap();
+    let held: Vec<Dot> = held.siblings(&FieldPath::opaque()).iter().map(|sibling| sibling.dot).collect();
+    let (one, two) = (write_set(3 * day, &held), write_set(3 * day + 1, &held));
+    let settler = write_set(3 * day + 2, &[one.dot, two.dot]);
+    for (mut write_set, len) in [(one, 1_400), (two, 1_401), (settler, 1)] {
+        let change = Change { effect: Effect::Put(vec![day as u8; len].into()), ..write_set.changes[0].clone() };
+        write_set.changes = (0..FLOODED_KEYS).map(|n| Change { key: key(n).key_bytes(), ..change.clone() }).collect();
+        write_set.hlc = Hlc::new(u64::from(day) * DAY_MS, 0);
+        let bytes = write_set.encode();
+        node.store.append(&bytes, &node.frontier.heads).unwrap();
+        let _ = node.frontier.apply(&mut node.store, &write_set, &bytes).unwrap();
+    }
+    node.store.sync().unwrap();
+}
+
+fn spill(node: &mut MemoryNode) -> CheckpointSummary {
+    let job = node.store.begin_checkpoint(&node.frontier).expect("one is due");
+    let summary = node.store.finish_checkpoint(job.run().unwrap());
+    assert!(summary.is_spill && summary.records < FLOODED_KEYS as usize, "{summary:?}");
+    summary
+}
+
+#[test]
+fn what_was_spilled_is_noted_once_and_what_was_not_is_noted_again_after_a_crash() {
+    let place = Place::new(1);
+    let mut node = place.open();
+    let position = node.store.checkpointed();
+    flood_on(&mut node, 1);
+    assert_eq!(spill(&mut node).position, position);
+    assert!(place.state.get(&key(0)).unwrap().is_none(), "records wait for a checkpoint");
+    assert!(node.store.begin_checkpoint(&node.frontier).is_none());
+    flood_on(&mut node, 2);
+    place.state.fail_after(1);
+    assert!(node.store.begin_checkpoint(&node.frontier).unwrap().run().is_err(), "it is not flushed");
+    let (settled, digest) = (entries(&node, KeyspaceId::SETTLED), node.frontier.digest.clone());
+    assert_eq!(settled.len(), 2 * FLOODED_KEYS as usize);
+
+    let spilled_bytes = |place: &Place| -> usize {
+        place
+            .state
+            .scan(&ScanRange::settled(), usize::MAX)
+            .unwrap()
+            .iter()
+            .map(|(_, block)| block.encoded_bytes())
+            .sum()
+    };
+    let mut node = place.reopen(node);
+    let of_one_day = spilled_bytes(&place);
+    assert!(entries(&node, KeyspaceId::SETTLED) == settled && node.frontier.digest == digest);
+    node.checkpoint();
+    assert!(spilled_bytes(&place) < of_one_day * 21 / 10);
+    assert!(place.state.checkpoint().unwrap().unwrap().spilled.is_empty());
+    assert!(entries(&place.reopen(node), KeyspaceId::SETTLED) == settled);
+}
+
+#[test]
+fn spills_keep_the_ledger_within_its_bound_and_let_no_log_go_and_a_snapshot_has_them() {
+    let place = Place::new(1);
+    let mut node = open_bounded(&place, 10 << 20);
+    for day in 1..=3 {
+        flood_on(&mut node, day);
+        spill(&mut node);
+        assert_eq!(days(&node), [u64::from(day); FLOODED_KEYS as usize]);
+    }
+    assert!(node.store.remove_log_before(node.store.durable_end()).unwrap().is_empty());
+    let mut new = Place::new(2).open();
+    join(&mut node, &mut new);
+    assert!(entries(&new, KeyspaceId::SETTLED) == entries(&node, KeyspaceId::SETTLED));
+    assert_eq!(days(&place.reopen(node)), [3; FLOODED_KEYS as usize], "what was forgotten does not come back");
 }
 
 /// A backend whose batches are not atomic may have a record as a later write left it, and of its ledger entry what was there

@@ -9,7 +9,7 @@ use polyarch_crdt::{AppliedSet, Dot};
 use polyarch_protocol::{LogPosition, Storage, WriteSet};
 use polyarch_store::files::Directory;
 use polyarch_store::log::LogConfig;
-use polyarch_store::state::{DiskState, StateBackend, StateConfig};
+use polyarch_store::state::{Checkpoint, DiskState, StateBackend, StateConfig, StateStore};
 use polyarch_store::{
     DiskStore, LeftOut, OpenError, Parting, RepairError, RepairReport, Salvage, StoreConfig, VerifyConfig, repair,
     verify,
@@ -341,6 +341,30 @@ fn one_side_of_a_fork_is_left_out_with_all_that_builds_on_it() {
     assert_eq!(pour(&mut node, &path), 0);
     let applied = node.frontier.heads.applied();
     assert_eq!([0, 1, 2].map(|number| applied.seq(origin(number))), [10, 0, 20]);
+}
+
+/// Its conflicts would be listed under the GTIDs of the other side, and theirs not be noted by a replay.
+#[test]
+fn a_state_is_not_kept_whose_ledger_was_spilled_behind_a_fork() {
+    for (spilled_seq, is_kept) in [(10, true), (11, false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("data");
+        let mut node = try_open(&path).unwrap();
+        for number in 0..20 {
+            node.write(&Write { origin: 0, changes: vec![(number, Sees::All, true)] });
+            (number == 5).then(|| node.checkpoint());
+        }
+        node.store.sync().unwrap();
+        drop(node);
+        let state = DiskState::open(&path.join("state/0001"), &config().state).unwrap();
+        let spilled = [Dot::new(origin(0), spilled_seq)].into_iter().collect();
+        state.apply_sorted(Vec::new(), &Checkpoint { spilled, ..state.checkpoint().unwrap().unwrap() }).unwrap();
+        state.flush().unwrap();
+        drop(state);
+        let (kept, mut left_out) = (AppliedSet::new(), Listed::default());
+        let parting = Parting { origin: origin(0), common: 10, kept: &kept, left_out: &mut left_out };
+        assert_eq!(repair(&path, &config(), Some(parting), |_| true).unwrap().state_lost.is_none(), is_kept);
+    }
 }
 
 #[test]

@@ -1,0 +1,103 @@
+//! A journal as runs, in the order that they have in a state.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::journal::{Journal, PartIndex};
+use super::run::{RunWriter, as_record, window_of};
+use super::sstable::{self, BLOCK_BYTES, Framed, SSTABLE_BYTES_MIN, hour_of};
+use crate::state::BatchEntry;
+
+/// About what a run takes more in a state where it is in no block.
+const LOOSE_BYTES: usize = 40;
+/// So many parts at least are fetched from a journal at once.
+const FETCHED_PARTS: usize = 64;
+
+/// Runs by their records, and of each record the newest first.
+pub(crate) struct SortedRuns {
+    /// All, as one long block would have them.
+    frames: Bytes,
+    runs: Vec<Framed>,
+}
+
+impl SortedRuns {
+    /// `memory`: what they are written to, empty. That of earlier ones need not be cleared by the system, page by page.
+    pub(crate) fn of(journal: &Journal, memory: Vec<u8>) -> Self {
+        let (indexes, mut frames, mut runs) = (journal.sorted(), memory, Vec::new());
+        frames.reserve(journal.bytes() / 2);
+        let is_of_one_window =
+            |one: &PartIndex, next: &PartIndex| one.rank == next.rank && window_of(one.hlc) == window_of(next.hlc);
+        let (mut writer, mut parts, mut left) = (RunWriter::default(), Vec::new(), &indexes[..]);
+        while !left.is_empty() {
+            // They lie all over the journal, so those of some windows are fetched together.
+            let cut = left.len().min(FETCHED_PARTS) - 1;
+            let (fetched, rest) =
+                left.split_at(cut + left[cut..].chunk_by(is_of_one_window).next().map_or(0, <[_]>::len));
+            parts.clear();
+            parts.extend(fetched.iter().map(|index| journal.part(*index)));
+            parts.iter().for_each(|part| part.prefetch());
+            let mut start = 0;
+            for window in fetched.chunk_by(is_of_one_window) {
+                let mut unwritten = &parts[start..][..window.len()];
+                while let Some(run) = writer.write(&mut unwritten) {
+                    runs.push(Framed::append(run, &mut frames));
+                }
+                start += window.len();
+            }
+            left = rest;
+        }
+        Self { frames: frames.into(), runs }
+    }
+
+    /// Their memory, emptied, unless somebody has a part of it.
+    pub(crate) fn into_memory(self) -> Vec<u8> {
+        let mut memory = self.frames.try_into_mut().map(Vec::from).unwrap_or_default();
+        memory.clear();
+        memory
+    }
+
+    /// Of each when it was settled, and about how many bytes a state will have of it.
+    pub(crate) fn weights(&self) -> impl Iterator<Item = (u64, usize)> {
+        let beside_bytes = if self.frames.len() < SSTABLE_BYTES_MIN { LOOSE_BYTES } else { 0 };
+        self.runs.iter().map(move |run| (run.newest.millis(), beside_bytes + run.range.len()))
+    }
+
+    /// Forgets those that were settled before some time.
+    pub(crate) fn keep_since(&mut self, since_ms: u64) {
+        self.runs.retain(|run| run.newest.millis() >= since_ms);
+    }
+
+    /// As a state takes them that has others between them: in SSTables, where they are enough for one.
+    pub(crate) fn packed(&self) -> Vec<BatchEntry<'static>> {
+        self.packed_from(SSTABLE_BYTES_MIN)
+    }
+
+    /// As a state takes them, each by itself.
+    pub(crate) fn loose(&self) -> Vec<BatchEntry<'static>> {
+        self.packed_from(usize::MAX)
+    }
+
+    pub(super) fn packed_from(&self, sstable_bytes_min: usize) -> Vec<BatchEntry<'static>> {
+        // A reader looks into a block of each SSTable, whichever record it wants: so none has a long run.
+        let (mut hours, mut loose) = (BTreeMap::<u64, Vec<&Framed>>::new(), Vec::new());
+        for run in &self.runs {
+            match run.range.len() < BLOCK_BYTES {
+                true => hours.entry(hour_of(run.newest)).or_default().push(run),
+                false => loose.push(run),
+            }
+        }
+        let mut entries = Vec::new();
+        for runs in hours.into_values() {
+            match runs.iter().map(|run| run.range.len()).sum::<usize>() >= sstable_bytes_min {
+                true => entries.extend(sstable::blocks(&runs, &self.frames)),
+                false => loose.extend(runs),
+            }
+        }
+        let loose = loose.into_iter().map(|run| run.run(&self.frames));
+        entries.extend(loose.map(|run| (run.key(), self.frames.slice_ref(run.bytes))));
+        entries.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+        entries.dedup_by(|one, other| one.0 == other.0);
+        entries.into_iter().map(|(key, bytes)| (key, Some(as_record(bytes)))).collect()
+    }
+}

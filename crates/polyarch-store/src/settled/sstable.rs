@@ -1,0 +1,154 @@
+//! An SSTable (Chang et al. 2006): many runs of one checkpoint, in order, packed into blocks. The state is its index.
+//!
+//! ```text
+//! key of a block   00 00 | SSTable | as the key of its last run, up to the newest stamp | its number (8) | its newest stamp (8)
+//! SSTable          its newest stamp (8) | XXH3 of the XXH3s of its runs (8)
+//! block            run, run, ..                                       all in postcard
+//! run              the record's key | newest stamp | oldest stamp | bytes
+//! ```
+//!
+//! Runs of many records that lie each by itself fall between all that a state has, which then writes its whole ledger anew
+//! with every checkpoint. The blocks of an SSTable lie side by side. The price is the reader's, who looks into each SSTable:
+//! so there are no small ones. They are never merged, since the oldest are forgotten anyway.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use polyarch_crdt::{Hlc, append_encoded};
+use polyarch_protocol::{KeyspaceId, RecordKey, Settled};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::run::{Run, RunKey, Span, append_bytes};
+use crate::state::{ScanRange, StateError};
+
+/// A block is full with so many bytes.
+pub(super) const BLOCK_BYTES: usize = 8 << 10;
+/// Runs with fewer bytes together make no SSTable.
+pub(super) const SSTABLE_BYTES_MIN: usize = 2 << 20;
+/// What the keys of blocks begin with, and what those of runs do at least: a 0 in a record's key is followed by FF.
+const BLOCKS: [u8; 2] = [0, 0];
+const LOOSE_RUNS: [u8; 2] = [0, 1];
+const SSTABLE_ID_BYTES: usize = 16;
+
+/// Runs of different hours are in different SSTables. A block is forgotten when its newest run is, so the others stay an hour
+/// longer at most: less than the sixteenth by which an age of one day may be exceeded.
+pub(super) fn hour_of(hlc: Hlc) -> u64 {
+    hlc.millis() / 3_600_000
+}
+
+/// A run among others that lie one behind the other as in a block.
+#[derive(Debug)]
+pub(super) struct Framed {
+    /// Where it is among them.
+    pub(super) range: Range<usize>,
+    pub(super) newest: Hlc,
+    hash: u64,
+}
+
+impl Framed {
+    pub(super) fn append(Run { of, span, bytes }: Run<'_>, frames: &mut Vec<u8>) -> Self {
+        let start = frames.len();
+        append_bytes(of, frames);
+        append_encoded(&(span.newest, span.oldest), frames);
+        append_bytes(bytes, frames);
+        Self { range: start..frames.len(), newest: span.newest, hash: xxh3_64(bytes) }
+    }
+
+    pub(super) fn run<'a>(&self, frames: &'a [u8]) -> Run<'a> {
+        first_run(&frames[self.range.clone()]).expect("it was encoded here").0
+    }
+}
+
+/// The blocks of an SSTable of these runs, which are in order, with their keys. They share the memory of `frames`, where their
+/// runs lie side by side there.
+pub(super) fn blocks(runs: &[&Framed], frames: &Bytes) -> Vec<(RecordKey, Bytes)> {
+    let hashes: Vec<[u8; 8]> = runs.iter().map(|run| run.hash.to_be_bytes()).collect();
+    let sstable = [newest_of(runs), xxh3_64(hashes.as_flattened()).to_be_bytes()];
+    let mut filled_bytes = 0;
+    let is_last_of_block = |run: &&Framed| {
+        filled_bytes += run.range.len();
+        let is_full = filled_bytes >= BLOCK_BYTES;
+        if is_full {
+            filled_bytes = 0;
+        }
+        is_full
+    };
+    let block = |(number, runs): (u64, &[&Framed])| {
+        let (first, last) = (runs[0], runs[runs.len() - 1]);
+        let bytes = match runs.is_sorted_by(|one, next| one.range.end == next.range.start) {
+            true => frames.slice(first.range.start..last.range.end),
+            false => runs.iter().map(|run| &frames[run.range.clone()]).collect::<Vec<_>>().concat().into(),
+        };
+        let last = last.run(frames).key_with_rest([number.to_be_bytes(), newest_of(runs)].as_flattened());
+        (RecordKey::new(KeyspaceId::SETTLED, &[&BLOCKS, sstable.as_flattened(), last.key()].concat()), bytes)
+    };
+    (0..).zip(runs.split_inclusive(is_last_of_block)).map(block).collect()
+}
+
+/// The runs of a block, in order.
+pub(super) fn runs_in(mut block: &[u8]) -> Result<Vec<Run<'_>>, StateError> {
+    let mut runs = Vec::new();
+    while !block.is_empty() {
+        let (run, rest) = first_run(block).ok_or_else(damaged)?;
+        runs.push(run);
+        block = rest;
+    }
+    Ok(runs)
+}
+
+/// The newest stamp of the run or block that a state has under a key. `None` for the key of anything else.
+pub(crate) fn newest_under(key: &RecordKey) -> Option<Hlc> {
+    match SsTable::of(key) {
+        Some(_) => key.key().last_chunk().copied().map(Settled::read_falling),
+        None => RunKey::read(key).map(|run| run.span.newest),
+    }
+}
+
+/// Where a state has blocks, the newest SSTable first.
+pub(super) fn all_blocks() -> ScanRange {
+    ScanRange::prefix(KeyspaceId::SETTLED, &BLOCKS)
+}
+
+/// Where it has the runs that are in none: behind them.
+pub(super) fn loose_runs() -> ScanRange {
+    ScanRange::settled().from(RecordKey::new(KeyspaceId::SETTLED, &LOOSE_RUNS))
+}
+
+/// Which SSTable, as the keys of its blocks begin.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SsTable([u8; SSTABLE_ID_BYTES]);
+
+impl SsTable {
+    /// That of a block. `None` for the key of anything else.
+    pub(super) fn of(key: &RecordKey) -> Option<Self> {
+        key.key().strip_prefix(&BLOCKS)?.first_chunk().copied().map(Self)
+    }
+
+    /// Its blocks from the first on that has a run with this key or a greater one.
+    pub(super) fn blocks_from(self, run_key: &RecordKey) -> ScanRange {
+        let prefix = [&BLOCKS[..], &self.0].concat();
+        let first = RecordKey::new(KeyspaceId::SETTLED, &[&prefix, run_key.key()].concat());
+        ScanRange::prefix(KeyspaceId::SETTLED, &prefix).from(first)
+    }
+
+    /// The blocks of all that lie behind it.
+    pub(super) fn blocks_behind(self) -> Option<ScanRange> {
+        let next = u128::from_be_bytes(self.0).checked_add(1)?.to_be_bytes();
+        Some(all_blocks().from(RecordKey::new(KeyspaceId::SETTLED, &[&BLOCKS[..], &next].concat())))
+    }
+}
+
+/// With what lies behind it.
+fn first_run(block: &[u8]) -> Option<(Run<'_>, &[u8])> {
+    let ((of, newest, oldest, bytes), rest): ((&[u8], _, _, _), _) = postcard::take_from_bytes(block).ok()?;
+    (of.len() >= KeyspaceId::BYTES).then_some((Run { of, span: Span { newest, oldest }, bytes }, rest))
+}
+
+/// The newest stamp of some, as keys have it.
+fn newest_of(runs: &[&Framed]) -> [u8; 8] {
+    Settled::falling(runs.iter().map(|run| run.newest).max().unwrap_or_default())
+}
+
+fn damaged() -> StateError {
+    StateError::Damaged("a block of the conflict ledger does not decode".into())
+}
