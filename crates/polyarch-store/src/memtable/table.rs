@@ -41,7 +41,7 @@ struct Slot {
     hash: u32,
     cell: Cell,
     /// Whether the record came into a conflict or out of one. Its entry in [`KeyspaceId::OPEN`] is then made of it by whoever
-    /// reads that, in the place of any other. (Rejected: to put the entry. It doubles what a write in conflict costs here.)
+    /// reads that, in the place of any other. (Rejected: to put the entry. That is a second place to find for each write.)
     is_contested: bool,
 }
 
