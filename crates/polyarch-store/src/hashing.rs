@@ -1,13 +1,8 @@
 //! How tables of records find them.
 
-use std::collections::HashMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
 
-use polyarch_protocol::RecordKey;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-/// Records, or what is noted of them, by their keys.
-pub(crate) type ByKey<V> = HashMap<RecordKey, V, BuildKeyHasher>;
 
 /// Draws a seed for each table, which nobody learns. That makes it hard to choose keys that collide, and not impossible:
 /// XXH3 is no keyed hash. (Rejected: the standard library's SipHash, which took a twentieth of the storage's instructions

@@ -1,12 +1,13 @@
 use std::collections::BTreeSet;
-use std::collections::hash_map::Entry as Place;
 use std::mem;
 use std::sync::Arc;
 
+use indexmap::IndexMap;
+use indexmap::map::Entry as Place;
 use polyarch_crdt::Record;
 use polyarch_protocol::{KeyspaceId, LedgerNotes, RecordKey, Records, StorageError, open_entry, open_key};
 
-use crate::hashing::ByKey;
+use crate::hashing::BuildKeyHasher;
 use crate::memtable::{Changed, Entry, newest_first};
 use crate::published::Published;
 use crate::state::{ScanRange, StateError, StateStore};
@@ -14,7 +15,9 @@ use crate::state::{ScanRange, StateError, StateStore};
 /// Records changed since the last publication, over those that are published.
 pub(crate) struct Overlay<S> {
     published: Arc<Published<S>>,
-    records: ByKey<Held>,
+    records: IndexMap<RecordKey, Held, BuildKeyHasher>,
+    /// The index of the one that was changed last: it is mostly the one that is then noted as contested, without a look-up.
+    changed_last: usize,
     /// How many of them are staged.
     staged: usize,
     /// The keys of those in order, from when somebody asks for a range until the next publication: few do.
@@ -54,7 +57,8 @@ impl<S: StateStore> Overlay<S> {
         let is_torn = !published.memtable.state().is_atomic();
         Self {
             published,
-            records: ByKey::default(),
+            records: IndexMap::default(),
+            changed_last: 0,
             staged: 0,
             order: None,
             adopted: None,
@@ -152,7 +156,7 @@ impl<S: StateStore> Overlay<S> {
         assert_eq!(self.records.len(), self.staged, "a staged record that is not counted would be lost");
         if !self.is_empty() {
             let changed = |(key, Held { record, is_contested, .. })| Changed { key, record, is_contested };
-            let records = self.records.drain().map(changed);
+            let records = self.records.drain(..).map(changed);
             self.published.memtable.publish(&mut self.notes.settled, records);
         }
         self.staged = 0;
@@ -201,7 +205,9 @@ fn below<S: StateStore>(
 
 impl<S: StateStore> Overlay<S> {
     fn held_mut(&mut self, key: &RecordKey) -> Result<&mut Record, StorageError> {
-        let held = match self.records.entry(key.clone()) {
+        let place = self.records.entry(key.clone());
+        self.changed_last = place.index();
+        let held = match place {
             Place::Occupied(held) => held.into_mut(),
             Place::Vacant(place) => {
                 let record = below(&self.adopted, &self.published, key).map_err(storage_error)?;
@@ -235,7 +241,10 @@ impl<S: StateStore> Records for Overlay<S> {
     }
 
     fn note_contested(&mut self, key: &RecordKey) -> Result<(), StorageError> {
-        let held = self.records.get_mut(key).expect("whoever notes a record has changed it, so it is staged");
+        let held = match self.records.get_index_mut(self.changed_last) {
+            Some((last, held)) if last == key => held,
+            _ => self.records.get_mut(key).expect("whoever notes a record has changed it, so it is staged"),
+        };
         held.is_contested = true;
         Ok(())
     }
