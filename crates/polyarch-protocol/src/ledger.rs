@@ -287,7 +287,10 @@ impl Noted<'_> {
     fn note_settled(&self, LedgerNotes { settled, replaced }: &mut LedgerNotes) {
         let Self { key, write_set, change, .. } = *self;
         let late = change.effect.value().filter(|value| self.outcome.absorbed && !is_element(key, value));
-        let mut values = if self.settles() { self.settled(replaced) } else { Values::new() };
+        let mut values = Values::new();
+        if self.settles() {
+            self.add_settled(replaced, &mut values);
+        }
         let is_without_value = |sibling: &SiblingRef<'_>| is_element(key, sibling.value) && sibling.hlc != UNKNOWN;
         if late.is_none() && values.iter().all(is_without_value) {
             return;
@@ -328,8 +331,8 @@ impl Noted<'_> {
         notes.settled.push(SettledField { key: &key, dot, hlc, path: &REVIEWER.into(), values });
     }
 
-    /// What it superseded, in order of dots; known is what was live here or is remembered.
-    fn settled<'a>(&'a self, replaced: &'a Replaced) -> Values<'a> {
+    /// Adds what it superseded, in order of dots; known is what was live here or is remembered.
+    fn add_settled<'a>(&'a self, replaced: &'a Replaced, settled: &mut Values<'a>) {
         let dropped = &self.outcome.dropped;
         let value = |dot: &Dot| match dropped.binary_search_by_key(dot, |sibling| sibling.dot) {
             Ok(at) => (&dropped[at]).into(),
@@ -338,13 +341,12 @@ impl Noted<'_> {
                 replaced.find(*dot, self.key, &self.change.field).unwrap_or(named)
             }
         };
-        let mut settled: Values<'_> = self.change.supersedes.iter().map(value).collect();
+        self.change.supersedes.iter().for_each(|dot| settled.push(value(dot)));
         // Nodes name them in order, and each once. The format does not ask for it.
         if !settled.is_sorted_by(|one, next| one.dot < next.dot) {
             settled.sort_unstable_by_key(|sibling| sibling.dot);
             settled.dedup_by_key(|sibling| sibling.dot);
         }
-        settled
     }
 }
 

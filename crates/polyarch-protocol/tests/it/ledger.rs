@@ -42,10 +42,10 @@ impl Records for Table {
 impl Table {
     /// Puts what a write set settled among the records.
     fn publish(&mut self) {
-        self.notes.settled.drain(|field| {
-            let entry = self.records.entry(Settled::key(field.key, field.hlc, field.dot)).or_default();
-            entry.add_siblings(field.path, field.values.iter().copied().map(Sibling::from));
-        });
+        for field in self.notes.settled.take().iter() {
+            let entry = self.records.entry(Settled::key(&field.record_key(), field.hlc, field.dot())).or_default();
+            entry.add_siblings(&field.path().into(), field.values().map(Sibling::from));
+        }
     }
 }
 
@@ -96,6 +96,12 @@ impl Site {
     }
 
     fn write_over(&mut self, site: usize, key: u8, supersedes: Vec<Dot>, puts: bool) {
+        let write_set = self.next_write_set(site, key, supersedes, puts);
+        let bytes = write_set.encode();
+        self.apply(write_set, bytes);
+    }
+
+    fn next_write_set(&self, site: usize, key: u8, supersedes: Vec<Dot>, puts: bool) -> WriteSet {
         let origin = Origin::new(site as u32 + 1, 7);
         let dot = Dot::new(origin, self.frontier.heads.applied().seq(origin) + 1);
         let effect = if puts { Effect::Put(dot.to_string().into()) } else { Effect::Delete };
@@ -105,10 +111,7 @@ impl Site {
             1 => Dependencies::Whole { predecessor: None, applied: self.frontier.heads.applied().clone() },
             _ => Dependencies::Changed(Default::default()),
         };
-        let write_set =
-            WriteSet { dot, hlc: Hlc::new(1_000 + self.log.len() as u64, 0), dependencies, changes: vec![change] };
-        let bytes = write_set.encode();
-        self.apply(write_set, bytes);
+        WriteSet { dot, hlc: Hlc::new(1_000 + self.log.len() as u64, 0), dependencies, changes: vec![change] }
     }
 
     /// What its ledger tells: by key and the write that settled them, the values; and the keys that are in conflict.

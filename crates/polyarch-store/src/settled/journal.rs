@@ -2,17 +2,20 @@
 //! a join.
 
 use std::array;
-use std::collections::HashMap;
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use polyarch_crdt::{Hlc, SiblingRef};
-use polyarch_protocol::{RecordKey, Settled, SettledCopy, SettledField, SettledFields};
+use polyarch_protocol::{Settled, SettledCopy, SettledField, SettledFields};
 
 use crate::forgetting::Extent;
-use crate::hashing::BuildKeyHasher;
 
-/// A piece with so many bytes takes no more. It is what the writer copies at most because a reader has the last one.
+/// Nothing is added to a piece that would then have more. So the writer copies no more because a reader has the last one.
 const PIECE_BYTES: usize = 32 << 10;
+/// So many bytes of a key are compared as a number, whose last byte says how many of them it has, or that it has more.
+const ABBREVIATED_BYTES: usize = 7;
+/// So many bytes that keys share are passed over at once. Else each step through long keys could read all that is left of them.
+const SHARED_BYTES_MAX: usize = 64;
 
 /// Parts, in pieces that its clones share: a reader takes one, and holds no lock while it looks through it.
 #[derive(Debug, Clone, Default)]
@@ -26,30 +29,39 @@ pub(crate) struct Journal {
 /// Where a part is in a journal, and what orders it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PartIndex {
-    /// Of its record, among those of the journal.
-    pub(super) rank: u32,
+    /// The same for the parts of a record and for no others. While they are sorted, its key [`abbreviated`].
+    pub(super) rank: u64,
     pub(super) hlc: Hlc,
     piece: u32,
     at: u32,
 }
 
 impl Journal {
-    /// Takes all of `settled`; without a copy, where that is enough for a piece.
+    /// Takes all of `settled`.
     pub(crate) fn append(&mut self, settled: &mut SettledFields) {
-        if settled.filled_bytes() < PIECE_BYTES {
-            return settled.drain(|field| self.push(field));
+        if settled.is_empty() {
+            return;
         }
         self.times = settled.iter().map(|part| Extent::at(part.hlc.millis())).fold(self.times, Extent::united);
-        let piece = settled.take();
+        let piece = match self.pieces.pop_if(|last| last.filled_bytes() + settled.filled_bytes() <= PIECE_BYTES) {
+            Some(mut last) => {
+                self.bytes -= last.memory_bytes();
+                Arc::make_mut(&mut last).append(settled);
+                last
+            }
+            None => Arc::new(settled.take()),
+        };
         self.bytes += piece.memory_bytes();
-        self.pieces.push(Arc::new(piece));
+        self.pieces.push(piece);
     }
 
     pub(crate) fn push_entry(&mut self, Settled { key, dot, hlc, values }: &Settled) {
+        let mut parts = SettledFields::default();
         for field in values.fields() {
             let values: Vec<SiblingRef<'_>> = field.siblings().iter().map(SiblingRef::from).collect();
-            self.push(SettledField { key, dot: *dot, hlc: *hlc, path: field.path(), values: &values });
+            parts.push(SettledField { key, dot: *dot, hlc: *hlc, path: field.path(), values: &values });
         }
+        self.append(&mut parts);
     }
 
     pub(super) fn parts(&self) -> impl DoubleEndedIterator<Item = SettledCopy<'_>> {
@@ -57,31 +69,36 @@ impl Journal {
     }
 
     /// Of all parts: by their records, and of each record the newest first.
+    ///
+    /// Keys are dear to compare. So they are sorted by the first bytes in which any of them differ, as a number, and those
+    /// that have the same then by their next (abbreviated keys, as PostgreSQL sorts, applied again as in a radix sort).
     pub(super) fn sorted(&self) -> Vec<PartIndex> {
-        let len = self.pieces.iter().map(|piece| piece.len()).sum();
-        // Records are fewer than parts, and their keys are dear to compare: so each gets a number first.
-        let mut numbers = HashMap::with_capacity_and_hasher(len, BuildKeyHasher::default());
-        let (mut keys, mut indexes) = (Vec::new(), Vec::with_capacity(len));
+        let mut indexes = Vec::with_capacity(self.pieces.iter().map(|piece| piece.len()).sum());
         for (piece, parts) in (0..).zip(&self.pieces) {
-            for (at, part) in (0..).zip(parts.iter()) {
-                let number = *numbers.entry(part.key).or_insert_with(|| {
-                    keys.push(part.key);
-                    keys.len() as u32 - 1
-                });
-                indexes.push(PartIndex { rank: number, hlc: part.hlc, piece, at });
+            indexes.extend((0..).zip(parts.iter()).map(|(at, part)| PartIndex { rank: 0, hlc: part.hlc, piece, at }));
+        }
+        // Ranges that are not in order within themselves, each with how many bytes its keys are known to share.
+        let mut unsorted = vec![(0..indexes.len(), 0)];
+        while let Some((range, known)) = unsorted.pop() {
+            let (mut start, alike) = (range.start, &mut indexes[range]);
+            let shared = known + shared_len(alike.iter().map(|index| &self.part(*index).key[known..]));
+            alike.iter_mut().for_each(|index| index.rank = abbreviated(&self.part(*index).key[shared..]));
+            alike.sort_unstable_by_key(|index| index.rank);
+            for same in alike.chunk_by_mut(|one, next| one.rank == next.rank) {
+                if same.len() > 1 && has_more(same[0].rank) {
+                    unsorted.push((start..start + same.len(), shared + ABBREVIATED_BYTES));
+                } else {
+                    same.sort_unstable_by_key(|index| (Reverse(index.hlc), index.piece, index.at));
+                    same.iter_mut().for_each(|index| index.rank = start as u64);
+                }
+                start += same.len();
             }
         }
-        let ranks = ranks_of(&keys);
-        indexes.iter_mut().for_each(|index| index.rank = ranks[index.rank as usize]);
-        indexes.sort_unstable_by_key(|PartIndex { rank, hlc, piece, at }| {
-            let stamp = u64::from_be_bytes(Settled::falling(*hlc));
-            (u128::from(*rank) << 64 | u128::from(stamp), u64::from(*piece) << 32 | u64::from(*at))
-        });
         indexes
     }
 
     pub(super) fn part(&self, PartIndex { piece, at, .. }: PartIndex) -> SettledCopy<'_> {
-        self.pieces[piece as usize].get(at as usize).expect("it is an index of this journal")
+        self.pieces[piece as usize].at(at as usize)
     }
 
     /// With the bytes that they take here, which are more than in a state.
@@ -93,34 +110,78 @@ impl Journal {
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
-
-    fn push(&mut self, field: SettledField<'_>) {
-        let mut last = self.pieces.pop_if(|last| last.filled_bytes() < PIECE_BYTES).unwrap_or_default();
-        self.bytes -= last.memory_bytes();
-        Arc::make_mut(&mut last).push(field);
-        self.bytes += last.memory_bytes();
-        self.pieces.push(last);
-        self.times = self.times.united(Extent::at(field.hlc.millis()));
-    }
 }
 
-/// Of each of some different keys, how many of them come before it.
-///
-/// They are compared by the first bytes in which any of them differ, as a number, and only where those are the same as they
-/// are (abbreviated keys, as PostgreSQL sorts).
-fn ranks_of(keys: &[&RecordKey]) -> Vec<u32> {
-    let shared = keys.iter().map(|key| key.as_bytes()).reduce(|shared, key| match key.starts_with(shared) {
-        true => shared,
-        false => &shared[..shared.iter().zip(key).take_while(|(one, other)| one == other).count()],
-    });
-    let abbreviated = |key: &RecordKey| {
-        let rest = &key.as_bytes()[shared.map_or(0, <[u8]>::len)..];
-        u64::from_be_bytes(array::from_fn(|at| rest.get(at).copied().unwrap_or_default()))
-    };
-    let mut sorted: Vec<(u64, &RecordKey, usize)> =
-        keys.iter().enumerate().map(|(number, key)| (abbreviated(key), *key, number)).collect();
-    sorted.sort_unstable();
-    let mut ranks = vec![0; keys.len()];
-    (0..).zip(sorted).for_each(|(rank, (.., number))| ranks[number] = rank);
-    ranks
+/// How many bytes all of them begin with, up to [`SHARED_BYTES_MAX`].
+fn shared_len<'a>(keys: impl Iterator<Item = &'a [u8]>) -> usize {
+    let shared =
+        keys.map(|key| &key[..key.len().min(SHARED_BYTES_MAX)]).reduce(|shared, key| match key.starts_with(shared) {
+            true => shared,
+            false => &shared[..shared.iter().zip(key).take_while(|(one, other)| one == other).count()],
+        });
+    shared.map_or(0, <[u8]>::len)
+}
+
+/// Where those of two keys differ, they are in the order of the keys. Where they do not, neither do the keys, unless it
+/// [`has_more`].
+fn abbreviated(key: &[u8]) -> u64 {
+    u64::from_be_bytes(array::from_fn(|at| match at {
+        ABBREVIATED_BYTES => key.len().min(ABBREVIATED_BYTES + 1) as u8,
+        _ => key.get(at).copied().unwrap_or_default(),
+    }))
+}
+
+/// Whether a key goes on behind what is [`abbreviated`] of it.
+fn has_more(abbreviated: u64) -> bool {
+    usize::from(abbreviated as u8) > ABBREVIATED_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use polyarch_crdt::{Dot, FieldPath, Origin};
+    use polyarch_protocol::{KeyspaceId, RecordKey};
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Many begin alike for longer than is abbreviated, or differ only in how many zeros they end with.
+    fn key() -> impl Strategy<Value = RecordKey> {
+        let stretch = (prop::sample::select(&[0, 1, 255][..]), prop_oneof![4 => 0..10usize, 1 => 60..80usize])
+            .prop_map(|(byte, len)| vec![byte; len]);
+        (1..3u64, vec(stretch, 0..4)).prop_map(|(seq, stretches)| {
+            RecordKey::new(KeyspaceId { dot: Dot::new(Origin::new(1, 1), seq), index: 0 }, &stretches.concat())
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn parts_are_sorted_by_key_stamp_and_arrival_and_each_record_has_a_rank_of_its_own(
+            keys in vec(key(), 1..40),
+            publications in vec(vec((any::<prop::sample::Index>(), 0..3u64), 0..30), 0..8),
+        ) {
+            let (mut journal, mut settled, mut wanted) = (Journal::default(), SettledFields::default(), Vec::new());
+            for parts in publications {
+                for (key, ms) in parts {
+                    let (key, hlc, seq) = (key.get(&keys), Hlc::new(ms, 0), wanted.len() as u64);
+                    let dot = Dot::new(Origin::new(2, 1), seq);
+                    // Some publications fill a piece.
+                    let values = &[SiblingRef { dot, hlc, value: &[7; PIECE_BYTES / 20] }];
+                    settled.push(SettledField { key, dot, hlc, path: &FieldPath::opaque(), values });
+                    wanted.push((key.as_bytes(), Reverse(hlc), seq));
+                }
+                // As a reader has it.
+                let _shared = journal.clone();
+                journal.append(&mut settled);
+                prop_assert_eq!(journal.bytes(), journal.pieces.iter().map(|piece| piece.memory_bytes()).sum::<usize>());
+            }
+            wanted.sort();
+            let indexes = journal.sorted();
+            let parts = indexes.iter().map(|index| journal.part(*index));
+            let found: Vec<_> = parts.map(|part| (part.key, Reverse(part.hlc), part.dot().seq)).collect();
+            prop_assert_eq!(found, &wanted[..]);
+            let ranks = indexes.chunk_by(|one, next| one.rank == next.rank).map(<[_]>::len);
+            prop_assert!(ranks.eq(wanted.chunk_by(|one, next| one.0 == next.0).map(<[_]>::len)));
+        }
+    }
 }

@@ -55,29 +55,28 @@ struct Page<'a> {
     entries: BTreeMap<RecordKey, Vec<Record>>,
 }
 
-/// Ordered as the keys of entries are, and made without a copy: a record's key, a stamp and a GTID.
-type Position<'a> = (&'a [u8], Reverse<Hlc>, Dot);
+/// Ordered as the keys of entries are, but for their GTIDs, and made without a copy: a record's key and a stamp.
+type Position<'a> = (&'a [u8], Reverse<Hlc>);
 
 impl Page<'_> {
     fn take_of_journals(&mut self, journals: &[Journal]) {
         // The nearest parts that were found to lie before the page and behind it. Most others are passed over by a
         // comparison with these, without a key being made for them.
         let start = start_of(self.range).and_then(Settled::split_key);
-        let mut before: Option<Position<'_>> =
-            start.as_ref().map(|(of, hlc, _)| (of.as_bytes(), Reverse(*hlc), FIRST_DOT));
+        let mut before: Option<Position<'_>> = start.as_ref().map(|(of, hlc, _)| (of.as_bytes(), Reverse(*hlc)));
         let mut behind: Option<Position<'_>> = None;
         for part in journals.iter().flat_map(|journal| journal.parts().rev()) {
-            let position = (part.key.as_bytes(), Reverse(part.hlc), part.dot);
-            if behind.is_some_and(|behind| position >= behind) || before.is_some_and(|before| position < before) {
+            let position = (part.key, Reverse(part.hlc));
+            if behind.is_some_and(|behind| position > behind) || before.is_some_and(|before| position < before) {
                 continue;
             }
-            let place = Settled::key(part.key, part.hlc, part.dot);
+            let place = Settled::key(&part.record_key(), part.hlc, part.dot());
             if self.range.starts_behind(&place) {
                 before = Some(position);
             } else if self.has_no_room_for(&place) {
                 behind = Some(position);
             } else {
-                self.add(place, part.path, part.values().map(Sibling::from));
+                self.add(place, part.path(), part.values().map(Sibling::from));
             }
         }
     }
@@ -188,7 +187,6 @@ impl Cursor {
     }
 }
 
-const FIRST_DOT: Dot = Dot::new(Origin::new(0, 0), 0);
 const LAST_DOT: Dot = Dot::new(Origin::new(u32::MAX, u32::MAX), u64::MAX);
 
 /// Where a range starts, unless that is before all settled entries.

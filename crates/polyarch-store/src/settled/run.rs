@@ -139,7 +139,7 @@ impl<'a> RunWriter<'a> {
         self.recent.clear();
         append_encoded(&self.base_ms, &mut self.bytes);
         // Those of one write set stay together, to be forgotten together.
-        for of_a_write_set in parts.chunk_by(|one, next| one.dot == next.dot) {
+        for of_a_write_set in parts.chunk_by(|one, next| one.dot() == next.dot()) {
             let bytes = self.bytes.len();
             if bytes >= FULL_BYTES && (len >= FULL_PARTS || bytes >= FULL_BYTES_MAX) {
                 break;
@@ -150,13 +150,14 @@ impl<'a> RunWriter<'a> {
             }
         }
         *parts = &parts[len..];
-        Some(Run { of: key.as_bytes(), span: Span { newest, oldest }, bytes: &self.bytes })
+        Some(Run { of: key, span: Span { newest, oldest }, bytes: &self.bytes })
     }
 
     fn push(&mut self, part: &SettledCopy<'a>) {
-        self.push_write(part.dot, part.hlc);
-        append_encoded(&(part.path, part.values().count()), &mut self.bytes);
-        part.values().for_each(|value| self.push_value(part.path, value));
+        let path = part.path();
+        self.push_write(part.dot(), part.hlc);
+        append_encoded(&(path, part.values().count()), &mut self.bytes);
+        part.values().for_each(|value| self.push_value(path, value));
     }
 
     fn push_value(&mut self, path: &'a str, SiblingRef { dot, hlc, value }: SiblingRef<'_>) {
