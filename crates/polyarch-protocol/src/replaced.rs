@@ -10,8 +10,8 @@ use crate::keyspace::RecordKey;
 /// memory is still close to the processor when it is used again. What is older is in the log.
 const VALUES_MIN: usize = 128;
 const BYTES_MIN: usize = 1 << 20;
-/// Chains of values that a half has, so that each is short.
-const CHAINS: usize = 2 * VALUES_MIN;
+/// Chains of values that a half has, so that most are empty.
+const CHAINS: usize = 8 * VALUES_MIN;
 const _: () = assert!(VALUES_MIN <= u8::MAX as usize, "a place in a chain is a byte");
 /// A longer value is not copied.
 const COPIED_BYTES_MAX: usize = 512;
