@@ -38,10 +38,6 @@ use crate::published::Published;
 use crate::settled::SortedRuns;
 use crate::state::{BatchEntry, BatchRecord, Checkpoint, Provenance, StateError, StateStore, panic_message};
 
-/// The journal is spilled when it has so many bytes. A reader of the ledger looks through all of it, and into each SSTable,
-/// of which a smaller one would make more.
-const SPILL_BYTES_MIN: usize = 16 << 20;
-
 /// When a checkpoint is due.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckpointConfig {
@@ -57,6 +53,9 @@ pub struct CheckpointConfig {
     pub log_bytes_max: u64,
     /// Bytes of write sets after which a failed checkpoint is tried again. Default 16 MiB.
     pub retry_log_bytes: u64,
+    /// Bytes of the conflict ledger's journal at which it is [spilled](CheckpointSummary::is_spill). A reader of the ledger
+    /// looks through all of it, and into each SSTable, of which a smaller one would make more. Default 16 MiB.
+    pub journal_bytes_max: usize,
     /// What checkpoints leave of the conflict ledger: see [`Store::review_ledger`](crate::Store::review_ledger).
     /// Default: all of it.
     pub ledger: Option<LedgerBounds>,
@@ -69,6 +68,7 @@ impl Default for CheckpointConfig {
             memtable_times_max: 4,
             log_bytes_max: 256 << 20,
             retry_log_bytes: 16 << 20,
+            journal_bytes_max: 16 << 20,
             ledger: None,
         }
     }
@@ -229,7 +229,7 @@ impl<S: StateStore> Checkpointer<S> {
         purpose: impl FnOnce() -> Purpose<F>,
         frontier: &Frontier,
     ) -> Option<CheckpointJob<F, S>> {
-        if self.frozen.is_some() || self.published.memtable.active_settled_bytes() < SPILL_BYTES_MIN {
+        if self.frozen.is_some() || self.published.memtable.active_settled_bytes() < self.config.journal_bytes_max {
             return None;
         }
         let (generation, frontier) = (self.published.memtable.freeze_settled(), frontier.clone());

@@ -1,12 +1,15 @@
 //! A store on a simulated disk is stopped at any point, and comes back as what was synced.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use bytes::Bytes;
-use polyarch_crdt::{FieldPath, Hlc, Record};
-use polyarch_protocol::{ChainHeads, Frontier, LogPosition, Storage, StorageError, WriteSet};
+use polyarch_crdt::{FieldPath, Hlc, Record, Sibling};
+use polyarch_protocol::{ChainHeads, Frontier, LogPosition, RecordKey, Settled, Storage, StorageError, WriteSet};
 use polyarch_store::files::Files;
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::log::{Log, LogConfig, LogError};
-use polyarch_store::state::{MemoryOpener, MemoryState, Rollback, StateStore};
+use polyarch_store::state::{MemoryOpener, MemoryState, Rollback, ScanRange, StateStore};
 use polyarch_store::{CheckpointConfig, OpenError, StateReport, StoreConfig, verify_parts};
 use proptest::prelude::*;
 
@@ -65,6 +68,16 @@ fn config() -> StoreConfig {
     }
 }
 
+/// Most of what it writes to the state is a spill of the ledger.
+fn spilling_config() -> StoreConfig {
+    let mut config = config();
+    (config.checkpoint.journal_bytes_max, config.checkpoint.memtable_bytes_max) = (1, 20_000);
+    config
+}
+
+/// The values of each conflict, by the key that the ledger has them under.
+type Conflicts = BTreeMap<RecordKey, Vec<Sibling>>;
+
 struct World {
     disk: SimulatedDisk,
     state: MemoryState,
@@ -72,6 +85,8 @@ struct World {
     node: Node<SimulatedDisk, MemoryState>,
     /// What the node was after each write set, the first being none.
     history: Vec<Model>,
+    /// What each write set settled.
+    settled: Vec<Conflicts>,
     /// How many write sets are known to be durable.
     synced: usize,
     /// Whether the state flushed since it rolled back: it is not expected to do so twice.
@@ -82,7 +97,8 @@ impl World {
     fn new(seed: u64, config: StoreConfig) -> Self {
         let (disk, state) = (SimulatedDisk::new(seed, 512), MemoryState::new());
         let node = Node::open(disk.clone(), MemoryOpener::new(state.clone()), &config).unwrap();
-        Self { disk, state, config, node, history: vec![Model::default()], synced: 0, may_roll_back: false }
+        let (history, settled) = (vec![Model::default()], Vec::new());
+        Self { disk, state, config, node, history, settled, synced: 0, may_roll_back: false }
     }
 
     fn step(&mut self, op: Op) -> Result<(), TestCaseError> {
@@ -141,6 +157,13 @@ impl World {
 
     fn note(&mut self, write_set: &WriteSet, bytes: &Bytes) {
         let mut model = self.history.last().unwrap().clone();
+        // Whoever supersedes several has seen all.
+        let settling = write_set.changes.iter().filter(|change| change.supersedes.len() > 1);
+        let settled = settling.map(|change| {
+            let key = change.record_key();
+            (Settled::key(&key, write_set.hlc, write_set.dot), model.records[&key].siblings(&change.field).to_vec())
+        });
+        self.settled.push(settled.collect());
         model.apply(write_set, bytes);
         self.history.push(model);
     }
@@ -183,6 +206,7 @@ impl World {
         prop_assert!(found >= self.synced, "{} write sets were synced, {found} came back", self.synced);
         prop_assert!(found < self.history.len());
         self.history.truncate(found + 1);
+        self.settled.truncate(found);
         self.synced = found;
         self.check()
     }
@@ -192,7 +216,19 @@ impl World {
         let model = self.history.last().unwrap();
         prop_assert_eq!(&self.node.frontier, &model.frontier);
         prop_assert_eq!(self.node.live(), model.live());
+        let wanted: Conflicts = self.settled.iter().flat_map(Clone::clone).collect();
+        prop_assert_eq!(self.conflicts_in_ledger(), wanted);
         Ok(())
+    }
+
+    fn conflicts_in_ledger(&self) -> Conflicts {
+        let entries = self.node.store.reader().scan(&ScanRange::settled(), usize::MAX).unwrap();
+        let conflict = |(key, entry): (RecordKey, Arc<Record>)| {
+            let settled = Settled::read(&key, Record::clone(&entry)).unwrap();
+            let values = settled.fields().next()?.1.into_iter().cloned().collect();
+            Some((key, values))
+        };
+        entries.into_iter().filter_map(conflict).collect()
     }
 }
 
@@ -202,9 +238,10 @@ proptest! {
     #[test]
     fn a_crash_at_any_point_leaves_exactly_a_prefix_with_all_that_was_synced(
         seed in any::<u64>(),
+        spills in any::<bool>(),
         ops in proptest::collection::vec(op(), 1..120),
     ) {
-        let mut world = World::new(seed, config());
+        let mut world = World::new(seed, if spills { spilling_config() } else { config() });
         for op in ops {
             world.step(op)?;
         }
