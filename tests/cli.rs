@@ -398,6 +398,9 @@ fn a_benchmark_says_what_loads_arrivals_and_rest_cost() {
     }
     assert!(is_positive(&load["nodes"][0]["syncs"]) && is_positive(&load["latency_ms"]["p99"]), "{load}");
 
+    let pairs = &bench("load pair --requests 200 --clients 4 --keys 1000")["runs"][0];
+    assert!(pairs["operations"] == 400 && is_positive(&pairs["nodes"][2]["conflicts"]), "{pairs}");
+
     let grown = &bench("growth --records 200 --seconds 1 --warm-up 0 --durability interval")["runs"];
     let loads = [0, 1].map(|run| (&grown[run]["workload"], &grown[run]["keys"]));
     assert_eq!(loads, [(&json!("put"), &json!(200)), (&json!("get"), &json!(200))], "{grown}");
