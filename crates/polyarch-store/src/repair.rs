@@ -127,7 +127,7 @@ pub enum RepairError {
     /// Records that nobody else has would be lost: their write sets are no longer in the log, and the member
     /// whose history is kept does not have them.
     #[error(
-        "only the records of this node hold write sets of {}, and they add up to the history that is to be left out. \
+        "only the records of this node hold write sets of {}, and its state has the history that is to be left out. \
          Nothing was changed. Serve the node until a member that holds the other history has them, which `polyarch status` \
          shows, and then try again",
         origins.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
