@@ -41,6 +41,9 @@ use crate::write_set::{Change, WriteSet};
 const REVIEWER: &str = "reviewer";
 /// The stamp of a value that is known by its GTID alone.
 const UNKNOWN: Hlc = Hlc::new(0, 0);
+/// With so many bytes of notes that are not published, values that were replaced before are only named. Any number of short
+/// write sets may name the same long ones.
+const NOTED_BYTES_MAX: usize = 16 << 20;
 
 /// An entry: the values of one record that one write superseded together.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -289,7 +292,7 @@ impl Noted<'_> {
         let late = change.effect.value().filter(|value| self.outcome.absorbed && !is_element(key, value));
         let mut values = Values::new();
         if self.settles() {
-            self.add_settled(replaced, &mut values);
+            self.add_settled((settled.filled_bytes() < NOTED_BYTES_MAX).then_some(replaced), &mut values);
         }
         let is_without_value = |sibling: &SiblingRef<'_>| is_element(key, sibling.value) && sibling.hlc != UNKNOWN;
         if late.is_none() && values.iter().all(is_without_value) {
@@ -331,14 +334,14 @@ impl Noted<'_> {
         notes.settled.push(SettledField { key: &key, dot, hlc, path: &REVIEWER.into(), values });
     }
 
-    /// Adds what it superseded, in order of dots; known is what was live here or is remembered.
-    fn add_settled<'a>(&'a self, replaced: &'a Replaced, settled: &mut Values<'a>) {
+    /// Adds what it superseded, in order of dots; known is what was live here or is among the `replaced`.
+    fn add_settled<'a>(&'a self, replaced: Option<&'a Replaced>, settled: &mut Values<'a>) {
         let dropped = &self.outcome.dropped;
         let value = |dot: &Dot| match dropped.binary_search_by_key(dot, |sibling| sibling.dot) {
             Ok(at) => (&dropped[at]).into(),
             Err(_) => {
                 let named = SiblingRef { dot: *dot, hlc: UNKNOWN, value: &[] };
-                replaced.find(*dot, self.key, &self.change.field).unwrap_or(named)
+                replaced.and_then(|replaced| replaced.find(*dot, self.key, &self.change.field)).unwrap_or(named)
             }
         };
         self.change.supersedes.iter().for_each(|dot| settled.push(value(dot)));

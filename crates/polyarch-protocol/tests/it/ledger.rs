@@ -407,3 +407,26 @@ fn a_write_set_that_names_very_many_writes_in_any_order_holds_nobody_up() {
     let noted = entries.next().map(|entry| entry.values.siblings(&FieldPath::opaque()).len() as u64);
     assert_eq!(noted, Some(2 * LIVE));
 }
+
+/// A feed brings thousands of such before the next publication.
+#[test]
+fn short_writes_that_settle_the_same_long_values_again_and_again_take_bounded_memory() {
+    let mut site = Site::default();
+    let long = [0, 1].map(|writer| {
+        let mut write_set = site.next_write_set(writer, 0, Vec::new(), true);
+        write_set.changes[0].effect = Effect::Put(vec![writer as u8; 400_000].into());
+        let (dot, bytes) = (write_set.dot, write_set.encode());
+        site.apply(write_set, bytes);
+        dot
+    });
+    for _ in 0..100 {
+        let write_set = site.next_write_set(2, 0, long.to_vec(), false);
+        let _ = site.frontier.apply(&mut site.table, &write_set, &write_set.encode()).unwrap();
+    }
+    let bytes = site.table.notes.settled.filled_bytes();
+    assert!(bytes < 17 << 20, "{bytes}");
+    site.table.publish();
+    let (settled, _) = site.told();
+    assert_eq!(settled.len(), 100);
+    assert!(settled.values().all(|values| values.values().map(Bytes::len).eq([400_000; 2])));
+}
