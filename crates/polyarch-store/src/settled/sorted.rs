@@ -9,8 +9,9 @@ use super::run::{RunWriter, as_record, window_of};
 use super::sstable::{self, BLOCK_BYTES, Framed, SSTABLE_BYTES_MIN, hour_of};
 use crate::state::BatchEntry;
 
-/// About what a run takes more in a state where it is in no block.
-const LOOSE_BYTES: usize = 40;
+/// About what a run takes more in a state where it is in no block: a longer key, with the zeros of a keyspace's id
+/// doubled, and a record around it.
+const LOOSE_BYTES: usize = 52;
 /// So many parts at least are fetched from a journal at once.
 const FETCHED_PARTS: usize = 64;
 

@@ -129,7 +129,9 @@ fn a_ledger_that_grows_stays_near_its_bound_though_no_time_passes_and_the_node_s
         let settled = entries(&node, KeyspaceId::SETTLED);
         let bytes: usize = settled.iter().map(|(key, entry)| key.as_bytes().len() + entry.encoded_bytes()).sum();
         let kept = days(&node);
-        assert!(bytes <= BYTES_MAX * 8 / 5 && (bytes > BYTES_MAX * 9 / 10 || kept.len() == day as usize), "{bytes}");
+        // The bound and the entry that fills it, and half as much again by an estimate that is for a disk: here an entry
+        // counts a tenth more.
+        assert!(bytes <= BYTES_MAX * 5 / 3 && (bytes > BYTES_MAX * 9 / 10 || kept.len() == day as usize), "{bytes}");
         assert!(kept.iter().copied().eq((1..=u64::from(day)).rev().take(kept.len())), "{kept:?}");
     }
 }
