@@ -91,6 +91,8 @@ struct World {
     synced: usize,
     /// Whether the state flushed since it rolled back: it is not expected to do so twice.
     may_roll_back: bool,
+    /// Whether a crash has left half a batch, as no backend on a disk does: replay may then not know the values it settles.
+    was_torn: bool,
 }
 
 impl World {
@@ -98,7 +100,7 @@ impl World {
         let (disk, state) = (SimulatedDisk::new(seed, 512), MemoryState::new());
         let node = Node::open(disk.clone(), MemoryOpener::new(state.clone()), &config).unwrap();
         let (history, settled) = (vec![Model::default()], Vec::new());
-        Self { disk, state, config, node, history, settled, synced: 0, may_roll_back: false }
+        Self { disk, state, config, node, history, settled, synced: 0, may_roll_back: false, was_torn: false }
     }
 
     fn step(&mut self, op: Op) -> Result<(), TestCaseError> {
@@ -130,6 +132,7 @@ impl World {
                 self.may_roll_back &= !matches!(rollback, Rollback::Flushes(_));
                 self.disk.crash();
                 self.state.crash(rollback);
+                self.was_torn |= !self.state.is_atomic();
                 return self.reopen();
             }
             Op::Kill => {
@@ -216,8 +219,14 @@ impl World {
         let model = self.history.last().unwrap();
         prop_assert_eq!(&self.node.frontier, &model.frontier);
         prop_assert_eq!(self.node.live(), model.live());
-        let wanted: Conflicts = self.settled.iter().flat_map(Clone::clone).collect();
-        prop_assert_eq!(self.conflicts_in_ledger(), wanted);
+        let mut wanted: Conflicts = self.settled.iter().flat_map(Clone::clone).collect();
+        let found = self.conflicts_in_ledger();
+        for (wanted, found) in wanted.values_mut().flatten().zip(found.values().flatten()) {
+            if self.was_torn && !Settled::knows(found) {
+                (wanted.hlc, wanted.value) = Default::default();
+            }
+        }
+        prop_assert_eq!(found, wanted);
         Ok(())
     }
 
