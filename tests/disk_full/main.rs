@@ -174,6 +174,35 @@ async fn a_node_serves_on_though_nothing_can_be_logged() {
     cluster.stop();
 }
 
+/// As a full disk has it fail, which cannot be had at a chosen moment.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_state_that_failed_is_an_alarm_until_a_restart_though_the_cause_is_gone() {
+    let mut cluster = Cluster::prepare(1);
+    cluster.begin("[storage]\nmemtable_mib = 1\nstate_backend = \"sled\"\n");
+    let client = cluster.client_of(1);
+    client.create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");
+    let runs = cluster.node(1).data_dir().join("state/0001/runs");
+    std::fs::remove_dir(&runs).expect("it is empty");
+    std::fs::write(&runs, "in the way").expect("a file can be made");
+    for key in ["a", "b", "c"] {
+        client.put("k", key, vec![7; 500_000]).await.expect("the log takes it");
+    }
+    let alarms = |cluster: &Cluster| cluster.polyarch(["alarms"]).text();
+    eventually("the alarm", WITHIN, || alarms(&cluster).contains("ALARM state-failed  node 1 since 2").then_some(()));
+    std::fs::remove_file(&runs).expect("it is there");
+    client.put("k", "d", "v").await.expect("memory has room");
+    let told = alarms(&cluster);
+    assert!(told.contains("ALARM state-failed") && told.contains("restart"), "{told}");
+
+    cluster.node(1).kill();
+    cluster.node(1).serve();
+    cluster.polyarch(["alarms"]).ok();
+    for key in ["a", "b", "c", "d"] {
+        assert!(cluster.client_of(1).get("k", key).await.expect("it is read").is_some(), "{key}");
+    }
+    cluster.stop();
+}
+
 #[test]
 fn a_full_disk_has_room_again_once_a_peer_has_the_log() {
     run_apart("a_full_disk_has_room_again_once_a_peer_has_the_log", async || {

@@ -177,6 +177,8 @@ pub(crate) struct Driver {
     salvaging: Option<Salvaging>,
     /// The alarm that it cannot be read, if so.
     salvage_alarm: Option<Event>,
+    /// The alarm that the state has failed, as of the last tick.
+    state_alarm: Option<Event>,
     /// The disk had no room for the last one, or for more log: no other begins before then.
     checkpoint_after: Option<Instant>,
     synced: Instant,
@@ -218,6 +220,7 @@ impl Driver {
             joining: Joining::No,
             salvaging: None,
             salvage_alarm: None,
+            state_alarm: None,
             checkpoint_after: None,
             synced: Instant::now(),
             log_reviewed: Instant::now(),
@@ -269,6 +272,7 @@ impl Driver {
     fn tick(&mut self) {
         self.handle(Input::Tick);
         self.signal_targets();
+        self.watch_state();
         if self.log_reviewed.elapsed() >= REMOVE_LOG_EVERY {
             self.log_reviewed = Instant::now();
             self.remove_log();
@@ -606,6 +610,16 @@ impl Driver {
         }
     }
 
+    /// Tells once that the state has failed: a reader may have met that, as well as a checkpoint.
+    fn watch_state(&mut self) {
+        let alarm =
+            self.replica.storage().state_failure().map(|error| Event::StateFailed { reason: error.to_string() });
+        if let (None, Some(alarm)) = (&self.state_alarm, &alarm) {
+            self.events.tell(alarm);
+        }
+        self.state_alarm = alarm;
+    }
+
     /// Removes the log segments that the operator wants to be rid of.
     fn remove_log(&mut self) {
         let Some(floor) = self.log_floor() else { return };
@@ -653,6 +667,7 @@ impl Driver {
         alarms.extend(left_behind.map(|server_id| Event::LeftBehind { server_id }));
         alarms.extend(self.salvaging.as_ref().and_then(Salvaging::stuck));
         alarms.extend(self.salvage_alarm.clone());
+        alarms.extend(self.state_alarm.clone());
         alarms
     }
 

@@ -299,6 +299,11 @@ pub enum Event {
         /// What the disk said.
         reason: String,
     },
+    /// Alarm: the state takes no more checkpoints until the node is restarted. Writes go on while memory has room for them.
+    StateFailed {
+        /// What failed.
+        reason: String,
+    },
     /// Alarm: the disk has no room. This node writes nothing until it has.
     DiskFull {
         /// What the disk said.
@@ -399,6 +404,7 @@ impl Event {
             Self::SalvageStuck { .. } => "salvage-stuck",
             Self::SalvageUnreadable { .. } => "salvage-unreadable",
             Self::StorageFailed { .. } => "storage-failed",
+            Self::StateFailed { .. } => "state-failed",
             Self::DiskFull { .. } => "disk-full",
             Self::DiskHasRoom => "disk-has-room",
         }
@@ -618,6 +624,7 @@ impl fmt::Display for Event {
                  stop the node and run `polyarch repair --force`, which takes what is whole of them"
             ),
             Self::StorageFailed { reason } => write!(f, "storage failed, no more writes until a restart: {reason}"),
+            Self::StateFailed { reason } => write!(f, "writes will stop once memory is full: {reason}"),
             Self::DiskFull { reason } => {
                 write!(f, "the disk is full, no more writes until there is room on it: {reason}")
             }

@@ -304,6 +304,11 @@ impl<F: Files, S: StateStore> Store<F, S> {
         self.checkpointer.is_full()
     }
 
+    /// Why no checkpoint can succeed until the store is opened anew, once that is so.
+    pub fn state_failure(&self) -> Option<StateError> {
+        self.overlay.published().memtable.state().failure()
+    }
+
     /// Reads what is published, on any thread.
     pub fn reader(&self) -> StateReader<S> {
         StateReader::new(Arc::clone(self.overlay.published()))

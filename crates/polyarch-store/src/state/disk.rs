@@ -130,6 +130,10 @@ impl StateStore for DiskState {
         self.0.flush_bytes()
     }
 
+    fn failure(&self) -> Option<StateError> {
+        self.0.failure()
+    }
+
     fn is_atomic(&self) -> bool {
         self.0.is_atomic()
     }

@@ -204,6 +204,10 @@ impl StateStore for FjallState {
     fn flush_bytes(&self) -> u64 {
         FLUSH_BYTES
     }
+
+    fn failure(&self) -> Option<StateError> {
+        self.health.check_write().err()
+    }
 }
 
 impl Drop for FjallState {

@@ -127,9 +127,14 @@ pub trait StateStore: Send + Sync + 'static {
         0
     }
 
+    /// Why it takes no more batches until it is opened anew, once that is so. Default: it never is.
+    fn failure(&self) -> Option<StateError> {
+        None
+    }
+
     /// Whether a crash leaves all of a batch or nothing. Of a state that does not promise it, the
     /// records may be newer than the metadata: the digest is counted anew at every open, and replay writes the ledger's
-    /// open entry of each record anew that it changes.
+    /// open entry of each record anew that it changes. Of what it settles over newer records the ledger has the GTIDs alone.
     fn is_atomic(&self) -> bool {
         true
     }

@@ -349,6 +349,11 @@ impl StateStore for SledState {
         FLUSH_BYTES
     }
 
+    fn failure(&self) -> Option<StateError> {
+        let hung = || self.watch.is_stuck().then(|| StateError::Hung(self.watch.patience()));
+        self.health.check_write().err().or_else(hung)
+    }
+
     fn size(&self) -> Result<u64, StateError> {
         self.handles().db.lock().size_on_disk().map_err(failed("measured"))
     }
