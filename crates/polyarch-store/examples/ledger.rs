@@ -141,6 +141,7 @@ fn time_newest_pages(keys: u32) {
         times.push(start.elapsed().as_secs_f64() * 1e3);
     }
     times.sort_by(f64::total_cmp);
-    let (median, slowest) = (times[times.len() / 2], times[times.len() - 1]);
-    println!("the newest 50 of one of {keys} keys, of {ENTRIES} entries: {median:.2} ms, at most {slowest:.2} ms");
+    let [median, p99, slowest] = [500, 990, 999].map(|rank| times[rank]);
+    let what = format!("the newest 50 of one of {keys} keys, of {ENTRIES} entries");
+    println!("{what}: {median:.2} ms, 99 % within {p99:.2} ms, at most {slowest:.2} ms");
 }

@@ -60,11 +60,12 @@ type Position<'a> = (&'a [u8], Reverse<Hlc>);
 
 impl Page<'_> {
     fn take_of_journals(&mut self, journals: &[Journal]) {
-        // The nearest parts that were found to lie before the page and behind it. Most others are passed over by a
+        // The nearest parts that are known to lie before the page and behind it. Most others are passed over by a
         // comparison with these, without a key being made for them.
-        let start = start_of(self.range).and_then(Settled::split_key);
-        let mut before: Option<Position<'_>> = start.as_ref().map(|(of, hlc, _)| (of.as_bytes(), Reverse(*hlc)));
-        let mut behind: Option<Position<'_>> = None;
+        let start = start_of(self.range).and_then(position_of);
+        let mut before: Option<Position<'_>> = start.as_ref().map(|(of, hlc)| (of.as_bytes(), Reverse(*hlc)));
+        let only = start.as_ref().filter(|(of, _)| self.ends_with(of));
+        let mut behind: Option<Position<'_>> = only.map(|(of, _)| (of.as_bytes(), Reverse(Hlc::default())));
         for part in journals.iter().flat_map(|journal| journal.parts().rev()) {
             let position = (part.key, Reverse(part.hlc));
             if behind.is_some_and(|behind| position > behind) || before.is_some_and(|before| position < before) {
@@ -146,6 +147,12 @@ impl Page<'_> {
         self.has_no_room_for(&Settled::key_with_rest(of, span.newest, &[]))
     }
 
+    /// Whether all records behind this one lie behind it.
+    fn ends_with(&self, of: &RecordKey) -> bool {
+        let next = RecordKey::new(of.keyspace(), &[of.key(), &[0]].concat());
+        self.has_no_room_for(&Settled::key_with_rest(&next, Hlc::new(u64::MAX, u16::MAX), &[]))
+    }
+
     fn has_no_room_for(&self, key: &RecordKey) -> bool {
         let is_full = self.entries.len() >= self.limit;
         self.range.ends_before(key) || is_full && self.entries.last_key_value().is_none_or(|(last, _)| last < key)
@@ -195,11 +202,18 @@ fn start_of(range: &ScanRange) -> Option<&RecordKey> {
     Some(start).filter(|start| start.keyspace() == KeyspaceId::SETTLED)
 }
 
+/// The record and the newest stamp that entries from a key on can have. It may end before its stamp does, as the range of one
+/// record begins; `None` where it names no record.
+fn position_of(start: &RecordKey) -> Option<(RecordKey, Hlc)> {
+    let filled = RecordKey::new(start.keyspace(), &[start.key(), &[0; size_of::<Hlc>()]].concat());
+    Settled::split_key(&filled).map(|(of, hlc, _)| (of, hlc))
+}
+
 /// From which key on runs may have entries of a range: from the beginning of the window in which it starts.
 fn first_run_key(range: &ScanRange) -> RecordKey {
     let Some(start) = start_of(range) else { return RecordKey::new(KeyspaceId::SETTLED, b"") };
-    let of_its_window = |(of, hlc, _): (RecordKey, Hlc, &[u8])| Settled::key_with_rest(&of, window_of(hlc), &[]);
-    Settled::split_key(start).map_or_else(|| start.clone(), of_its_window)
+    let of_its_window = |(of, hlc)| Settled::key_with_rest(&of, window_of(hlc), &[]);
+    position_of(start).map_or_else(|| start.clone(), of_its_window)
 }
 
 /// The first key of a range that `read` makes something of.

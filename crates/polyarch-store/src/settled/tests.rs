@@ -155,6 +155,9 @@ proptest! {
                         false => ScanRange::with_ledger(),
                     };
                     ledger.check(&range, limit);
+                    // Whoever asks may name any place to go on from.
+                    let cut = RecordKey::from_bytes(&after.key().as_bytes()[..after.key().as_bytes().len() - limit % 28]);
+                    ledger.check(&range.clone().after(cut.unwrap()), limit);
                     ledger.check(&range.after(after.key()), limit);
                     let wanted = Settled::united(ledger.parts.get(&after.key()).into_iter().flatten());
                     prop_assert_eq!(&*ledger.published.get(&after.key()).unwrap(), &wanted);
