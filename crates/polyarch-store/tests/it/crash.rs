@@ -265,6 +265,23 @@ proptest! {
     }
 }
 
+#[test]
+fn a_conflict_is_spilled_where_that_is_wanted_and_one_behind_it_is_noted_again() {
+    let mut world = World::new(1, spilling_config());
+    let settle = |world: &mut World| {
+        for (origin, sees) in [(0, Sees::All), (1, Sees::Nothing), (2, Sees::All)] {
+            world.write(&put(1, origin, sees));
+        }
+    };
+    settle(&mut world);
+    world.checkpoint(false).unwrap();
+    assert_eq!(world.state.checkpoint().unwrap().unwrap().spilled.write_sets(), 3);
+    settle(&mut world);
+    world.sync().unwrap();
+    world.step(Op::Kill).unwrap();
+    assert_eq!(world.conflicts_in_ledger().len(), 2);
+}
+
 /// The header of the last segment says less than the frames before it add up to, and a write set comes again.
 #[test]
 fn a_segment_that_does_not_fit_is_told_and_ends_the_comparison() {
