@@ -299,7 +299,8 @@ pub enum Event {
         /// What the disk said.
         reason: String,
     },
-    /// Alarm: the state takes no more checkpoints until the node is restarted. Writes go on while memory has room for them.
+    /// Alarm: the state takes no more checkpoints until the node is restarted. Writes go on until memory is full, or one is
+    /// of a record that cannot be read.
     StateFailed {
         /// What failed.
         reason: String,
@@ -624,7 +625,7 @@ impl fmt::Display for Event {
                  stop the node and run `polyarch repair --force`, which takes what is whole of them"
             ),
             Self::StorageFailed { reason } => write!(f, "storage failed, no more writes until a restart: {reason}"),
-            Self::StateFailed { reason } => write!(f, "writes will stop once memory is full: {reason}"),
+            Self::StateFailed { reason } => write!(f, "this node has to be restarted, or writes will stop: {reason}"),
             Self::DiskFull { reason } => {
                 write!(f, "the disk is full, no more writes until there is room on it: {reason}")
             }
