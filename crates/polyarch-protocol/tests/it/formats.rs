@@ -11,11 +11,11 @@ use polyarch_protocol::catalog::SystemRecord;
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Response};
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::peer::{FeedGroup, PeerMessage};
-use polyarch_protocol::{Digest, KeyspaceId, PeerDigest, RecordKey, SnapshotPart, SnapshotRequest, WriteSet};
+use polyarch_protocol::{Digest, KeyspaceId, PeerDigest, RecordKey, Review, SnapshotPart, SnapshotRequest, WriteSet};
 
 use crate::samples::{
-    feed_samples, peer_samples, request_samples, response_samples, snapshot_part_samples, snapshot_request_samples,
-    system_samples, write_set_samples,
+    compressible_feed_group, feed_samples, peer_samples, request_samples, response_samples, review_samples,
+    snapshot_part_samples, snapshot_request_samples, system_samples, write_set_samples,
 };
 
 fn hex(bytes: &[u8]) -> String {
@@ -55,7 +55,15 @@ fn peer_messages() {
 #[test]
 fn feed_groups() {
     let fixture = include_str!("../fixtures/feed_group.v1.hex");
-    check(fixture, &feed_samples(), FeedGroup::encode, |bytes| FeedGroup::decode(&Bytes::copy_from_slice(bytes)));
+    let decode = |bytes: &[u8]| FeedGroup::decode(&Bytes::copy_from_slice(bytes));
+    let (plain, compressed) = fixture.split_once("compressed ").expect("the last line is the compressed form");
+    check(plain, &feed_samples(), FeedGroup::encode, decode);
+
+    // LZ4 has many valid encodings of one input, so the encoder is held to the header only: kind, version and length.
+    let (frozen, group) = (unhex(compressed.trim_end()), compressible_feed_group());
+    let encoded = group.encode_compressed().expect("it becomes shorter");
+    assert_eq!(decode(&frozen), Ok(group), "the current encoding is {}", hex(&encoded));
+    assert_eq!(encoded[..6], frozen[..6]);
 }
 
 #[test]
@@ -95,6 +103,12 @@ fn write_sets() {
 fn system_records() {
     let fixture = include_str!("../fixtures/system_record.v1.hex");
     check(fixture, &system_samples(), |r| r.encode().to_vec(), SystemRecord::decode);
+}
+
+#[test]
+fn reviews() {
+    let fixture = include_str!("../fixtures/review.v1.hex");
+    check(fixture, &review_samples(), |r| r.encode().to_vec(), |bytes| Review::decode(bytes).ok_or("unreadable"));
 }
 
 /// 64 KiB of buckets are built here from their drawing, and are no line of a fixture.

@@ -29,8 +29,8 @@ use polyarch_protocol::peer::{
 };
 use polyarch_protocol::{
     BasedSet, BucketKeys, ChainHash, ChainHead, Change, Dependencies, Effect, FrontierOutline, KeyHash, KeysHeld,
-    KeyspaceId, LinkState, LogPosition, MemberProgress, RecordKey, Resume, SnapshotBegin, SnapshotId, SnapshotPart,
-    SnapshotRecord, SnapshotRequest, Topology, WriteSet,
+    KeyspaceId, LinkState, LogPosition, MemberProgress, RecordKey, Resume, Review, SnapshotBegin, SnapshotId,
+    SnapshotPart, SnapshotRecord, SnapshotRequest, Topology, WriteSet,
 };
 
 const O: Origin = Origin::new(3, 0x9f2c_01ab);
@@ -232,6 +232,15 @@ pub(crate) fn feed_samples() -> Vec<(&'static str, FeedGroup)> {
     vec![("empty", group(&[])), ("two", group(&[b"one", b"twotwo"]))]
 }
 
+/// A group that is repetitive enough to be compressed.
+pub(crate) fn compressible_feed_group() -> FeedGroup {
+    FeedGroup { subscription: 0x0102, write_sets: vec![b"one".repeat(200).into(), b"twotwo".repeat(100).into()] }
+}
+
+pub(crate) fn review_samples() -> Vec<(&'static str, Review)> {
+    vec![("claimed", Review::Claimed(claim()))]
+}
+
 pub(crate) fn write_set_samples() -> Vec<(&'static str, WriteSet)> {
     let change = |key: &'static [u8], field: &str, effect| Change {
         keyspace: sample_id(),
@@ -413,6 +422,14 @@ pub(crate) fn conflict_page() -> ConflictPage {
     };
     let (next, token) = (Some(Bytes::from_static(b"next")), Bytes::from_static(b"token"));
     ConflictPage { conflicts: vec![claimed, settled], has_more: true, next, token }
+}
+
+/// One conflict in each state that [`conflict_page`] does not have.
+fn conflict_page_of_other_states() -> ConflictPage {
+    let page = conflict_page();
+    let states = [ConflictState::Open, ConflictState::Merged, ConflictState::Benign];
+    let conflicts = states.map(|state| ConflictView { state, claims: Vec::new(), ..page.conflicts[0].clone() });
+    ConflictPage { conflicts: conflicts.into(), has_more: false, next: None, ..page }
 }
 
 pub(crate) fn request_samples() -> Vec<(&'static str, ClientRequest)> {
@@ -613,6 +630,7 @@ pub(crate) fn response_samples() -> Vec<(&'static str, ClientResponse)> {
             }),
         ),
         ("conflict-value-none", Ok(Response::ConflictValue { known: None, token: token() })),
+        ("conflicts-other-states", Ok(Response::Conflicts(Box::new(conflict_page_of_other_states())))),
     ];
     let all = answers.chain(refused).chain(newer);
     all.map(|(name, result)| (name, ClientResponse { id: 300, result })).collect()
