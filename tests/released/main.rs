@@ -1,0 +1,209 @@
+//! Compatibility with the data directories and backups that released binaries wrote.
+//!
+//! Each archive in `fixtures/VERSION/` holds a data directory or a backup as `data/`, and the output of the released
+//! binary for a list of read commands as `expected.jsonl`. `make-fixtures.sh` writes the archives. They are never
+//! regenerated: a failure here means that the current binary cannot read data that users have.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+use std::ffi::OsString;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use polyarch_protocol::KeyspaceId;
+use polyarch_store::state::{ScanRange, StateConfig, StateDirectory, StateOpener, StateStore};
+use serde_json::Value;
+use support::{Cluster, EQUAL_MAX, eventually, finish};
+use tempfile::TempDir;
+
+/// The longest retention, 100 years. With the default, the ledger would prune the fixtures' conflicts after 30 days.
+const KEEP_CONFLICTS: &str = "[conflicts]\nledger_days_max = 36500";
+/// The key prefix of SSTable blocks in the keyspace of resolved conflicts (`docs/disk-format.md`).
+const SSTABLE_BLOCKS: [u8; 2] = [0, 0];
+const CHECKPOINT_MAX: Duration = Duration::from_secs(60);
+
+#[test]
+fn a_sled_data_directory_of_0_2_0_is_read() {
+    check_data_directory("0.2.0", "sled");
+}
+
+#[test]
+fn an_fjall_data_directory_of_0_2_0_is_read() {
+    check_data_directory("0.2.0", "fjall");
+}
+
+#[test]
+fn a_backup_of_0_2_0_is_restored_into_sled() {
+    check_backup("0.2.0", "sled");
+}
+
+#[test]
+fn a_backup_of_0_2_0_is_restored_into_fjall() {
+    check_backup("0.2.0", "fjall");
+}
+
+#[test]
+fn the_data_directories_of_0_2_0_contain_a_ledger_sstable() {
+    for backend in ["sled", "fjall"] {
+        let fixture = Fixture::unpack("0.2.0", backend);
+        if backend == "sled" {
+            assert!(!file_names(&fixture.data().join("state/0001/runs")).is_empty(), "no run file");
+        }
+        let state = StateDirectory::on_disk(fixture.data(), StateConfig::default()).open().expect("the state opens");
+        let blocks = state.scan(&ScanRange::prefix(KeyspaceId::SETTLED, &SSTABLE_BLOCKS), 1).expect("it is readable");
+        assert!(!blocks.is_empty(), "{backend}: no SSTable block");
+    }
+}
+
+fn check_data_directory(version: &str, backend: &str) {
+    let fixture = Fixture::unpack(version, backend);
+    let mut cluster = prepare(backend);
+    let data = cluster.node(1).data_dir();
+    fs::create_dir_all(data.parent().expect("it has a parent")).expect("a directory can be made");
+    fs::rename(fixture.data(), &data).expect("the data directory can be moved");
+
+    let report = verify(&cluster, &data);
+    assert!(report["state_records"].as_u64() > Some(0), "the state store has a checkpoint: {report}");
+    assert_ne!(report["state_position"], report["log_end"], "the log continues after the checkpoint");
+    let states = file_names(&data.join("state"));
+    check_node(&mut cluster, &fixture);
+    // A node rebuilds an unreadable state store from the log, and would then return the same data.
+    assert_eq!(file_names(&data.join("state")), states, "the state store was rebuilt");
+}
+
+fn check_backup(version: &str, backend: &str) {
+    let fixture = Fixture::unpack(version, "backup");
+    let mut cluster = prepare(backend);
+    let report = verify(&cluster, &fixture.data());
+    assert!(report["backup"]["write_sets"].as_u64() > Some(0), "the backup has a log tail: {report}");
+
+    let (backup, config) = (fixture.data(), cluster.node(1).config());
+    // The CA of the backup's cluster no longer exists.
+    cluster.polyarch([Path::new("restore"), &backup, Path::new("--other-ca"), Path::new("--config"), &config]).ok();
+    check_node(&mut cluster, &fixture);
+}
+
+/// Compares all reads twice: on the released data, and after the current binary has written a checkpoint over it.
+fn check_node(cluster: &mut Cluster, fixture: &Fixture) {
+    let data = cluster.node(1).data_dir();
+    cluster.node(1).serve();
+    fixture.compare_reads(cluster);
+    write_checkpoint(cluster);
+    cluster.stop();
+    verify(cluster, &data);
+
+    cluster.node(1).serve();
+    fixture.compare_reads(cluster);
+    resolve_with_released_context(cluster, fixture);
+    cluster.stop();
+    verify(cluster, &data);
+}
+
+/// Grows the log past `checkpoint_log_mib` with a key that is deleted again, and waits for the checkpoint.
+fn write_checkpoint(cluster: &mut Cluster) {
+    let marker = cluster.node(1).data_dir().join("checkpoint.toml");
+    let read_marker = || fs::read(&marker).expect("the data directory has a checkpoint");
+    let before = read_marker();
+    cluster.wait_for_links(EQUAL_MAX);
+    cluster.polyarch_with_input(["put", "lww", "filler", "-"], &vec![b'x'; 1 << 20]).ok();
+    cluster.polyarch(["delete", "lww", "filler"]).ok();
+    eventually("a checkpoint", CHECKPOINT_MAX, || (read_marker() != before).then_some(()));
+}
+
+/// A client can hold a context across an upgrade.
+fn resolve_with_released_context(cluster: &Cluster, fixture: &Fixture) {
+    let key = "checkpointed/open";
+    let scan = fixture.reads.iter().find(|read| read.arguments[..2] == ["scan", "mv"]).expect("the scan is recorded");
+    let record = scan.output.iter().find(|record| record["key"] == key).expect("the key is recorded");
+    assert_eq!(record["siblings"].as_array().map(Vec::len), Some(2), "{record}");
+    let context = record["context"].as_str().expect("a record has a context");
+    cluster.wait_for_links(EQUAL_MAX);
+    cluster.polyarch(["put", "mv", key, "upgraded", "--context", context]).ok();
+    assert_eq!(cluster.polyarch(["get", "mv", key]).ok().text(), "upgraded");
+}
+
+/// Creates the configuration and new certificates for server 1 of the cluster `dev`, the identity in the fixtures.
+fn prepare(backend: &str) -> Cluster {
+    let mut cluster = Cluster::prepare(1);
+    let storage = format!("[storage]\nstate_backend = \"{backend}\"\ncheckpoint_log_mib = 1");
+    cluster.node(1).configure(&format!("{storage}\n{KEEP_CONFLICTS}"));
+    cluster
+}
+
+fn verify(cluster: &Cluster, directory: &Path) -> Value {
+    let report = cluster.polyarch([Path::new("verify"), Path::new("--json"), directory]).ok().json();
+    assert_eq!(report["clean"], true, "{report}");
+    report
+}
+
+fn file_names(directory: &Path) -> Vec<OsString> {
+    let entries = fs::read_dir(directory).expect("the directory is readable");
+    let mut names: Vec<_> = entries.map(|entry| entry.expect("the entry is readable").file_name()).collect();
+    names.sort();
+    names
+}
+
+/// An unpacked archive.
+struct Fixture {
+    directory: TempDir,
+    reads: Vec<RecordedRead>,
+}
+
+/// A read command, and the JSON lines that the released binary printed for it.
+struct RecordedRead {
+    arguments: Vec<String>,
+    output: Vec<Value>,
+}
+
+impl Fixture {
+    fn unpack(version: &str, name: &str) -> Self {
+        let directory = TempDir::with_prefix("polyarch-test-").expect("a temporary directory can be made");
+        let archive = format!("{}/tests/released/fixtures/{version}/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+        let mut tar = Command::new("tar");
+        tar.args(["-xzf", &archive, "-C"]).arg(directory.path());
+        finish(tar, b"").ok();
+        let expected = fs::read_to_string(directory.path().join("expected.jsonl")).expect("the archive has the file");
+        Self { directory, reads: expected.lines().map(RecordedRead::parse).collect() }
+    }
+
+    fn data(&self) -> PathBuf {
+        self.directory.path().join("data")
+    }
+
+    fn compare_reads(&self, cluster: &Cluster) {
+        for RecordedRead { arguments, output } in &self.reads {
+            let current = cluster.polyarch(arguments).ok().json_lines();
+            assert_eq!(current.len(), output.len(), "{arguments:?}: number of lines");
+            for (current, released) in current.iter().zip(output) {
+                assert!(extends(current, released), "{arguments:?}\n current: {current}\nreleased: {released}");
+            }
+        }
+    }
+}
+
+impl RecordedRead {
+    fn parse(line: &str) -> Self {
+        let mut read: Value = serde_json::from_str(line).expect("each line is JSON");
+        Self {
+            arguments: serde_json::from_value(read["arguments"].take()).expect("the arguments are strings"),
+            output: serde_json::from_value(read["output"].take()).expect("the output is a list"),
+        }
+    }
+}
+
+/// Whether `current` equals `released`, except for object keys that were added since the release.
+fn extends(current: &Value, released: &Value) -> bool {
+    match (current, released) {
+        (Value::Object(current), Value::Object(released)) => {
+            released.iter().all(|(key, released)| current.get(key).is_some_and(|current| extends(current, released)))
+        }
+        (Value::Array(current), Value::Array(released)) => {
+            current.len() == released.len()
+                && current.iter().zip(released).all(|(current, released)| extends(current, released))
+        }
+        _ => current == released,
+    }
+}

@@ -1,0 +1,172 @@
+#!/usr/bin/env bash
+# Writes sled.tar.gz, fjall.tar.gz and backup.tar.gz with a released binary. Needs jq and GNU tar.
+#
+# Usage: make-fixtures.sh BINARY OUTPUT_DIRECTORY [BASE_PORT]
+#
+# Each archive holds a data directory or a backup as `data/`, and `expected.jsonl`: one line for each read command, with
+# its arguments and the output of the released binary. The nodes use two UDP ports on loopback, from BASE_PORT (7401).
+set -euo pipefail
+
+binary=$(realpath "${1:?the path of the released binary}")
+mkdir -p "${2:?the output directory}"
+output=$(realpath "$2")
+port=${3:-7401}
+scratch=$(mktemp -d)
+trap 'jobs -p | xargs -r kill -KILL; rm -rf "$scratch"' EXIT
+export POLYARCH_PROFILE=client.toml
+pids=()
+
+# on NODE ARGUMENT...: runs a client command on one node.
+on() { "$binary" "${@:2}" --node "127.0.0.1:$((port + $1 - 1))"; }
+
+# eventually COMMAND...: repeats a command until it succeeds, for at most 30 seconds.
+eventually() {
+    local deadline=$((SECONDS + 30))
+    until "$@"; do
+        ((SECONDS < deadline)) || { echo "timed out: $*" >&2; exit 1; }
+        sleep 0.05
+    done
+}
+
+serve() {
+    : > "node-$1.out"
+    "$binary" serve --config "node-$1.toml" > "node-$1.out" 2>> "node-$1.log" &
+    pids[$1]=$!
+    eventually grep -q '^listening on' "node-$1.out"
+}
+
+# stop NODE SIGNAL
+stop() {
+    kill "-$2" "${pids[$1]}"
+    wait "${pids[$1]}" || [ "$2" = KILL ]
+}
+
+applied() { on "$1" status --json | jq -c .applied; }
+converged() { [ "$(applied 1)" = "$(applied 2)" ]; }
+
+# write_all_kinds PREFIX: writes to every keyspace on both sides of a partition, then resolves some of the conflicts.
+write_all_kinds() {
+    local node key
+    on 1 put lww "$1/plain" 'no conflict'
+    printf '\0\377' | on 1 put lww "$1/binary" -
+    on 1 put mv "$1/empty" ''
+    on 1 put mv "$1/deleted" gone
+    on 1 delete mv "$1/deleted"
+    on 1 add set "$1/tags" kept removed
+    on 1 increment counter "$1/reset" 100
+    eventually converged
+    on 1 link cut 2
+    for node in 1 2; do
+        for key in open resolved; do
+            on "$node" put lww "$1/$key" "from $node"
+            on "$node" put mv "$1/$key" "from $node"
+            on "$node" put doc "$1/$key" "{\"title\": \"from $node\", \"score\": $node, \"only\": {\"$node\": true}}"
+        done
+        on "$node" put mv "$1/benign" same
+        on "$node" add set "$1/tags" "from $node"
+        on "$node" increment counter "$1/sum" "$node"
+    done
+    on 1 remove set "$1/tags" removed
+    on 1 delete counter "$1/reset"
+    on 2 increment counter "$1/reset" 7
+    on 1 link heal 2
+    eventually converged
+    on 1 put lww "$1/resolved" resolved
+    on 1 put mv "$1/benign" resolved
+    # The claim is released because an active claim would change the listing when it expires.
+    on 1 conflicts claim "mv/$1/open"
+    on 1 conflicts release "mv/$1/open"
+    on 1 conflicts resolve "mv/$1/resolved" --value resolved
+    on 2 conflicts resolve "doc/$1/resolved" --field /title --value resolved
+    eventually converged
+}
+
+# An SSTable needs 2 MiB of resolved conflicts in one checkpoint, in runs shorter than 8 KiB.
+write_sstable() {
+    local side
+    for side in a b resolved; do
+        jq -nc --arg side "$side" 'range(400) | {op: "put", keyspace: "mv", key: "bulk/\(.)"} +
+            if $side == "resolved" then {value: $side} else {value: ("\(.)" + $side * 3000), nothing_seen: true} end' |
+            on 1 batch -
+    done
+}
+
+# record ARGUMENT...: prints one line of expected.jsonl. Session tokens change with every restart.
+record() { on 1 "$@" | jq -sc '{arguments: $ARGS.positional, output: map(del(.token))}' --args -- "$@"; }
+
+record_all() {
+    local kind prefix
+    record keyspace list --json
+    for kind in lww mv doc set counter; do record scan "$kind" --json; done
+    for prefix in checkpointed tail; do
+        record explain doc "$prefix/open" --json
+        record get set "$prefix/tags" --json
+    done
+    record conflicts list --all
+}
+
+# pack NAME DIRECTORY: archives a directory together with expected.jsonl.
+pack() {
+    "$binary" verify "$2" >&2
+    mkdir "$1"
+    mv expected.jsonl "$1"
+    mv "$2" "$1/data"
+    tar -C "$1" --sort=name --owner=0 --group=0 --numeric-owner -c data expected.jsonl | gzip -9n > "$output/$1.tar.gz"
+}
+
+make_data_directory() {
+    "$binary" certs dev --nodes 2 --base-port "$port" --dir "$scratch/$1" --quiet
+    cd "$scratch/$1"
+    printf '%s\n' '[storage]' "state_backend = '$1'" 'segment_mib = 1' 'checkpoint_log_mib = 3' \
+        'log_retention = "all"' >> node-1.toml
+    "$binary" init --config node-1.toml
+    serve 1
+    "$binary" join --config node-2.toml
+    serve 2
+    for kind in lww mv doc set counter; do on 1 keyspace create "$kind" --kind "$kind"; done
+    on 1 merge set doc /score=max
+    write_all_kinds checkpointed
+    write_sstable
+    # This value takes the log past checkpoint_log_mib. All later writes are in the log only.
+    jq -nj '"large" * 180000' | on 1 put lww checkpointed/large -
+    eventually test -e data/node-1/checkpoint.toml
+    stop 1 TERM
+    serve 1
+    write_all_kinds tail
+    # Without other members, a node that opens the fixture dials none of the addresses stored in it.
+    on 1 node drain 2
+    stop 2 TERM
+    on 1 node remove 2
+    record_all > expected.jsonl
+    stop 1 KILL
+    # make_backup continues from the original.
+    cp -a data/node-1 copy
+    pack "$1" copy
+}
+
+# A backup has a log tail only if a write arrives while the node scans its records.
+backup_has_log_tail() {
+    rm -rf saved
+    for _ in 1 2 3 4 5; do on 1 increment counter during-backup 1; done &
+    on 1 backup saved
+    wait $!
+    ! grep -qx 'write_sets = 0' saved/manifest.toml
+}
+
+make_backup() {
+    serve 1
+    eventually backup_has_log_tail
+    stop 1 TERM
+    rm -r data/node-1
+    "$binary" restore saved --config node-1.toml
+    serve 1
+    record_all > expected.jsonl
+    stop 1 TERM
+    pack backup saved
+}
+
+{
+    make_data_directory fjall
+    make_data_directory sled
+    make_backup
+} > /dev/null
