@@ -5,10 +5,15 @@ use std::time::Duration;
 
 use quinn::VarInt;
 
-/// How an endpoint behaves. The default suits nodes on one site and on links of up to about 100 ms.
+use crate::congestion::CongestionControl;
+use crate::liveness::EXTENDED_TIMEOUT_MAX;
+use crate::tls::Alpn;
+
+/// How an endpoint behaves. The defaults suit a LAN as well as links with round trips of seconds.
 ///
-/// Not to be set, because the other choice is wrong here: connections do not migrate to other addresses, unreliable
-/// datagrams are refused, segmentation offload is on where the system has it (off, it costs 2.6 times the CPU).
+/// Not to be set, because the other choice is wrong here: connections survive a change of the dialler's address,
+/// unreliable datagrams are refused, segmentation offload is on where the system has it (off, it costs 2.6 times the
+/// CPU).
 ///
 /// ```
 /// use polyarch_transport::TransportConfig;
@@ -18,19 +23,18 @@ use quinn::VarInt;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransportConfig {
-    /// A connection on which nothing was heard for so long is lost. Milliseconds, default 8000. The lower value of the
-    /// two sides counts.
+    /// A connection on which nothing was received for this long is lost. Milliseconds, default 8000. Each side applies
+    /// its own value. On a long path the timeout is extended to 20 round trips, and outside a LAN it doubles for each
+    /// recent timeout of the same peer, up to 60 s.
     pub idle_timeout_ms: u64,
     /// A connection on which nothing was sent for so long sends a sign of life. Milliseconds, default 2000. Must be
     /// below [`idle_timeout_ms`](Self::idle_timeout_ms); a quarter of it survives the loss of two of them.
     pub keep_alive_interval_ms: u64,
-    /// The same for connections between members, where one that is gone has to be noticed sooner than a client: the
-    /// value of the member that dialled counts, up to the greater of this and
-    /// [`idle_timeout_ms`](Self::idle_timeout_ms) of the other. Its sign of life goes out once nothing was heard for
-    /// half of it, and again if it is lost. Milliseconds, default 2000.
+    /// [`idle_timeout_ms`](Self::idle_timeout_ms) for connections between members, where a failure has to be noticed
+    /// sooner. A keep-alive is sent after half of it. Milliseconds, default 2000.
     pub peer_idle_timeout_ms: u64,
-    /// A connection that is not authenticated and admitted after so long is given up, by either side. Milliseconds,
-    /// default 5000.
+    /// A connection that is not authenticated after this long is abandoned, by either side. The dialler then waits as
+    /// long again for its admission, or 20 round trips if that is longer. Milliseconds, default 5000.
     pub handshake_timeout_ms: u64,
     /// Closing an endpoint waits at most so long for peers to learn of it. Milliseconds, default 3000.
     pub close_timeout_ms: u64,
@@ -144,22 +148,37 @@ impl TransportConfig {
         Duration::from_millis(self.handshake_timeout_ms)
     }
 
-    /// For connections that a member dials to another.
-    pub(crate) fn to_quinn_for_peers(&self) -> Result<Arc<quinn::TransportConfig>, ConfigError> {
-        let (idle_timeout_ms, keep_alive_interval_ms) = (self.peer_idle_timeout_ms, self.peer_idle_timeout_ms / 2);
-        Self { idle_timeout_ms, keep_alive_interval_ms, ..self.clone() }.to_quinn()
+    /// The configured idle timeout of a connection for this service.
+    pub(crate) fn idle_timeout(&self, alpn: Alpn) -> Duration {
+        Duration::from_millis(match alpn {
+            Alpn::Peer => self.peer_idle_timeout_ms,
+            Alpn::Client => self.idle_timeout_ms,
+        })
     }
 
-    /// For connections that are accepted: who dialled says how long they may be idle. Before it is known who that is,
+    /// For connections that a member dials to another.
+    pub(crate) fn to_quinn_for_peers(
+        &self,
+        congestion: CongestionControl,
+    ) -> Result<Arc<quinn::TransportConfig>, ConfigError> {
+        let (idle_timeout_ms, keep_alive_interval_ms) = (self.peer_idle_timeout_ms, self.peer_idle_timeout_ms / 2);
+        Self { idle_timeout_ms, keep_alive_interval_ms, ..self.clone() }.to_quinn(congestion)
+    }
+
+    /// For connections that are accepted. Before it is known who dialled, keep-alives have to suit a member and
     /// windows are those of a client; a peer's [are widened](Self::widen_for_peer) then.
-    pub(crate) fn to_quinn_for_accepted(&self) -> Result<Arc<quinn::TransportConfig>, ConfigError> {
+    pub(crate) fn to_quinn_for_accepted(
+        &self,
+        congestion: CongestionControl,
+    ) -> Result<Arc<quinn::TransportConfig>, ConfigError> {
         Self {
             idle_timeout_ms: self.idle_timeout_ms.max(self.peer_idle_timeout_ms),
+            keep_alive_interval_ms: self.keep_alive_interval_ms.min(self.peer_idle_timeout_ms / 2),
             receive_window_bytes: self.receive_window_bytes.min(self.client_window_bytes),
             send_window_bytes: self.send_window_bytes.min(self.client_window_bytes),
             ..self.clone()
         }
-        .to_quinn()
+        .to_quinn(congestion)
     }
 
     /// Gives an accepted connection the windows of one between members.
@@ -169,12 +188,15 @@ impl TransportConfig {
         connection.set_receive_window(VarInt::from_u64(self.receive_window_bytes).unwrap_or(VarInt::MAX));
     }
 
-    pub(crate) fn to_quinn(&self) -> Result<Arc<quinn::TransportConfig>, ConfigError> {
+    pub(crate) fn to_quinn(&self, congestion: CongestionControl) -> Result<Arc<quinn::TransportConfig>, ConfigError> {
         self.check()?;
         let varint = |field, value| VarInt::from_u64(value).map_err(|_| ConfigError::OutOfRange { field, value });
+        // Only an upper bound: the watchdog of `liveness` applies the timeout that suits the path.
+        let idle_timeout_ms = self.idle_timeout_ms.max(EXTENDED_TIMEOUT_MAX.as_millis() as u64);
         let mut config = quinn::TransportConfig::default();
         config
-            .max_idle_timeout(Some(varint("idle_timeout_ms", self.idle_timeout_ms)?.into()))
+            .max_idle_timeout(Some(varint("idle_timeout_ms", idle_timeout_ms)?.into()))
+            .congestion_controller_factory(congestion.factory())
             .keep_alive_interval(Some(Duration::from_millis(self.keep_alive_interval_ms)))
             .stream_receive_window(varint("stream_receive_window_bytes", self.stream_receive_window_bytes)?)
             .receive_window(varint("receive_window_bytes", self.receive_window_bytes)?)

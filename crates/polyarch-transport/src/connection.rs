@@ -2,13 +2,15 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use quinn::VarInt;
 
 use crate::endpoint::Place;
 use crate::identity::Identity;
+use crate::liveness;
 use crate::stream::{FrameReader, FrameWriter};
 use crate::tls::Alpn;
 
@@ -28,12 +30,46 @@ struct Shared {
     identity: Identity,
     alpn: Alpn,
     version: u8,
+    /// Whether the watchdog closed it.
+    has_timed_out: AtomicBool,
     _place: Place,
+}
+
+/// A handle that does not keep the connection open.
+pub(crate) struct WeakConnection(Weak<Shared>);
+
+impl WeakConnection {
+    pub(crate) fn upgrade(&self) -> Option<Connection> {
+        self.0.upgrade().map(|shared| Connection { shared })
+    }
 }
 
 impl Connection {
     pub(crate) fn new(quinn: quinn::Connection, identity: Identity, (alpn, version): (Alpn, u8), place: Place) -> Self {
-        Self { shared: Arc::new(Shared { quinn, identity, alpn, version, _place: place }) }
+        let has_timed_out = AtomicBool::new(false);
+        Self { shared: Arc::new(Shared { quinn, identity, alpn, version, has_timed_out, _place: place }) }
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakConnection {
+        WeakConnection(Arc::downgrade(&self.shared))
+    }
+
+    pub(crate) fn quinn(&self) -> &quinn::Connection {
+        &self.shared.quinn
+    }
+
+    /// Closes the connection so that both sides see [`CloseReason::TimedOut`].
+    pub(crate) fn time_out(&self) {
+        self.shared.has_timed_out.store(true, Ordering::Release);
+        self.close(CloseCode::TIMED_OUT, "timed out");
+    }
+
+    /// Replaces "closed here" with the timeout, if that was the cause.
+    pub(crate) fn explain(&self, reason: impl Into<CloseReason>) -> CloseReason {
+        match reason.into() {
+            CloseReason::Local if self.shared.has_timed_out.load(Ordering::Acquire) => CloseReason::TimedOut,
+            reason => reason,
+        }
     }
 
     /// Who the peer proved to be. On [`Alpn::Peer`] it is always a node.
@@ -51,7 +87,7 @@ impl Connection {
         self.shared.version
     }
 
-    /// The address of the peer. It does not change: connections do not migrate.
+    /// The address of the peer. It changes when the peer dialled and its NAT rebinds.
     pub fn remote_address(&self) -> SocketAddr {
         canonical(self.shared.quinn.remote_address())
     }
@@ -64,7 +100,7 @@ impl Connection {
     ///
     /// The reason of the end if the connection is lost.
     pub async fn open_bi(&self) -> Result<(FrameWriter, FrameReader), CloseReason> {
-        let (send, receive) = self.shared.quinn.open_bi().await?;
+        let (send, receive) = self.shared.quinn.open_bi().await.map_err(|error| self.explain(error))?;
         Ok((FrameWriter::new(send, self.clone()), FrameReader::new(receive, self.clone())))
     }
 
@@ -74,7 +110,7 @@ impl Connection {
     ///
     /// The reason of the end if the connection is lost.
     pub async fn accept_bi(&self) -> Result<(FrameWriter, FrameReader), CloseReason> {
-        let (send, receive) = self.shared.quinn.accept_bi().await?;
+        let (send, receive) = self.shared.quinn.accept_bi().await.map_err(|error| self.explain(error))?;
         Ok((FrameWriter::new(send, self.clone()), FrameReader::new(receive, self.clone())))
     }
 
@@ -86,7 +122,8 @@ impl Connection {
     ///
     /// The reason of the end if the connection is lost.
     pub async fn open_uni(&self) -> Result<FrameWriter, CloseReason> {
-        Ok(FrameWriter::new(self.shared.quinn.open_uni().await?, self.clone()))
+        let send = self.shared.quinn.open_uni().await.map_err(|error| self.explain(error))?;
+        Ok(FrameWriter::new(send, self.clone()))
     }
 
     /// The next stream from the peer. Cancel safe.
@@ -95,7 +132,8 @@ impl Connection {
     ///
     /// The reason of the end if the connection is lost.
     pub async fn accept_uni(&self) -> Result<FrameReader, CloseReason> {
-        Ok(FrameReader::new(self.shared.quinn.accept_uni().await?, self.clone()))
+        let receive = self.shared.quinn.accept_uni().await.map_err(|error| self.explain(error))?;
+        Ok(FrameReader::new(receive, self.clone()))
     }
 
     /// Closes the connection at once. The peer is told code and reason (a few hundred bytes of it); all streams end, and
@@ -106,12 +144,32 @@ impl Connection {
 
     /// Waits for the end of the connection and says how it came.
     pub async fn closed(&self) -> CloseReason {
-        self.shared.quinn.closed().await.into()
+        self.explain(self.shared.quinn.closed().await)
     }
 
     /// How the connection ended, or `None` while it is open.
     pub fn close_reason(&self) -> Option<CloseReason> {
-        self.shared.quinn.close_reason().map(CloseReason::from)
+        self.shared.quinn.close_reason().map(|error| self.explain(error))
+    }
+
+    /// The current estimate of the round-trip time, queueing included.
+    pub fn round_trip(&self) -> Duration {
+        self.shared.quinn.rtt()
+    }
+
+    /// The longest that a short message is expected to take on this path, retransmissions included: 20 round trips, at
+    /// most a minute. Add it to a timeout that was chosen for a LAN.
+    pub fn delay_max(&self) -> Duration {
+        liveness::delay_max(self.round_trip())
+    }
+
+    /// How much stream data has crossed, on all streams. Keep-alives and acknowledgements do not count.
+    pub fn stream_frames(&self) -> StreamFrames {
+        let stats = self.shared.quinn.stats();
+        StreamFrames {
+            sent: stats.frame_tx.stream.saturating_sub(stats.path.lost_packets),
+            received: stats.frame_rx.stream,
+        }
     }
 
     /// Figures since the connection was opened.
@@ -140,6 +198,15 @@ impl fmt::Debug for Connection {
             .field("remote_address", &self.remote_address())
             .finish_non_exhaustive()
     }
+}
+
+/// Counts of QUIC STREAM frames, each at most a packet. They show progress within a long message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StreamFrames {
+    /// Frames that were sent and are not known to be lost. It can decrease.
+    pub sent: u64,
+    /// Frames that were received.
+    pub received: u64,
 }
 
 /// Figures of one connection since it was opened.
@@ -176,6 +243,8 @@ impl CloseCode {
     pub const TOO_MANY_CONNECTIONS: Self = Self(0x7000_0002);
     /// Refused by the accepting side: the certificate or the service was not acceptable after all.
     pub const NOT_ACCEPTABLE: Self = Self(0x7000_0003);
+    /// Nothing was received for the idle timeout.
+    const TIMED_OUT: Self = Self(0x7000_0004);
 
     /// A code of the protocol above.
     pub const fn new(code: u32) -> Self {
@@ -251,6 +320,7 @@ impl From<quinn::ConnectionError> for CloseReason {
     fn from(error: quinn::ConnectionError) -> Self {
         use quinn::ConnectionError as E;
         match error {
+            E::ApplicationClosed(close) if CloseCode::from(close.error_code) == CloseCode::TIMED_OUT => Self::TimedOut,
             E::ApplicationClosed(close) => {
                 Self::ByPeer { code: close.error_code.into(), reason: printable(&close.reason) }
             }

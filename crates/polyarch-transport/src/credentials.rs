@@ -18,6 +18,7 @@ use rustls::sign::CertifiedKey;
 
 use crate::certificate::{self, CertificateError, CertificateName, CertificateNameError, CertificateSummary};
 use crate::identity::{ClusterName, Identity};
+use crate::reset_key::ResetKey;
 use crate::tls::{self, PeerRefusal};
 
 /// A certificate with its private key, and the one authority that is trusted. Cheap to clone.
@@ -32,6 +33,7 @@ struct Shared {
     not_after: SystemTime,
     roots: Arc<RootCertStore>,
     certified_key: Arc<CertifiedKey>,
+    reset_key: ResetKey,
 }
 
 impl Credentials {
@@ -80,17 +82,17 @@ impl Credentials {
         })?;
 
         let pem = read_key(key_path)?;
-        let certified_key = PrivateKeyDer::from_pem_slice(&pem)
-            .ok()
-            .and_then(|key| tls::provider().key_provider.load_private_key(key).ok())
-            .map(|key| CertifiedKey::new(vec![certificate], key))
-            .ok_or_else(|| CredentialsError::NotAKey { path: key_path.to_owned() })?;
+        let not_a_key = || CredentialsError::NotAKey { path: key_path.to_owned() };
+        let key = PrivateKeyDer::from_pem_slice(&pem).map_err(|_| not_a_key())?;
+        let reset_key = ResetKey::derive(key.secret_der());
+        let key = tls::provider().key_provider.load_private_key(key).map_err(|_| not_a_key())?;
+        let certified_key = CertifiedKey::new(vec![certificate], key);
         certified_key.keys_match().map_err(|_| CredentialsError::KeyMismatch {
             key: key_path.to_owned(),
             certificate: certificate_path.to_owned(),
         })?;
         let certified_key = Arc::new(certified_key);
-        Ok(Self { shared: Arc::new(Shared { identity, authority_sha256, not_after, roots, certified_key }) })
+        Ok(Self { shared: Arc::new(Shared { identity, authority_sha256, not_after, roots, certified_key, reset_key }) })
     }
 
     /// Who these credentials prove one to be.
@@ -111,6 +113,10 @@ impl Credentials {
 
     pub(crate) fn roots(&self) -> Arc<RootCertStore> {
         Arc::clone(&self.shared.roots)
+    }
+
+    pub(crate) fn reset_key(&self) -> &ResetKey {
+        &self.shared.reset_key
     }
 
     pub(crate) fn certified_key(&self) -> Arc<CertifiedKey> {

@@ -34,9 +34,11 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
 use crate::config::{ConfigError, TransportConfig};
+use crate::congestion::CongestionControl;
 use crate::connection::{CloseCode, CloseReason, Connection, canonical};
 use crate::credentials::Credentials;
 use crate::identity::Identity;
+use crate::liveness::{self, Flaps};
 use crate::tls::{self, Alpn, Expect, PeerRefusal};
 
 /// What the accepting side writes on its first stream.
@@ -114,21 +116,35 @@ impl Endpoint {
     ///
     /// [`BindError`]; nothing is left open. Also when called outside of a tokio runtime.
     pub fn bind(credentials: Credentials, listen: SocketAddr, config: TransportConfig) -> Result<Self, BindError> {
+        Self::bind_with(credentials, listen, config, CongestionControl::default())
+    }
+
+    /// [`bind`](Self::bind) with a chosen congestion controller.
+    ///
+    /// # Errors
+    ///
+    /// As [`bind`](Self::bind).
+    pub fn bind_with(
+        credentials: Credentials,
+        listen: SocketAddr,
+        config: TransportConfig,
+        congestion: CongestionControl,
+    ) -> Result<Self, BindError> {
         if !credentials.identity().is_node() {
             return Err(BindError::NotANode { identity: credentials.identity().clone() });
         }
-        let transport = config.to_quinn()?;
+        config.check()?;
         let crypto =
             tls::server_config(&credentials, Arc::default()).map_err(|cause| BindError::Tls(cause.to_string()))?;
         let mut server = quinn::ServerConfig::with_crypto(Arc::new(crypto));
         server
-            .transport_config(config.to_quinn_for_accepted()?)
-            .migration(false)
+            .transport_config(config.to_quinn_for_accepted(congestion)?)
+            .migration(true)
             .max_incoming(config.pending_handshakes_max)
             .incoming_buffer_size(UNANSWERED_BYTES_MAX)
             .incoming_buffer_size_total(UNANSWERED_BYTES_MAX.saturating_mul(config.pending_handshakes_max as u64));
         let socket = open_socket(listen, &config).map_err(|cause| BindError::Socket { address: listen, cause })?;
-        Self::start(credentials, config, transport, socket, Some(server))
+        Self::start(credentials, config, congestion, socket, Some(server))
     }
 
     /// Opens an endpoint that only dials, from a port that the system chooses, over IPv6 and IPv4 as far as the system
@@ -138,33 +154,46 @@ impl Endpoint {
     ///
     /// [`BindError`]; nothing is left open. Also when called outside of a tokio runtime.
     pub fn client(credentials: Credentials, config: TransportConfig) -> Result<Self, BindError> {
-        let transport = config.to_quinn()?;
+        Self::client_with(credentials, config, CongestionControl::default())
+    }
+
+    /// [`client`](Self::client) with a chosen congestion controller.
+    ///
+    /// # Errors
+    ///
+    /// As [`client`](Self::client).
+    pub fn client_with(
+        credentials: Credentials,
+        config: TransportConfig,
+        congestion: CongestionControl,
+    ) -> Result<Self, BindError> {
+        config.check()?;
         let any = SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
         let any_v4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         let socket = open_socket(any, &config)
             .or_else(|_| open_socket(any_v4, &config))
             .map_err(|cause| BindError::Socket { address: any_v4, cause })?;
-        Self::start(credentials, config, transport, socket, None)
+        Self::start(credentials, config, congestion, socket, None)
     }
 
     fn start(
         credentials: Credentials,
         config: TransportConfig,
-        transport: Arc<quinn::TransportConfig>,
+        congestion: CongestionControl,
         socket: Socket,
         server: Option<quinn::ServerConfig>,
     ) -> Result<Self, BindError> {
         let runtime = tokio::runtime::Handle::try_current().map_err(|_| BindError::NoRuntime)?;
-        let peer_transport = config.to_quinn_for_peers()?;
+        let (transport, peer_transport) = (config.to_quinn(congestion)?, config.to_quinn_for_peers(congestion)?);
+        // Many processes may share a client's key, and each restarts on a new port.
+        let endpoint_config = match server {
+            Some(_) => credentials.reset_key().endpoint_config(),
+            None => quinn::EndpointConfig::default(),
+        };
         let socket_buffers = SocketBuffers::of(&socket);
         socket_buffers.report(&config);
-        let quinn = quinn::Endpoint::new(
-            quinn::EndpointConfig::default(),
-            server.clone(),
-            socket.into(),
-            Arc::new(quinn::TokioRuntime),
-        )
-        .map_err(BindError::Start)?;
+        let quinn = quinn::Endpoint::new(endpoint_config, server.clone(), socket.into(), Arc::new(quinn::TokioRuntime))
+            .map_err(BindError::Start)?;
 
         let gate = Arc::new(Gate::new(&credentials, &config));
         let (sender, accepted) = mpsc::channel(ACCEPT_QUEUE);
@@ -228,9 +257,7 @@ impl Endpoint {
         let Ok(permit) = Arc::clone(&self.shared.gate.connections).try_acquire_owned() else {
             return Err(ConnectError::TooManyConnections { max: self.shared.config.connections_max });
         };
-        let after = self.shared.config.handshake_timeout();
-        let dialled = timeout(after, self.dial(address, expect, alpn, permit)).await;
-        let result = dialled.unwrap_or(Err(ConnectError::TimedOut { address, after }));
+        let result = self.dial(address, expect, alpn, permit).await;
         let counters = &self.shared.gate.counters;
         let counter = if result.is_ok() { &counters.connected } else { &counters.connects_failed };
         counter.fetch_add(1, Ordering::Relaxed);
@@ -259,14 +286,19 @@ impl Endpoint {
             quinn::ConnectError::EndpointStopping => ConnectError::EndpointClosed,
             cause => ConnectError::Address { address, detail: cause.to_string() },
         })?;
-        let quinn = connecting.await.map_err(failed)?;
-        await_admission(&quinn).await.map_err(|error| error.map_or_else(|| ConnectError::NoAdmission, failed))?;
+        let after = self.shared.config.handshake_timeout();
+        let connected = timeout(after, connecting).await.map_err(|_| ConnectError::TimedOut { address, after })?;
+        let quinn = connected.map_err(failed)?;
+        let after = after.max(liveness::delay_max(quinn.rtt()));
+        let admitted = timeout(after, await_admission(&quinn)).await;
+        let admitted = admitted.map_err(|_| ConnectError::TimedOut { address, after })?;
+        admitted.map_err(|error| error.map_or_else(|| ConnectError::NoAdmission, failed))?;
         let (identity, agreed) = introduction(&quinn, &self.shared.gate.credentials)
             .map_err(|refusal| ConnectError::Peer { address, refusal })?;
         if agreed.0 != alpn {
             return Err(ConnectError::Alpn { address, alpn });
         }
-        Ok(Connection::new(quinn, identity, agreed, Place { _permit: permit, _share: None }))
+        Ok(self.shared.gate.watched(Connection::new(quinn, identity, agreed, Place { _permit: permit, _share: None })))
     }
 
     /// Closes all connections, tells the peers why, and waits until they know, at most
@@ -470,6 +502,7 @@ struct Gate {
     connections_of: Shares<Identity>,
     counters: Counters,
     log: LogGate,
+    flaps: Flaps,
 }
 
 #[derive(Default)]
@@ -494,6 +527,7 @@ impl Gate {
             connections_of: Shares::new(config.connections_per_identity_max),
             counters: Counters::default(),
             log: LogGate::default(),
+            flaps: Flaps::default(),
         }
     }
 
@@ -572,7 +606,14 @@ impl Gate {
         let mut stream = quinn.open_uni().await?;
         stream.write_all(ADMITTED).await.map_err(|_| Refusal::Gone)?;
         stream.finish().map_err(|_| Refusal::Gone)?;
-        Ok(Connection::new(quinn, identity, agreed, Place { _permit: permit, _share: share }))
+        Ok(self.watched(Connection::new(quinn, identity, agreed, Place { _permit: permit, _share: share })))
+    }
+
+    /// Starts the watchdog of a new connection.
+    fn watched(&self, connection: Connection) -> Connection {
+        let (peer, configured) = (connection.identity().clone(), self.config.idle_timeout(connection.alpn()));
+        tokio::spawn(liveness::watch(connection.downgrade(), peer, configured, self.flaps.clone()));
+        connection
     }
 
     /// Verifies the caller's certificate. With settings of its own for each caller, which learn why it was refused.

@@ -34,18 +34,22 @@
 mod certificate;
 pub mod certs;
 mod config;
+mod congestion;
 mod connection;
 mod credentials;
 mod dial;
 mod endpoint;
 mod frame;
 mod identity;
+mod liveness;
+mod reset_key;
 mod stream;
 mod tls;
 
 pub use certificate::{CertificateError, CertificateName, CertificateNameError, CertificateSummary};
 pub use config::{ConfigError, TransportConfig};
-pub use connection::{CloseCode, CloseReason, Connection, ConnectionStats};
+pub use congestion::CongestionControl;
+pub use connection::{CloseCode, CloseReason, Connection, ConnectionStats, StreamFrames};
 pub use credentials::{Credentials, CredentialsError, describe};
 pub use dial::{ADDRESSES_MAX, DIAL_STAGGER, DialError, Obstacle, first_success, nobody_listens};
 pub use endpoint::{BindError, ConnectError, Endpoint, EndpointStats};

@@ -4,7 +4,10 @@
 //! queues any number of frames and hands them over in one write; a reader takes what has arrived in one read and cuts it
 //! into frames without waiting again.
 
+use std::time::Duration;
+
 use bytes::{BufMut, Bytes, BytesMut};
+use tokio::time::timeout;
 
 use crate::connection::{CloseCode, CloseReason, Connection};
 use crate::frame::{BUFFER_BYTES_MIN, FrameDecoder, FrameError};
@@ -82,7 +85,24 @@ impl FrameWriter {
                 }
                 self.outgoing = self.queued.split().freeze();
             }
-            self.stream.write_chunks(std::slice::from_mut(&mut self.outgoing)).await?;
+            let written = self.stream.write_chunks(std::slice::from_mut(&mut self.outgoing)).await;
+            written.map_err(|error| explain(&self.connection, error))?;
+        }
+    }
+
+    /// [`flush`](Self::flush) with a limit on the time without progress rather than on the total time.
+    ///
+    /// # Errors
+    ///
+    /// As [`flush`](Self::flush), and [`StreamError::Stalled`].
+    pub async fn flush_unless_stalled(&mut self, stall_max: Duration) -> Result<(), StreamError> {
+        loop {
+            let before = self.queued_bytes();
+            match timeout(stall_max, self.flush()).await {
+                Ok(flushed) => return flushed,
+                Err(_) if self.queued_bytes() < before => {}
+                Err(_) => return Err(StreamError::Stalled { stall_max }),
+            }
         }
     }
 
@@ -110,7 +130,9 @@ impl FrameWriter {
         match self.stream.stopped().await {
             Ok(None) => Ok(()),
             Ok(Some(code)) => Err(StreamError::Stopped { code: code.into() }),
-            Err(quinn::StoppedError::ConnectionLost(cause)) => Err(StreamError::ConnectionLost(cause.into())),
+            Err(quinn::StoppedError::ConnectionLost(cause)) => {
+                Err(StreamError::ConnectionLost(self.connection.explain(cause)))
+            }
             Err(quinn::StoppedError::ZeroRttRejected) => unreachable!("early data is never sent"),
         }
     }
@@ -176,6 +198,26 @@ impl FrameReader {
         }
     }
 
+    /// [`next`](Self::next) with a limit on the time in which no byte arrives, however long the frame takes.
+    ///
+    /// # Errors
+    ///
+    /// As [`next`](Self::next), and [`StreamError::Stalled`], after which reading can continue.
+    pub async fn next_unless_stalled(
+        &mut self,
+        frame_bytes_max: usize,
+        stall_max: Duration,
+    ) -> Result<Option<Bytes>, StreamError> {
+        loop {
+            let before = self.buffered_bytes();
+            match timeout(stall_max, self.next(frame_bytes_max)).await {
+                Ok(frame) => return frame,
+                Err(_) if self.buffered_bytes() > before => {}
+                Err(_) => return Err(StreamError::Stalled { stall_max }),
+            }
+        }
+    }
+
     /// How long the next frame is, before it is read: a caller can see to it that there is room. `None` when the stream
     /// has ended. What comes with its header is read, a few packets. Cancel safe.
     ///
@@ -201,7 +243,7 @@ impl FrameReader {
     /// Takes what has arrived; `false` at the end of the stream.
     async fn read(&mut self) -> Result<bool, StreamError> {
         let mut chunks = [const { Bytes::new() }; CHUNKS_PER_READ];
-        match self.stream.read_chunks(&mut chunks).await? {
+        match self.stream.read_chunks(&mut chunks).await.map_err(|error| explain(&self.connection, error))? {
             Some(filled) => {
                 chunks[..filled].iter().for_each(|chunk| self.decoder.push(chunk));
                 Ok(true)
@@ -260,6 +302,19 @@ pub enum StreamError {
     /// The stream was used after one's own [`FrameWriter::finish`], [`FrameWriter::reset`] or [`FrameReader::stop`].
     #[error("the stream was ended here already")]
     Finished,
+    /// No data moved for this long. The stream is still open.
+    #[error("no data was transferred for {stall_max:?}")]
+    Stalled {
+        /// The limit that was given.
+        stall_max: Duration,
+    },
+}
+
+fn explain(connection: &Connection, error: impl Into<StreamError>) -> StreamError {
+    match error.into() {
+        StreamError::ConnectionLost(reason) => StreamError::ConnectionLost(connection.explain(reason)),
+        error => error,
+    }
 }
 
 impl From<quinn::WriteError> for StreamError {

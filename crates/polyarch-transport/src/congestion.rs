@@ -1,0 +1,25 @@
+//! The choice of congestion controller.
+
+use std::sync::Arc;
+
+use quinn::congestion::{BbrConfig, ControllerFactory, CubicConfig};
+
+/// The algorithm that limits what an endpoint sends. The two ends of a connection may use different ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CongestionControl {
+    /// Estimates the path's bandwidth, and keeps its rate under random packet loss.
+    #[default]
+    Bbr,
+    /// Takes every loss for congestion, as most TCP senders do. Slow on a long path that loses packets.
+    Cubic,
+}
+
+impl CongestionControl {
+    pub(crate) fn factory(self) -> Arc<dyn ControllerFactory + Send + Sync> {
+        match self {
+            Self::Bbr => Arc::new(BbrConfig::default()),
+            Self::Cubic => Arc::new(CubicConfig::default()),
+        }
+    }
+}
