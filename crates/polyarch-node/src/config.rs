@@ -13,6 +13,7 @@ use polyarch_store::state::StateBackend;
 use serde::Deserialize;
 
 use crate::retention::Retention;
+use crate::settings::NodeSettings;
 
 /// A node's configuration. Paths are relative to the file that holds it.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
@@ -183,7 +184,7 @@ pub struct GossipConfig {
     /// Writes in quick succession go to other members in groups, about one each so often. One that comes more than half
     /// of this after the last group goes out at once. At most half of `feed_stall_ms`; 0: each does. Default 2.
     pub feed_coalesce_ms: u64,
-    /// How long a feed may stand still while a peer has more. Default 1,000.
+    /// How long a feed may deliver no bytes while a peer has more; at least 20 round trips of its link. Default 1,000.
     pub feed_stall_ms: u64,
     /// How long the preferred peer must have been as far before a feed goes back to it. Default 3,000.
     pub feed_return_ms: u64,
@@ -195,15 +196,15 @@ pub struct GossipConfig {
     pub dial_backoff_ms_min: u64,
     /// The longest wait between dials. Default 2,000.
     pub dial_backoff_ms_max: u64,
-    /// A link on which nothing was heard for this long is lost. Default 2,000. The value of the member that
-    /// dialled counts, up to the other's or 8,000, whichever is greater.
+    /// A link on which nothing was received for this long is lost. Each end applies its own value, and extends it on a
+    /// long or flapping link. Default 2,000.
     pub idle_timeout_ms: u64,
     /// Of members that cannot be reached and that the topology plans no link to, one more is dialled each time that
     /// this has passed. Default 250.
     pub dial_next_ms: u64,
     /// How long the topology must have had no use for a link before it is closed. Default 3,000.
     pub link_hold_ms: u64,
-    /// Which members get write sets compressed. Default: those reached at an address other than loopback.
+    /// Which members get write sets and snapshots compressed. Default: those reached at an address other than loopback.
     pub compression: CompressionConfig,
 }
 
@@ -235,6 +236,18 @@ pub struct ConflictsConfig {
     pub ledger_mib_max: u64,
     /// How many days a settled conflict is kept, at least 1. Default 30.
     pub ledger_days_max: u64,
+}
+
+impl CompressionConfig {
+    /// Whether data that is sent to this address is compressed.
+    pub(crate) fn applies_to(self, address: SocketAddr) -> bool {
+        match self {
+            // Loopback has no bandwidth to save.
+            Self::Remote => !address.ip().is_loopback(),
+            Self::Always => true,
+            Self::Never => false,
+        }
+    }
 }
 
 impl Default for StorageConfig {
@@ -355,6 +368,17 @@ pub enum ConfigError {
     },
 }
 
+impl ConfigError {
+    pub(crate) fn malformed(path: &Path, text: &str, error: &toml::de::Error) -> Self {
+        Self::Malformed { path: path.to_owned(), message: placed(text, error) }
+    }
+
+    pub(crate) fn check_keys(path: &Path, table: &toml::Table) -> Result<(), Self> {
+        unknown_key(table)
+            .map_or(Ok(()), |(key, nearest)| Err(Self::UnknownKey { path: path.to_owned(), key, nearest }))
+    }
+}
+
 /// What a write set takes at least beside the value of its one change. A longer value could never be written.
 const WRITE_SET_BYTES_BESIDE: usize = 512;
 
@@ -374,6 +398,7 @@ const TOP_LEVEL: &[&str] = &[
     "runtime",
     "metrics",
     "conflicts",
+    "network",
 ];
 
 const SECTIONS: &[(&str, &[&str])] = &[
@@ -430,22 +455,18 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("runtime", &["worker_threads"]),
     ("metrics", &["listen"]),
     ("conflicts", &["rate_percent_max", "ledger_mib_max", "ledger_days_max"]),
+    ("network", &["congestion_control"]),
 ];
 
 impl NodeConfig {
     /// Reads and checks a file. Relative paths in it become relative to the file's directory.
     ///
+    /// The table `[network]` is checked but not returned. [`NodeSettings::load`] returns all tables.
+    ///
     /// # Errors
     /// When it cannot be read, holds an unknown key, or a value out of its range.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let text =
-            std::fs::read_to_string(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-        let mut config = Self::parse(&text, path)?;
-        let directory = path.parent().unwrap_or(Path::new(""));
-        for file in [&mut config.data_dir, &mut config.ca, &mut config.cert, &mut config.key] {
-            *file = directory.join(&*file);
-        }
-        Ok(config)
+        NodeSettings::load(path).map(|settings| settings.config)
     }
 
     /// Reads and checks text; `path` is named in errors.
@@ -453,17 +474,7 @@ impl NodeConfig {
     /// # Errors
     /// As [`NodeConfig::load`].
     pub fn parse(text: &str, path: &Path) -> Result<Self, ConfigError> {
-        let malformed =
-            |error: toml::de::Error| ConfigError::Malformed { path: path.to_owned(), message: placed(text, &error) };
-        let table: toml::Table = text.parse().map_err(malformed)?;
-        if let Some((key, nearest)) = unknown_key(&table) {
-            return Err(ConfigError::UnknownKey { path: path.to_owned(), key, nearest });
-        }
-        let config: Self = toml::from_str(text).map_err(malformed)?;
-        match config.problem() {
-            Some((key, problem)) => Err(ConfigError::OutOfRange { path: path.to_owned(), key, problem }),
-            None => Ok(config),
-        }
+        NodeSettings::parse(text, path).map(|settings| settings.config)
     }
 
     /// The addresses in `peers` that are not this node's own: one list may serve all nodes.
@@ -534,7 +545,7 @@ impl NodeConfig {
         }
     }
 
-    fn problem(&self) -> Option<(&'static str, String)> {
+    pub(crate) fn problem(&self) -> Option<(&'static str, String)> {
         let (storage, limits, gossip) = (&self.storage, &self.limits, &self.gossip);
         let out_of = |key, value: u64, min: u64, max: u64| {
             (value < min || value > max).then(|| (key, format!("is {value}; it may be from {min} to {max}")))

@@ -38,7 +38,7 @@ use crate::links::{Control, LinkHandle, Targets};
 use crate::metrics::Latencies;
 use crate::retention::{Retention, Segment};
 use crate::salvage::{Pass, Salvaging};
-use crate::snapshots::{Fetch, Incoming, Pinned, SnapshotProgress};
+use crate::snapshots::{Fetch, FetchError, Incoming, Pinned, SnapshotProgress};
 use crate::view::{Published, View};
 
 /// Inputs after which a group is synced. More would only make the first wait.
@@ -83,7 +83,7 @@ pub(crate) enum ToDriver {
     /// Keep what a walk over the records needs that begins now.
     Pin(oneshot::Sender<Pinned>),
     /// A snapshot is whole in its files, or there is none, for this reason.
-    SnapshotFetched(Result<Box<Incoming>, String>),
+    SnapshotFetched(Result<Box<Incoming>, FetchError>),
     /// The result of the running join is there.
     Joined,
     /// Sync, and end.
@@ -270,6 +270,7 @@ impl Driver {
     }
 
     fn tick(&mut self) {
+        self.note_round_trips();
         self.handle(Input::Tick);
         self.signal_targets();
         self.watch_state();
@@ -279,6 +280,12 @@ impl Driver {
         }
         let now_ms = self.now().wall_ms;
         self.replica.storage_mut().review_ledger(now_ms);
+    }
+
+    fn note_round_trips(&mut self) {
+        for (link, handle) in &self.links {
+            self.replica.set_round_trip(*link, handle.connection.round_trip().as_millis() as u64);
+        }
     }
 
     /// How long to wait for the next message.
@@ -332,7 +339,13 @@ impl Driver {
                     self.link_bytes_before.1 += stats.bytes_received;
                 }
             }
-            ToDriver::Said(link, message, _permit) => self.handle(Input::Message(link, message)),
+            ToDriver::Said(link, message, _permit) => {
+                if matches!(message, PeerMessage::Hello(_)) {
+                    // The first heartbeat follows before the next tick.
+                    self.note_round_trips();
+                }
+                self.handle(Input::Message(link, message));
+            }
             ToDriver::Events(tag, limit) => self.answer(tag, Ok(Response::Events(self.events.last(limit)))),
             ToDriver::Alarms(tag) => {
                 let alarms = self.events.alarms(&self.alarms(), self.now().wall_ms);
@@ -355,7 +368,7 @@ impl Driver {
             }
             ToDriver::Pin(pinned) => self.pins.push(pinned),
             ToDriver::SnapshotFetched(Ok(snapshot)) => self.joining = Joining::Due(snapshot),
-            ToDriver::SnapshotFetched(Err(reason)) => self.handle(Input::SnapshotFailed(reason)),
+            ToDriver::SnapshotFetched(Err(error)) => self.handle(error.into()),
             ToDriver::Joined => self.joined(),
             ToDriver::Stop => return true,
         }
@@ -526,7 +539,7 @@ impl Driver {
         let dial: Vec<_> = self.replica.members_to_dial().cloned().collect();
         let cut = self.replica.cut().clone();
         let (seen, wants_seeds) = (self.replica.in_sight(), self.replica.wants_seeds());
-        let targets = Targets { dial, cut, seen, wants_seeds };
+        let targets = Targets { dial, cut, seen, wants_seeds, is_removed: self.replica.is_removed() };
         self.targets.send_if_modified(|known| {
             let changed = *known != targets;
             *known = targets;

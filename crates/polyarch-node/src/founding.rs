@@ -9,10 +9,12 @@ use polyarch_protocol::peer::{ClusterId, Hello, PeerMessage};
 use polyarch_protocol::{Input, Output, Replica, StorageError, one_line};
 use polyarch_store::DiskStore;
 use polyarch_store::files::{Directory, Files};
-use polyarch_transport::{Alpn, CloseCode, Credentials, Endpoint, Expect, Obstacle, TransportConfig, nobody_listens};
+use polyarch_transport::{
+    Alpn, CloseCode, Credentials, DialError, Endpoint, Expect, Obstacle, TransportConfig, nobody_listens,
+};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::config::NodeConfig;
 use crate::node::{StartError, now, replica_config, store_config};
@@ -21,7 +23,11 @@ use crate::{random_u64, random_u128};
 pub(crate) const IDENTITY_FILE: &str = "identity.toml";
 const IDENTITY_FORMAT: u32 = 1;
 /// How long one address may take to answer who it is.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const ANSWER_MAX: Duration = Duration::from_secs(20);
+/// How long `join` waits for a peer whose port is closed: the peer may be starting.
+const STARTING_MAX: Duration = Duration::from_secs(5);
+/// The pause between two dials of a peer.
+const REDIAL_PAUSE: Duration = Duration::from_millis(200);
 
 /// `identity.toml`: whose data a directory holds. Written once, by `init`, `join` or `restore`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -230,7 +236,7 @@ struct Problem {
 /// How long a peer is waited for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Patience {
-    /// [`ANSWER_MAX`].
+    /// [`ANSWER_MAX`], or [`STARTING_MAX`] if its port is closed.
     Full,
     /// The same, but no longer than until its machine says that nobody listens there.
     WhileSomebodyMayListen,
@@ -280,19 +286,31 @@ async fn ask_cluster_id(
     patience: Patience,
 ) -> Result<ClusterId, (String, Obstacle)> {
     let endpoint = Endpoint::client(credentials, TransportConfig::default()).map_err(unanswered)?;
+    let closed = async {
+        if patience == Patience::Full {
+            sleep(STARTING_MAX).await;
+        }
+        nobody_listens(address).await;
+    };
     let answer = tokio::select! {
         answer = timeout(ANSWER_MAX, ask(&endpoint, address)) => answer.unwrap_or_else(|_| Err(unanswered("no answer"))),
-        () = nobody_listens(address), if patience == Patience::WhileSomebodyMayListen => {
-            Err(unanswered("nobody listens there"))
-        }
+        () = closed => Err(unanswered("nobody listens there")),
     };
     endpoint.close(CloseCode::NONE, "asked").await;
     answer
 }
 
 async fn ask(endpoint: &Endpoint, address: &str) -> Result<ClusterId, (String, Obstacle)> {
-    let connected = endpoint.connect_host(address, Expect::AnyNode, Alpn::Peer).await;
-    let connection = connected.map_err(|error| (error.to_string(), error.obstacle()))?;
+    let connection = loop {
+        match endpoint.connect_host(address, Expect::AnyNode, Alpn::Peer).await {
+            Ok(connection) => break connection,
+            // An outage may have ended the handshake.
+            Err(error @ DialError::Failed(_)) if error.obstacle() == Obstacle::NoAnswer && !error.is_lasting() => {
+                sleep(REDIAL_PAUSE).await;
+            }
+            Err(error) => return Err((error.to_string(), error.obstacle())),
+        }
+    };
     let own_id = endpoint.identity().server_id().unwrap_or_default();
     if connection.identity().server_id() == Some(own_id) {
         return Err(unanswered(format_args!("it has this node's own server id, {own_id}; each needs its own")));

@@ -13,7 +13,7 @@ use polyarch_protocol::catalog::Member;
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::{FeedGroup, PeerMessage, PeerVersion};
-use polyarch_protocol::{Feed, FeedStep, Input, LinkId};
+use polyarch_protocol::{Feed, FeedStep, Input, LinkId, REMOVED_DIAL_INTERVAL_MS};
 use polyarch_transport::{
     Alpn, CloseCode, Connection, Endpoint, Expect, FrameError, FrameReader, FrameWriter, StreamError, first_success,
 };
@@ -22,7 +22,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
+use crate::dial_log::DialLog;
 use crate::driver::{ToDriver, ToDriverSender};
+use crate::feed_reader::FeedReader;
 use crate::snapshots::{Donor, give_up};
 use crate::{CompressionConfig, LogReader, random_u64};
 
@@ -39,9 +41,9 @@ const FEED_GROUPS_MAX: usize = 4;
 const FEED_SILENT_MAX: Duration = Duration::from_secs(5);
 /// Groups of fewer bytes are sent as they are.
 const COMPRESSED_BYTES_MIN: usize = 1 << 10;
-/// How long a peer may take to receive what is said to it before its link is closed.
+/// How long a peer may take to receive what is said to it before its link is closed, on a LAN.
 const LAST_MESSAGES_MAX: Duration = Duration::from_millis(500);
-/// How long a peer may take to open the control stream.
+/// How long a peer may take to open the control stream, on a LAN.
 const CONTROL_OPEN_MAX: Duration = Duration::from_secs(5);
 
 /// What goes out on a link's control stream, in order.
@@ -98,6 +100,8 @@ pub(crate) struct Targets {
     pub(crate) seen: BTreeSet<u32>,
     /// Whether the configured addresses are dialled also beside links that are up.
     pub(crate) wants_seeds: bool,
+    /// Whether this node was removed from the cluster.
+    pub(crate) is_removed: bool,
 }
 
 /// How dials are spaced.
@@ -111,7 +115,9 @@ pub(crate) struct DialConfig {
     pub(crate) feed_group_bytes: usize,
     /// How long a feed rests after a group when more comes soon.
     pub(crate) feed_coalesce: Duration,
-    /// For whom they are compressed.
+    /// How often the replica learns that an incomplete group is still arriving.
+    pub(crate) feed_progress_interval: Duration,
+    /// For whom write sets are compressed.
     pub(crate) compression: CompressionConfig,
 }
 
@@ -124,6 +130,7 @@ pub(crate) struct Links {
     pub(crate) targets: watch::Receiver<Targets>,
     pub(crate) config: DialConfig,
     pub(crate) donor: Arc<Donor>,
+    dial_log: Arc<DialLog>,
     next_link: AtomicU64,
     /// The members that have links, each with how many, and a signal for each change.
     linked: Mutex<BTreeMap<u32, usize>>,
@@ -141,7 +148,19 @@ impl Links {
         donor: Arc<Donor>,
     ) -> Self {
         let (next_link, linked, changed) = (AtomicU64::new(1), Mutex::default(), watch::Sender::new(()));
-        Self { endpoint, server_id, driver, log, targets, config, donor, next_link, linked, changed }
+        Self {
+            endpoint,
+            server_id,
+            driver,
+            log,
+            targets,
+            config,
+            donor,
+            dial_log: Arc::default(),
+            next_link,
+            linked,
+            changed,
+        }
     }
 
     /// Keeps dialling whom the replica names, and the configured addresses while there is no link, no member is
@@ -193,7 +212,15 @@ impl Links {
                 None => backoff.grow(),
             }
             backoff.wait().await;
+            self.pause_if_removed().await;
         }
+    }
+
+    /// A removed node dials rarely, and only to learn whether it was readmitted.
+    async fn pause_if_removed(&self) {
+        let mut targets = self.targets.clone();
+        let readmitted = targets.wait_for(|targets| !targets.is_removed);
+        let _ = timeout(Duration::from_millis(REMOVED_DIAL_INTERVAL_MS), readmitted).await;
     }
 
     async fn dial_seeds(self: Arc<Self>) {
@@ -219,6 +246,7 @@ impl Links {
                 backoff.after_link(ended.unwrap_or_default());
             }
             backoff.wait().await;
+            self.pause_if_removed().await;
         }
     }
 
@@ -241,10 +269,10 @@ impl Links {
     async fn connect_seed(&self) -> Option<(Connection, u32)> {
         let dial = |seed: &String| {
             let (endpoint, targets, seed) = (self.endpoint.clone(), self.targets.clone(), seed.clone());
-            let server_id = self.server_id;
+            let (server_id, dial_log) = (self.server_id, self.dial_log.clone());
             let linked: BTreeSet<u32> = self.linked.lock().keys().copied().collect();
             async move {
-                let connection = connect(endpoint, &seed, Expect::AnyNode).await?;
+                let connection = connect(endpoint, &seed, Expect::AnyNode, &dial_log).await?;
                 let is_wanted = |id: u32| {
                     let targets = targets.borrow();
                     let is_there = linked.contains(&id) || (!linked.is_empty() && targets.seen.contains(&id));
@@ -264,8 +292,8 @@ impl Links {
 
     async fn connect(&self, addresses: &[String], expect: Expect) -> Option<Connection> {
         let dial = |address: &String| {
-            let (endpoint, address) = (self.endpoint.clone(), address.clone());
-            async move { connect(endpoint, &address, expect).await }
+            let (endpoint, address, dial_log) = (self.endpoint.clone(), address.clone(), self.dial_log.clone());
+            async move { connect(endpoint, &address, expect, &dial_log).await }
         };
         first_success(addresses.iter().take(wire::ADDRESSES_MAX).map(dial)).await.ok()
     }
@@ -292,7 +320,7 @@ impl Links {
         };
         let control = match dialed {
             true => connection.open_bi().await,
-            false => match timeout(CONTROL_OPEN_MAX, connection.accept_bi()).await {
+            false => match timeout(CONTROL_OPEN_MAX + connection.delay_max(), connection.accept_bi()).await {
                 Ok(control) => control,
                 Err(_) => {
                     connection.close(CloseCode::NONE, "no control stream was opened");
@@ -327,10 +355,19 @@ impl Links {
         tasks.spawn(silent(write_control(connection.clone(), control_writer, control_queue)));
         tasks.spawn(read_control(link, control_reader, self.driver.clone()));
         tasks.spawn(silent(self.clone().serve_feeds(connection.clone(), feeds, more, control)));
-        tasks.spawn(read_feeds(link, connection.clone(), groups, self.driver.clone()));
+        let feed = FeedReader {
+            link,
+            groups,
+            driver: self.driver.clone(),
+            progress_interval: self.config.feed_progress_interval,
+        };
+        tasks.spawn(feed.run(connection.clone()));
         tasks.spawn(silent(serve_snapshots(link, connection.clone(), self.donor.clone(), server_id)));
         tokio::select! {
-            reason = connection.closed() => info!(server_id, %reason, "link closed"),
+            reason = connection.closed() => match self.targets.borrow().is_removed {
+                true => debug!(server_id, %reason, "link closed"),
+                false => info!(server_id, %reason, "link closed"),
+            },
             ended = tasks.join_next() => {
                 let reason = ended.and_then(Result::ok).flatten();
                 if let Some(reason) = &reason {
@@ -338,7 +375,7 @@ impl Links {
                 }
                 connection.close(CloseCode::NONE, reason.as_deref().unwrap_or("a stream of the link ended"));
             }
-            () = after_last_messages(&closing) => connection.close(CloseCode::NONE, "it does not read its messages"),
+            () = after_last_messages(&closing, &connection) => connection.close(CloseCode::NONE, "it does not read its messages"),
         }
         tasks.shutdown().await;
 
@@ -364,12 +401,7 @@ impl Links {
         more: Arc<Notify>,
         control: mpsc::Sender<Control>,
     ) {
-        let compresses = match self.config.compression {
-            // On one machine there is no line to spare.
-            CompressionConfig::Remote => !connection.remote_address().ip().is_loopback(),
-            CompressionConfig::Always => true,
-            CompressionConfig::Never => false,
-        };
+        let compresses = self.config.compression.applies_to(connection.remote_address());
         let mut newer = feeds.take().await;
         loop {
             let mut feed = newer;
@@ -442,10 +474,10 @@ impl Links {
 /// Answers what the peer asks for on streams beside the control stream: snapshots.
 async fn serve_snapshots(link: LinkId, connection: Connection, donor: Arc<Donor>, server_id: u32) {
     while let Ok((mut writer, mut reader)) = connection.accept_bi().await {
-        let donor = donor.clone();
+        let (donor, request_max) = (donor.clone(), CONTROL_OPEN_MAX + connection.delay_max());
         // Not ended with the link: what it had pinned is then held for a while.
         tokio::spawn(async move {
-            if let Ok(Ok(Some(frame))) = timeout(CONTROL_OPEN_MAX, reader.next(wire::CONTROL_BYTES_MAX)).await {
+            if let Ok(Ok(Some(frame))) = timeout(request_max, reader.next(wire::CONTROL_BYTES_MAX)).await {
                 if !donor.knows(link).await {
                     return give_up(&mut writer, "no link is established".to_owned()).await;
                 }
@@ -458,11 +490,8 @@ async fn serve_snapshots(link: LinkId, connection: Connection, donor: Arc<Donor>
     }
 }
 
-async fn connect(endpoint: Endpoint, address: &str, expect: Expect) -> Result<Connection, ()> {
-    endpoint
-        .connect_host(address, expect, Alpn::Peer)
-        .await
-        .map_err(|error| debug!(%address, %error, "cannot dial a member"))
+async fn connect(endpoint: Endpoint, address: &str, expect: Expect, log: &DialLog) -> Result<Connection, ()> {
+    endpoint.connect_host(address, expect, Alpn::Peer).await.map_err(|error| log.failed(address, &error))
 }
 
 async fn write_control(connection: Connection, mut writer: FrameWriter, mut queue: mpsc::Receiver<Control>) {
@@ -480,7 +509,7 @@ async fn write_control(connection: Connection, mut writer: FrameWriter, mut queu
         let flushed = writer.flush().await;
         if let Some(reason) = closes {
             // So that it is told why; one that does not listen is not waited for.
-            let _ = timeout(LAST_MESSAGES_MAX, deliver(&mut writer)).await;
+            let _ = timeout(last_messages_max(&connection), deliver(&mut writer)).await;
             connection.close(CloseCode::NONE, &reason);
             return;
         }
@@ -490,9 +519,14 @@ async fn write_control(connection: Connection, mut writer: FrameWriter, mut queu
     }
 }
 
-async fn after_last_messages(closing: &Notify) {
+/// How long the peer may take to receive the last messages of a link: a few round trips, for one retransmission.
+fn last_messages_max(connection: &Connection) -> Duration {
+    LAST_MESSAGES_MAX + 4 * connection.round_trip()
+}
+
+async fn after_last_messages(closing: &Notify, connection: &Connection) {
     closing.notified().await;
-    sleep(2 * LAST_MESSAGES_MAX).await;
+    sleep(2 * last_messages_max(connection)).await;
 }
 
 async fn deliver(writer: &mut FrameWriter) -> Result<(), StreamError> {
@@ -508,7 +542,7 @@ async fn read_control(link: LinkId, mut reader: FrameReader, driver: ToDriverSen
             Ok(Some(frame)) => frame,
             // The peer closes the link, and is about to say why.
             Ok(None) => {
-                sleep(2 * LAST_MESSAGES_MAX).await;
+                sleep(2 * last_messages_max(reader.connection())).await;
                 return None;
             }
             Err(error) => return too_large(&error),
@@ -531,12 +565,12 @@ async fn silent(task: impl Future<Output = ()>) -> Option<String> {
 }
 
 /// Of all that can end a stream, what only a peer does that keeps to no limits.
-fn too_large(error: &StreamError) -> Option<String> {
+pub(crate) fn too_large(error: &StreamError) -> Option<String> {
     matches!(error, StreamError::Frame(FrameError::TooLarge { .. })).then(|| error.to_string())
 }
 
 /// Leaves it to the replica to close a link that brought what is not known here, and to say why.
-async fn unreadable(link: LinkId, error: CodecError, driver: &ToDriverSender) -> Option<String> {
+pub(crate) async fn unreadable(link: LinkId, error: CodecError, driver: &ToDriverSender) -> Option<String> {
     if driver.send(Input::Unreadable(link, error).into()).is_ok() {
         sleep(2 * LAST_MESSAGES_MAX).await;
     }
@@ -550,58 +584,6 @@ fn queue_group(writer: &mut FrameWriter, group: &FeedGroup, compresses: bool) {
         Some(frame) => writer.queue(&frame),
         None => group.encode_to(|parts| writer.queue_parts(parts)),
     }
-}
-
-/// Takes in the newest feed of a link; a few groups are under way at a time. Says what the peer did wrong, if that ended
-/// it.
-async fn read_feeds(
-    link: LinkId,
-    connection: Connection,
-    groups: Arc<Semaphore>,
-    driver: ToDriverSender,
-) -> Option<String> {
-    let mut reader: Option<FrameReader> = None;
-    loop {
-        let frame = tokio::select! {
-            accepted = connection.accept_uni() => match accepted {
-                Ok(newer) => {
-                    reader = Some(newer);
-                    continue;
-                }
-                Err(_) => return None,
-            },
-            frame = next_group(&mut reader, &groups) => frame,
-        };
-        let frame = match frame {
-            Ok(Some(frame)) => frame,
-            Err(error) if too_large(&error).is_some() => return too_large(&error),
-            // It has ended, and another may come.
-            Ok(None) | Err(_) => {
-                reader = None;
-                continue;
-            }
-        };
-        let group = match FeedGroup::decode(&frame) {
-            Ok(group) => group,
-            Err(error) => return unreadable(link, error, &driver).await,
-        };
-        let input = Input::FeedGroup { link, subscription: group.subscription, write_sets: group.write_sets };
-        if driver.send(input.into()).is_err() {
-            return None;
-        }
-    }
-}
-
-/// The next group once one more may be under way; `None` when the stream ended. Never, without a stream.
-async fn next_group(reader: &mut Option<FrameReader>, groups: &Semaphore) -> Result<Option<bytes::Bytes>, StreamError> {
-    let Some(reader) = reader else { return std::future::pending().await };
-    let permit = groups.acquire().await.expect("it is never closed");
-    let frame = reader.next(wire::FRAME_BYTES_MAX).await?;
-    if frame.is_some() {
-        // Given back by the driver once the replica took the group.
-        permit.forget();
-    }
-    Ok(frame)
 }
 
 fn addresses_of(targets: &Targets, server_id: u32) -> Vec<String> {
@@ -646,7 +628,7 @@ mod tests {
     #[test]
     fn every_version_that_the_transport_agrees_to_is_known_to_the_replica() {
         let versions: Vec<_> = Alpn::Peer.versions().map(PeerVersion::of).collect();
-        assert_eq!(versions, [Some(PeerVersion::V2), Some(PeerVersion::V1)]);
+        assert_eq!(versions, [Some(PeerVersion::V3), Some(PeerVersion::V2), Some(PeerVersion::V1)]);
         assert_eq!(versions[0], Some(PeerVersion::NEWEST));
     }
 }

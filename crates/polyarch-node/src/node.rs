@@ -28,12 +28,15 @@ use crate::merging::Merging;
 use crate::metrics::{self, Collector, Latencies};
 use crate::requests::Clients;
 use crate::service::Service;
+use crate::settings::NodeSettings;
 use crate::snapshots::{Donor, SnapshotProgress};
 use crate::view::{Published, View};
 use crate::{random_u64, random_u128};
 
 /// How long a stop waits for the last answers to be delivered.
 const STREAMS_END_MAX: Duration = Duration::from_secs(2);
+/// The longest time between two reports that a feed's group is still arriving.
+const FEED_PROGRESS_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
 /// Why a node does not start. Nothing was lost.
 #[derive(Debug, thiserror::Error)]
@@ -180,7 +183,15 @@ impl NodeBuilder {
     /// # Errors
     /// As [`Node::start`].
     pub fn start(self, config: &NodeConfig) -> Result<Node, StartError> {
-        Node::start_with(config, self.rules)
+        self.start_with(&config.clone().into())
+    }
+
+    /// As [`Node::start`], with the tables that [`NodeConfig`] has no field for.
+    ///
+    /// # Errors
+    /// As [`Node::start`].
+    pub fn start_with(self, settings: &NodeSettings) -> Result<Node, StartError> {
+        Node::start_with(settings, self.rules)
     }
 }
 
@@ -221,7 +232,8 @@ impl Node {
         NodeBuilder::default()
     }
 
-    fn start_with(config: &NodeConfig, rules: MergeRules) -> Result<Self, StartError> {
+    fn start_with(settings: &NodeSettings, rules: MergeRules) -> Result<Self, StartError> {
+        let NodeSettings { config, network } = settings;
         let (credentials, identity) = identified(config)?;
         let NodeIdentity { cluster, server_id, .. } = identity.clone();
         let (mut store, frontier, report) = DiskStore::open_directory(&config.data_dir, &store_config(config))?;
@@ -237,7 +249,8 @@ impl Node {
             replica.catalog().clone(),
             replica.storage().durable_end(),
         );
-        let endpoint = Endpoint::bind(credentials, config.listen, transport_config(config))?;
+        let endpoint =
+            Endpoint::bind_with(credentials, config.listen, transport_config(config), network.congestion_control)?;
         let address = endpoint.local_address().map_err(StartError::Address)?;
         let listener = config.metrics.listen.map(metrics::listen).transpose()?;
 
@@ -287,9 +300,12 @@ impl Node {
             backoff_max: Duration::from_millis(config.gossip.dial_backoff_ms_max),
             feed_group_bytes: config.replica_limits().feed_group_bytes,
             feed_coalesce: Duration::from_millis(config.gossip.feed_coalesce_ms),
+            feed_progress_interval: FEED_PROGRESS_INTERVAL_MAX
+                .min(Duration::from_millis(config.gossip.feed_stall_ms / 4)),
             compression: config.gossip.compression,
         };
-        let donor = Arc::new(Donor::new(view.clone(), log.clone(), driver.clone(), cluster_id, server_id));
+        let donor =
+            Arc::new(Donor::new(view.clone(), log.clone(), driver.clone(), cluster_id, server_id, dial.compression));
         let links =
             Arc::new(Links::new(endpoint.clone(), server_id, driver.clone(), log, targets, dial, donor.clone()));
         let service = Arc::new(Service {
@@ -436,15 +452,22 @@ fn is_seeded(bug: &str) -> bool {
 }
 
 fn transport_config(config: &NodeConfig) -> TransportConfig {
+    let (defaults, peer_idle_timeout_ms) = (TransportConfig::default(), config.gossip.idle_timeout_ms);
     TransportConfig {
-        peer_idle_timeout_ms: config.gossip.idle_timeout_ms,
+        peer_idle_timeout_ms,
+        idle_timeout_ms: defaults.idle_timeout_ms.max(peer_idle_timeout_ms),
+        // Raising the idle timeout on a metered link makes keep-alives rarer on accepted connections too.
+        keep_alive_interval_ms: peer_idle_timeout_ms / 2,
+        // A feed and a snapshot each fill a stream's window on a slow link, and must not block the control stream.
+        receive_window_bytes: 3 * defaults.stream_receive_window_bytes,
+        send_window_bytes: 3 * defaults.stream_receive_window_bytes,
         // Only for peers to hear it: the data is closed before. Dials of members that are gone would take all of it.
         close_timeout_ms: 500,
         connections_per_identity_max: config.limits.client_connections_max,
         // A client needs one, and another for a backup; a member one for control, one for its feed, and some for snapshots.
         bi_streams_max: 16,
         uni_streams_max: 16,
-        ..TransportConfig::default()
+        ..defaults
     }
 }
 

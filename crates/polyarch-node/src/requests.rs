@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 use polyarch_protocol::limits::wire;
 use polyarch_transport::{FrameReader, FrameWriter, StreamError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
-use tokio::time::timeout;
 
 /// Bytes of requests that all connections of one client may have with a node: those that are not yet whole, and those
 /// that are not yet answered. Room for three of the longest.
@@ -108,15 +107,12 @@ impl RequestReader {
             let room = self.client.room.clone().acquire_many_owned(units(len)).await;
             self.room = Some(room.expect("it is never closed"));
         }
-        loop {
-            let before = self.frames.buffered_bytes();
-            match timeout(self.stall_max, self.frames.next(wire::FRAME_BYTES_MAX)).await {
-                Ok(frame) => {
-                    return Ok(frame.map_err(|error| error.to_string())?.map(|frame| (frame, self.room.take())));
-                }
-                Err(_) if self.frames.buffered_bytes() > before => {}
-                Err(_) => return Err(format!("a request of {len} bytes did not go on for {:?}", self.stall_max)),
+        match self.frames.next_unless_stalled(wire::FRAME_BYTES_MAX, self.stall_max).await {
+            Ok(frame) => Ok(frame.map(|frame| (frame, self.room.take()))),
+            Err(StreamError::Stalled { stall_max }) => {
+                Err(format!("a request of {len} bytes did not go on for {stall_max:?}"))
             }
+            Err(error) => Err(error.to_string()),
         }
     }
 
@@ -139,12 +135,8 @@ fn units(len: usize) -> u32 {
 /// # Errors
 /// What the client is told, when it takes nothing for so long, or has gone.
 pub(crate) async fn hand_over(writer: &mut FrameWriter, stall_max: Duration) -> Result<(), String> {
-    loop {
-        let before = writer.queued_bytes();
-        match timeout(stall_max, writer.flush()).await {
-            Ok(flushed) => return flushed.map_err(|error| error.to_string()),
-            Err(_) if writer.queued_bytes() < before => {}
-            Err(_) => return Err(format!("its answers were not read for {stall_max:?}")),
-        }
-    }
+    writer.flush_unless_stalled(stall_max).await.map_err(|error| match error {
+        StreamError::Stalled { stall_max } => format!("its answers were not read for {stall_max:?}"),
+        error => error.to_string(),
+    })
 }

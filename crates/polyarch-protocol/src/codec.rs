@@ -35,6 +35,10 @@ pub enum Kind {
     SnapshotRequest = b'R',
     /// A [`crate::SnapshotPart`].
     SnapshotPart = b'N',
+    /// A [`crate::SnapshotFetch`].
+    SnapshotFetch = b'G',
+    /// A [`crate::SnapshotPart`], compressed.
+    CompressedSnapshotPart = b'Y',
 }
 
 /// Why a frame's bytes are not the message they should be.

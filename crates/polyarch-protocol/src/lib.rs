@@ -38,6 +38,7 @@ mod replaced;
 mod replica;
 mod review;
 mod snapshot;
+mod snapshot_transfer;
 mod text;
 mod topology;
 mod waiting;
@@ -59,12 +60,16 @@ pub use limits::Limits;
 pub use plan::{FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes};
 pub use progress::{MemberProgress, Progress, ProgressTaken};
 pub use reach::{Distances, LinkState, LinkStates, Taken};
-pub use replica::{Durability, Input, LinkId, Now, Output, Replica, ReplicaConfig, RequestTag, Timings, context_scope};
+pub use replica::{
+    Durability, Input, LinkId, Now, Output, REMOVED_DIAL_INTERVAL_MS, Replica, ReplicaConfig, RequestTag, Timings,
+    context_scope,
+};
 pub use review::Review;
 pub use snapshot::{
     ForkedOrigin, FrontierOutline, KeysHeld, Resume, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord,
     SnapshotRecords, SnapshotRequest, SnapshotSource, SnapshotStep,
 };
+pub use snapshot_transfer::{SnapshotFetch, compress_part, decompress_part};
 pub use storage::{LogBatch, LogMark, LogPosition, LogReadError, LogSource, Records, Storage, StorageError};
 pub use text::one_line;
 pub use topology::{Edge, ParseTopologyError, Topology, TopologyError};

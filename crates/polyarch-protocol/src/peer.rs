@@ -29,24 +29,27 @@ impl std::fmt::Display for ClusterId {
 }
 
 /// The version of what is spoken on a link: the newest that both ends know, agreed when it is
-/// connected (ALPN `polyarch-peer/1`, `polyarch-peer/2`).
+/// connected (ALPN `polyarch-peer/1` to `polyarch-peer/3`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerVersion {
     /// What 0.1.0 speaks. Its messages are frozen, and any other ends such a link.
     V1,
     /// Version 1, and the messages that [`PeerMessage::since`] says.
     V2,
+    /// Version 2, clock probes, and [`SnapshotFetch`](crate::SnapshotFetch).
+    V3,
 }
 
 impl PeerVersion {
     /// The newest.
-    pub const NEWEST: Self = Self::V2;
+    pub const NEWEST: Self = Self::V3;
 
     /// The version of a number, as the ALPN has it; `None` for one that is not known here.
     pub fn of(number: u8) -> Option<Self> {
         match number {
             1 => Some(Self::V1),
             2 => Some(Self::V2),
+            3 => Some(Self::V3),
             _ => None,
         }
     }
@@ -87,6 +90,19 @@ pub enum PeerMessage {
     /// applied these write sets, by which the receiver held it for removed, and was taken back since.
     /// The receiver can hear of that on this link. Since version 2.
     Returned(AppliedSet),
+    /// A request for the receiver's wall clock, with a number that the reply returns unchanged. Since version 3.
+    ClockProbe(u64),
+    /// The response to a [`PeerMessage::ClockProbe`]. Since version 3.
+    ClockReply(ClockReply),
+}
+
+/// A reading of the sender's wall clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClockReply {
+    /// The number in the probe.
+    pub probe: u64,
+    /// The wall clock when the probe was handled, Unix milliseconds.
+    pub clock_ms: u64,
 }
 
 /// Who speaks.
@@ -205,12 +221,13 @@ impl PeerMessage {
             | Self::Base(_)
             | Self::BasedHeartbeat(_)
             | Self::Returned(_) => PeerVersion::V2,
+            Self::ClockProbe(_) | Self::ClockReply(_) => PeerVersion::V3,
         }
     }
 
-    /// Whether it is a [`Heartbeat`], in whatever form.
-    pub(crate) fn is_heartbeat(&self) -> bool {
-        matches!(self, Self::Heartbeat(_) | Self::BasedHeartbeat(_))
+    /// Whether idle nodes exchange it too.
+    pub(crate) fn is_periodic(&self) -> bool {
+        matches!(self, Self::Heartbeat(_) | Self::BasedHeartbeat(_) | Self::ClockProbe(_) | Self::ClockReply(_))
     }
 
     /// The bytes of its frame.

@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_crdt::{Hlc, Origin, Record, seeded_bug};
+use polyarch_crdt::{AppliedSet, Hlc, Origin, Record, seeded_bug};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::chain::ChainHeads;
@@ -36,7 +36,7 @@ use crate::frontier::Frontier;
 use crate::keyspace::RecordKey;
 use crate::limits::wire;
 use crate::peer::ClusterId;
-use crate::storage::{LogPosition, LogReadError, LogSource};
+use crate::storage::{LogPosition, LogSource};
 use crate::write_set::WriteSet;
 
 /// Names one walk of one donor. Random.
@@ -151,7 +151,7 @@ pub struct Resume {
 pub enum KeysHeld {
     /// Those up to this key, the bytes of a [`RecordKey`]; none at all.
     Through(Option<Bytes>),
-    /// All. The log is sent again from V on.
+    /// All. The log is sent from V on, without [`SnapshotFetch::log_held`](crate::SnapshotFetch::log_held).
     All,
 }
 
@@ -169,9 +169,9 @@ impl SnapshotRequest {
         codec::decode(Kind::SnapshotRequest, frame)
     }
 
-    /// Whether a frame is one, by its first byte.
+    /// Whether a frame requests a snapshot, in this form or as a [`SnapshotFetch`](crate::SnapshotFetch).
     pub fn is_kind(frame: &[u8]) -> bool {
-        frame.first() == Some(&(Kind::SnapshotRequest as u8))
+        frame.first().is_some_and(|kind| [Kind::SnapshotRequest as u8, Kind::SnapshotFetch as u8].contains(kind))
     }
 }
 
@@ -301,6 +301,8 @@ pub struct SnapshotSource {
     place: Place,
     /// Where it goes on behind the first part.
     from: KeysHeld,
+    /// Write sets of the log that the receiver has already.
+    log_held: AppliedSet,
     /// How many records are read at a time: as many as make a part.
     page_records: usize,
     part_bytes: usize,
@@ -324,6 +326,7 @@ impl SnapshotSource {
             resumes: false,
             place: Place::Beginning,
             from,
+            log_held: AppliedSet::new(),
             page_records: 64,
             part_bytes: PART_BYTES,
             records: 0,
@@ -339,6 +342,12 @@ impl SnapshotSource {
     /// The same walk once more, from where a receiver has it. Not for keys that cannot be.
     pub fn resumed(begin: SnapshotBegin, position: LogPosition, keys: KeysHeld) -> Self {
         Self { resumes: true, from: keys, ..Self::new(begin, position) }
+    }
+
+    /// The same without these write sets of the log, which an earlier transfer delivered.
+    #[must_use]
+    pub fn without_log(self, log_held: AppliedSet) -> Self {
+        Self { log_held, ..self }
     }
 
     /// How many records were sent.
@@ -447,34 +456,46 @@ impl SnapshotSource {
     fn log(
         &mut self,
         donor: &impl SnapshotRecords,
-        next: LogPosition,
+        mut next: LogPosition,
         end: LogPosition,
         mut heads: ChainHeads,
     ) -> (SnapshotStep, Place) {
-        if next >= end {
-            return (SnapshotStep::Part(SnapshotPart::LogEnd(next).encode()), Place::End(heads));
-        }
-        let failed = |reason: String| (SnapshotStep::Failed(reason), Place::Done);
-        let batch = match donor.read(next, self.part_bytes) {
-            Ok(batch) => batch,
-            Err(error @ (LogReadError::Removed(_) | LogReadError::Damaged { .. } | LogReadError::Io(_))) => {
-                return failed(error.to_string());
-            }
-        };
-        for bytes in &batch.write_sets {
-            let Ok(dot) = WriteSet::peek_dot(bytes) else {
-                return failed("the log holds what is no write set".to_owned());
+        while next < end {
+            let mut write_sets = Vec::new();
+            next = match self.read_log(donor, next, &mut heads, &mut write_sets) {
+                Ok(after) if after > next => after,
+                Ok(_) => return (SnapshotStep::Failed(format!("the log ends before {end}")), Place::Done),
+                Err(reason) => return (SnapshotStep::Failed(reason), Place::Done),
             };
-            if heads.applied().seq(dot.origin) + 1 != dot.seq {
-                return failed(format!("the log goes on with {dot}, which is not next"));
+            if !write_sets.is_empty() {
+                return (SnapshotStep::Part(SnapshotPart::Log(write_sets).encode()), Place::Log { next, end, heads });
             }
-            heads.extend(dot, bytes);
         }
-        if batch.write_sets.is_empty() {
-            return failed(format!("the log ends before {end}"));
+        (SnapshotStep::Part(SnapshotPart::LogEnd(next).encode()), Place::End(heads))
+    }
+
+    /// Reads about one part of the log, adds it to `heads`, and collects the write sets that the receiver is missing.
+    /// Returns the next position, which is `from` if the log has no write set there.
+    fn read_log(
+        &self,
+        donor: &impl SnapshotRecords,
+        from: LogPosition,
+        heads: &mut ChainHeads,
+        missing: &mut Vec<Bytes>,
+    ) -> Result<LogPosition, String> {
+        let batch = donor.read(from, self.part_bytes).map_err(|error| error.to_string())?;
+        let next = if batch.write_sets.is_empty() { from } else { batch.next };
+        for bytes in batch.write_sets {
+            let dot = WriteSet::peek_dot(&bytes).map_err(|_| "the log holds what is no write set".to_owned())?;
+            if heads.applied().seq(dot.origin) + 1 != dot.seq {
+                return Err(format!("the log goes on with {dot}, which is not next"));
+            }
+            heads.extend(dot, &bytes);
+            if !self.log_held.includes(dot) {
+                missing.push(bytes);
+            }
         }
-        let part = SnapshotPart::Log(batch.write_sets);
-        (SnapshotStep::Part(part.encode()), Place::Log { next: batch.next, end, heads })
+        Ok(next)
     }
 }
 

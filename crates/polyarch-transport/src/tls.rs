@@ -32,16 +32,21 @@ use crate::identity::{ClusterName, Identity};
 /// it: the newest that both sides know ([`Connection::version`](crate::Connection::version)).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Alpn {
-    /// `polyarch-peer/2` or `polyarch-peer/1`: a link between two nodes. A client certificate never opens one.
+    /// `polyarch-peer/1` to `/3`: a link between two nodes. A client certificate never opens one.
     Peer,
-    /// `polyarch-client/1`: requests of a client, or of a node that acts as one.
+    /// `polyarch-client/1` or `/2`: requests of a client, or of a node that acts as one.
     Client,
 }
 
 /// What is spoken here: service, version, and both as they travel. Of each service the newest version comes first, for
 /// the accepting side agrees to the first of its own names that the dialler offers.
-const SPOKEN: [(Alpn, u8, &str); 3] =
-    [(Alpn::Peer, 2, "polyarch-peer/2"), (Alpn::Peer, 1, "polyarch-peer/1"), (Alpn::Client, 1, "polyarch-client/1")];
+const SPOKEN: [(Alpn, u8, &str); 5] = [
+    (Alpn::Peer, 3, "polyarch-peer/3"),
+    (Alpn::Peer, 2, "polyarch-peer/2"),
+    (Alpn::Peer, 1, "polyarch-peer/1"),
+    (Alpn::Client, 2, "polyarch-client/2"),
+    (Alpn::Client, 1, "polyarch-client/1"),
+];
 
 impl Alpn {
     /// The versions that are spoken of it here, newest first.

@@ -29,7 +29,7 @@ const FRAMES_AHEAD: usize = 8;
 The node that answers is backed up: its records at one moment and the write sets that came while they
 were read. Writers do not wait. The directory is made, and holds manifest.toml once the backup is
 complete; without it, the same command goes on with what is there, or begins anew when the node has
-let go of it (60 s after it broke off, and whenever the node was restarted). Needs the role admin.
+let go of it (10 min after it broke off, and whenever the node was restarted). Needs the role admin.
 
 The backup holds the key of the cluster, with which contexts can be forged: its files are for their
 owner only, and it is to be kept as a node's data are.

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::Args;
-use polyarch_node::{Node, NodeBuilder, NodeConfig, NodeIdentity, StartError};
+use polyarch_node::{Node, NodeBuilder, NodeConfig, NodeIdentity, NodeSettings, StartError};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tracing::{info, warn};
@@ -86,19 +86,19 @@ impl Found {
 impl Serve {
     pub(crate) fn run(&self, node: NodeBuilder) -> Result<(), Failure> {
         logging::start(self.log_format, self.log_level.as_deref())?;
-        let config = NodeConfig::load(&self.config)?;
-        let runtime = runtime(config.runtime.worker_threads)?;
-        let ended = runtime.block_on(serve(node, config));
+        let settings = NodeSettings::load(&self.config)?;
+        let runtime = runtime(settings.config.runtime.worker_threads)?;
+        let ended = runtime.block_on(serve(node, settings));
         // A start that was broken off goes on in a thread of its own until the process has ended. The log bears that.
         runtime.shutdown_background();
         ended
     }
 }
 
-async fn serve(node: NodeBuilder, config: NodeConfig) -> Result<(), Failure> {
+async fn serve(node: NodeBuilder, settings: NodeSettings) -> Result<(), Failure> {
     let mut stop_signals = StopSignals::listen()?;
     // Opening the data reads the log and may take long.
-    let starting: JoinHandle<_> = spawn_blocking(move || node.start(&config));
+    let starting: JoinHandle<_> = spawn_blocking(move || node.start_with(&settings));
     let node = tokio::select! {
         node = starting => node.map_err(|error| Failure::refused(format_args!("the start failed: {error}")))??,
         _ = stop_signals.next() => return Ok(()),

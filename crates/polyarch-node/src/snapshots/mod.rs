@@ -2,6 +2,7 @@
 
 mod donor;
 mod receiver;
+mod walks;
 
 pub(crate) use donor::{Donor, Pinned, give_up};
-pub(crate) use receiver::{Fetch, Incoming, SnapshotProgress};
+pub(crate) use receiver::{Fetch, FetchError, Incoming, SnapshotProgress};

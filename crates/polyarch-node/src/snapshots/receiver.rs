@@ -6,17 +6,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_protocol::limits::wire;
-use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{SnapshotPart, SnapshotRequest};
+use polyarch_protocol::peer::{ClusterId, PeerVersion};
+use polyarch_protocol::{Input, SnapshotFetch, SnapshotPart, SnapshotRequest, decompress_part};
 use polyarch_store::files::{Directory, Files};
 use polyarch_transport::Connection;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
 use tracing::warn;
 
 /// Frames that are read before they are on their way to the disk.
 const FRAMES_AHEAD: usize = 8;
-/// How long a donor may be silent.
+/// How long a donor may send no byte, on a LAN.
 const SILENT_MAX: Duration = Duration::from_secs(30);
 
 /// A snapshot on its way in.
@@ -41,9 +40,32 @@ pub(crate) struct Fetch {
     pub(crate) progress: Arc<SnapshotProgress>,
 }
 
+/// Why a fetch ended without a complete snapshot.
+#[derive(Debug)]
+pub(crate) enum FetchError {
+    /// The stream broke after more of the snapshot was stored.
+    Interrupted(String),
+    Failed(String),
+}
+
+impl From<String> for FetchError {
+    fn from(reason: String) -> Self {
+        Self::Failed(reason)
+    }
+}
+
+impl From<FetchError> for Input {
+    fn from(error: FetchError) -> Self {
+        match error {
+            FetchError::Interrupted(reason) => Self::SnapshotInterrupted(reason),
+            FetchError::Failed(reason) => Self::SnapshotFailed(reason),
+        }
+    }
+}
+
 impl Fetch {
     /// Fetches it whole, or goes on with what an earlier fetch left.
-    pub(crate) async fn run(self) -> Result<Incoming, String> {
+    pub(crate) async fn run(self) -> Result<Incoming, FetchError> {
         let Self { connection, donor, cluster_id, files, floor_bytes, progress } = self;
         let opened = files.clone();
         let held = tokio::task::spawn_blocking(move || Incoming::open(opened)).await;
@@ -56,29 +78,35 @@ impl Fetch {
         if let Some(whole) = held.take_if(|held| held.is_whole()) {
             return Ok(whole);
         }
-        let resume = held.as_ref().map(Incoming::resume);
+        let rest = held.as_ref().map_or_else(SnapshotFetch::default, Incoming::fetch_rest);
         let (mut writer, mut reader) = connection.open_bi().await.map_err(|reason| reason.to_string())?;
-        writer.queue(&SnapshotRequest { resume }.encode());
+        writer.queue(&match PeerVersion::of(connection.version()) >= Some(PeerVersion::V3) {
+            true => rest.encode(),
+            false => SnapshotRequest { resume: rest.resume.clone() }.encode(),
+        });
         writer.flush().await.map_err(|error| error.to_string())?;
 
         let (frames, incoming) = mpsc::channel(FRAMES_AHEAD);
-        let taking = Taking { held, files, floor_bytes, donor, cluster_id, progress };
-        let taken = tokio::task::spawn_blocking(move || taking.all(incoming));
+        let mut taking = Taking { held, files, floor_bytes, donor, cluster_id, progress, has_advanced: false };
+        let taken = tokio::task::spawn_blocking(move || (taking.all(incoming), taking.has_advanced));
         let broken = loop {
-            match timeout(SILENT_MAX, reader.next(wire::FRAME_BYTES_MAX)).await {
-                Ok(Ok(Some(frame))) => {
+            match reader.next_unless_stalled(wire::FRAME_BYTES_MAX, SILENT_MAX + connection.delay_max()).await {
+                Ok(Some(frame)) => {
                     // It takes no more once it has met an error, and says which.
                     if frames.send(frame).await.is_err() {
                         break None;
                     }
                 }
-                Ok(Ok(None)) => break None,
-                Ok(Err(error)) => break Some(error.to_string()),
-                Err(_) => break Some("it is silent".to_owned()),
+                Ok(None) => break None,
+                Err(error) => break Some(error.to_string()),
             }
         };
         drop(frames);
-        taken.await.map_err(|error| error.to_string())?.map_err(|reason| broken.unwrap_or(reason))
+        let (taken, has_advanced) = taken.await.map_err(|error| error.to_string())?;
+        taken.map_err(|reason| match broken {
+            Some(broken) if has_advanced => FetchError::Interrupted(broken),
+            broken => FetchError::Failed(broken.unwrap_or(reason)),
+        })
     }
 }
 
@@ -90,23 +118,28 @@ struct Taking {
     donor: u32,
     cluster_id: ClusterId,
     progress: Arc<SnapshotProgress>,
+    /// Whether something was stored that a resumed transfer does not repeat.
+    has_advanced: bool,
 }
 
 impl Taking {
-    fn all(mut self, mut incoming: mpsc::Receiver<Bytes>) -> Result<Incoming, String> {
+    fn all(&mut self, mut incoming: mpsc::Receiver<Bytes>) -> Result<Incoming, String> {
         let Some(first) = incoming.blocking_recv() else { return Err("the donor said nothing".to_owned()) };
-        let mut receiver = self.begin(&first)?;
+        let mut receiver = self.begin(&decompress_part(first).map_err(|error| error.to_string())?)?;
+        let begun_at = receiver.fetch_rest();
         while let Some(frame) = incoming.blocking_recv() {
             if let Some(free) = self.files.free_bytes().filter(|free| *free < self.floor_bytes) {
                 // What is there would take that room for as long as nobody makes more.
                 receiver.remove().map_err(|error| error.to_string())?;
                 return Err(format!("it leaves {free} bytes free on the disk, fewer than {}", self.floor_bytes));
             }
-            receiver.push(&frame).map_err(|error| error.to_string())?;
+            let part = decompress_part(frame).map_err(|error| error.to_string())?;
+            receiver.push(&part).map_err(|error| error.to_string())?;
             let progress = receiver.progress();
             self.progress.records.store(progress.records, Ordering::Relaxed);
             self.progress.bytes.store(progress.bytes, Ordering::Relaxed);
         }
+        self.has_advanced = receiver.fetch_rest() != begun_at;
         match receiver.is_whole() {
             true => Ok(receiver),
             false => Err("it ended before its end".to_owned()),

@@ -28,12 +28,20 @@
 //! delivers at all and its peer has more of the origin, it does not stall, or it would be begun
 //! anew for ever. A stalled feed goes to *another* peer when one has more, whoever claims most:
 //! else one that claims and never delivers would keep it.
+//!
+//! Changing a feed discards what is in flight, so on a slow link each rule could repeat forever without a group
+//! arriving. Three limits prevent that:
+//!
+//! - A feed that is in the middle of a group keeps its origins until the group is complete.
+//! - Timeouts grow with the link's round-trip time, and double with each stall until a group arrives ([`Pace`]).
+//! - Write sets may wait without a time limit for an origin whose own feed is delivering.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::{AppliedSet, Origin};
 
+use super::pace::Pace;
 use crate::reach::Distances;
 use crate::replica::LinkId;
 
@@ -63,8 +71,7 @@ pub(crate) struct Peer<'a> {
     pub(crate) server_id: u32,
     /// What it said it has durably applied, without the origins it refused to feed.
     pub(crate) applied: &'a AppliedSet,
-    /// When its feed last delivered something, or was begun.
-    pub(crate) fed_ms: u64,
+    pub(crate) pace: Pace,
 }
 
 /// What the plan looks at.
@@ -124,6 +131,8 @@ pub(crate) struct Wishes {
     pub(crate) origins: BTreeMap<LinkId, BTreeSet<Origin>>,
     /// Links whose feed stands still though it is the right one: subscribe anew.
     pub(crate) restart: BTreeSet<LinkId>,
+    /// Links whose peer has more and delivered nothing within the timeout.
+    pub(crate) stalled: BTreeSet<LinkId>,
 }
 
 impl FeedPlan {
@@ -149,17 +158,37 @@ impl FeedPlan {
             origins.binary_search(origin).is_ok() && sight.peers.iter().any(|peer| peer.link == feed.link)
         });
         let mut wishes = Wishes::default();
+        let blocked = self.blocked_links(sight, timings);
         for origin in origins {
-            let (feed, restart) = self.assign(origin, sight, timings);
-            wishes.origins.entry(feed).or_default().insert(origin);
-            if restart {
-                wishes.restart.insert(feed);
-            }
+            let link = self.assign(origin, sight, timings, &blocked, &mut wishes);
+            wishes.origins.entry(link).or_default().insert(origin);
         }
         wishes
     }
 
-    fn assign(&mut self, origin: Origin, sight: &Sight<'_>, timings: &FeedTimings) -> (LinkId, bool) {
+    /// Links whose write sets wait, directly or through other links, for a feed that is delivering.
+    fn blocked_links(&self, sight: &Sight<'_>, timings: &FeedTimings) -> BTreeSet<LinkId> {
+        let mut blocked = BTreeSet::new();
+        loop {
+            let is_coming = |origin: Origin| {
+                self.link_of(origin).is_some_and(|link| is_coming(origin, link, sight, timings, &blocked))
+            };
+            let next = sight.awaited.iter().find(|(origin, link)| !blocked.contains(link) && is_coming(*origin));
+            match next {
+                Some((_, link)) => blocked.insert(*link),
+                None => return blocked,
+            };
+        }
+    }
+
+    fn assign(
+        &mut self,
+        origin: Origin,
+        sight: &Sight<'_>,
+        timings: &FeedTimings,
+        blocked: &BTreeSet<LinkId>,
+        wishes: &mut Wishes,
+    ) -> LinkId {
         let seq = sight.applied.seq(origin);
         let present = self.feeds.get(&origin).map(|feed| feed.link);
         let nearest = nearest(origin, present, sight);
@@ -176,20 +205,37 @@ impl FeedPlan {
         };
         let feed = self.feeds.entry(origin).or_insert(fresh);
         feed.look_where(nearest);
+        let source = source(origin, feed.link, sight);
+        if source.is_some_and(|peer| peer.pace.is_receiving_group(timings.feed_stall_ms, sight.now_ms)) {
+            feed.behind_since_ms = None;
+            return feed.link;
+        }
         if let Some(peer) = nearest.filter(|peer| feed.turns && peer.applied.seq(origin) > seq) {
             *feed = Assignment { link: peer.link, behind_since_ms: Some(sight.now_ms), ..fresh };
-            return (feed.link, false);
+            return feed.link;
         }
-        if let Some(link) = awaited_from(origin, feed.link, sight) {
+        let is_coming = is_coming(origin, feed.link, sight, timings, blocked);
+        if let Some(link) = awaited_from(origin, feed.link, sight).filter(|_| !is_coming) {
             *feed = Assignment { link, ..fresh };
-            return (feed.link, false);
+            return link;
         }
-        if feed.is_stalled(origin, sight, timings) {
+        let delivers = source.is_some_and(|peer| peer.pace.is_delivering(timings.feed_stall_ms, sight.now_ms));
+        if is_coming && !delivers {
+            // It has delivered, and waits for another feed.
+            feed.behind_since_ms = None;
+        }
+        if feed.is_stalled(origin, delivers, sight, timings) {
+            if source.is_some() && !delivers {
+                wishes.stalled.insert(feed.link);
+            }
             let others = sight.peers.iter().filter(|peer| peer.link != feed.link && peer.applied.seq(origin) > seq);
             let other = others.max_by_key(|peer| peer.applied.seq(origin));
             let link = other.map_or(feed.link, |peer| peer.link);
             *feed = Assignment { link, ..fresh };
-            return (link, other.is_none());
+            if other.is_none() {
+                wishes.restart.insert(link);
+            }
+            return link;
         }
         feed.before.note(seq, sight.now_ms, timings.feed_stall_ms);
         let older = feed.before.older;
@@ -202,7 +248,7 @@ impl FeedPlan {
             }
             None => feed.return_since_ms = None,
         }
-        (feed.link, false)
+        feed.link
     }
 }
 
@@ -217,7 +263,7 @@ impl Assignment {
     }
 
     /// Whether a peer has had more for too long while own seq stood still.
-    fn is_stalled(&mut self, origin: Origin, sight: &Sight<'_>, timings: &FeedTimings) -> bool {
+    fn is_stalled(&mut self, origin: Origin, delivers: bool, sight: &Sight<'_>, timings: &FeedTimings) -> bool {
         let seq = sight.applied.seq(origin);
         let behind = sight.peers.iter().any(|peer| peer.applied.seq(origin) > seq);
         if seq > self.seq || !behind {
@@ -228,14 +274,12 @@ impl Assignment {
             return false;
         }
         let behind_ms = sight.now_ms.saturating_sub(*self.behind_since_ms.get_or_insert(sight.now_ms));
-        let delivers = sight.peers.iter().any(|peer| {
-            let silent_ms = sight.now_ms.saturating_sub(peer.fed_ms);
-            peer.link == self.link && peer.applied.seq(origin) > seq && silent_ms < timings.feed_stall_ms
-        });
+        let pace = sight.peers.iter().find(|peer| peer.link == self.link).map(|peer| peer.pace).unwrap_or_default();
+        let stall_ms = pace.stall_ms(timings.feed_stall_ms);
         let others = || sight.peers.iter().any(|peer| peer.link != self.link && peer.applied.seq(origin) > seq);
         match delivers {
-            false => behind_ms >= timings.feed_stall_ms,
-            true => behind_ms >= timings.feed_stall_ms.saturating_mul(PATIENCE_STALLS) && others(),
+            false => behind_ms >= stall_ms,
+            true => behind_ms >= stall_ms.saturating_mul(PATIENCE_STALLS) && others(),
         }
     }
 }
@@ -246,6 +290,23 @@ impl Before {
             *self = Self { older: self.newer, newer: seq, since_ms: now_ms };
         }
     }
+}
+
+/// The peer on `link`, if it has more of the origin than this node.
+fn source<'a>(origin: Origin, link: LinkId, sight: &Sight<'a>) -> Option<Peer<'a>> {
+    sight.peers.iter().find(|peer| peer.link == link && peer.applied.seq(origin) > sight.applied.seq(origin)).copied()
+}
+
+/// Whether more of an origin can be expected on `link`: its feed is delivering, or waits for one that is.
+fn is_coming(
+    origin: Origin,
+    link: LinkId,
+    sight: &Sight<'_>,
+    timings: &FeedTimings,
+    blocked: &BTreeSet<LinkId>,
+) -> bool {
+    source(origin, link, sight)
+        .is_some_and(|peer| peer.pace.is_delivering(timings.feed_stall_ms, sight.now_ms) || blocked.contains(&link))
 }
 
 /// The link that sent what waits for this origin, unless it feeds the origin already.
@@ -319,7 +380,7 @@ mod tests {
                 link: LinkId(*link),
                 server_id: *server_id,
                 applied,
-                fed_ms: 0,
+                pace: Pace::default(),
             })
             .collect();
         let unfed = BTreeSet::new();
@@ -483,7 +544,7 @@ mod tests {
         let peers: Vec<_> = sets
             .iter()
             .zip(2_u32..)
-            .map(|(applied, id)| Peer { link: LinkId(id.into()), server_id: id, applied, fed_ms: 0 })
+            .map(|(applied, id)| Peer { link: LinkId(id.into()), server_id: id, applied, pace: Pace::default() })
             .collect();
         let (applied, unfed) = (AppliedSet::new(), BTreeSet::new());
         let distances = distances(&[(1, 2), (1, 3), (1, 4)]);

@@ -7,10 +7,12 @@
 
 mod feeds;
 mod links;
+mod pace;
 
 pub use feeds::FeedTimings;
 pub(crate) use feeds::{FeedPlan, Peer, Sight};
 pub use links::{LinkPlan, LinkSight, LinkTimings, LinkWishes};
+pub(crate) use pace::Pace;
 
 #[cfg(test)]
 mod tests;

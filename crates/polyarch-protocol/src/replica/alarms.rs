@@ -65,7 +65,7 @@ impl<S: Storage> Replica<S> {
     fn member_alarms(&self, now: Now) -> Vec<Event> {
         let max = self.config.timings.clock_offset_max_ms;
         let clocks = self.established().filter_map(|(_, session)| {
-            let offset_ms = session.clock_offset_ms.filter(|offset_ms| offset_ms.unsigned_abs() > max)?;
+            let offset_ms = session.clock.beyond(max)?;
             Some(Event::ClockOffset { server_id: session.server_id, offset_ms })
         });
         clocks.chain(self.unreadable_alarms(now)).collect()

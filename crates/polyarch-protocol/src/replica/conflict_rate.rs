@@ -139,7 +139,7 @@ impl<S: Storage> Replica<S> {
         if server_id == self.config.server_id {
             return Some(0);
         }
-        self.established().find(|(_, session)| session.server_id == server_id)?.1.clock_offset_ms
+        self.established().find(|(_, session)| session.server_id == server_id)?.1.clock.proven_ms()
     }
 }
 

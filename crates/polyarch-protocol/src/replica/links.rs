@@ -13,9 +13,13 @@ use crate::plan::LinkSight;
 use crate::reach::{Distances, LinkState, Taken};
 use crate::storage::Storage;
 
-/// How long a node takes no writes after a member last told it that it has a twin or was removed.
+/// How long a node takes no writes after a member last told it that it has a twin.
 /// One that is refused dials again well within that, and is told again.
 const TOLD_HOLD_MS: u64 = 15_000;
+/// Time between the dials of a removed node. It dials at all because it may have been readmitted.
+pub const REMOVED_DIAL_INTERVAL_MS: u64 = 60_000;
+/// How long a node rejects writes after a member last reported its removal. It outlasts a few failed dials.
+const REMOVED_HOLD_MS: u64 = 5 * REMOVED_DIAL_INTERVAL_MS;
 /// Link states in one message: it has to fit a frame also where each names thousands of links.
 const LINK_STATES_AT_ONCE: usize = 64;
 /// Addresses of twins that are kept, and how long each may be: a peer says them.
@@ -122,7 +126,11 @@ impl<S: Storage> Replica<S> {
             states: &self.link_states,
             now_ms: now.mono_ms,
         };
-        let wishes = self.link_plan.update(&sight, &self.config.timings.links);
+        // Link states have to cross the cluster before a link is dropped, however slow the links are.
+        let delay_ms = self.sessions.values().map(|session| session.pace.delay_ms_max()).max().unwrap_or(0);
+        let mut timings = self.config.timings.links.clone();
+        timings.link_hold_ms = timings.link_hold_ms.max(delay_ms);
+        let wishes = self.link_plan.update(&sight, &timings);
         self.dial = wishes.dial;
         self.dial.extend(self.heirs_to_dial());
         let unreadable: Vec<u32> = self.dial.iter().copied().filter(|id| self.is_unreadable(*id, now)).collect();
@@ -216,7 +224,7 @@ impl<S: Storage> Replica<S> {
 
     /// A member says that this server was removed. It may know more than the catalog here.
     pub(super) fn hold_as_removed(&mut self, by: u32, because: &AppliedSet, now: Now) {
-        let until_ms = now.mono_ms.saturating_add(TOLD_HOLD_MS);
+        let until_ms = now.mono_ms.saturating_add(REMOVED_HOLD_MS);
         let told = ToldRemoved { by, because: because.clone(), until_ms };
         if !self.own_record_is(MemberStatus::Removed) && told.is_known(self.frontier.heads.applied()) {
             // It was taken back since, and that member has not heard of it. It is told on the next link.

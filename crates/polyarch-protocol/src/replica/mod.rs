@@ -12,6 +12,7 @@ mod alarms;
 mod amnesia;
 mod bases;
 mod clock;
+mod clock_offset;
 mod config;
 mod conflict_cause;
 mod conflict_rate;
@@ -63,6 +64,7 @@ use conflict_rate::ConflictRates;
 use coordinator::Epoch;
 pub use coordinator::context_scope;
 use differences::Differences;
+pub use links::REMOVED_DIAL_INTERVAL_MS;
 use links::{ToldRemoved, Twins};
 use members::Drain;
 use quarantine::Pause;
@@ -156,6 +158,9 @@ pub enum Input {
         /// The bytes of the write sets.
         write_sets: Vec<Bytes>,
     },
+    /// More bytes of an incomplete group have arrived on the link's feed. The driver reports this several times per
+    /// [`FeedTimings::feed_stall_ms`](crate::FeedTimings::feed_stall_ms) while a group takes that long.
+    FeedProgress(LinkId),
     /// This node begins to send a snapshot on a link, or has ended to: until then the link is kept, planned
     /// or not.
     SnapshotSent {
@@ -168,6 +173,8 @@ pub enum Input {
     SnapshotHeld(u32),
     /// What [`Output::FetchSnapshot`] asked for, or the join of it, came to nothing.
     SnapshotFailed(String),
+    /// The transfer that [`Output::FetchSnapshot`] requested stored more of the snapshot, and was then interrupted.
+    SnapshotInterrupted(String),
     /// Write sets that a repair found in this node's damaged log. Those that are next are applied; the
     /// others do nothing, and are to come again.
     Salvaged(Vec<Bytes>),
@@ -188,7 +195,7 @@ impl Input {
     fn is_activity(&self) -> bool {
         match self {
             Self::Tick | Self::Status(_) | Self::Condition(_) | Self::ConflictRates(_) | Self::Digest(_) => false,
-            Self::Message(_, message) => !message.is_heartbeat(),
+            Self::Message(_, message) => !message.is_periodic(),
             _ => true,
         }
     }
@@ -224,7 +231,7 @@ impl Output {
     fn is_activity(&self) -> bool {
         match self {
             Self::Answer(..) => false,
-            Self::Send(_, message) => !message.is_heartbeat(),
+            Self::Send(_, message) => !message.is_periodic(),
             _ => true,
         }
     }
@@ -490,9 +497,11 @@ impl<S: Storage> Replica<S> {
             Input::Message(link, message) => self.message(link, message, now),
             Input::Unreadable(link, error) => self.unreadable(link, &error.to_string(), now),
             Input::FeedGroup { link, subscription, write_sets } => self.feed_group(link, subscription, write_sets, now),
+            Input::FeedProgress(link) => self.feed_progress(link, now),
             Input::SnapshotSent { link, begins } => self.snapshot_sent(link, begins),
             Input::SnapshotHeld(from) => self.snapshot_held(from),
             Input::SnapshotFailed(reason) => self.fetch_failed(reason, now),
+            Input::SnapshotInterrupted(reason) => self.fetch_interrupted(reason, now),
             Input::Salvaged(write_sets) => self.take_salvaged(&write_sets, now),
             Input::BucketsScanned(keys) => self.take_scanned(keys),
             Input::Durable(position) => self.synced(position),
@@ -603,6 +612,11 @@ impl<S: Storage> Replica<S> {
         let present = self.catalog.members().filter(|member| member.status != MemberStatus::Removed);
         let mut others = present.map(|member| member.server_id).filter(|id| *id != me).peekable();
         others.peek().is_none() || others.any(|id| self.distances.hops(me, id).is_none() && !self.cut.contains(&id))
+    }
+
+    /// Whether this node was removed from the cluster, according to its catalog or to a member.
+    pub fn is_removed(&self) -> bool {
+        self.own_status() == Some(MemberStatus::Removed)
     }
 
     /// The members whose link an operator took down.

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Base, Dot, Origin, seeded_bug};
 
+use super::clock_offset::ClockOffset;
 use super::{LinkId, Now, Output, Replica};
 use crate::event::Event;
 use crate::feed::Feed;
-use crate::peer::{Heartbeat, Hello, PeerMessage, PeerVersion, Refuse, RefuseReason, Subscribe, Twin};
-use crate::plan::{Peer, Sight};
+use crate::peer::{ClockReply, Heartbeat, Hello, PeerMessage, PeerVersion, Refuse, RefuseReason, Subscribe, Twin};
+use crate::plan::{Pace, Peer, Sight};
 use crate::storage::Storage;
 use crate::waiting::{Waiting, WaitingWriteSet, is_due};
 use crate::write_set::WriteSet;
@@ -50,7 +51,7 @@ pub(super) struct Session {
     pub(super) base: Option<Arc<Base>>,
     /// What the peer had when the link came up: with that applied, this node has caught up.
     pub(super) first_applied: Option<AppliedSet>,
-    pub(super) clock_offset_ms: Option<i64>,
+    pub(super) clock: ClockOffset,
     /// With equal applied-sets: whether the digests were equal.
     pub(super) equal: Option<bool>,
     subscription: u64,
@@ -58,8 +59,7 @@ pub(super) struct Session {
     subscribed: BTreeMap<Origin, u64>,
     /// Write sets that took the peer out of the cluster, and that it knows itself, with its return.
     pub(super) outlived: AppliedSet,
-    /// When the feed was begun, or last brought something.
-    fed_ms: u64,
+    pub(super) pace: Pace,
     /// Origins that this peer cannot feed us, from where we were when it said so.
     pub(super) refused: BTreeMap<Origin, Refused>,
     pub(super) waiting: Waiting,
@@ -89,12 +89,12 @@ impl Session {
             heartbeat: None,
             base: None,
             first_applied: None,
-            clock_offset_ms: None,
+            clock: ClockOffset::default(),
             equal: None,
             subscription: 0,
             subscribed: BTreeMap::new(),
             outlived: AppliedSet::new(),
-            fed_ms: 0,
+            pace: Pace::default(),
             refused: BTreeMap::new(),
             waiting: Waiting::default(),
             serving: BTreeSet::new(),
@@ -159,7 +159,7 @@ impl<S: Storage> Replica<S> {
     /// A session has ended; the member may have another.
     fn unlinked(&mut self, session: &Session) {
         let server_id = session.server_id;
-        if session.established.is_some() && !self.is_linked(server_id) {
+        if session.established.is_some() && !self.is_linked(server_id) && !self.is_removed() {
             self.event(Event::Unlinked { server_id });
         }
         self.interrupt_comparison(server_id);
@@ -190,6 +190,10 @@ impl<S: Storage> Replica<S> {
             PeerMessage::Subscribe(subscribe) => self.serve(link, subscribe),
             PeerMessage::Refuse(refuse) => self.refused(link, &refuse, now),
             PeerMessage::LinkStates(entries) => self.take_link_states(link, entries, now),
+            PeerMessage::ClockProbe(probe) => {
+                self.send(link, PeerMessage::ClockReply(ClockReply { probe, clock_ms: now.wall_ms }));
+            }
+            PeerMessage::ClockReply(reply) => self.take_clock_reply(link, reply, now),
             PeerMessage::Progress(entries) => self.take_progress(link, entries),
             PeerMessage::Digest(digest) => {
                 let server_id = session.server_id;
@@ -286,7 +290,8 @@ impl<S: Storage> Replica<S> {
         let others =
             self.sessions.iter().filter(|(id, s)| **id != link && s.server_id == server_id && s.established.is_some());
         let others: Vec<LinkId> = others.map(|(id, _)| *id).collect();
-        if others.is_empty() {
+        // A removed node is turned away right after each hello.
+        if others.is_empty() && !self.is_removed() {
             self.event(Event::Linked { server_id });
         }
         for other in others {
@@ -335,7 +340,7 @@ impl<S: Storage> Replica<S> {
             self.note_losses(server_id, &heartbeat.applied, now);
         }
         self.check_digest(link, &heartbeat, now);
-        self.check_clock(link, &heartbeat, now);
+        self.check_clock(link, heartbeat.clock_ms, now);
         self.compare_clocks();
         let Some(session) = self.sessions.get_mut(&link) else { return };
         let caught_up = session.first_applied.get_or_insert_with(|| heartbeat.applied.clone());
@@ -365,22 +370,6 @@ impl<S: Storage> Replica<S> {
             (Some(true), _) => self.note_equal(server_id),
             (Some(false), Some(theirs)) => self.note_different(link, server_id, theirs, now),
             _ => {}
-        }
-    }
-
-    fn check_clock(&mut self, link: LinkId, heartbeat: &Heartbeat, now: Now) {
-        if now.mono_ms < self.paused_until_ms {
-            return;
-        }
-        let max = self.config.timings.clock_offset_max_ms;
-        let offset_ms = i128::from(heartbeat.clock_ms) - i128::from(now.wall_ms);
-        let offset_ms = offset_ms.clamp(i64::MIN.into(), i64::MAX.into()) as i64;
-        let Some(session) = self.sessions.get_mut(&link) else { return };
-        let was_off = session.clock_offset_ms.is_some_and(|before| before.unsigned_abs() > max);
-        session.clock_offset_ms = Some(offset_ms);
-        let server_id = session.server_id;
-        if offset_ms.unsigned_abs() > max && !was_off {
-            self.event(Event::ClockOffset { server_id, offset_ms });
         }
     }
 
@@ -416,7 +405,7 @@ impl<S: Storage> Replica<S> {
         let mut unfed: BTreeSet<Origin> = self.paused.keys().copied().collect();
         unfed.extend(self.epoch.as_ref().map(|epoch| epoch.origin));
         let links: Vec<LinkId> = self.established().map(|(link, _)| link).collect();
-        let sights: Vec<(LinkId, u32, u64, AppliedSet)> = self
+        let sights: Vec<(LinkId, u32, Pace, AppliedSet)> = self
             .established()
             // Whoever has no room is fed by nobody: what comes would be lost, and is asked for again.
             .filter(|_| self.full.is_none())
@@ -429,29 +418,20 @@ impl<S: Storage> Replica<S> {
                     true => beyond,
                     false => beyond.iter().filter(is_feedable).collect(),
                 };
-                Some((link, session.server_id, session.fed_ms, feedable))
+                Some((link, session.server_id, session.pace, feedable))
             })
             .collect();
         let peers: Vec<Peer<'_>> = sights
             .iter()
-            .map(|(link, server_id, fed_ms, applied)| Peer {
-                link: *link,
-                server_id: *server_id,
-                applied,
-                fed_ms: *fed_ms,
-            })
+            .map(|(link, server_id, pace, applied)| Peer { link: *link, server_id: *server_id, applied, pace: *pace })
             .collect();
         let stall_ms = self.config.timings.feeds.feed_stall_ms;
-        let awaited: Vec<(Origin, LinkId)> = match now.mono_ms.checked_sub(stall_ms) {
-            Some(since) => self
-                .sessions
-                .iter()
-                .flat_map(|(link, s)| s.waiting.awaited(applied, since).map(move |o| (o, *link, s)))
-                .filter(|(origin, _, s)| !s.refused.contains_key(origin))
-                .map(|(origin, link, _)| (origin, link))
-                .collect(),
-            None => Vec::new(),
-        };
+        let mut awaited: Vec<(Origin, LinkId)> = Vec::new();
+        for (link, session) in &self.sessions {
+            let Some(since) = now.mono_ms.checked_sub(session.pace.stall_ms(stall_ms)) else { continue };
+            let origins = session.waiting.awaited(applied, since).filter(|origin| !session.refuses(*origin));
+            awaited.extend(origins.map(|origin| (origin, *link)));
+        }
         let sight = Sight {
             me: self.config.server_id,
             distances: &self.distances,
@@ -476,7 +456,13 @@ impl<S: Storage> Replica<S> {
                 wanted.iter().any(|origin| !s.subscribed.contains_key(origin))
                     || s.subscribed.keys().any(|origin| !wanted.contains(origin) && !is_over(origin))
             };
-            if self.sessions.get(&link).is_some_and(|s| is_other(s) || is_held(s)) || wishes.restart.contains(&link) {
+            let Some(session) = self.sessions.get_mut(&link) else { continue };
+            // A change waits for the end of a group that is still arriving: a new subscription would discard it.
+            let may_change = !session.pace.is_receiving_group(stall_ms, now.mono_ms);
+            if wishes.stalled.contains(&link) && !seeded_bug("slow-feed-is-stalled") {
+                session.pace.stalled();
+            }
+            if is_held(session) || (may_change && (is_other(session) || wishes.restart.contains(&link))) {
                 self.subscribe(link, wanted, now);
             }
         }
@@ -510,7 +496,7 @@ impl<S: Storage> Replica<S> {
     fn subscribe(&mut self, link: LinkId, wanted: BTreeSet<Origin>, now: Now) {
         let Some(session) = self.sessions.get_mut(&link) else { return };
         session.subscription += 1;
-        session.fed_ms = now.mono_ms;
+        session.pace.subscribed(now.mono_ms);
         // The new stream begins at the applied-set, so whatever waited comes again.
         session.waiting = Waiting::default();
         let owed = std::mem::take(&mut session.owed);
@@ -522,11 +508,25 @@ impl<S: Storage> Replica<S> {
         (0..owed).for_each(|_| self.output(Output::GroupTaken(link)));
     }
 
+    /// Records the transport's estimate of a link's round-trip time, from which the link's timeouts are derived.
+    pub fn set_round_trip(&mut self, link: LinkId, round_trip_ms: u64) {
+        if let Some(session) = self.sessions.get_mut(&link).filter(|_| !seeded_bug("slow-feed-is-stalled")) {
+            session.pace.round_trip_ms = round_trip_ms;
+        }
+    }
+
+    pub(super) fn feed_progress(&mut self, link: LinkId, now: Now) {
+        if let Some(session) = self.sessions.get_mut(&link).filter(|_| !seeded_bug("slow-feed-is-stalled")) {
+            session.pace.received_part(now.mono_ms);
+        }
+    }
+
     pub(super) fn feed_group(&mut self, link: LinkId, subscription: u64, write_sets: Vec<Bytes>, now: Now) {
         let Some(session) = self.sessions.get_mut(&link) else { return };
+        let held_up_changes = session.pace.finish_frame();
         if session.established.is_some() && session.subscription == subscription {
             if !write_sets.is_empty() {
-                session.fed_ms = now.mono_ms;
+                session.pace.received_group(now.mono_ms);
             }
             for bytes in write_sets {
                 if self.take(link, bytes, now) {
@@ -539,6 +539,9 @@ impl<S: Storage> Replica<S> {
             session.owed += 1;
         }
         self.pay_owed_groups();
+        if held_up_changes {
+            self.replan(now);
+        }
     }
 
     /// Takes one write set off a feed: skips it, applies it, or lets it wait. Says whether the rest

@@ -23,6 +23,8 @@ const RETRY_STALLS_MAX: u64 = 8;
 const NEW_NODE_STALL_DIVISOR: u64 = 4;
 /// How often in a row one donor is asked to go on before another is.
 const SAME_DONOR_MAX: u32 = 3;
+/// The longest wait for the donor of an interrupted transfer. Another donor would have to start from the beginning.
+const DONOR_WAIT_MS_MAX: u64 = 300_000;
 
 /// Of a snapshot that is fetched already.
 const NO_LINK: LinkId = LinkId(0);
@@ -41,6 +43,10 @@ pub(super) struct Snapshots {
     /// Why the last one did.
     failure: String,
     not_before_ms: u64,
+    /// When the first transfer from the current donor began.
+    begun_ms: u64,
+    /// Until then only the last donor is used, because it can resume.
+    resume_until_ms: u64,
 }
 
 impl<S: Storage> Replica<S> {
@@ -52,7 +58,7 @@ impl<S: Storage> Replica<S> {
     /// Asks for a snapshot once there are write sets that others have and no link has fed for a while.
     pub(super) fn fetch_when_unfed(&mut self, now: Now) {
         // What comes in would take the room that the log and the checkpoints need.
-        let Some(donor) = self.donor().filter(|_| self.failed.is_none() && self.full.is_none()) else {
+        let Some(donor) = self.donor(now).filter(|_| self.failed.is_none() && self.full.is_none()) else {
             self.snapshots.unfed_since_ms = None;
             return;
         };
@@ -67,6 +73,9 @@ impl<S: Storage> Replica<S> {
             return;
         }
         let server_id = self.sessions[&donor].server_id;
+        if self.snapshots.last_donor != Some(server_id) {
+            self.snapshots.begun_ms = now.mono_ms;
+        }
         self.snapshots.fetching = Some((donor, server_id));
         self.event(Event::SnapshotBegun { from: server_id });
         self.output(Output::FetchSnapshot(donor));
@@ -74,13 +83,15 @@ impl<S: Storage> Replica<S> {
 
     /// Whose snapshot to fetch: of those whose log no longer has what others cannot feed either, the
     /// one that was asked before, as long as that is worth it, or else the one that has most.
-    fn donor(&self) -> Option<LinkId> {
+    fn donor(&self, now: Now) -> Option<LinkId> {
         let unfed = self.unfed_origins();
         let applied = self.frontier.heads.applied();
         let candidates = self.established().filter(|(_, session)| {
             let cannot_feed = |origin: &Origin| session.lacks_log_of(*origin) && session.has_more_of(*origin, applied);
             session.version >= PeerVersion::V2 && unfed.iter().any(cannot_feed) && self.shares_history(session)
         });
+        let resumes = self.snapshots.last_donor.filter(|_| now.mono_ms < self.snapshots.resume_until_ms);
+        let candidates = candidates.filter(|(_, session)| resumes.is_none_or(|donor| donor == session.server_id));
         let rank = |session: &Session| {
             let has = session.heartbeat.as_ref().map_or(0, |heartbeat| missing(applied, &heartbeat.applied));
             let is_last = self.snapshots.last_donor == Some(session.server_id);
@@ -145,6 +156,15 @@ impl<S: Storage> Replica<S> {
         let retry_ms = self.config.timings.feeds.feed_stall_ms.saturating_mul(doubled.min(RETRY_STALLS_MAX));
         self.snapshots.not_before_ms = now.mono_ms.saturating_add(retry_ms);
         self.event(Event::SnapshotFailed { from: server_id, reason, failures: self.snapshots.failures });
+    }
+
+    /// A transfer made progress before it ended, so earlier failures no longer count. The donor is awaited for as long
+    /// as the transfer has taken, which is what starting over would cost.
+    pub(super) fn fetch_interrupted(&mut self, reason: String, now: Now) {
+        let spent_ms = now.mono_ms.saturating_sub(self.snapshots.begun_ms);
+        self.snapshots.resume_until_ms = now.mono_ms.saturating_add(spent_ms.min(DONOR_WAIT_MS_MAX));
+        self.snapshots.failures = 0;
+        self.fetch_failed(reason, now);
     }
 
     /// The alarm that no snapshot comes to a node that needs one.

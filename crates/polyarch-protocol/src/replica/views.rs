@@ -76,7 +76,7 @@ impl<S: Storage> Replica<S> {
             behind: theirs.map_or(0, |theirs| missing(ours, theirs)),
             ahead: theirs.map_or(0, |theirs| missing(theirs, ours)),
             equal: session.and_then(|s| s.equal).filter(|_| theirs == Some(ours)),
-            clock_offset_ms: session.and_then(|s| s.clock_offset_ms),
+            clock_offset_ms: session.and_then(|s| s.clock.likely_ms()),
         }
     }
 

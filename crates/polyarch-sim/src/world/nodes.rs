@@ -613,7 +613,9 @@ impl World {
             | PeerMessage::BucketKeys(_)
             | PeerMessage::Base(_)
             | PeerMessage::BasedHeartbeat(_)
-            | PeerMessage::Returned(_) => {}
+            | PeerMessage::Returned(_)
+            | PeerMessage::ClockProbe(_)
+            | PeerMessage::ClockReply(_) => {}
         }
     }
 
@@ -650,7 +652,9 @@ impl World {
             | PeerMessage::LinkStates(_)
             | PeerMessage::Twin(_)
             | PeerMessage::Removed(_)
-            | PeerMessage::Returned(_) => Ok(()),
+            | PeerMessage::Returned(_)
+            | PeerMessage::ClockProbe(_)
+            | PeerMessage::ClockReply(_) => Ok(()),
         }
     }
 

@@ -36,7 +36,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::limits::wire;
-use polyarch_protocol::{ChainHeads, KeysHeld, Resume, SnapshotBegin, SnapshotId, SnapshotPart};
+use polyarch_protocol::{ChainHeads, KeysHeld, Resume, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart};
 
 use crate::files::{Files, LogFile};
 pub use sequence::SequenceError;
@@ -236,6 +236,11 @@ impl<F: Files> SnapshotReceiver<F> {
             Phase::Log | Phase::Whole => KeysHeld::All,
         };
         Resume { id: self.id(), keys }
+    }
+
+    /// The request that resumes the transfer without repeating records or write sets.
+    pub fn fetch_rest(&self) -> SnapshotFetch {
+        SnapshotFetch { resume: Some(self.resume()), log_held: self.sequence.log_held().clone() }
     }
 
     /// Takes the next part, as the donor sent it. The last one is durable, with all before it, when

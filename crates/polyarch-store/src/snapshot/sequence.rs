@@ -1,6 +1,9 @@
 use std::sync::Arc;
 
-use polyarch_protocol::{ChainHeads, LogPosition, RecordKey, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord};
+use polyarch_crdt::AppliedSet;
+use polyarch_protocol::{
+    ChainHeads, LogPosition, RecordKey, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord, WriteSet,
+};
 
 /// Bytes that the pieces of one record may have: what a join holds in memory of it.
 const RECORD_BYTES_MAX: usize = 1 << 30;
@@ -58,6 +61,8 @@ pub(crate) struct Sequence {
     /// Of keyspaces that were created, and not the cluster's own or the ledger's.
     records: u64,
     write_sets: u64,
+    /// The newest write set of each origin in the log parts so far.
+    log_held: AppliedSet,
     /// Where the donor's log was that it ends with; a donor before 0.2 did not say.
     log_end: Option<LogPosition>,
     end: Option<Arc<ChainHeads>>,
@@ -72,6 +77,7 @@ impl Sequence {
             cut: None,
             records: 0,
             write_sets: 0,
+            log_held: AppliedSet::new(),
             log_end: None,
             end: None,
         }
@@ -95,6 +101,10 @@ impl Sequence {
 
     pub(crate) fn write_sets(&self) -> u64 {
         self.write_sets
+    }
+
+    pub(super) fn log_held(&self) -> &AppliedSet {
+        &self.log_held
     }
 
     pub(crate) fn log_end(&self) -> Option<LogPosition> {
@@ -122,6 +132,8 @@ impl Sequence {
                 self.check_not_cut()?;
                 next.phase = Phase::Log;
                 next.write_sets += write_sets.len() as u64;
+                // The join rejects a malformed write set.
+                next.log_held.join(&write_sets.iter().filter_map(|bytes| WriteSet::peek_dot(bytes).ok()).collect());
             }
             SnapshotPart::LogEnd(position) => {
                 self.check_not_cut()?;

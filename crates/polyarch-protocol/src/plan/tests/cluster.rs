@@ -2,7 +2,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
 
-use crate::plan::{FeedPlan, FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes, Peer, Sight};
+use crate::plan::{FeedPlan, FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes, Pace, Peer, Sight};
 use crate::reach::{Distances, LinkState, LinkStates, Taken};
 use crate::replica::LinkId;
 use crate::topology::{self, Edge, Parts, Topology};
@@ -50,7 +50,7 @@ pub(super) struct Node {
     pub(super) applied: AppliedSet,
     greeted: BTreeSet<LinkId>,
     subscribed: BTreeMap<LinkId, BTreeSet<Origin>>,
-    fed_ms: BTreeMap<LinkId, u64>,
+    paces: BTreeMap<LinkId, Pace>,
 }
 
 pub(super) fn origin(id: u32) -> Origin {
@@ -93,7 +93,7 @@ impl Cluster {
             applied: [Dot::new(origin(id), 1)].into_iter().collect(),
             greeted: BTreeSet::new(),
             subscribed: BTreeMap::new(),
-            fed_ms: BTreeMap::new(),
+            paces: BTreeMap::new(),
         };
         self.nodes.insert(id, node);
     }
@@ -320,7 +320,7 @@ impl Node {
     fn see_links(&mut self, up: &BTreeMap<u32, LinkId>) -> Option<LinkState> {
         let is_up = |link: &LinkId| up.values().any(|up| up == link);
         self.subscribed.retain(|link, _| is_up(link));
-        self.fed_ms.retain(|link, _| is_up(link));
+        self.paces.retain(|link, _| is_up(link));
         self.greeted.retain(is_up);
         self.states.retain(&self.members);
         let changed = self.states.set_own(&up.keys().copied().collect());
@@ -338,7 +338,7 @@ impl Node {
                 let seq = shown[&from].seq(*origin);
                 if seq > self.applied.seq(*origin) {
                     brought.push(Dot::new(*origin, seq));
-                    self.fed_ms.insert(*link, now_ms);
+                    self.paces.entry(*link).or_default().received_group(now_ms);
                 }
             }
         }
@@ -362,7 +362,7 @@ impl Node {
                 link: *link,
                 server_id: *server_id,
                 applied: &shown[server_id],
-                fed_ms: self.fed_ms.get(link).copied().unwrap_or(0),
+                pace: self.paces.get(link).copied().unwrap_or_default(),
             })
             .collect();
         let sight = Sight {
@@ -378,7 +378,7 @@ impl Node {
         let changed = self.subscribed != wishes.origins || !wishes.restart.is_empty();
         for (link, origins) in &wishes.origins {
             if self.subscribed.get(link) != Some(origins) {
-                self.fed_ms.insert(*link, now_ms);
+                self.paces.entry(*link).or_default().subscribed(now_ms);
             }
         }
         self.subscribed = wishes.origins;

@@ -1,0 +1,108 @@
+//! A node's complete configuration: [`NodeConfig`], whose fields are fixed, and the tables that it has no field for.
+
+use std::path::Path;
+
+use polyarch_transport::CongestionControl;
+use serde::Deserialize;
+use toml::de::{DeTable, Deserializer, ValueDeserializer};
+
+use crate::config::{ConfigError, NodeConfig};
+
+/// All settings of a configuration file. Start a node with [`NodeBuilder::start_with`](crate::NodeBuilder::start_with).
+///
+/// ```no_run
+/// # fn run() -> Result<(), Box<dyn std::error::Error>> {
+/// let settings = polyarch_node::NodeSettings::load("node.toml".as_ref())?;
+/// let node = polyarch_node::Node::builder().start_with(&settings)?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct NodeSettings {
+    /// The top-level keys and all tables that are not listed here.
+    pub config: NodeConfig,
+    /// `[network]`
+    pub network: NetworkConfig,
+}
+
+/// `[network]`
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct NetworkConfig {
+    /// The congestion controller for everything that this node sends: `"bbr"` or `"cubic"`. Default `"bbr"`.
+    #[serde(deserialize_with = "congestion_control")]
+    pub congestion_control: CongestionControl,
+}
+
+impl NodeSettings {
+    /// Reads and checks a file. Relative paths in it become relative to the file's directory.
+    ///
+    /// # Errors
+    /// When the file cannot be read, or has an unknown key or a value that is out of range.
+    pub fn load(path: &Path) -> Result<Self, ConfigError> {
+        let text =
+            std::fs::read_to_string(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
+        let mut settings = Self::parse(&text, path)?;
+        let (directory, config) = (path.parent().unwrap_or(Path::new("")), &mut settings.config);
+        for file in [&mut config.data_dir, &mut config.ca, &mut config.cert, &mut config.key] {
+            *file = directory.join(&*file);
+        }
+        Ok(settings)
+    }
+
+    /// Parses and checks the text of a file. `path` appears in errors.
+    ///
+    /// # Errors
+    /// As [`NodeSettings::load`].
+    pub fn parse(text: &str, path: &Path) -> Result<Self, ConfigError> {
+        let malformed = |error: toml::de::Error| ConfigError::malformed(path, text, &error);
+        ConfigError::check_keys(path, &text.parse().map_err(malformed)?)?;
+        let mut table = DeTable::parse(text).map_err(malformed)?;
+        let network = table.get_mut().remove("network").map(ValueDeserializer::from);
+        let network = network.map(NetworkConfig::deserialize).transpose().map_err(malformed)?.unwrap_or_default();
+        let config = NodeConfig::deserialize(Deserializer::from(table)).map_err(malformed)?;
+        match config.problem() {
+            Some((key, problem)) => Err(ConfigError::OutOfRange { path: path.to_owned(), key, problem }),
+            None => Ok(Self { config, network }),
+        }
+    }
+}
+
+impl From<NodeConfig> for NodeSettings {
+    /// Uses the defaults for all other tables.
+    fn from(config: NodeConfig) -> Self {
+        Self { config, network: NetworkConfig::default() }
+    }
+}
+
+fn congestion_control<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<CongestionControl, D::Error> {
+    match String::deserialize(deserializer)?.as_str() {
+        "bbr" => Ok(CongestionControl::Bbr),
+        "cubic" => Ok(CongestionControl::Cubic),
+        other => Err(serde::de::Error::unknown_variant(other, &["bbr", "cubic"])),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(extra: &str) -> Result<NodeSettings, ConfigError> {
+        let text = format!("data_dir = 'd'\nlisten = '127.0.0.1:7401'\nca = 'a'\ncert = 'c'\nkey = 'k'\n{extra}");
+        let settings = NodeSettings::parse(&text, Path::new("node.toml"))?;
+        assert_eq!(NodeConfig::parse(&text, Path::new("node.toml"))?, settings.config);
+        Ok(settings)
+    }
+
+    #[test]
+    fn the_congestion_controller_is_chosen_by_name() {
+        let of = |name: &str| parse(&format!("[network]\ncongestion_control = '{name}'"));
+        assert_eq!(parse("").unwrap().network, NetworkConfig::default());
+        assert_eq!(of("cubic").unwrap().network.congestion_control, CongestionControl::Cubic);
+        assert_eq!(of("bbr").unwrap().network.congestion_control, CongestionControl::Bbr);
+        let error = of("reno").unwrap_err().to_string();
+        assert_eq!(error, "node.toml: line 7: unknown variant `reno`, expected `bbr` or `cubic`");
+    }
+}

@@ -1,0 +1,128 @@
+//! The offset of a peer's wall clock from this node's, with the bounds that the network delay leaves.
+//!
+//! A peer reads its clock at some moment between a probe's departure and the reply's arrival, so one round trip
+//! confines the offset to an interval of that length, as in NTP. Alarms use the end of the interval that is closer to
+//! zero: delay can widen the interval, but cannot raise an alarm.
+
+use super::{LinkId, Now, Replica};
+use crate::event::Event;
+use crate::peer::{ClockReply, PeerMessage, PeerVersion};
+use crate::storage::Storage;
+
+/// Time between probes while heartbeats agree with the estimate.
+const PROBE_INTERVAL_MS: u64 = 30_000;
+/// Time between probes while they do not.
+const PROBE_INTERVAL_MS_MIN: u64 = 500;
+/// A heartbeat that is further than this from the estimate's interval suggests that a clock was set.
+const STEP_MS_MIN: i64 = 100;
+/// An estimate counts as 1 ms wider for each such time since it was made, because clocks drift.
+const AGING_MS: u64 = 1_000;
+
+/// What is known of one peer's clock.
+#[derive(Debug, Default)]
+pub(super) struct ClockOffset {
+    estimate: Option<Estimate>,
+    probed_ms: Option<u64>,
+}
+
+/// The peer's clock minus this node's, in milliseconds.
+#[derive(Debug, Clone, Copy)]
+struct Estimate {
+    min_ms: i64,
+    likely_ms: i64,
+    max_ms: i64,
+    /// When it was made, in [`Now::mono_ms`].
+    made_ms: u64,
+}
+
+impl Estimate {
+    /// From a reading of the peer's clock that is probably `age_ms` old, and at most `age_ms_max`.
+    fn new(clock_ms: u64, age_ms: u64, age_ms_max: u64, now: Now) -> Self {
+        let min_ms = difference(clock_ms, now);
+        let (likely_ms, max_ms) = (min_ms.saturating_add_unsigned(age_ms), min_ms.saturating_add_unsigned(age_ms_max));
+        Self { min_ms, likely_ms, max_ms, made_ms: now.mono_ms }
+    }
+
+    fn width_ms(&self, now: Now) -> u64 {
+        self.max_ms.abs_diff(self.min_ms).saturating_add(now.mono_ms.saturating_sub(self.made_ms) / AGING_MS)
+    }
+}
+
+impl ClockOffset {
+    /// The best estimate, for display.
+    pub(super) fn likely_ms(&self) -> Option<i64> {
+        self.estimate.map(|estimate| estimate.likely_ms)
+    }
+
+    /// The possible offset that is closest to zero.
+    pub(super) fn proven_ms(&self) -> Option<i64> {
+        self.estimate.map(|estimate| 0.clamp(estimate.min_ms, estimate.max_ms))
+    }
+
+    /// The best estimate, if the offset is certain to exceed the limit.
+    pub(super) fn beyond(&self, offset_ms_max: u64) -> Option<i64> {
+        self.likely_ms().filter(|_| self.proven_ms().is_some_and(|proven| proven.unsigned_abs() > offset_ms_max))
+    }
+
+    /// Whether to send a probe, given the clock in a heartbeat that just arrived.
+    fn take_probe(&mut self, clock_ms: u64, now: Now) -> bool {
+        let seen_ms = difference(clock_ms, now);
+        let agrees = self.estimate.is_some_and(|estimate| {
+            (estimate.min_ms.saturating_sub(STEP_MS_MIN)..=estimate.max_ms.saturating_add(STEP_MS_MIN))
+                .contains(&seen_ms)
+        });
+        let interval_ms = if agrees { PROBE_INTERVAL_MS } else { PROBE_INTERVAL_MS_MIN };
+        let is_due = self.probed_ms.is_none_or(|probed_ms| now.mono_ms.saturating_sub(probed_ms) >= interval_ms);
+        if is_due {
+            self.probed_ms = Some(now.mono_ms);
+        }
+        is_due
+    }
+
+    /// Keeps the narrower of two estimates that overlap. If they do not overlap, a clock was set and the new one holds.
+    fn refine(&mut self, new: Estimate, now: Now) {
+        let is_better = |old: &Estimate| {
+            let overlaps = old.min_ms <= new.max_ms && new.min_ms <= old.max_ms;
+            overlaps && old.width_ms(now) < new.width_ms(now)
+        };
+        self.estimate = self.estimate.filter(is_better).or(Some(new));
+    }
+}
+
+fn difference(clock_ms: u64, now: Now) -> i64 {
+    (i128::from(clock_ms) - i128::from(now.wall_ms)).clamp(i64::MIN.into(), i64::MAX.into()) as i64
+}
+
+impl<S: Storage> Replica<S> {
+    /// Handles the clock reading in a peer's heartbeat.
+    pub(super) fn check_clock(&mut self, link: LinkId, clock_ms: u64, now: Now) {
+        let Some(session) = self.sessions.get_mut(&link) else { return };
+        if session.version >= PeerVersion::V3 {
+            if session.clock.take_probe(clock_ms, now) {
+                self.send(link, PeerMessage::ClockProbe(now.mono_ms));
+            }
+        } else if now.mono_ms >= self.paused_until_ms {
+            // An older peer answers no probes, so the heartbeat's age can only be bounded by the link's pace.
+            let estimate = Estimate::new(clock_ms, session.pace.round_trip_ms / 2, session.pace.delay_ms_max(), now);
+            self.update_clock(link, |clock| clock.estimate = Some(estimate));
+        }
+    }
+
+    pub(super) fn take_clock_reply(&mut self, link: LinkId, reply: ClockReply, now: Now) {
+        let Some(round_trip_ms) = now.mono_ms.checked_sub(reply.probe) else { return };
+        let estimate = Estimate::new(reply.clock_ms, round_trip_ms / 2, round_trip_ms, now);
+        self.update_clock(link, |clock| clock.refine(estimate, now));
+        self.compare_clocks();
+    }
+
+    fn update_clock(&mut self, link: LinkId, update: impl FnOnce(&mut ClockOffset)) {
+        let max = self.config.timings.clock_offset_max_ms;
+        let Some(session) = self.sessions.get_mut(&link) else { return };
+        let was_off = session.clock.beyond(max).is_some();
+        update(&mut session.clock);
+        let server_id = session.server_id;
+        if let Some(offset_ms) = session.clock.beyond(max).filter(|_| !was_off) {
+            self.event(Event::ClockOffset { server_id, offset_ms });
+        }
+    }
+}
