@@ -18,13 +18,14 @@ const CLOSE_MAX: Duration = Duration::from_millis(5);
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct ConnectionArguments {
-    /// The client's profile, TOML: `nodes`, `ca`, `cert`, `key`, `timeout_ms` [default: $POLYARCH_PROFILE]
+    /// The client's profile, TOML: `nodes`, `ca`, `cert`, `key`, `timeout_ms`, `spread` [default: $POLYARCH_PROFILE]
     #[arg(long, global = true, value_name = "FILE")]
     profile: Option<PathBuf>,
     /// Ask this node and no other
     #[arg(long, global = true, value_name = "ADDR")]
     node: Option<NodeAddress>,
-    /// How long each call may take, as in 500ms, 5s or 2m [default: the profile's]
+    /// Total time for each call, such as 500ms, 5s or 2m; for bulk commands, time without progress [default: the
+    /// profile's, else 15s without progress]
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]
     timeout: Option<Duration>,
 }
@@ -82,6 +83,17 @@ impl ConnectionArguments {
             profile.nodes = vec![node.clone()];
         }
         Ok(profile)
+    }
+}
+
+impl Connection {
+    /// The client for a command that keeps many calls in flight. They queue behind each other on a slow link, so an
+    /// explicit timeout counts time without progress.
+    pub(crate) fn bulk_client(&self) -> Client {
+        match self.timeout == Duration::from_millis(Profile::TIMEOUT_MS_DEFAULT) {
+            true => self.client.clone(),
+            false => self.client.with_idle_timeout(self.timeout),
+        }
     }
 }
 

@@ -20,12 +20,13 @@ use polyarch_protocol::limits::wire::{FRAME_BYTES_MAX, KEY_BYTES_MAX};
 use tokio::time::{Instant, sleep_until};
 
 use crate::client::Client;
+use crate::deadline::{Deadline, SHORT_TIMEOUT, Timeout};
 use crate::error::{Error, Tried};
 use crate::link::{Link, Unanswered};
 use crate::nodes::{Nodes, backoff};
 
 /// A node that waits for what a session has seen gives up so long before the client does, so that its answer arrives.
-/// Of little time left it is a tenth.
+/// Of little time left it is a tenth. Two round trips are added.
 const ANSWER_MARGIN: Duration = Duration::from_millis(100);
 
 impl Client {
@@ -42,8 +43,7 @@ impl Client {
     ) -> Result<(usize, T), Error> {
         let mut course = Course {
             nodes: &self.nodes,
-            timeout: self.timeout,
-            deadline: Instant::now() + self.timeout,
+            deadline: Deadline::start(if is_bulk(&request) { self.timeout.for_bulk() } else { self.timeout }),
             is_write: is_write(&request),
             setbacks: 0,
             behind: Vec::new(),
@@ -54,9 +54,9 @@ impl Client {
         loop {
             let (index, link) = course.link().await?;
             if request.token.is_some() {
-                request.wait_ms = course.wait_ms();
+                request.wait_ms = course.wait_ms(&link);
             }
-            match link.call(&mut request, course.deadline).await {
+            match link.call(&mut request, &mut course.deadline).await {
                 Ok(Ok(response)) => match self.accept(&request, response, extract) {
                     Ok(answer) => return Ok((index, answer)),
                     Err(cause) => {
@@ -102,8 +102,7 @@ impl Client {
 /// The way of one call from node to node.
 struct Course<'a> {
     nodes: &'a Nodes,
-    timeout: Duration,
-    deadline: Instant,
+    deadline: Deadline,
     is_write: bool,
     /// How often a node was of no use to this call.
     setbacks: u32,
@@ -126,20 +125,23 @@ impl Course<'_> {
                 Err(_) => self.take_detour(index, refusal)?,
             }
         }
-        self.nodes.link(self.deadline).await
+        self.nodes.link(&self.deadline).await
     }
 
     /// How long a node may wait for what the session has seen: each that was not asked yet has an equal share.
-    fn wait_ms(&self) -> u32 {
+    fn wait_ms(&self, link: &Link) -> u32 {
         let share = self.share();
-        let wait = share.saturating_sub(ANSWER_MARGIN.min(share / 10));
+        let mut wait = share.saturating_sub(ANSWER_MARGIN.min(share / 10) + 2 * link.round_trip());
+        if self.deadline.timeout == Timeout::Default {
+            wait = wait.min(SHORT_TIMEOUT / u32::try_from(self.nodes.len()).unwrap_or(u32::MAX));
+        }
         u32::try_from(wait.as_millis()).unwrap_or(u32::MAX)
     }
 
     fn share(&self) -> Duration {
         let not_asked = self.nodes.len().saturating_sub(self.behind.len()).max(1);
         let not_asked = u32::try_from(not_asked).unwrap_or(u32::MAX);
-        self.deadline.saturating_duration_since(Instant::now()) / not_asked
+        self.deadline.at().saturating_duration_since(Instant::now()) / not_asked
     }
 
     /// Goes on elsewhere after a refusal that says so; every other refusal is the call's end.
@@ -170,6 +172,7 @@ impl Course<'_> {
         let is_gone = !matches!(unanswered, Unanswered::TimedOutUnsent | Unanswered::TimedOutSent);
         self.nodes.leave(index, link, is_gone);
         let had_no_effect = !self.is_write || matches!(unanswered, Unanswered::NotSent(_));
+        let after = self.deadline.timeout.duration();
         let cause = match unanswered {
             Unanswered::NotSent(cause) | Unanswered::Lost(cause) if had_no_effect => {
                 let tried = vec![Tried::unanswered(node, cause.to_string())];
@@ -179,10 +182,9 @@ impl Course<'_> {
                 let cause = cause.to_string();
                 return Err(Error::Protocol { node, cause });
             }
-            Unanswered::TimedOutSent if self.is_write => format!("there was no answer within {:?}", self.timeout),
+            Unanswered::TimedOutSent if self.is_write => format!("there was no answer within {after:?}"),
             Unanswered::NotSent(cause) | Unanswered::Lost(cause) | Unanswered::Garbled(cause) => cause.to_string(),
             Unanswered::TimedOutUnsent | Unanswered::TimedOutSent | Unanswered::TooLong(_) => {
-                let after = self.timeout;
                 return Err(Error::TimedOut { node, after });
             }
         };
@@ -198,9 +200,9 @@ impl Course<'_> {
         let nodes = u32::try_from(self.nodes.len()).unwrap_or(u32::MAX);
         if self.setbacks.is_multiple_of(nodes) {
             let until = Instant::now() + backoff(self.setbacks / nodes - 1);
-            sleep_until(until.min(self.deadline)).await;
+            sleep_until(until.min(self.deadline.at())).await;
         }
-        if Instant::now() < self.deadline { Ok(()) } else { Err(last) }
+        if Instant::now() < self.deadline.at() { Ok(()) } else { Err(last) }
     }
 
     /// To a node that was not found behind yet. When there is none, the refusal is the call's end.
@@ -216,6 +218,11 @@ impl Course<'_> {
             None => Err(Error::Refused(refusal)),
         }
     }
+}
+
+/// Whether the node chooses the size of the response.
+fn is_bulk(request: &Request) -> bool {
+    matches!(request, Request::Scan(_) | Request::ScanBuckets(_) | Request::Conflicts(_))
 }
 
 fn is_write(request: &Request) -> bool {

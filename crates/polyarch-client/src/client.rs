@@ -12,14 +12,15 @@ use polyarch_protocol::client::{
 };
 use polyarch_protocol::condition::ConditionView;
 use polyarch_protocol::conflict_rate::ConflictRateView;
-use polyarch_protocol::{ChainHash, PeerDigest, Resume, Topology};
-use polyarch_transport::{CloseCode, ConnectionStats, Endpoint, TransportConfig};
+use polyarch_protocol::{ChainHash, PeerDigest, Resume, SnapshotFetch, Topology};
+use polyarch_transport::{CloseCode, CongestionControl, ConnectionStats, Endpoint, TransportConfig};
 
 use crate::address::NodeAddress;
 use crate::batch::{Batch, change, written};
+use crate::deadline::Timeout;
 use crate::error::Error;
 use crate::nodes::{Dialler, Nodes};
-use crate::profile::Profile;
+use crate::profile::{Profile, random_index};
 use crate::record::Record;
 use crate::scan::Scan;
 use crate::session::{Seen, Session};
@@ -34,12 +35,12 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 #[derive(Clone)]
 pub struct Client {
     pub(crate) nodes: Arc<Nodes>,
-    pub(crate) timeout: Duration,
+    pub(crate) timeout: Timeout,
     pub(crate) seen: Option<Arc<Seen>>,
 }
 
 impl Client {
-    /// A client with the default settings. It connects at the first call, to any of the profile's nodes.
+    /// A client with the default settings. It connects at the first call, to the first of the profile's nodes that answers.
     ///
     /// # Errors
     /// [`Error::Profile`], [`Error::Credentials`], [`Error::Socket`]; the last also outside of a tokio runtime.
@@ -52,10 +53,18 @@ impl Client {
         Builder::new(profile)
     }
 
-    /// This client with another time for each call, retries included; at most a day.
+    /// This client with a total time for each call, retries included; at most a day. Scans and other paged reads apply it
+    /// like [`with_idle_timeout`](Self::with_idle_timeout).
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
-        Self { timeout: timeout.min(TIMEOUT_MAX), ..self.clone() }
+        Self { timeout: Timeout::Total(timeout.min(TIMEOUT_MAX)), ..self.clone() }
+    }
+
+    /// This client with a limit on the time without progress for each call; at most a day. A call continues while its
+    /// request is being sent or responses are arriving. Once connected, 20 round trips are added to the limit.
+    #[must_use]
+    pub fn with_idle_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout: Timeout::Idle(timeout.min(TIMEOUT_MAX)), ..self.clone() }
     }
 
     /// A client of one node only, with a connection of its own: for what must be asked of that node and no other.
@@ -346,7 +355,7 @@ impl Client {
     /// [`Error::Unreachable`], [`Error::TimedOut`]; [`Error::SnapshotGivenUp`] when the node refuses, and
     /// [`Error::Protocol`] when it is older than snapshots.
     pub async fn snapshot_of(&self, node: &NodeAddress, resume: Option<Resume>) -> Result<SnapshotStream, Error> {
-        SnapshotStream::open(&self.only(node), resume).await
+        SnapshotStream::open(&self.only(node), SnapshotFetch { resume, ..SnapshotFetch::default() }).await
     }
 
     /// The name of the cluster that this client's certificate is for.
@@ -390,7 +399,8 @@ impl fmt::Debug for Client {
 #[must_use = "nothing is opened before `connect`"]
 pub struct Builder {
     profile: Profile,
-    preferred: Option<usize>,
+    preferred: usize,
+    congestion: CongestionControl,
     in_flight_max: u32,
     transport: TransportConfig,
 }
@@ -399,14 +409,13 @@ impl Builder {
     fn new(profile: Profile) -> Self {
         Self {
             profile,
-            preferred: None,
+            preferred: 0,
+            congestion: CongestionControl::default(),
             in_flight_max: 1_024,
             transport: TransportConfig {
-                // A call's usual deadline is 5 s. Within it, a node that died in silence must be given up and another
-                // one found.
+                // A node that died silently must be abandoned early enough for the call to try another.
                 idle_timeout_ms: 3_000,
                 keep_alive_interval_ms: 750,
-                handshake_timeout_ms: 3_000,
                 bi_streams_max: 0,
                 uni_streams_max: 0,
                 // A client on a machine of its own does not deserve half a second at its end.
@@ -417,9 +426,20 @@ impl Builder {
     }
 
     /// Which of the profile's nodes is tried first, counted from 0 and beyond the last from 0 again; the others follow in
-    /// the profile's order. Default: a random one, so that clients spread over the nodes.
+    /// the profile's order. Default 0.
     pub fn prefer(mut self, index: usize) -> Self {
-        self.preferred = Some(index);
+        self.preferred = index;
+        self
+    }
+
+    /// Tries a random node first, so that many clients spread over nodes that are equally near.
+    pub fn spread(self) -> Self {
+        self.prefer(random_index())
+    }
+
+    /// The congestion controller for what this client sends. Default: BBR.
+    pub fn congestion_control(mut self, congestion: CongestionControl) -> Self {
+        self.congestion = congestion;
         self
     }
 
@@ -430,7 +450,7 @@ impl Builder {
         self
     }
 
-    /// How connections behave. The default gives a silent node up after 3 s.
+    /// How connections behave. The default gives a silent node up after 3 s, or later on a long path.
     pub fn transport(mut self, transport: TransportConfig) -> Self {
         self.transport = transport;
         self
@@ -442,17 +462,11 @@ impl Builder {
     /// As [`Client::connect`].
     pub fn connect(self) -> Result<Client, Error> {
         self.profile.check(Path::new("profile"))?;
-        let endpoint = Endpoint::client(self.profile.load_credentials()?, self.transport)?;
-        let first = self.preferred.unwrap_or_else(random_index);
+        let endpoint = Endpoint::client_with(self.profile.load_credentials()?, self.transport, self.congestion)?;
         let timeout = self.profile.timeout();
         let dialler = Dialler::new(endpoint, self.in_flight_max);
-        Ok(Client { nodes: Arc::new(Nodes::new(dialler, self.profile.nodes, first)), timeout, seen: None })
+        Ok(Client { nodes: Arc::new(Nodes::new(dialler, self.profile.nodes, self.preferred)), timeout, seen: None })
     }
-}
-
-/// Without a source of randomness clients do not spread; that is no reason to fail.
-fn random_index() -> usize {
-    getrandom::u32().map_or(0, |random| random as usize)
 }
 
 /// The answer to a question that a node may be too old for; `None` of such a one.

@@ -22,11 +22,13 @@ pub enum Error {
         tried: Vec<Tried>,
     },
     /// There was no answer before the deadline. Nothing was written: it was a read, or the write was never sent.
-    #[error("{node} did not answer within {after:?}; is it overloaded? Ask again, or with a longer timeout")]
+    #[error(
+        "{node} did not answer within {after:?}; the node or the network is slow or down. Retry, or raise the timeout"
+    )]
     TimedOut {
         /// The node that was waited for.
         node: NodeAddress,
-        /// The call's whole time.
+        /// The call's timeout.
         after: Duration,
     },
     /// A write was sent and its answer was lost. It is **not known whether it was done**, and it was not sent again.

@@ -28,7 +28,8 @@
 //!
 //! # What is retried, and what never is
 //!
-//! Every call has a deadline ([`Profile::timeout_ms`], [`Client::with_timeout`]), and within it:
+//! By default a call gives up after 15 s without progress, however long its transfer takes. [`Profile::timeout_ms`] and
+//! [`Client::with_timeout`] set a total time instead. Until the deadline:
 //!
 //! - What only reads is asked again at another node when a connection is lost.
 //! - A write is sent again only if it certainly had no effect: it never left this process, or the node refused it
@@ -50,6 +51,7 @@ mod batch;
 mod call;
 mod client;
 mod conflict;
+mod deadline;
 mod document;
 mod error;
 mod link;
@@ -93,4 +95,6 @@ pub use polyarch_protocol::{
     ChainHash, DIGEST_BUCKETS, Digest, Edge, KeysHeld, KeyspaceId, ParseTopologyError, PeerDigest, RecordKey, Resume,
     SnapshotId, Topology, of_all_buckets,
 };
-pub use polyarch_transport::{BindError, ConnectionStats, CredentialsError, Obstacle, TransportConfig};
+pub use polyarch_transport::{
+    BindError, CongestionControl, ConnectionStats, CredentialsError, Obstacle, TransportConfig,
+};

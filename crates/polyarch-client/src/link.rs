@@ -14,18 +14,23 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Response};
 use polyarch_protocol::limits::wire::FRAME_BYTES_MAX;
 use polyarch_transport::{CloseCode, CloseReason, Connection, ConnectionStats, FrameReader, FrameWriter, StreamError};
 use tokio::sync::{Notify, Semaphore, oneshot};
-use tokio::time::{Instant, timeout_at};
+
+use crate::deadline::{Deadline, Sample};
 
 /// What the writer hands over in one flush. What is behind it can still be taken back.
 const FLUSH_BYTES: usize = 256 << 10;
 
 /// A request takes one of the link's permits, and one more for each of these.
 const BYTES_PER_PERMIT: usize = 64 << 10;
+
+/// A full packet carries at least this much of a request.
+const PACKET_PAYLOAD_BYTES_MIN: usize = 1_000;
 
 /// Answers that are read before their callers are woken.
 const ANSWERS_PER_BATCH: usize = 256;
@@ -77,32 +82,36 @@ impl Link {
 
     /// Sends a request and waits for its answer. Numbers the request. Dropping the future takes the request back if it was
     /// not sent.
-    pub(crate) async fn call(&self, request: &mut ClientRequest, deadline: Instant) -> Result<Answer, Unanswered> {
+    pub(crate) async fn call(
+        &self,
+        request: &mut ClientRequest,
+        deadline: &mut Deadline,
+    ) -> Result<Answer, Unanswered> {
         request.id = self.requests.next_id.fetch_add(1, Ordering::Relaxed);
         let frame = request.encode();
         if frame.len() > FRAME_BYTES_MAX {
             return Err(Unanswered::TooLong(frame.len()));
         }
-        let permits = self.requests.permits_for(frame.len());
+        let (id, permits) = (request.id, self.requests.permits_for(frame.len()));
         let permit = match self.requests.permits.try_acquire_many(permits) {
             Ok(permit) => permit,
-            Err(_) => match timeout_at(deadline, self.requests.permits.acquire_many(permits)).await {
-                Ok(Ok(permit)) => permit,
-                Ok(Err(_closed)) => return Err(self.requests.not_sent()),
-                Err(_elapsed) => return Err(Unanswered::TimedOutUnsent),
+            Err(_) => match deadline.wait(self.requests.permits.acquire_many(permits), || self.sample(id)).await {
+                Some(Ok(permit)) => permit,
+                Some(Err(_closed)) => return Err(self.requests.not_sent()),
+                None => return Err(Unanswered::TimedOutUnsent),
             },
         };
         let (caller, answer) = oneshot::channel();
-        self.requests.push(Queued { entry: Entry { id: request.id, permits, caller }, frame })?;
+        self.requests.push(Queued { entry: Entry { id, permits, bytes: frame.len(), caller }, frame })?;
         // Given back with the answer, or when the request is taken back.
         permit.forget();
         let mut waiting = Waiting { requests: &self.requests, id: request.id, is_answered: false };
-        match timeout_at(deadline, answer).await {
-            Ok(answer) => {
+        match deadline.wait(answer, || self.sample(id)).await {
+            Some(answer) => {
                 waiting.is_answered = true;
                 answer.unwrap_or_else(|_| Err(Unanswered::Lost("the client's tasks were ended".into())))
             }
-            Err(_elapsed) => {
+            None => {
                 waiting.is_answered = true;
                 Err(match self.requests.take_back(request.id) {
                     true => Unanswered::TimedOutUnsent,
@@ -110,6 +119,29 @@ impl Link {
                 })
             }
         }
+    }
+
+    /// The link's traffic, for the deadline of the request with this id.
+    fn sample(&self, id: u64) -> Sample {
+        let queues = self.requests.queues();
+        let mut request_frames = 0;
+        for entry in queues.sent.iter().chain(queues.queued.iter().map(|queued| &queued.entry)) {
+            request_frames += 1 + (entry.bytes / PACKET_PAYLOAD_BYTES_MIN) as u64;
+            if entry.id == id {
+                break;
+            }
+        }
+        drop(queues);
+        Sample { frames: self.connection.stream_frames(), request_frames, delay_max: self.connection.delay_max() }
+    }
+
+    pub(crate) fn round_trip(&self) -> Duration {
+        self.connection.round_trip()
+    }
+
+    /// The version of the client protocol that the node speaks on this link.
+    pub(crate) fn version(&self) -> u8 {
+        self.connection.version()
     }
 
     /// Opens a stream of its own on the connection, beside the one of the requests.
@@ -182,6 +214,7 @@ struct Queued {
 struct Entry {
     id: u64,
     permits: u32,
+    bytes: usize,
     caller: oneshot::Sender<Result<Answer, Unanswered>>,
 }
 

@@ -1,7 +1,7 @@
 //! The nodes a client knows, which of them it talks to, and how it comes to another.
 //!
 //! A node that is down is silent, so nodes, and the addresses of one node's name, are dialled in a staggered race
-//! ([`first_success`]).
+//! ([`first_success`]) in the profile's order. A node whose host reports a closed port is skipped immediately.
 //!
 //! A round of dials runs in a task of its own and belongs to nobody: whoever needs a connection waits for it as long as its
 //! deadline allows, so that calls with short deadlines do not begin the same dial again and again.
@@ -12,12 +12,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
-use polyarch_transport::{Alpn, DialError, Endpoint, Expect, Obstacle, first_success};
+use polyarch_transport::{Alpn, DialError, Endpoint, Expect, Obstacle, first_success, nobody_listens};
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::address::NodeAddress;
+use crate::deadline::Deadline;
 use crate::error::{Error, Tried};
 use crate::link::Link;
 
@@ -56,6 +57,8 @@ struct DialFailure {
     obstacle: Obstacle,
     /// To dial again is of no use before somebody has changed certificates or versions.
     is_lasting: bool,
+    /// The node's host reported that its port is closed.
+    is_closed: bool,
 }
 
 /// Rounds of dials over all nodes. Whoever holds the lock drives them.
@@ -87,14 +90,16 @@ impl Nodes {
     }
 
     /// A link to the current node, or to the next that answers, which becomes the current one.
-    pub(crate) async fn link(&self, deadline: Instant) -> Result<(usize, Arc<Link>), Error> {
+    pub(crate) async fn link(&self, deadline: &Deadline) -> Result<(usize, Arc<Link>), Error> {
         if let Some(link) = self.current_link() {
             return Ok(link);
         }
-        match timeout_at(deadline, self.run_rounds()).await {
-            Ok(Some(link)) => Ok(link),
-            Ok(None) | Err(_) => Err(self.unreachable()),
+        let mut linked = timeout_at(deadline.at_if_all_closed(), self.run_rounds()).await;
+        let is_closed = |node: &Node| node.last_failure().is_some_and(|failure| failure.is_closed);
+        if linked.is_err() && !self.nodes.iter().all(is_closed) {
+            linked = timeout_at(deadline.at(), self.run_rounds()).await;
         }
+        linked.ok().flatten().ok_or_else(|| self.unreachable())
     }
 
     /// A link to one node, without making it the current one.
@@ -195,12 +200,16 @@ impl Dialler {
     }
 
     async fn dial(&self, address: &NodeAddress) -> Result<Link, DialFailure> {
-        let connection = self.endpoint.connect_host(address.as_str(), Expect::AnyNode, Alpn::Client).await?;
-        Link::open(connection, self.in_flight_max).await.map_err(|reason| DialFailure {
-            reason: format!("the connection was lost: {reason}"),
-            obstacle: Obstacle::NoAnswer,
-            is_lasting: false,
-        })
+        let failure =
+            |reason, is_closed| DialFailure { reason, obstacle: Obstacle::NoAnswer, is_lasting: false, is_closed };
+        let connection = tokio::select! {
+            connection = self.endpoint.connect_host(address.as_str(), Expect::AnyNode, Alpn::Client) => connection?,
+            () = nobody_listens(address.as_str()) => {
+                return Err(failure("its port is closed; is it running?".to_owned(), true));
+            }
+        };
+        let opened = Link::open(connection, self.in_flight_max).await;
+        opened.map_err(|reason| failure(format!("the connection was lost: {reason}"), false))
     }
 }
 
@@ -244,7 +253,7 @@ impl Node {
 
 impl From<DialError> for DialFailure {
     fn from(error: DialError) -> Self {
-        Self { reason: error.to_string(), obstacle: error.obstacle(), is_lasting: error.is_lasting() }
+        Self { reason: error.to_string(), obstacle: error.obstacle(), is_lasting: error.is_lasting(), is_closed: false }
     }
 }
 

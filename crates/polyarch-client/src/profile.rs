@@ -9,12 +9,13 @@ use polyarch_transport::{Credentials, CredentialsError};
 use serde::Deserialize;
 
 use crate::address::{AddressError, NodeAddress};
+use crate::deadline::Timeout;
 
 /// The environment variable that holds the path of a profile.
 pub const PROFILE_ENV: &str = "POLYARCH_PROFILE";
 
 /// Names of the keys of a profile file, for the nearest to a misspelt one.
-const KEYS: [&str; 5] = ["nodes", "ca", "cert", "key", "timeout_ms"];
+const KEYS: [&str; 6] = ["nodes", "ca", "cert", "key", "timeout_ms", "spread"];
 
 /// A profile file is a few lines; more bytes than this are another file.
 const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -34,11 +35,12 @@ const TIMEOUT_MS_MAX: u64 = 3_600_000;
 /// ca = "ca.pem"
 /// cert = "client-ada.pem"
 /// key = "client-ada.key"
-/// timeout_ms = 5000
 /// ```
+///
+/// With `spread = true` in the file, each load rotates [`nodes`](Self::nodes) to start at a random one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Profile {
-    /// The nodes to talk to, 1 to 64. One is used at a time.
+    /// The nodes to talk to, 1 to 64. The first that answers is used, so list the nearest first.
     pub nodes: Vec<NodeAddress>,
     /// The certificate of the cluster's authority, a PEM file.
     pub ca: PathBuf,
@@ -46,7 +48,8 @@ pub struct Profile {
     pub cert: PathBuf,
     /// The certificate's private key, a PEM file that only its owner can read.
     pub key: PathBuf,
-    /// How long a call may take in all, retries included. Milliseconds, 1 to 3,600,000, default 5,000.
+    /// How long a call may take in all, retries included. Milliseconds, 1 to 3,600,000. For scans and other paged
+    /// reads it is the time without progress. Default: [`Profile::TIMEOUT_MS_DEFAULT`].
     pub timeout_ms: u64,
 }
 
@@ -60,13 +63,19 @@ struct ProfileFile {
     key: PathBuf,
     #[serde(default = "default_timeout_ms")]
     timeout_ms: u64,
+    #[serde(default)]
+    spread: bool,
 }
 
 const fn default_timeout_ms() -> u64 {
-    5_000
+    Profile::TIMEOUT_MS_DEFAULT
 }
 
 impl Profile {
+    /// The value of [`timeout_ms`](Self::timeout_ms) when none was set. A call then has no total limit, and gives up
+    /// after 15 s without progress. The extra millisecond distinguishes the default from an explicit 15 s.
+    pub const TIMEOUT_MS_DEFAULT: u64 = 15_001;
+
     /// A profile with the default timeout. Paths are meant from the working directory.
     pub fn new(
         nodes: impl IntoIterator<Item = NodeAddress>,
@@ -124,7 +133,7 @@ impl Profile {
         let file: ProfileFile = toml::from_str(text).map_err(syntax)?;
         let directory = path.parent().unwrap_or(Path::new(""));
         let nodes: Result<_, _> = file.nodes.iter().map(|node| node.parse()).collect();
-        let profile = Self {
+        let mut profile = Self {
             nodes: nodes.map_err(|cause| ProfileError::Address { path: path.to_owned(), cause })?,
             ca: directory.join(file.ca),
             cert: directory.join(file.cert),
@@ -132,6 +141,10 @@ impl Profile {
             timeout_ms: file.timeout_ms,
         };
         profile.check(path)?;
+        if file.spread {
+            let first = random_index() % profile.nodes.len();
+            profile.nodes.rotate_left(first);
+        }
         Ok(profile)
     }
 
@@ -143,8 +156,9 @@ impl Profile {
         for (name, path) in [("ca", &self.ca), ("cert", &self.cert), ("key", &self.key)] {
             table.insert(name.to_owned(), path.to_string_lossy().into_owned().into());
         }
-        let timeout_ms = i64::try_from(self.timeout_ms).unwrap_or(i64::MAX);
-        table.insert("timeout_ms".to_owned(), timeout_ms.into());
+        if self.timeout() != Timeout::Default {
+            table.insert("timeout_ms".to_owned(), i64::try_from(self.timeout_ms).unwrap_or(i64::MAX).into());
+        }
         table.to_string()
     }
 
@@ -155,8 +169,11 @@ impl Profile {
         self
     }
 
-    pub(crate) fn timeout(&self) -> Duration {
-        Duration::from_millis(self.timeout_ms)
+    pub(crate) fn timeout(&self) -> Timeout {
+        match self.timeout_ms {
+            Self::TIMEOUT_MS_DEFAULT => Timeout::Default,
+            timeout_ms => Timeout::Total(Duration::from_millis(timeout_ms)),
+        }
     }
 
     pub(crate) fn load_credentials(&self) -> Result<Credentials, CredentialsError> {
@@ -261,6 +278,11 @@ impl ProfileError {
     }
 }
 
+/// Without a source of randomness clients do not spread; that is no reason to fail.
+pub(crate) fn random_index() -> usize {
+    getrandom::u32().map_or(0, |random| random as usize)
+}
+
 fn read_bounded(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
@@ -294,8 +316,24 @@ mod tests {
         assert_eq!(profile.ca, Path::new("/etc/polyarch/ca.pem"));
         assert_eq!(profile.cert, Path::new("/c.pem"));
         assert_eq!(profile.key, Path::new("/etc/polyarch/k/c.key"));
-        assert_eq!(profile.timeout_ms, 5_000);
+        assert_eq!(profile.timeout(), Timeout::Default);
         assert_eq!(profile.nodes[1].as_str(), "node-2.example:7401");
+    }
+
+    #[test]
+    fn a_timeout_in_the_file_is_a_total_and_the_default_is_not_written() {
+        let explicit = parse(&format!("{TEXT}timeout_ms = 15000")).unwrap();
+        assert_eq!(explicit.timeout(), Timeout::Total(Timeout::Default.duration()));
+        assert!(!parse(TEXT).unwrap().to_toml().contains("timeout_ms"));
+    }
+
+    #[test]
+    fn nodes_keep_their_order_unless_the_file_spreads_the_load() {
+        let firsts = |extra: &str| -> std::collections::BTreeSet<_> {
+            (0..64).map(|_| parse(&format!("{TEXT}{extra}")).unwrap().nodes[0].to_string()).collect()
+        };
+        assert_eq!(firsts(""), ["127.0.0.1:7401".to_owned()].into());
+        assert_eq!(firsts("spread = true").len(), 2);
     }
 
     #[test]

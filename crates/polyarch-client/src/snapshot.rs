@@ -3,18 +3,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::limits::wire::FRAME_BYTES_MAX;
-use polyarch_protocol::{Resume, SnapshotPart, SnapshotRequest};
+use polyarch_protocol::{SnapshotFetch, SnapshotPart, SnapshotRequest, decompress_part};
 use polyarch_transport::{CloseReason, FrameReader, StreamError};
-use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::address::NodeAddress;
 use crate::client::Client;
+use crate::deadline::Deadline;
 use crate::error::Error;
 use crate::link::Link;
 use crate::nodes::Nodes;
 
-/// How long a node may be silent in the middle of a snapshot.
+/// The first client protocol that has [`SnapshotFetch`].
+const FETCH_SINCE_VERSION: u8 = 2;
+/// How long a node may send no byte in the middle of a snapshot, on a LAN.
 const SILENT_MAX: Duration = Duration::from_secs(30);
 
 /// A snapshot of one node on its way in, from [`Client::snapshot_of`]. Dropped before its end, it tells the node to stop
@@ -35,22 +38,22 @@ pub struct SnapshotStream {
 
 impl SnapshotStream {
     /// Asks the client's only node, and waits for the first frame.
-    pub(crate) async fn open(client: &Client, resume: Option<Resume>) -> Result<Self, Error> {
-        let deadline = Instant::now() + client.timeout;
-        let (index, link) = client.nodes.link(deadline).await?;
+    pub(crate) async fn open(client: &Client, fetch: SnapshotFetch) -> Result<Self, Error> {
+        let (index, link) = client.nodes.link(&Deadline::start(client.timeout)).await?;
         let node = client.nodes.address(index).clone();
-        let opening = timeout_at(deadline, ask(&link, &SnapshotRequest { resume })).await;
+        let after = client.timeout.duration();
+        let opening = ask(&link, fetch, after).await;
         let (first, reader) = match opening {
-            Ok(Ok(answered)) => answered,
-            Ok(Err(error)) => return Err(unanswered(node, &error)),
-            Err(_) => return Err(Error::TimedOut { node, after: client.timeout }),
+            Ok(answered) => answered,
+            Err(StreamError::Stalled { .. }) => return Err(Error::TimedOut { node, after }),
+            Err(error) => return Err(unanswered(node, &error)),
         };
         let Some(first) = first else {
             return Err(Error::SnapshotBrokeOff { node, cause: "it said nothing".to_owned() });
         };
-        match SnapshotPart::decode(&first) {
-            Ok(SnapshotPart::GivenUp(reason)) => Err(Error::SnapshotGivenUp { node, reason }),
-            Ok(_) => {
+        match decode(first) {
+            Ok((SnapshotPart::GivenUp(reason), _)) => Err(Error::SnapshotGivenUp { node, reason }),
+            Ok((_, first)) => {
                 let (_link, _nodes) = (link, Arc::clone(&client.nodes));
                 Ok(Self { node, first: Some(first), reader, is_over: false, _link, _nodes })
             }
@@ -72,20 +75,19 @@ impl SnapshotStream {
         if let Some(first) = self.first.take() {
             return Ok(Some(first));
         }
-        let frame = match timeout(SILENT_MAX, self.reader.next(FRAME_BYTES_MAX)).await {
-            Ok(Ok(Some(frame))) => frame,
-            Ok(Ok(None)) if self.is_over => return Ok(None),
-            Ok(Ok(None)) => return Err(self.broke_off("it ended before its end".to_owned())),
-            Ok(Err(error)) => return Err(self.broke_off(error.to_string())),
-            Err(_) => return Err(self.broke_off(format!("nothing came for {SILENT_MAX:?}"))),
+        let stall_max = SILENT_MAX + self.reader.connection().delay_max();
+        let frame = match self.reader.next_unless_stalled(FRAME_BYTES_MAX, stall_max).await {
+            Ok(Some(frame)) => frame,
+            Ok(None) if self.is_over => return Ok(None),
+            Ok(None) => return Err(self.broke_off("it ended before its end".to_owned())),
+            Err(error) => return Err(self.broke_off(error.to_string())),
         };
-        match SnapshotPart::decode(&frame) {
-            Ok(SnapshotPart::GivenUp(reason)) => Err(Error::SnapshotGivenUp { node: self.node.clone(), reason }),
-            Ok(SnapshotPart::End(_)) => {
-                self.is_over = true;
+        match decode(frame) {
+            Ok((SnapshotPart::GivenUp(reason), _)) => Err(Error::SnapshotGivenUp { node: self.node.clone(), reason }),
+            Ok((part, frame)) => {
+                self.is_over |= matches!(part, SnapshotPart::End(_));
                 Ok(Some(frame))
             }
-            Ok(_) => Ok(Some(frame)),
             Err(error) => Err(Error::Protocol { node: self.node.clone(), cause: format!("it sent a {error}") }),
         }
     }
@@ -104,11 +106,25 @@ impl fmt::Debug for SnapshotStream {
     }
 }
 
-async fn ask(link: &Link, request: &SnapshotRequest) -> Result<(Option<Bytes>, FrameReader), StreamError> {
+/// A part, and its frame without compression.
+fn decode(frame: Bytes) -> Result<(SnapshotPart, Bytes), CodecError> {
+    let frame = decompress_part(frame)?;
+    Ok((SnapshotPart::decode(&frame)?, frame))
+}
+
+async fn ask(
+    link: &Link,
+    fetch: SnapshotFetch,
+    timeout: Duration,
+) -> Result<(Option<Bytes>, FrameReader), StreamError> {
     let (mut writer, mut reader) = link.open_stream().await.map_err(StreamError::ConnectionLost)?;
-    writer.queue(&request.encode());
-    writer.flush().await?;
-    let first = reader.next(FRAME_BYTES_MAX).await?;
+    let stall_max = timeout + reader.connection().delay_max();
+    writer.queue(&match link.version() >= FETCH_SINCE_VERSION {
+        true => fetch.encode(),
+        false => SnapshotRequest { resume: fetch.resume }.encode(),
+    });
+    writer.flush_unless_stalled(stall_max).await?;
+    let first = reader.next_unless_stalled(FRAME_BYTES_MAX, stall_max).await?;
     Ok((first, reader))
 }
 

@@ -88,7 +88,7 @@ impl Import {
         let (input, bytes) = place.open()?;
         connection.run(async |connection| {
             let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
-            let target = Target::find(&connection.client, self.keyspace, self.replace).await?;
+            let target = Target::find(&connection.bulk_client(), self.keyspace, self.replace).await?;
             let mut importing = Importing::new(target, progress_bar(bytes));
             let mut lines = read_ahead(Lines::of(input));
             let ended = tokio::select! {

@@ -1,0 +1,155 @@
+//! When a call gives up: after a total time, or after a time without progress.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use polyarch_transport::StreamFrames;
+use tokio::time::{Instant, timeout_at};
+
+use crate::profile::Profile;
+
+/// The default timeout where waiting longer would not help: for nodes whose ports are closed, and for a node that is
+/// behind a session.
+pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest time between two checks for progress. A call that is answered sooner is never checked.
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+/// A client's limit for each call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Timeout {
+    /// None was set: [`Profile::TIMEOUT_MS_DEFAULT`] without progress.
+    Default,
+    /// This long without progress.
+    Idle(Duration),
+    /// This long in total, retries included.
+    Total(Duration),
+}
+
+impl Timeout {
+    pub(crate) fn duration(self) -> Duration {
+        match self {
+            // Without the millisecond that marks the default.
+            Self::Default => Duration::from_secs(Profile::TIMEOUT_MS_DEFAULT / 1_000),
+            Self::Idle(duration) | Self::Total(duration) => duration,
+        }
+    }
+
+    /// The limit for a call whose size the caller does not choose, such as a page of a scan.
+    pub(crate) fn for_bulk(self) -> Self {
+        match self {
+            Self::Total(duration) => Self::Idle(duration),
+            other => other,
+        }
+    }
+}
+
+/// The state of a link, as seen by one waiting call.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sample {
+    pub(crate) frames: StreamFrames,
+    /// An upper estimate of the frames that carry this request and the unanswered ones before it.
+    pub(crate) request_frames: u64,
+    /// The delay that the path may add.
+    pub(crate) delay_max: Duration,
+}
+
+/// The deadline of one call.
+#[derive(Debug)]
+pub(crate) struct Deadline {
+    pub(crate) timeout: Timeout,
+    /// The start of the call, or its last progress.
+    since: Instant,
+    delay_max: Duration,
+}
+
+impl Deadline {
+    pub(crate) fn start(timeout: Timeout) -> Self {
+        Self { timeout, since: Instant::now(), delay_max: Duration::ZERO }
+    }
+
+    /// When the call gives up unless it makes progress.
+    pub(crate) fn at(&self) -> Instant {
+        self.since + self.timeout.duration() + self.delay_max
+    }
+
+    /// When the call gives up if no node's port is open.
+    pub(crate) fn at_if_all_closed(&self) -> Instant {
+        match self.timeout {
+            Timeout::Default => self.since + SHORT_TIMEOUT,
+            Timeout::Idle(_) | Timeout::Total(_) => self.at(),
+        }
+    }
+
+    /// Waits for `future`, and extends the deadline while the samples show progress. `None` when it has passed.
+    pub(crate) async fn wait<T>(&mut self, future: impl Future<Output = T>, sample: impl Fn() -> Sample) -> Option<T> {
+        if matches!(self.timeout, Timeout::Total(_)) {
+            return timeout_at(self.at(), future).await.ok();
+        }
+        let interval = CHECK_INTERVAL_MAX.min(self.timeout.duration() / 4);
+        let (mut future, mut meter) = (pin!(future), None::<ProgressMeter>);
+        loop {
+            if let Ok(output) = timeout_at(self.at().min(Instant::now() + interval), &mut future).await {
+                return Some(output);
+            }
+            let sample = sample();
+            self.delay_max = sample.delay_max;
+            if meter.get_or_insert_with(|| ProgressMeter::new(sample)).advance(sample) {
+                self.since = Instant::now();
+            }
+            if Instant::now() >= self.at() {
+                return None;
+            }
+        }
+    }
+}
+
+/// Decides whether traffic on a link is progress for one call.
+///
+/// Responses arrive in order, so any received data is. Sent data counts only as far as it can belong to this request
+/// or an earlier one: otherwise later calls would keep this one waiting for a node that answers nothing.
+#[derive(Debug)]
+struct ProgressMeter {
+    last: StreamFrames,
+    sent_max: u64,
+}
+
+impl ProgressMeter {
+    fn new(sample: Sample) -> Self {
+        Self { last: sample.frames, sent_max: sample.frames.sent + sample.request_frames }
+    }
+
+    fn advance(&mut self, sample: Sample) -> bool {
+        if sample.frames.received > self.last.received {
+            *self = Self::new(sample);
+            return true;
+        }
+        // The count of sent frames drops when losses are detected, and only a new high is progress.
+        let has_sent = sample.frames.sent > self.last.sent && self.last.sent < self.sent_max;
+        self.last.sent = self.last.sent.max(sample.frames.sent);
+        has_sent
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample(sent: u64, received: u64, request_frames: u64) -> Sample {
+        Sample { frames: StreamFrames { sent, received }, request_frames, delay_max: Duration::ZERO }
+    }
+
+    #[test]
+    fn received_data_and_the_upload_of_the_request_are_progress() {
+        let mut meter = ProgressMeter::new(sample(10, 5, 100));
+        let samples = [(10, 5), (60, 5), (55, 5), (60, 5), (105, 5), (105, 6), (105, 6)];
+        let progress = samples.map(|(sent, received)| meter.advance(sample(sent, received, 100)));
+        assert_eq!(progress, [false, true, false, false, true, true, false]);
+    }
+
+    #[test]
+    fn later_requests_are_no_progress_for_a_call_that_gets_no_response() {
+        let mut meter = ProgressMeter::new(sample(10, 5, 1));
+        let progress = [11, 12, 500].map(|sent| meter.advance(sample(sent, 5, 1)));
+        assert_eq!(progress, [true, false, false]);
+    }
+}
