@@ -21,7 +21,8 @@ use polyarch_store::state::ScanRange;
 
 use crate::Reader;
 use crate::node::now;
-use crate::service::{RECORD_BYTES_MAX, Service};
+use crate::reads::RECORD_BYTES_MAX;
+use crate::service::Service;
 
 /// Entries that are read at once at most, and about how many bytes of them.
 const PAGE_RECORDS: usize = 1_024;

@@ -2,7 +2,8 @@
 //!
 //! - `driver`: the one thread that owns the replica and the log; group commit happens here.
 //! - `links`: one task set for each link to another member.
-//! - `service`: one task for each stream of a client; reads are answered there, beside the driver.
+//! - `service`: one task for each stream of a client.
+//! - `reads`: responses to client reads, which do not go through the driver.
 //! - `snapshots`: both sides of a snapshot: the donor's walk, and what comes in.
 //! - `view`: what those tasks may see: what is durable.
 //! - `metrics`: what Prometheus scrapes, and whether the node lives and takes writes.
@@ -32,6 +33,7 @@ mod links;
 mod merging;
 mod metrics;
 mod node;
+mod reads;
 mod repairing;
 mod requests;
 mod restoring;

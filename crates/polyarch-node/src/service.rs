@@ -3,25 +3,17 @@
 //! Each stream of a client is one pipeline. Answers go out in the order of the requests, and a
 //! read waits for the writes before it on its stream, and for no other.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use polyarch_crdt::{AppliedSet, Field, Record, SessionToken};
-use polyarch_protocol::catalog::{Catalog, FieldRules, KeyspaceKind};
-use polyarch_protocol::client::{
-    ClientRequest, ClientResponse, FieldRulesView, KeyspaceView, Refusal, Request, Response, ScanRequest,
-};
+use polyarch_crdt::{AppliedSet, SessionToken};
+use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response};
 use polyarch_protocol::conflict::{ConflictQuery, ConflictValueQuery};
-use polyarch_protocol::edit::Explanation;
-use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{
-    Input, KeyspaceId, RecordKey, RequestTag, SnapshotRequest, elements_prefix, sets_prefix, split_element,
-};
-use polyarch_store::state::ScanRange;
+use polyarch_protocol::{Input, RequestTag, SnapshotRequest};
 use polyarch_transport::{CloseCode, Connection, FrameWriter};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
@@ -29,31 +21,20 @@ use tracing::warn;
 
 use crate::answers::Answer;
 use crate::authorize::Verb;
-use crate::buckets;
 use crate::config::Roles;
 use crate::driver::{ToDriver, ToDriverSender};
 use crate::merging::Merging;
 use crate::metrics::Latencies;
 use crate::requests::{Client, Clients, RequestReader, Room, hand_over};
-use crate::show::{self, Shower, VIEW_BYTES};
 use crate::snapshots::{Donor, give_up};
-use crate::view::{Published, View};
+use crate::view::View;
 
-/// Records of one page of a scan at most.
-const PAGE_RECORDS_MAX: usize = 1_000;
-/// Bytes of keys and values after which a page ends.
-const PAGE_BYTES: usize = 1 << 20;
 /// Bytes of answers that are queued before they are sent.
 const FLUSH_BYTES: usize = 256 << 10;
-/// Bytes of siblings that fit a frame, with room for their context.
-pub(crate) const RECORD_BYTES_MAX: usize = wire::FRAME_BYTES_MAX - (512 << 10);
 /// How long the last answers may take to be delivered when the node stops.
 const LAST_ANSWERS_MAX: Duration = Duration::from_secs(1);
 /// The longest a request may ask the node to wait for a token.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-
-/// Elements of a set that one answer holds at most.
-const ELEMENTS_MAX: usize = 250_000;
 
 /// What all client streams share.
 pub(crate) struct Service {
@@ -533,187 +514,6 @@ impl Stream {
             self.writer.queue(&response.encode());
         }
     }
-}
-
-impl Service {
-    fn read(&self, request: ClientRequest) -> ClientResponse {
-        let result = match request.request {
-            Request::Get { keyspace, key } => self.get(&keyspace, &key),
-            Request::Explain { keyspace, key } => self.explain(&keyspace, &key),
-            Request::GetFieldRules { keyspace } => self.field_rules(&keyspace),
-            Request::Scan(scan) => self.scan(&scan),
-            Request::ScanBuckets(scan) => buckets::page(&self.view, &scan).map(Response::Buckets),
-            Request::ListKeyspaces => Ok(Response::Keyspaces(keyspaces(&self.view.published().catalog))),
-            _ => Err(Refusal::Malformed("not a read".to_owned())),
-        };
-        ClientResponse { id: request.id, result }
-    }
-
-    fn get(&self, keyspace: &str, key: &[u8]) -> Result<Response, Refusal> {
-        let found = self.resolve(keyspace)?;
-        if found.kind == KeyspaceKind::Set {
-            return self.get_set(found.keyspace, key);
-        }
-        let record_key = RecordKey::new(found.keyspace, key);
-        let record = self.view.records.get(&record_key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
-        // After the record, so that the token includes it, and the rules are those that the token speaks of.
-        let Published { token, catalog, .. } = self.view.published();
-        check_fits(bytes_of(&record))?;
-        if record.fields().iter().any(Field::is_in_conflict) {
-            self.contested_reads.fetch_add(1, Ordering::Relaxed);
-        }
-        let found = Found { catalog, ..found };
-        Ok(Response::Record { record: self.shower(&found).record(&record_key, &record), token })
-    }
-
-    /// All elements of a set, as far as they fit an answer.
-    fn get_set(&self, keyspace: KeyspaceId, key: &[u8]) -> Result<Response, Refusal> {
-        let range = ScanRange::prefix(keyspace, &elements_prefix(key));
-        let elements = self.view.records.scan(&range, ELEMENTS_MAX + 1);
-        let elements = elements.map_err(|error| Refusal::Unreadable(error.to_string()))?;
-        let token = self.view.published().token;
-        let bytes = elements.iter().map(|(key, _)| VIEW_BYTES + key.key().len()).sum();
-        if elements.len() > ELEMENTS_MAX || check_fits(bytes).is_err() {
-            return Err(Refusal::Document(
-                "the set is too large for one answer; read it page by page: `scan`".to_owned(),
-            ));
-        }
-        let record = show::set(elements.iter().filter_map(element_of));
-        Ok(Response::Record { record, token })
-    }
-
-    fn explain(&self, keyspace: &str, key: &[u8]) -> Result<Response, Refusal> {
-        let found = self.resolve(keyspace)?;
-        if found.kind == KeyspaceKind::Set {
-            let Response::Record { record, token } = self.get_set(found.keyspace, key)? else {
-                return Err(Refusal::Unreadable("it is no set".to_owned()));
-            };
-            let fields = show::explained_set(record);
-            return Ok(Response::Explained(Box::new(Explanation { kind: found.kind, fields, token })));
-        }
-        let record_key = RecordKey::new(found.keyspace, key);
-        let record = self.view.records.get(&record_key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
-        let Published { token, catalog, .. } = self.view.published();
-        // Each value may be there twice: as a sibling, and as what is shown.
-        check_fits(2 * bytes_of(&record))?;
-        let found = Found { catalog, ..found };
-        let fields = self.shower(&found).explained(&record);
-        Ok(Response::Explained(Box::new(Explanation { kind: found.kind, fields, token })))
-    }
-
-    fn field_rules(&self, keyspace: &str) -> Result<Response, Refusal> {
-        let Found { keyspace, catalog, .. } = self.resolve(keyspace)?;
-        let rules = FieldRules { rules: catalog.field_rules(keyspace).to_vec() };
-        let names: BTreeSet<&str> = rules.rules.iter().map(|rule| rule.rule.as_str()).collect();
-        let disagreements = names.iter().map(|name| ((*name).to_owned(), catalog.members_without(name)));
-        let disagreements = disagreements.filter(|(_, members)| !members.is_empty()).collect();
-        let (known, merged) = (self.merging.known(), self.merging.merged());
-        let version = catalog.field_rules_version(keyspace);
-        let view = FieldRulesView { version, hash: rules.hash(), rules, disagreements, known, merged };
-        Ok(Response::FieldRules(Box::new(view)))
-    }
-
-    fn scan(&self, scan: &ScanRequest) -> Result<Response, Refusal> {
-        let found = self.resolve(&scan.keyspace)?;
-        let limit = (scan.limit as usize).clamp(1, PAGE_RECORDS_MAX);
-        let is_set = found.kind == KeyspaceKind::Set;
-        let range = match is_set {
-            true => ScanRange::prefix(found.keyspace, &sets_prefix(&scan.prefix)),
-            false => ScanRange::prefix(found.keyspace, &scan.prefix),
-        };
-        let range = match &scan.after {
-            // Behind a set's key means behind its elements; a page ends at one of them.
-            Some(after) if is_set && split_element(after).is_none() => {
-                range.after(RecordKey::new(found.keyspace, &[&sets_prefix(after)[..], &[0, 2]].concat()))
-            }
-            Some(after) => range.after(RecordKey::new(found.keyspace, after)),
-            None => range,
-        };
-        let records = self.view.records.scan(&range, limit).map_err(|error| Refusal::Unreadable(error.to_string()))?;
-        let token = self.view.published().token;
-        let shower = self.shower(&found);
-        let (mut page, mut bytes, mut last) = (Vec::new(), 0, None);
-        let found_all = records.len() < limit;
-        let mut cut_short = false;
-        for (record_key, record) in records {
-            let len = bytes_of(&record);
-            if bytes + len > PAGE_BYTES && !page.is_empty() {
-                cut_short = true;
-                break;
-            }
-            check_fits(len).map_err(|_| too_long(&record_key, len))?;
-            last = Some(record_key.key_bytes());
-            // Of a set each element is an entry under the set's key.
-            let (key, shown) = match split_element(record_key.key()).filter(|_| is_set) {
-                Some((set, element)) => (set.into(), show::set([(element, &*record)])),
-                None => (record_key.key_bytes(), shower.record(&record_key, &record)),
-            };
-            if !shown.siblings.is_empty() {
-                bytes += record_key.key().len() + len;
-                page.push((key, shown));
-            }
-        }
-        let next = if found_all && !cut_short { None } else { last };
-        Ok(Response::Page { records: page, next, token })
-    }
-
-    pub(crate) fn resolve(&self, name: &str) -> Result<Found, Refusal> {
-        let catalog = self.view.published().catalog;
-        let found = catalog.keyspace(name).map(|(id, definition)| (id, definition.kind));
-        let (keyspace, kind) = found.ok_or_else(|| Refusal::UnknownKeyspace(name.to_owned()))?;
-        Ok(Found { keyspace, kind, catalog })
-    }
-
-    fn shower<'a>(&'a self, found: &'a Found) -> Shower<'a> {
-        let Found { keyspace, kind, catalog } = found;
-        Shower { catalog, merging: &self.merging, cluster_id: self.cluster_id, keyspace: *keyspace, kind: *kind }
-    }
-}
-
-/// A keyspace that a request names.
-pub(crate) struct Found {
-    pub(crate) keyspace: KeyspaceId,
-    kind: KeyspaceKind,
-    catalog: Arc<Catalog>,
-}
-
-/// An element of a set, of the record that it is.
-fn element_of((key, record): &(RecordKey, Arc<Record>)) -> Option<(&[u8], &Record)> {
-    split_element(key.key()).map(|(_, element)| (element, &**record))
-}
-
-/// Bytes of a record's values, and of what an answer says of its fields: their names in the document and twice in the
-/// context, with a hash and dots.
-fn bytes_of(record: &Record) -> usize {
-    let field = |field: &polyarch_crdt::Field| {
-        let values: usize = field.siblings().iter().map(|sibling| sibling.value.len()).sum();
-        let name = field.path().as_str().len();
-        values + if name == 0 { 0 } else { 3 * (name + VIEW_BYTES) + field.siblings().len() * VIEW_BYTES }
-    };
-    record.fields().iter().map(field).sum()
-}
-
-fn check_fits(len: usize) -> Result<(), Refusal> {
-    match len > RECORD_BYTES_MAX {
-        true => Err(Refusal::RecordTooLong { len: len as u64, max: RECORD_BYTES_MAX as u64 }),
-        false => Ok(()),
-    }
-}
-
-/// Of one that stands in the way of a scan: its key, to do something about it.
-fn too_long(record_key: &RecordKey, len: usize) -> Refusal {
-    let (key, len, max) = (record_key.key_bytes(), len as u64, RECORD_BYTES_MAX as u64);
-    Refusal::RecordOfScanTooLong { key, len, max }
-}
-
-fn keyspaces(catalog: &Catalog) -> Vec<KeyspaceView> {
-    let view = |(id, definition, by_name): (_, &polyarch_protocol::catalog::KeyspaceDefinition, _)| KeyspaceView {
-        id,
-        name: definition.name.clone(),
-        kind: definition.kind,
-        by_name,
-    };
-    catalog.keyspaces().map(view).collect()
 }
 
 /// The write sets that `wanted` has and `applied` has not, in words; a few of them.
