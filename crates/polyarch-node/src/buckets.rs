@@ -9,13 +9,13 @@ use bytes::{BufMut, Bytes, BytesMut};
 use polyarch_protocol::client::{BucketPage, BucketScan, RecordOutline, Refusal};
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::{BucketKeys, BucketReader, BucketsWanted, DIGEST_BUCKETS, Digest, RecordKey};
-use polyarch_store::state::{ScanRange, StateError};
+use polyarch_store::state::{ScanBudget, ScanRange, StateError};
 use tracing::warn;
 
 use crate::view::View;
 
-/// Records that are read at a time.
-const PAGE_RECORDS: usize = 1_024;
+/// Bytes of records that are read for one page for a client. The page has no values, so it is usually much smaller.
+const EXAMINED_BYTES: usize = 4 << 20;
 /// Bytes after which a page for a client ends.
 const PAGE_BYTES: usize = 1 << 20;
 /// About what a sibling takes in a page, with its field.
@@ -30,11 +30,11 @@ pub(crate) fn keys_of(view: &View, wanted: BucketsWanted, stop: &AtomicBool) -> 
     let mut range = ScanRange::everything();
     while !stop.load(Ordering::Relaxed) {
         // Records are published together with their applied-set: equal before and after, they were of it.
-        let page = is_of(view, &reader).then(|| view.records.scan(&range, PAGE_RECORDS))?;
+        let page = is_of(view, &reader).then(|| view.records.scan(&range, ScanBudget::PAGE))?;
         let page = page.inspect_err(|error| warn!(%error, "records cannot be compared with a member's")).ok()?;
-        let has_room = page.iter().all(|(key, record)| reader.take(key, record));
-        match page.into_iter().last() {
-            Some((last, _)) if has_room => range = range.after(last),
+        let has_room = page.records.iter().all(|(key, record)| reader.take(key, record));
+        match page.records.last() {
+            Some((last, _)) if has_room && page.is_full() => range = range.after(last.clone()),
             _ => return is_of(view, &reader).then(|| reader.finish()),
         }
     }
@@ -51,14 +51,14 @@ fn is_of(view: &View, reader: &BucketReader) -> bool {
 /// When a record cannot be read, or is too long for an answer.
 pub(crate) fn page(view: &View, scan: &BucketScan) -> Result<BucketPage, Refusal> {
     let limit = (scan.limit as usize).clamp(1, wire::OUTLINES_MAX);
-    let found = view.records.scan(&range_of(scan)?, limit);
+    let found = view.records.scan(&range_of(scan)?, ScanBudget::new(limit, EXAMINED_BYTES));
     let found = found.map_err(|error: StateError| Refusal::Unreadable(error.to_string()))?;
     // After the records, so that the token includes them.
     let token = view.published().token;
-    let is_last = found.len() < limit;
+    let is_last = !found.is_full();
     let wanted = Wanted::of(&scan.buckets);
     let (mut page, mut bytes) = (BucketPage { token, ..BucketPage::default() }, 0);
-    for (key, record) in found {
+    for (key, record) in found.records {
         if bytes >= PAGE_BYTES {
             page.next = Some(Bytes::copy_from_slice(key.as_bytes()));
             return Ok(page);

@@ -6,6 +6,7 @@
 use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use polyarch_protocol::conflict::{
     ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValue, ConflictValueQuery, ConflictView, Settler,
 };
 use polyarch_protocol::{Change, KeyspaceId, LedgerScope, LogSource, RecordKey, Review, Settled, WriteSet};
-use polyarch_store::state::ScanRange;
+use polyarch_store::state::{ScanBudget, ScanRange, paged};
 
 use crate::Reader;
 use crate::node::now;
@@ -27,6 +28,8 @@ use crate::service::Service;
 /// Entries that are read at once at most, and about how many bytes of them.
 const PAGE_RECORDS: usize = 1_024;
 const PAGE_BYTES: usize = 1 << 20;
+/// Entries of the first page. Many lookups need only the newest few.
+const FIRST_PAGE_RECORDS: usize = 16;
 /// Conflicts of one answer at most, and the bytes of their values after which it ends.
 const CONFLICTS_MAX: usize = 10_000;
 const ANSWER_BYTES: usize = 4 << 20;
@@ -105,9 +108,9 @@ impl Service {
     /// and one under its own GTID does. `None` when none of so many names it.
     fn value_in_ledger(&self, place: &Place, dot: Dot, entries_max: usize) -> Result<Option<ConflictValue>, Refusal> {
         let range = ScanRange::prefix(KeyspaceId::SETTLED, &LedgerScope::Key(place.key.clone()).settled_prefix());
-        let (mut entries, mut found) = (Entries::of(&self.view.records, range), None);
-        for _ in 0..entries_max {
-            let Some((_, entry)) = entries.next()? else { break };
+        let mut found = None;
+        for entry in entries(&self.view.records, range).take(entries_max) {
+            let (_, entry) = entry?;
             let named = entry.siblings(&place.field).iter().find(|sibling| sibling.dot == dot);
             found = named.map(value).or(found);
             if named.is_some_and(Settled::knows) {
@@ -274,8 +277,8 @@ impl Telling<'_> {
             if let Some(after) = after.as_ref().filter(|after| after.keyspace() >= part) {
                 range = range.after(after.clone());
             }
-            let mut entries = Entries::of(&self.service.view.records, range);
-            while let Some((key, entry)) = entries.next()? {
+            for entry in entries(&self.service.view.records, range) {
+                let (key, entry) = entry?;
                 if self.is_at_end() {
                     return Ok(last.map(|last| Bytes::copy_from_slice(last.as_bytes())));
                 }
@@ -408,35 +411,12 @@ fn value(sibling: &Sibling) -> ConflictValue {
 }
 
 /// Entries of the ledger in order, read a page at a time.
-struct Entries<'a> {
-    records: &'a Reader,
-    range: ScanRange,
-    page: std::vec::IntoIter<(RecordKey, Arc<Record>)>,
-    /// As many as make a page, should the next be like the last.
-    page_records: usize,
-}
-
-impl<'a> Entries<'a> {
-    fn of(records: &'a Reader, range: ScanRange) -> Self {
-        // Before any was seen they are taken for long ones.
-        Self { records, range, page: Vec::new().into_iter(), page_records: 16 }
-    }
-
-    fn next(&mut self) -> Result<Option<(RecordKey, Arc<Record>)>, Refusal> {
-        if let Some(entry) = self.page.next() {
-            return Ok(Some(entry));
-        }
-        let page = self.records.scan(&self.range, self.page_records);
-        let page = page.map_err(|error| Refusal::Unreadable(error.to_string()))?;
-        if let Some((last, _)) = page.last() {
-            self.range = self.range.clone().after(last.clone());
-        }
-        let bytes: usize = page.iter().map(|(_, entry)| entry.encoded_bytes()).sum();
-        let fitting = PAGE_BYTES.saturating_mul(page.len()).checked_div(bytes).unwrap_or(PAGE_RECORDS);
-        self.page_records = fitting.clamp(1, PAGE_RECORDS);
-        self.page = page.into_iter();
-        Ok(self.page.next())
-    }
+fn entries(records: &Reader, range: ScanRange) -> impl Iterator<Item = Result<(RecordKey, Arc<Record>), Refusal>> {
+    let mut page_records = FIRST_PAGE_RECORDS;
+    let entries = paged(range, move |rest| {
+        records.scan(rest, ScanBudget::new(mem::replace(&mut page_records, PAGE_RECORDS), PAGE_BYTES))
+    });
+    entries.map(|entry| entry.map_err(|error| Refusal::Unreadable(error.to_string())))
 }
 
 #[cfg(test)]

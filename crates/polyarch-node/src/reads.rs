@@ -12,7 +12,7 @@ use polyarch_protocol::client::{
 use polyarch_protocol::edit::Explanation;
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::{KeyspaceId, RecordKey, elements_prefix, sets_prefix, split_element};
-use polyarch_store::state::ScanRange;
+use polyarch_store::state::{ScanBudget, ScanRange};
 
 use crate::buckets;
 use crate::service::Service;
@@ -21,12 +21,17 @@ use crate::view::Published;
 
 /// Records of one page of a scan at most.
 const PAGE_RECORDS_MAX: usize = 1_000;
-/// Bytes of keys and values after which a page ends.
+/// Bytes of records that are read for one page.
 const PAGE_BYTES: usize = 1 << 20;
+/// Maximum size of a response with several records. It leaves room for the record that crosses [`PAGE_BYTES`], which would
+/// otherwise be read again for the next page.
+const RESPONSE_BYTES_MAX: usize = 2 * PAGE_BYTES;
 /// Bytes of siblings that fit a frame, with room for their context.
 pub(crate) const RECORD_BYTES_MAX: usize = wire::FRAME_BYTES_MAX - (512 << 10);
 /// Elements of a set that one answer holds at most.
 const ELEMENTS_MAX: usize = 250_000;
+/// The most that is read of a set. A stored element also has a keyspace id and siblings, so it is larger than in a response.
+const SET_BUDGET: ScanBudget = ScanBudget::new(ELEMENTS_MAX + 1, 3 * RECORD_BYTES_MAX);
 
 impl Service {
     pub(crate) fn read(&self, request: ClientRequest) -> ClientResponse {
@@ -62,16 +67,16 @@ impl Service {
     /// All elements of a set, as far as they fit an answer.
     fn get_set(&self, keyspace: KeyspaceId, key: &[u8]) -> Result<Response, Refusal> {
         let range = ScanRange::prefix(keyspace, &elements_prefix(key));
-        let elements = self.view.records.scan(&range, ELEMENTS_MAX + 1);
+        let elements = self.view.records.scan(&range, SET_BUDGET);
         let elements = elements.map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let token = self.view.published().token;
-        let bytes = elements.iter().map(|(key, _)| VIEW_BYTES + key.key().len()).sum();
-        if elements.len() > ELEMENTS_MAX || check_fits(bytes).is_err() {
+        let bytes = elements.records.iter().map(|(key, _)| VIEW_BYTES + key.key().len()).sum();
+        if elements.is_full() || check_fits(bytes).is_err() {
             return Err(Refusal::Document(
                 "the set is too large for one answer; read it page by page: `scan`".to_owned(),
             ));
         }
-        let record = show::set(elements.iter().filter_map(element_of));
+        let record = show::set(elements.records.iter().filter_map(element_of));
         Ok(Response::Record { record, token })
     }
 
@@ -122,16 +127,16 @@ impl Service {
             Some(after) => range.after(RecordKey::new(found.keyspace, after)),
             None => range,
         };
-        let records = self.view.records.scan(&range, limit).map_err(|error| Refusal::Unreadable(error.to_string()))?;
+        let read = self.view.records.scan(&range, ScanBudget::new(limit, PAGE_BYTES));
+        let read = read.map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let token = self.view.published().token;
         let shower = self.shower(&found);
         let (mut page, mut bytes, mut last) = (Vec::new(), 0, None);
-        let found_all = records.len() < limit;
-        let mut cut_short = false;
-        for (record_key, record) in records {
+        let mut has_more = read.is_full();
+        for (record_key, record) in read.records {
             let len = bytes_of(&record);
-            if bytes + len > PAGE_BYTES && !page.is_empty() {
-                cut_short = true;
+            if bytes + len > RESPONSE_BYTES_MAX && !page.is_empty() {
+                has_more = true;
                 break;
             }
             check_fits(len).map_err(|_| too_long(&record_key, len))?;
@@ -146,7 +151,7 @@ impl Service {
                 page.push((key, shown));
             }
         }
-        let next = if found_all && !cut_short { None } else { last };
+        let next = last.filter(|_| has_more);
         Ok(Response::Page { records: page, next, token })
     }
 

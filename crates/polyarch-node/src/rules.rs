@@ -4,13 +4,15 @@ use polyarch_crdt::document::value_of;
 use polyarch_crdt::merge::{PathPattern, PatternError};
 use polyarch_protocol::catalog::FieldRules;
 use polyarch_protocol::client::Refusal;
-use polyarch_store::state::ScanRange;
+use polyarch_store::state::{ScanBudget, ScanRange};
 use serde_json::Value;
 
 use crate::service::Service;
 
 /// Records of a keyspace that values are taken from.
 const RECORDS_SAMPLED: usize = 200;
+/// Bytes of those records that are read at a time.
+const PAGE_BYTES: usize = 1 << 20;
 /// Values that are taken from them.
 const VALUES_SAMPLED: usize = 24;
 /// Longer values make the search slow and its answer hard to read.
@@ -47,16 +49,17 @@ impl Service {
     /// Different values of a keyspace's documents, of the fields that a pattern names.
     fn samples(&self, keyspace: &str, pattern: &PathPattern) -> Result<Samples, Refusal> {
         let found = self.resolve(keyspace)?;
-        let records = self.view.records.scan(&ScanRange::prefix(found.keyspace, b""), RECORDS_SAMPLED);
-        let records = records.map_err(|error| Refusal::Unreadable(error.to_string()))?;
-        let fields = records.iter().flat_map(|(_, record)| record.fields()).filter(|f| pattern.matches(f.path()));
+        let budget = ScanBudget::new(RECORDS_SAMPLED, PAGE_BYTES);
         let mut samples = Samples::default();
-        for field in fields {
-            samples.path = field.path().as_str().to_owned();
-            for sibling in field.siblings().iter().filter(|sibling| sibling.value.len() <= VALUE_BYTES_MAX) {
-                let value = value_of(sibling);
-                if samples.values.len() < VALUES_SAMPLED && !samples.values.contains(&value) {
-                    samples.values.push(value);
+        for entry in self.view.records.iter(ScanRange::prefix(found.keyspace, b""), budget).take(RECORDS_SAMPLED) {
+            let (_, record) = entry.map_err(|error| Refusal::Unreadable(error.to_string()))?;
+            for field in record.fields().iter().filter(|field| pattern.matches(field.path())) {
+                samples.path = field.path().as_str().to_owned();
+                for sibling in field.siblings().iter().filter(|sibling| sibling.value.len() <= VALUE_BYTES_MAX) {
+                    let value = value_of(sibling);
+                    if samples.values.len() < VALUES_SAMPLED && !samples.values.contains(&value) {
+                        samples.values.push(value);
+                    }
                 }
             }
         }

@@ -37,6 +37,7 @@ mod reach;
 mod replaced;
 mod replica;
 mod review;
+mod scan;
 mod snapshot;
 mod snapshot_transfer;
 mod text;
@@ -65,6 +66,7 @@ pub use replica::{
     context_scope,
 };
 pub use review::Review;
+pub use scan::{ScanBudget, ScanPage};
 pub use snapshot::{
     ForkedOrigin, FrontierOutline, KeysHeld, Resume, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord,
     SnapshotRecords, SnapshotRequest, SnapshotSource, SnapshotStep,

@@ -36,6 +36,7 @@ use crate::frontier::Frontier;
 use crate::keyspace::RecordKey;
 use crate::limits::wire;
 use crate::peer::ClusterId;
+use crate::scan::{ScanBudget, ScanPage};
 use crate::storage::{LogPosition, LogSource};
 use crate::write_set::WriteSet;
 
@@ -243,11 +244,11 @@ impl Frontier {
 
 /// The records and the log of a donor, as a walk reads them: on any thread, while writes go on.
 pub trait SnapshotRecords: LogSource {
-    /// The first `limit` records behind `after`, in order of keys; fewer only at the end.
+    /// The first records after `after`, in key order, up to `budget`.
     ///
     /// # Errors
     /// When they cannot be read.
-    fn records(&self, after: Option<&RecordKey>, limit: usize) -> Result<Vec<(RecordKey, Arc<Record>)>, String>;
+    fn records(&self, after: Option<&RecordKey>, budget: ScanBudget) -> Result<ScanPage<Arc<Record>>, String>;
 
     /// Up to where the log goes whose write sets [`SnapshotRecords::records`] shows.
     fn published_end(&self) -> LogPosition;
@@ -303,8 +304,6 @@ pub struct SnapshotSource {
     from: KeysHeld,
     /// Write sets of the log that the receiver has already.
     log_held: AppliedSet,
-    /// How many records are read at a time: as many as make a part.
-    page_records: usize,
     part_bytes: usize,
     records: u64,
 }
@@ -320,14 +319,14 @@ impl SnapshotSource {
     /// its log from there on.
     pub fn new(begin: SnapshotBegin, position: LogPosition) -> Self {
         let from = KeysHeld::Through(None);
+        let log_held = AppliedSet::new();
         Self {
             begin,
             position,
             resumes: false,
             place: Place::Beginning,
             from,
-            log_held: AppliedSet::new(),
-            page_records: 64,
+            log_held,
             part_bytes: PART_BYTES,
             records: 0,
         }
@@ -401,13 +400,12 @@ impl SnapshotSource {
     }
 
     fn page(&mut self, donor: &impl SnapshotRecords, after: Option<RecordKey>) -> (SnapshotStep, Place) {
-        let read = match donor.records(after.as_ref(), self.page_records) {
+        let read = match donor.records(after.as_ref(), ScanBudget::new(PART_RECORDS_MAX, self.part_bytes)) {
             Ok(read) => read,
             Err(reason) => return (SnapshotStep::Failed(reason), Place::Done),
         };
-        let is_last = read.len() < self.page_records;
         let (mut records, mut bytes, mut taken) = (Vec::new(), 0, 0);
-        for (key, record) in &read {
+        for (key, record) in &read.records {
             let record_bytes = key.as_bytes().len() + record.encoded_bytes();
             if bytes > 0 && bytes + record_bytes > self.part_bytes {
                 break;
@@ -420,14 +418,8 @@ impl SnapshotSource {
             taken += 1;
             records.push(SnapshotRecord { key: key.clone(), record: Record::clone(record) });
         }
-        // As many as a part takes, should the next be alike.
-        self.page_records = match taken == read.len() && bytes < self.part_bytes / 2 {
-            true => self.page_records * 2,
-            false => taken + taken / 8,
-        };
-        self.page_records = self.page_records.clamp(1, PART_RECORDS_MAX);
         self.records += taken as u64;
-        let place = match is_last && taken == read.len() {
+        let place = match !read.is_full() && taken == read.records.len() {
             true => Place::RecordsRead(self.log_end(donor)),
             false => Place::Records(records.last().map(|last| last.key.clone()).or(after)),
         };

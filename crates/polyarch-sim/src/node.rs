@@ -13,7 +13,7 @@ use polyarch_protocol::{
     Bases, BucketKeys, BucketReader, BucketsWanted, ChainHeads, Feed, Input, KeyspaceId, LedgerNotes, LinkId,
     LogPosition, Now, RecordKey, Records, Replica, ReplicaConfig, RequestTag, Storage, StorageError,
 };
-use polyarch_store::state::ScanRange;
+use polyarch_store::state::{ScanBudget, ScanRange};
 use polyarch_store::{OpenError, StateReport, StoreConfig};
 
 use crate::disk::{Devices, SimCheckpointJob, SimLogReader, SimStateReader, SimStore};
@@ -220,7 +220,7 @@ impl Process {
         if *reader.applied() != self.published {
             return None;
         }
-        let records = self.reader.scan(&ScanRange::everything(), usize::MAX).ok()?;
+        let records = self.reader.scan(&ScanRange::everything(), ScanBudget::UNLIMITED).ok()?.records;
         records.iter().for_each(|(key, record)| _ = reader.take(key, record));
         Some(reader.finish())
     }

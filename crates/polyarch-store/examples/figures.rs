@@ -11,7 +11,7 @@ use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Hlc};
 use polyarch_protocol::{Change, Dependencies, Effect, Frontier, RecordKey, Storage, WriteSet};
 use polyarch_store::files::simulated::SplitMix64;
-use polyarch_store::state::ScanRange;
+use polyarch_store::state::{ScanBudget, ScanRange};
 use polyarch_store::{CheckpointConfig, DiskStore, StoreConfig};
 use support::{keyspace, origin};
 
@@ -122,7 +122,7 @@ fn main() {
         let mut range = ScanRange::prefix(keyspace(), b"");
         let mut found = 0;
         while let Some((last, _)) = {
-            let page = reader.scan(&range, 1_000).unwrap();
+            let page = reader.scan(&range, ScanBudget::records(1_000)).unwrap().records;
             found += page.len() as u64;
             page.last().cloned()
         } {

@@ -12,7 +12,7 @@ use polyarch_crdt::{Dot, FieldPath, Hlc};
 use polyarch_protocol::{
     Change, Dependencies, Effect, Frontier, KeyspaceId, LedgerScope, RecordKey, Storage, WriteSet,
 };
-use polyarch_store::state::ScanRange;
+use polyarch_store::state::{ScanBudget, ScanRange};
 use polyarch_store::{DiskStore, SeededBugs, StoreConfig};
 use support::{key, keyspace, origin};
 
@@ -137,7 +137,10 @@ fn time_newest_pages(keys: u32) {
     for number in 0..1_000 {
         let start = Instant::now();
         let range = ScanRange::prefix(KeyspaceId::SETTLED, &LedgerScope::Key(key(number)).settled_prefix());
-        assert_eq!(reader.scan(&range, 50).unwrap().len(), (ENTRIES / keys).min(50) as usize);
+        assert_eq!(
+            reader.scan(&range, ScanBudget::records(50)).unwrap().records.len(),
+            (ENTRIES / keys).min(50) as usize
+        );
         times.push(start.elapsed().as_secs_f64() * 1e3);
     }
     times.sort_by(f64::total_cmp);

@@ -18,7 +18,8 @@ use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Record};
 use polyarch_protocol::{KeyspaceId, RecordKey};
 use polyarch_store::state::{
-    BatchEntry, Checkpoint, ScanRange, StateBackend, StateConfig, StateDirectory, StateError, StateOpener, StateStore,
+    BatchEntry, Checkpoint, ScanBudget, ScanRange, StateBackend, StateConfig, StateDirectory, StateError, StateOpener,
+    StateStore,
 };
 
 const BACKENDS: [StateBackend; 2] = [StateBackend::Sled, StateBackend::Fjall];
@@ -97,7 +98,7 @@ fn measure(records: u64, directory: &Path, backend: StateBackend) -> Outcome<()>
     timed("range of 100 records", RANGES, || {
         (0..RANGES).try_for_each(|number| {
             let range = ScanRange::everything().from(key(scattered(number, records)));
-            state.scan(&range, RANGE_RECORDS).map(|found| drop(black_box(found)))
+            state.scan(&range, ScanBudget::records(RANGE_RECORDS)).map(|found| drop(black_box(found)))
         })
     })?;
     timed("checkpoint of 10,000 changed keys", CHECKPOINTS, || {

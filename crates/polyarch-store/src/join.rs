@@ -34,12 +34,12 @@ use self::writer::Writer;
 use crate::checkpointer::{CheckpointConfig, CheckpointError, Checkpointer, Purpose};
 use crate::files::{Directory, Files, LogFile};
 use crate::log::LogReader;
-use crate::memtable::{Entry, footprint};
+use crate::memtable::Entry;
 use crate::overlay::Overlay;
 use crate::pins::Pin;
 use crate::published::{Published, StateReader};
 use crate::snapshot::{SnapshotError, SnapshotReceiver, SnapshotRecordReader};
-use crate::state::{Checkpoint, Provenance, ScanRange, StateError, StateStore, Succession, panic_message};
+use crate::state::{Checkpoint, Provenance, ScanBudget, ScanRange, StateError, StateStore, Succession, panic_message};
 
 const PAGE_RECORDS_MAX: usize = 1_024;
 /// Records, and bytes of write sets, that are changed between two publications.
@@ -241,7 +241,8 @@ impl<F: Files, S: StateStore> JoinJob<F, S> {
         let state = next.state();
         let (digest, absorbing) = thread::scope(|scope| {
             let mut writer = Writer::new(scope, &*state, &config);
-            ours.merge(OwnRecords::new(&records, config.page_bytes), &mut reader, &mut writer, &mut told)?;
+            let own = records.iter(ScanRange::with_ledger(), ScanBudget::new(PAGE_RECORDS_MAX, config.page_bytes));
+            ours.merge(own, &mut reader, &mut writer, &mut told)?;
             Ok::<_, JoinError>(writer.finish()?)
         })?;
         let frontier = pin.start().join(start, digest).map_err(|forked| JoinError::Fork(forked.0))?;
@@ -424,13 +425,13 @@ impl Sides<'_> {
     /// Joins all records of the two sides, in order of keys.
     fn merge<L: LogFile, S: StateStore>(
         &self,
-        mut ours: OwnRecords<'_, S>,
+        mut ours: impl Iterator<Item = Result<Entry, StateError>>,
         theirs: &mut SnapshotRecordReader<L>,
         writer: &mut Writer<'_, '_, S>,
         told: &mut Told<'_>,
     ) -> Result<(), JoinError> {
         let nothing = Record::default();
-        let (mut our, mut their) = (ours.next_record()?, theirs.next_record()?);
+        let (mut our, mut their) = (ours.next().transpose()?, theirs.next_record()?);
         loop {
             let order = match (&our, &their) {
                 (Some((our, _)), Some((their, _))) => our.cmp(their),
@@ -438,7 +439,7 @@ impl Sides<'_> {
                 (None, Some(_)) => Ordering::Greater,
                 (None, None) => return Ok(()),
             };
-            let one = if order.is_le() { mem::replace(&mut our, ours.next_record()?) } else { None };
+            let one = if order.is_le() { mem::replace(&mut our, ours.next().transpose()?) } else { None };
             let two = if order.is_ge() { mem::replace(&mut their, theirs.next_record()?) } else { None };
             let mine = one.as_ref().map_or(&nothing, |(_, record)| record);
             let other = two.as_ref().map_or(&nothing, |(_, record)| record);
@@ -465,42 +466,6 @@ impl Sides<'_> {
                     told.ask()?;
                 }
             }
-        }
-    }
-}
-
-/// The store's own records, in order of keys, a page at a time.
-struct OwnRecords<'a, S> {
-    reader: &'a StateReader<S>,
-    // What was not read yet; nothing at the end.
-    rest: Option<ScanRange>,
-    page: std::vec::IntoIter<Entry>,
-    page_bytes: usize,
-    page_records: usize,
-}
-
-impl<'a, S: StateStore> OwnRecords<'a, S> {
-    fn new(reader: &'a StateReader<S>, page_bytes: usize) -> Self {
-        // Before any was seen, records are taken for large ones.
-        let (rest, page_records) = (Some(ScanRange::with_ledger()), (page_bytes >> 14).clamp(1, PAGE_RECORDS_MAX));
-        Self { reader, rest, page: Vec::new().into_iter(), page_bytes, page_records }
-    }
-
-    fn next_record(&mut self) -> Result<Option<Entry>, StateError> {
-        loop {
-            if let Some(entry) = self.page.next() {
-                return Ok(Some(entry));
-            }
-            let Some(range) = self.rest.take() else { return Ok(None) };
-            let page = self.reader.scan(&range, self.page_records)?;
-            if page.len() == self.page_records {
-                self.rest = page.last().map(|(last, _)| range.after(last.clone()));
-            }
-            let bytes: usize = page.iter().map(|(key, record)| footprint(key, record)).sum();
-            // As many as make a page, should the next be alike.
-            let fitting = self.page_bytes.saturating_mul(page.len()).checked_div(bytes).unwrap_or(PAGE_RECORDS_MAX);
-            self.page_records = fitting.clamp(1, PAGE_RECORDS_MAX);
-            self.page = page.into_iter();
         }
     }
 }

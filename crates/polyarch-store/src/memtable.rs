@@ -22,7 +22,7 @@ use polyarch_protocol::{KeyspaceId, RecordKey, SettledFields};
 
 use crate::forgetting::Extent;
 use crate::settled::Journal;
-use crate::state::{BatchEntry, BatchRecord, ScanRange};
+use crate::state::{BatchEntry, BatchRecord, ScanBudget, ScanRange};
 use arena::{Copies, Stored};
 use table::{Order, Table};
 
@@ -68,13 +68,19 @@ impl<S> Generations<S> {
         iter::once(&self.active).chain(self.frozen.as_deref())
     }
 
-    /// Records of `range` except settled entries, up to the `limit`-th that is not empty.
-    fn records(&self, range: &ScanRange, limit: usize) -> Copies {
+    /// Records of `range` except settled entries, until `budget` is spent. Empty records are not counted.
+    fn records(&self, range: &ScanRange, budget: &mut ScanBudget) -> Copies {
         let keys: Vec<_> = self.iter().map(|generation| generation.records.keys(range)).collect();
         let records = self.iter().zip(&keys).map(|(generation, keys)| {
             range.of(keys).filter_map(|key| Some((key.clone(), generation.records.get(key)?)))
         });
-        Copies::of(up_to(newest_of_two(records), limit, |(_, record)| record.may_be_empty()))
+        Copies::of(newest_of_two(records).take_while(|(key, record)| {
+            let has_room = !budget.is_spent();
+            if has_room && !record.may_be_empty() {
+                budget.spend(key.as_bytes().len() + record.encoded_bytes());
+            }
+            has_room
+        }))
     }
 
     /// The journals, unless `range` has no settled entries.
@@ -104,6 +110,8 @@ pub struct Generation {
 pub struct MemtablePage<S> {
     /// Records in order of keys, empty ones included.
     pub records: Vec<Entry>,
+    /// Whether the budget is spent. If so, the last record is not empty, and the memtable may have more after it.
+    pub is_full: bool,
     /// Where the ledger's settled entries are, which come behind them.
     pub(crate) settled: Vec<Journal>,
     /// The state below, at that moment.
@@ -147,18 +155,19 @@ impl<S> Memtable<S> {
         state
     }
 
-    /// Records of `range`, at least up to the `limit`-th that is not empty, as they were at one moment.
-    pub fn page(&self, range: &ScanRange, limit: usize) -> MemtablePage<S> {
+    /// The first records of `range` up to `budget`, as they were at one moment. Empty records are not counted.
+    pub fn page(&self, range: &ScanRange, mut budget: ScanBudget) -> MemtablePage<S> {
         if Order::is_put_off(range) {
             self.put_in_order();
         }
         let generations = self.generations.read();
         let (state, freezes) = (Arc::clone(&generations.state), generations.freezes);
-        let copies = generations.records(range, limit);
+        let copies = generations.records(range, &mut budget);
+        let is_full = budget.is_spent();
         // They lie behind all others.
-        let settled = if copies.filled_len() < limit { generations.settled(range) } else { Vec::new() };
+        let settled = if is_full { Vec::new() } else { generations.settled(range) };
         drop(generations);
-        MemtablePage { records: copies.decoded(), settled, state, freezes }
+        MemtablePage { records: copies.decoded(), is_full, settled, state, freezes }
     }
 
     /// Most keys are put in order before a scan holds the lock, for which a writer would have to wait.
@@ -320,16 +329,6 @@ fn newest_of_two<K: Ord, V, I: Iterator<Item = (K, V)>>(
     newest_first(next(), next())
 }
 
-/// The entries up to the `limit`-th that is not empty.
-fn up_to<E>(entries: impl Iterator<Item = E>, limit: usize, is_empty: impl Fn(&E) -> bool) -> impl Iterator<Item = E> {
-    let mut room = limit;
-    entries.take_while(move |entry| {
-        let has_room = room > 0;
-        room -= usize::from(has_room && !is_empty(entry));
-        has_room
-    })
-}
-
 struct NewestFirst<A: Iterator, B: Iterator> {
     newer: Peekable<A>,
     older: Peekable<B>,
@@ -380,7 +379,7 @@ mod tests {
         let scan = || {
             let mut had = 0;
             while had < PUBLICATIONS * RECORDS {
-                let page = memtable.page(&whole, usize::MAX);
+                let page = memtable.page(&whole, ScanBudget::UNLIMITED);
                 assert!(page.records.is_sorted_by(|one, next| one.0 < next.0));
                 let has = u32::try_from(page.records.len()).unwrap();
                 assert!(has >= had && has.is_multiple_of(RECORDS), "{has} after {had}");
@@ -472,7 +471,7 @@ mod tests {
                         prop_assert!(batch.is_sorted_by(|one, next| one.0 < next.0));
                         let state = MemoryState::new();
                         state.apply_sorted(batch, &Checkpoint::default()).unwrap();
-                        let written = state.scan(&ScanRange::with_ledger(), usize::MAX).unwrap();
+                        let written = state.scan(&ScanRange::with_ledger(), ScanBudget::UNLIMITED).unwrap().records;
                         let filled = model[1].iter().filter(|(_, record)| !record.is_empty());
                         prop_assert!(written.iter().map(|(key, record)| (key, record)).eq(filled));
                         is_frozen = true;
@@ -491,7 +490,7 @@ mod tests {
                         let is_full = |(_, record): &&(&RecordKey, &Record)| !record.is_empty();
                         let has_room = |at: &usize| within[..*at].iter().filter(is_full).count() < limit;
                         let wanted: Vec<_> = (0..within.len()).filter(has_room).map(|at| within[at]).collect();
-                        let page = memtable.page(&range, limit);
+                        let page = memtable.page(&range, ScanBudget::records(limit));
                         let found: Vec<_> = page.records.iter().map(|(key, record)| (key, &**record)).collect();
                         prop_assert_eq!(found, wanted);
                     }
@@ -533,8 +532,8 @@ mod tests {
         memtable.publish(&mut SettledFields::default(), (0..RECORDS).map(last).chain(older));
         // A change that is of no conflict leaves it as it is.
         memtable.publish(&mut SettledFields::default(), [Changed { is_contested: false, ..last(1) }]);
-        assert_eq!(memtable.page(&ScanRange::prefix(KeyspaceId::OPEN, b""), usize::MAX).records, wanted);
-        let first = memtable.page(&ScanRange::prefix(KeyspaceId::OPEN, b""), 3).records;
+        assert_eq!(memtable.page(&ScanRange::prefix(KeyspaceId::OPEN, b""), ScanBudget::UNLIMITED).records, wanted);
+        let first = memtable.page(&ScanRange::prefix(KeyspaceId::OPEN, b""), ScanBudget::records(3)).records;
         assert!(first.starts_with(&wanted[..5]) && first.len() < 10);
         let frozen = memtable.freeze();
         let batch = frozen.records().filter(|(key, _)| key.keyspace() == KeyspaceId::OPEN);

@@ -10,7 +10,7 @@ use polyarch_protocol::{KeyspaceId, LedgerNotes, RecordKey, Records, StorageErro
 use crate::hashing::BuildKeyHasher;
 use crate::memtable::{Changed, Entry, newest_first};
 use crate::published::Published;
-use crate::state::{ScanRange, StateError, StateStore};
+use crate::state::{ScanBudget, ScanRange, StateError, StateStore};
 
 /// Records changed since the last publication, over those that are published.
 pub(crate) struct Overlay<S> {
@@ -127,10 +127,10 @@ impl<S: StateStore> Overlay<S> {
         }
         let range = ScanRange::prefix(keyspace, prefix);
         // What is staged may take records away, or come before them.
-        let enough = limit.saturating_add(self.staged);
+        let enough = ScanBudget::records(limit).plus_records(self.staged);
         let published = match &self.adopted {
-            Some(state) => state.scan(&range, enough)?.into_iter().map(|(key, r)| (key, Arc::new(r))).collect(),
-            None => self.published.scan(&range, enough)?,
+            Some(state) => state.scan(&range, enough)?.records.into_iter().map(|(key, r)| (key, Arc::new(r))).collect(),
+            None => self.published.scan(&range, enough)?.records,
         };
         let staged = self.records.iter().filter(|(_, held)| held.is_staged);
         let order = self.order.get_or_insert_with(|| staged.map(|(key, _)| key.clone()).collect());
@@ -310,7 +310,10 @@ mod tests {
         hold(&mut overlay, 4, 2);
         overlay.publish();
         assert!(!published.get(&open_key(&key(4))).unwrap().is_empty());
-        assert_eq!(of(published.scan(&ScanRange::prefix(KeyspaceId::OPEN, b""), usize::MAX).unwrap()), open([2, 4]));
+        assert_eq!(
+            of(published.scan(&ScanRange::prefix(KeyspaceId::OPEN, b""), ScanBudget::UNLIMITED).unwrap().records),
+            open([2, 4])
+        );
     }
 
     /// Those that were read go when they are many; those that are staged never.
@@ -337,6 +340,9 @@ mod tests {
         assert_eq!(overlay.len(), staged.len() + 1);
         overlay.publish();
         assert!(overlay.is_empty() && overlay.records.is_empty());
-        assert_eq!(numbers(published.scan(&ScanRange::prefix(KEYSPACE, b""), usize::MAX).unwrap()), staged);
+        assert_eq!(
+            numbers(published.scan(&ScanRange::prefix(KEYSPACE, b""), ScanBudget::UNLIMITED).unwrap().records),
+            staged
+        );
     }
 }

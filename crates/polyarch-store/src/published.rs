@@ -5,9 +5,9 @@ use std::sync::Arc;
 use polyarch_crdt::Record;
 use polyarch_protocol::{KeyspaceId, RecordKey};
 
-use crate::memtable::{Entry, Found, Memtable, newest_first};
-use crate::settled::first_entries;
-use crate::state::{ScanRange, StateError, StateStore};
+use crate::memtable::{Entry, Found, Memtable, MemtablePage, newest_first};
+use crate::settled::append_entries;
+use crate::state::{ScanBudget, ScanPage, ScanRange, StateError, StateStore, paged};
 
 /// The published records of a store.
 pub(crate) struct Published<S> {
@@ -25,7 +25,7 @@ impl<S: StateStore> Published<S> {
     /// what was not in the memtable then, the state has, or something newer.
     pub(crate) fn get(&self, key: &RecordKey) -> Result<Arc<Record>, StateError> {
         if key.keyspace() == KeyspaceId::SETTLED {
-            let next = self.scan(&ScanRange::settled().from(key.clone()), 1)?.pop();
+            let next = self.scan(&ScanRange::settled().from(key.clone()), ScanBudget::records(1))?.records.pop();
             return Ok(next.filter(|(next, _)| next == key).map_or_else(Arc::default, |(_, entry)| entry));
         }
         match self.memtable.get(key) {
@@ -34,86 +34,53 @@ impl<S: StateStore> Published<S> {
         }
     }
 
-    /// The first `limit` records of a range, all as they were at one moment. Of ledger entries that a checkpoint is
-    /// forgetting some may be there and others not.
-    pub(crate) fn scan(&self, range: &ScanRange, limit: usize) -> Result<Vec<Entry>, StateError> {
+    /// The first records of a range up to `budget`, all as they were at one moment. Ledger entries that a checkpoint is
+    /// pruning may be returned in part.
+    pub(crate) fn scan(&self, range: &ScanRange, budget: ScanBudget) -> Result<ScanPage<Arc<Record>>, StateError> {
         loop {
-            let page = self.memtable.page(range, limit);
-            let freezes = page.freezes;
-            let mut records = merged(&*page.state, &range.clone().before_settled(), limit, page.records)?;
-            if records.len() < limit && range.reaches_into(KeyspaceId::SETTLED) {
-                records.extend(first_entries(range, limit - records.len(), &page.settled, &*page.state)?);
-            }
+            let newer = self.memtable.page(range, budget);
+            let freezes = newer.freezes;
+            let page = merged(newer, range, budget)?;
             // The frozen records of that moment cover what a checkpoint of them changes in the
             // state. Those frozen since do not: what they bring may be one half of a write set
             // whose other half the page has in an older version.
             if self.memtable.freezes() == freezes {
-                return Ok(records);
+                return Ok(page);
             }
         }
     }
 }
 
-/// Merges the memtable's page, which holds all that can be among the first `limit`, with the state.
+/// Merges a page of the memtable with the state store below it.
 fn merged<S: StateStore>(
-    state: &S,
+    newer: MemtablePage<S>,
     range: &ScanRange,
-    limit: usize,
-    newer: Vec<Entry>,
-) -> Result<Vec<Entry>, StateError> {
-    let mut pages = StatePages {
-        state,
-        rest: Some(range.clone()),
-        page: Vec::new().into_iter(),
-        // Some of a page may be covered: a few more save another round.
-        page_records: limit.saturating_add(newer.len().min(64)),
-        failed: None,
-    };
-    let merged = newest_first(newer.into_iter(), &mut pages);
-    let records: Vec<Entry> = merged.filter(|(_, record)| !record.is_empty()).take(limit).collect();
-    match pages.failed {
-        Some(error) => Err(error),
-        None => Ok(records),
+    budget: ScanBudget,
+) -> Result<ScanPage<Arc<Record>>, StateError> {
+    let MemtablePage { records: newer, is_full, settled, state, .. } = newer;
+    // The memtable only estimates sizes, so its page can be full before the merged page is. The merge must stop there:
+    // the state store's later records may have newer versions that were not read.
+    let end = newer.last().filter(|_| is_full).map(|(last, _)| last.clone());
+    // The memtable hides some of the state store's records. Reading a few more saves a second scan.
+    let state_budget = budget.plus_records(newer.len().min(64));
+    let mut failed = None;
+    let older = paged(range.clone().before_settled(), |rest| state.scan(rest, state_budget))
+        .map_while(|entry| entry.map_err(|error| failed = Some(error)).ok())
+        .map(|(key, record)| (key, Arc::new(record)));
+    let records = newest_first(newer.into_iter(), older)
+        .take_while(|(key, _)| end.as_ref().is_none_or(|end| key <= end))
+        .filter(|(_, record)| !record.is_empty());
+    let mut page = ScanPage::of(records, budget);
+    if let Some(error) = failed {
+        return Err(error);
     }
-}
-
-/// The state's records of a range, read a page at a time.
-struct StatePages<'a, S> {
-    state: &'a S,
-    // What was not read yet; nothing at the end.
-    rest: Option<ScanRange>,
-    page: std::vec::IntoIter<(RecordKey, Record)>,
-    page_records: usize,
-    failed: Option<StateError>,
-}
-
-impl<S: StateStore> StatePages<'_, S> {
-    fn turn(&mut self) -> Option<()> {
-        let range = self.rest.take()?;
-        match self.state.scan(&range, self.page_records) {
-            Ok(page) => {
-                if page.len() == self.page_records {
-                    self.rest = page.last().map(|(last, _)| range.after(last.clone()));
-                }
-                self.page = page.into_iter();
-            }
-            Err(error) => self.failed = Some(error),
-        }
-        Some(())
+    if is_full {
+        page.mark_full();
     }
-}
-
-impl<S: StateStore> Iterator for StatePages<'_, S> {
-    type Item = Entry;
-
-    fn next(&mut self) -> Option<Entry> {
-        loop {
-            if let Some((key, record)) = self.page.next() {
-                return Some((key, Arc::new(record)));
-            }
-            self.turn()?;
-        }
+    if !page.is_full() && range.reaches_into(KeyspaceId::SETTLED) {
+        append_entries(&mut page, range, &settled, &*state)?;
     }
+    Ok(page)
 }
 
 /// Reads what a store has published, on any thread, without waiting for its syncs and checkpoints.
@@ -137,14 +104,20 @@ impl<S: StateStore> StateReader<S> {
         self.published.get(key)
     }
 
-    /// The first `limit` records of a range, in order of keys, all as they were at one moment, so
+    /// The first records of a range up to `budget`, in key order, all as they were at one moment, so
     /// that of a write set all or nothing is seen. A record that shows no value, since all it has
     /// are dots to absorb, is among them. The next page is the part of the range after the last key.
     ///
     /// # Errors
     /// When the state cannot be read.
-    pub fn scan(&self, range: &ScanRange, limit: usize) -> Result<Vec<Entry>, StateError> {
-        self.published.scan(range, limit)
+    pub fn scan(&self, range: &ScanRange, budget: ScanBudget) -> Result<ScanPage<Arc<Record>>, StateError> {
+        self.published.scan(range, budget)
+    }
+
+    /// Iterates over all records of a range, in key order, with one page of `budget` in memory at a time. Each page is read
+    /// at its own moment. The iterator ends after an error.
+    pub fn iter(&self, range: ScanRange, budget: ScanBudget) -> impl Iterator<Item = Result<Entry, StateError>> {
+        paged(range, move |rest| self.scan(rest, budget))
     }
 
     /// The bytes of the state on disk.
@@ -164,5 +137,63 @@ impl<S: StateStore> StateReader<S> {
 impl<S> Clone for StateReader<S> {
     fn clone(&self) -> Self {
         Self { published: Arc::clone(&self.published) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Sibling};
+    use polyarch_protocol::SettledFields;
+    use proptest::collection::btree_map;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::state::{Checkpoint, MemoryState};
+
+    /// The value length under each key; `None` is a deletion.
+    fn layer() -> impl Strategy<Value = BTreeMap<u8, Option<usize>>> {
+        btree_map(0..40u8, proptest::option::of(prop_oneof![0..40usize, 0..4_000usize]), 0..30)
+    }
+
+    fn entries(layer: &BTreeMap<u8, Option<usize>>, seq: u64) -> Vec<Entry> {
+        let dot = Dot::new(Origin::new(1, 1), seq);
+        let entry = |(key, len): (&u8, &Option<usize>)| {
+            let mut record = Record::default();
+            let sibling = len.map(|len| Sibling { dot, hlc: Hlc::new(seq, 0), value: vec![0; len].into() });
+            record.add_siblings(&FieldPath::opaque(), sibling);
+            (RecordKey::new(KeyspaceId::SYSTEM, &[*key]), Arc::new(record))
+        };
+        layer.iter().map(entry).collect()
+    }
+
+    proptest! {
+        #[test]
+        fn pages_stay_within_their_budget_and_together_have_the_newest_version_of_every_record(
+            layers in [layer(), layer(), layer()],
+            records_max in 1..50usize,
+            bytes_max in 1..10_000usize,
+        ) {
+            let [stored, frozen, active] = [0, 1, 2].map(|at| entries(&layers[at], at as u64 + 1));
+            let mut newest: BTreeMap<_, _> = stored.iter().chain(&frozen).chain(&active).cloned().collect();
+            newest.retain(|_, record| !record.is_empty());
+            let state = MemoryState::new();
+            let batch = stored.into_iter().map(|(key, record)| (key, (!record.is_empty()).then(|| record.into())));
+            state.apply_sorted(batch.collect(), &Checkpoint::default()).unwrap();
+            let published = Published::new(Arc::new(state));
+            published.memtable.publish(&mut SettledFields::default(), frozen.into_iter().map(Into::into));
+            published.memtable.freeze();
+            published.memtable.publish(&mut SettledFields::default(), active.into_iter().map(Into::into));
+
+            let found = paged(ScanRange::with_ledger(), |rest| {
+                let page = published.scan(rest, ScanBudget::new(records_max, bytes_max))?;
+                let before_last = page.records.iter().rev().skip(1);
+                let bytes: usize = before_last.map(|(key, record)| key.as_bytes().len() + record.encoded_bytes()).sum();
+                assert!(page.records.len() <= records_max && bytes < bytes_max);
+                Ok(page)
+            });
+            prop_assert_eq!(found.map(Result::unwrap).collect::<Vec<_>>(), Vec::from_iter(newest));
+        }
     }
 }

@@ -35,8 +35,8 @@ use crate::salvage::{SALVAGE, Salvage};
 use crate::settled::read_all_runs;
 use crate::snapshot::{INCOMING, SnapshotError, SnapshotProgress, look};
 use crate::state::{
-    Checkpoint, Provenance, STATE, ScanRange, StateConfig, StateDirectory, StateOpener, StateStore, count_digest,
-    for_each_record,
+    Checkpoint, Provenance, STATE, ScanBudget, ScanRange, StateConfig, StateDirectory, StateOpener, StateStore,
+    count_digest, for_each_record, paged,
 };
 use crate::store::{LOG, SNAPSHOT, StoreFiles};
 use scratch::Scratch;
@@ -539,25 +539,23 @@ fn compare_replicas<S: StateStore>(whole: &Replica<Memory>, upon_state: &Replica
     }
     let published = upon_state.records.published();
     let mut expected = whole.records.0.iter().filter(|(_, record)| !essence(record, applied).is_empty()).peekable();
-    let mut range = ScanRange::everything();
-    loop {
-        let page = match published.scan(&range, 1_024) {
-            Ok(page) => page,
+    for entry in paged(ScanRange::everything(), |rest| published.scan(rest, ScanBudget::PAGE)) {
+        let (key, record) = match entry {
+            Ok((key, record)) => (key, essence(&record, applied)),
             Err(error) => return findings.add("state", error),
         };
-        let Some((last, _)) = page.last() else { break };
-        range = range.after(last.clone());
-        for (key, record) in page.iter().filter(|(_, record)| !essence(record, applied).is_empty()) {
-            while let Some((missing, _)) = expected.next_if(|(expected, _)| *expected < key) {
-                findings.add(format!("state, {missing:?}"), "the record is missing");
+        if record.is_empty() {
+            continue;
+        }
+        while let Some((missing, _)) = expected.next_if(|(expected, _)| **expected < key) {
+            findings.add(format!("state, {missing:?}"), "the record is missing");
+        }
+        match expected.next_if(|(expected, _)| **expected == key) {
+            None => findings.add(format!("state, {key:?}"), "the log knows no such record"),
+            Some((_, other)) if essence(other, applied) != record => {
+                findings.add(format!("state, {key:?}"), "the record is not what the log adds up to");
             }
-            match expected.next_if(|(expected, _)| *expected == key) {
-                None => findings.add(format!("state, {key:?}"), "the log knows no such record"),
-                Some((_, other)) if essence(other, applied) != essence(record, applied) => {
-                    findings.add(format!("state, {key:?}"), "the record is not what the log adds up to");
-                }
-                Some(_) => {}
-            }
+            Some(_) => {}
         }
     }
     expected.for_each(|(missing, _)| findings.add(format!("state, {missing:?}"), "the record is missing"));

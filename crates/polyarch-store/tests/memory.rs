@@ -9,7 +9,8 @@ use polyarch_crdt::Record;
 use polyarch_protocol::RecordKey;
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::state::{
-    BatchEntry, Checkpoint, MemoryOpener, MemoryState, ScanRange, StateError, StateOpener, StateStore,
+    BatchEntry, Checkpoint, MemoryOpener, MemoryState, ScanBudget, ScanPage, ScanRange, StateError, StateOpener,
+    StateStore,
 };
 use polyarch_store::{CheckpointConfig, CheckpointError, StoreConfig};
 use support::Node;
@@ -111,8 +112,8 @@ impl StateStore for Panicking {
         self.state.get(key)
     }
 
-    fn scan(&self, range: &ScanRange, limit: usize) -> Result<Vec<(RecordKey, Record)>, StateError> {
-        self.state.scan(range, limit)
+    fn scan(&self, range: &ScanRange, budget: ScanBudget) -> Result<ScanPage<Record>, StateError> {
+        self.state.scan(range, budget)
     }
 
     fn apply_sorted(&self, batch: Vec<BatchEntry>, checkpoint: &Checkpoint) -> Result<(), StateError> {

@@ -7,7 +7,7 @@ use polyarch_protocol::{
 };
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::log::{Inspected, Log, LogConfig, LogError, LogInspection, salvage};
-use polyarch_store::state::{MemoryOpener, MemoryState, ScanRange};
+use polyarch_store::state::{MemoryOpener, MemoryState, ScanBudget, ScanRange};
 use polyarch_store::{CheckpointConfig, Store, StoreConfig, StoreFiles, verify_parts};
 
 use crate::script::{Script, WALL_MS};
@@ -255,7 +255,9 @@ fn store(disk: &SimulatedDisk) {
 /// **Law:** the digest is that of the records.
 pub(super) fn check_digest(store: &MemoryStore, frontier: &Frontier) {
     let mut digest = Digest::default();
-    for (key, record) in store.reader().scan(&ScanRange::everything(), usize::MAX).expect("memory is read") {
+    for (key, record) in
+        store.reader().scan(&ScanRange::everything(), ScanBudget::UNLIMITED).expect("memory is read").records
+    {
         assert_eq!(record.validate(), Ok(()));
         for field in record.fields() {
             field.siblings().iter().for_each(|sibling| digest.add(&key, field.path(), sibling));

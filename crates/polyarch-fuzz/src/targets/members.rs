@@ -13,7 +13,7 @@ use polyarch_protocol::{
     Output, Replica, ReplicaConfig, RequestTag, SnapshotRequest, Storage, Timings, WriteSet,
 };
 use polyarch_store::files::simulated::SimulatedDisk;
-use polyarch_store::state::{MemoryOpener, MemoryState, ScanRange};
+use polyarch_store::state::{MemoryOpener, MemoryState, ScanBudget, ScanRange};
 use polyarch_store::verify_parts;
 
 use super::logs::{MemoryStore, check_digest, small_store};
@@ -167,8 +167,9 @@ impl Node {
             Output::CloseLink(link, _) => _ = self.links.remove(&link),
             Output::ScanBuckets(wanted) => {
                 let mut reader = BucketReader::new(wanted);
-                let records = self.replica.storage().reader().scan(&ScanRange::everything(), usize::MAX);
-                records.expect("memory is read").iter().for_each(|(key, record)| _ = reader.take(key, record));
+                let records = self.replica.storage().reader().scan(&ScanRange::everything(), ScanBudget::UNLIMITED);
+                let page = records.expect("memory is read");
+                page.records.iter().for_each(|(key, record)| _ = reader.take(key, record));
                 self.handle(Input::BucketsScanned(Some(reader.finish())));
             }
             Output::FetchSnapshot(_) => self.handle(Input::SnapshotFailed("there is none".to_owned())),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Record};
 use polyarch_protocol::{
     ChainHeads, Frontier, KeyspaceId, LogBatch, LogMark, LogPosition, LogReadError, LogSource, RecordKey, Records,
-    SnapshotRecords, Storage, StorageError, WriteSet,
+    ScanBudget, ScanPage, SnapshotRecords, Storage, StorageError, WriteSet,
 };
 
 /// A segment holds so many write sets; a mark lies before each segment.
@@ -247,12 +247,12 @@ impl LogSource for MemoryStorage {
 
 /// Walked as it is staged: what an `interval` node publishes ahead of its disk.
 impl SnapshotRecords for MemoryStorage {
-    fn records(&self, after: Option<&RecordKey>, limit: usize) -> Result<Vec<(RecordKey, Arc<Record>)>, String> {
+    fn records(&self, after: Option<&RecordKey>, budget: ScanBudget) -> Result<ScanPage<Arc<Record>>, String> {
         self.check_records().map_err(|error| error.to_string())?;
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let behind =
             self.records.range::<RecordKey, _>((from, Bound::Unbounded)).filter(|(_, record)| !record.is_empty());
-        Ok(behind.take(limit).map(|(key, record)| (key.clone(), Arc::new(record.clone()))).collect())
+        Ok(ScanPage::of(behind.map(|(key, record)| (key.clone(), Arc::new(record.clone()))), budget))
     }
 
     fn published_end(&self) -> LogPosition {

@@ -31,7 +31,7 @@ use polyarch_crdt::{ClusterKey, Origin, Record};
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::peer::{ClusterId, PeerVersion};
 use polyarch_protocol::{Durability, KeyspaceId, RecordKey, Settled, SnapshotId};
-use polyarch_store::state::ScanRange;
+use polyarch_store::state::{ScanBudget, ScanRange};
 
 use crate::case::Case;
 use crate::client_history::{COUNTER, ClientHistory, DOC, LWW, MV};
@@ -706,7 +706,7 @@ impl World {
     /// The dots of all that a node shows.
     fn all_shown(&self, at: usize) -> Result<BTreeMap<FieldKey, BTreeSet<polyarch_crdt::Dot>>, Violation> {
         let Some(process) = &self.nodes[at].process else { return Ok(BTreeMap::new()) };
-        let records = process.reader.scan(&ScanRange::everything(), usize::MAX);
+        let records = process.reader.scan(&ScanRange::everything(), ScanBudget::UNLIMITED).map(|page| page.records);
         let records = records.map_err(|error| Violation::new(register_shows_unsuperseded::NAME, error.to_string()))?;
         let mut shown = BTreeMap::new();
         for (key, record) in records {
@@ -724,7 +724,13 @@ impl World {
         let unreadable = |error: polyarch_store::state::StateError| {
             Violation::new(ledger_tells_each_conflict::NAME, error.to_string())
         };
-        let entries = |part| process.reader.scan(&ScanRange::prefix(part, b""), usize::MAX).map_err(unreadable);
+        let entries = |part| {
+            process
+                .reader
+                .scan(&ScanRange::prefix(part, b""), ScanBudget::UNLIMITED)
+                .map(|page| page.records)
+                .map_err(unreadable)
+        };
         let mut told = ledger_tells_each_conflict::Told::default();
         let open = entries(KeyspaceId::OPEN)?.into_iter();
         told.open = open.filter_map(|(key, _)| RecordKey::from_bytes(key.key())).collect();
@@ -784,7 +790,7 @@ impl World {
         let node = &self.nodes[at];
         let (server_id, published) = (node.server_id, self.history.node(at).published());
         let Some(process) = &node.process else { return Ok(()) };
-        let records = process.reader.scan(&ScanRange::everything(), usize::MAX);
+        let records = process.reader.scan(&ScanRange::everything(), ScanBudget::UNLIMITED).map(|page| page.records);
         let records = records.map_err(|error| Violation::new(register_shows_unsuperseded::NAME, error.to_string()))?;
         let mut counted = polyarch_protocol::Digest::default();
         let mut shown_places = BTreeSet::new();

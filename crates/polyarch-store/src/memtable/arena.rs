@@ -149,6 +149,15 @@ impl<'a> Stored<'a> {
         matches!(self, Self::Empty | Self::OpenOf(_))
     }
 
+    /// The approximate encoded size, without decoding. An open entry has no value and counts as 0.
+    pub(super) fn encoded_bytes(self) -> usize {
+        match self {
+            Self::Empty | Self::Open(_) | Self::OpenOf(_) => 0,
+            Self::Encoded(bytes) => bytes.len(),
+            Self::Decoded(record) => record.encoded_bytes(),
+        }
+    }
+
     /// The open entry of this record.
     pub(super) fn open_entry(self) -> Self {
         match self {
@@ -207,11 +216,6 @@ impl Copies {
         };
         let records = records.map(|(key, record)| (key, copy(record))).collect();
         Self { bytes, records }
-    }
-
-    /// How many at least are not empty.
-    pub(super) fn filled_len(&self) -> usize {
-        self.records.iter().filter(|(_, record)| !matches!(record, Copied::Empty | Copied::OpenOf(_))).count()
     }
 
     pub(super) fn decoded(self) -> Vec<Entry> {

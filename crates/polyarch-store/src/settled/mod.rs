@@ -21,7 +21,7 @@ mod sorted;
 mod sstable;
 
 pub(crate) use journal::Journal;
-pub(crate) use page::{first_entries, read_all_runs};
+pub(crate) use page::{append_entries, read_all_runs};
 pub(crate) use sorted::SortedRuns;
 pub(crate) use sstable::newest_under;
 

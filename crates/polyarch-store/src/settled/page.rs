@@ -13,23 +13,28 @@ use polyarch_protocol::{KeyspaceId, RecordKey, Settled};
 use super::journal::Journal;
 use super::run::{Part, RunKey, bytes_in, parts, window_of};
 use super::sstable::{SsTable, all_blocks, loose_runs, runs_in};
-use crate::memtable::Entry;
-use crate::state::{ScanRange, StateError, StateStore};
+use crate::state::{ScanBudget, ScanPage, ScanRange, StateError, StateStore};
 
-/// The first `limit` entries of a range, out of journals and the state below them.
-pub(crate) fn first_entries(
+/// Fills the rest of `target` with the first entries of a range, from journals and the state store below them.
+pub(crate) fn append_entries(
+    target: &mut ScanPage<Arc<Record>>,
     range: &ScanRange,
-    limit: usize,
     journals: &[Journal],
     state: &impl StateStore,
-) -> Result<Vec<Entry>, StateError> {
-    let mut page = Page { range, limit, entries: BTreeMap::new() };
+) -> Result<(), StateError> {
+    let mut page = Page { range, budget: target.remaining(), entries: BTreeMap::new(), bytes: 0 };
     // What has most comes first: once the page is full, little is made that is then pushed out of it.
     page.take_of_sstables(state)?;
     page.take_loose_runs(state)?;
     page.take_of_journals(journals);
-    let whole = |(key, parts): (RecordKey, Vec<Record>)| (key, Arc::new(Settled::united(&parts)));
-    Ok(page.entries.into_iter().map(whole).collect())
+    let whole = |(key, parts): (RecordKey, Parts)| (key, Arc::new(Settled::united(&parts.records)));
+    let is_full = page.is_full();
+    target.fill(page.entries.into_iter().map(whole));
+    // An entry is smaller than its parts if they repeat a value, so `target` may have budget left.
+    if is_full {
+        target.mark_full();
+    }
+    Ok(())
 }
 
 /// Reads and decodes each run of a state, up to the first that is damaged.
@@ -51,8 +56,16 @@ pub(crate) fn read_all_runs(state: &impl StateStore) -> Result<(), StateError> {
 /// The first entries of a range among those that were seen so far, each in its parts.
 struct Page<'a> {
     range: &'a ScanRange,
-    limit: usize,
-    entries: BTreeMap<RecordKey, Vec<Record>>,
+    budget: ScanBudget,
+    entries: BTreeMap<RecordKey, Parts>,
+    /// The size of all entries.
+    bytes: usize,
+}
+
+/// The parts of one entry, and their size with its key.
+struct Parts {
+    records: Vec<Record>,
+    bytes: usize,
 }
 
 /// Ordered as the keys of entries are, but for their GTIDs, and made without a copy: a record's key and a stamp.
@@ -131,10 +144,24 @@ impl Page<'_> {
     fn add(&mut self, place: RecordKey, path: &str, values: impl Iterator<Item = Sibling>) {
         let mut part = Record::default();
         part.add_siblings(&path.into(), values);
-        self.entries.entry(place).or_default().push(part);
-        if self.entries.len() > self.limit {
+        let (key_bytes, part_bytes) = (place.as_bytes().len(), part.encoded_bytes());
+        let parts = self.entries.entry(place).or_insert_with(|| Parts { records: Vec::new(), bytes: 0 });
+        let bytes = part_bytes + if parts.records.is_empty() { key_bytes } else { 0 };
+        parts.records.push(part);
+        parts.bytes += bytes;
+        self.bytes += bytes;
+        // The last entry is dropped only if the page is full without it. The page then stays full and rejects the remaining
+        // parts of that entry, so no entry is returned incomplete.
+        while let Some((_, last)) = self.entries.last_key_value()
+            && self.budget.is_reached(self.entries.len() - 1, self.bytes - last.bytes)
+        {
+            self.bytes -= last.bytes;
             self.entries.pop_last();
         }
+    }
+
+    fn is_full(&self) -> bool {
+        self.budget.is_reached(self.entries.len(), self.bytes)
     }
 
     /// Whether all of a run lies before it.
@@ -154,8 +181,8 @@ impl Page<'_> {
     }
 
     fn has_no_room_for(&self, key: &RecordKey) -> bool {
-        let is_full = self.entries.len() >= self.limit;
-        self.range.ends_before(key) || is_full && self.entries.last_key_value().is_none_or(|(last, _)| last < key)
+        self.range.ends_before(key)
+            || self.is_full() && self.entries.last_key_value().is_none_or(|(last, _)| last < key)
     }
 }
 

@@ -10,7 +10,7 @@ use super::run::RunKey;
 use super::sstable::{SsTable, all_blocks};
 use super::{SortedRuns, newest_under, read_all_runs};
 use crate::published::Published;
-use crate::state::{Checkpoint, DiskState, MemoryState, ScanRange, StateBackend, StateConfig, StateStore};
+use crate::state::{Checkpoint, DiskState, MemoryState, ScanBudget, ScanRange, StateBackend, StateConfig, StateStore};
 
 const KEYSPACE: KeyspaceId = KeyspaceId { dot: Dot::new(Origin::new(1, 1), 9), index: 0 };
 
@@ -100,7 +100,19 @@ impl<S: StateStore> Ledger<S> {
         let within = self.parts.iter().filter(|(key, _)| !range.starts_behind(key) && range.reaches(key.as_bytes()));
         let wanted: Vec<_> =
             within.take(limit).map(|(key, parts)| (key.clone(), Arc::new(Settled::united(parts)))).collect();
-        assert_eq!(self.published.scan(range, limit).unwrap(), wanted);
+        assert_eq!(self.published.scan(range, ScanBudget::records(limit)).unwrap().records, wanted);
+    }
+
+    /// Pages of `bytes` bytes stay within that budget, and together have every entry with all its parts.
+    fn check_pages(&self, bytes: usize) {
+        let entries = crate::state::paged(ScanRange::with_ledger(), |rest| {
+            let page = self.published.scan(rest, ScanBudget::new(usize::MAX, bytes))?;
+            let before_last = page.records.iter().rev().skip(1);
+            assert!(before_last.map(|(_, entry)| entry.encoded_bytes()).sum::<usize>() < bytes);
+            Ok(page)
+        });
+        let wanted = self.parts.iter().map(|(key, parts)| (key.clone(), Arc::new(Settled::united(parts))));
+        assert_eq!(entries.map(Result::unwrap).collect::<Vec<_>>(), wanted.collect::<Vec<_>>());
     }
 }
 
@@ -166,6 +178,7 @@ proptest! {
         }
         ledger.check(&ScanRange::with_ledger(), usize::MAX);
         ledger.check(&ScanRange::everything(), usize::MAX);
+        ledger.check_pages(8_000);
     }
 }
 
@@ -177,14 +190,17 @@ fn stamps_that_stand_still_make_no_long_run_and_the_newest_page_reads_no_old_one
     ledger.publish((0..4_000).map(drawn));
     (0..2).for_each(|_| ledger.step_checkpoint());
     let state = ledger.published.memtable.state();
-    let runs = state.scan(&ScanRange::settled(), usize::MAX).unwrap();
+    let runs = state.scan(&ScanRange::settled(), ScanBudget::UNLIMITED).unwrap().records;
     // Each part has one value that the one before had not.
     assert!(runs.len() == 250 && runs.iter().all(|(_, run)| run.encoded_bytes() < 6_000));
     assert!(read_all_runs(&*state).is_ok());
     let emptied = runs[4..].iter().map(|(key, _)| (key.clone(), Some(Arc::<Record>::default().into())));
     state.apply_sorted(emptied.collect(), &Checkpoint::default()).unwrap();
     ledger.check(&ScanRange::settled(), 4 * 16);
-    assert!(ledger.published.scan(&ScanRange::settled(), 4 * 16 + 1).is_err() && read_all_runs(&*state).is_err());
+    assert!(
+        ledger.published.scan(&ScanRange::settled(), ScanBudget::records(4 * 16 + 1)).is_err()
+            && read_all_runs(&*state).is_err()
+    );
 }
 
 #[test]
@@ -234,7 +250,7 @@ fn in_two_sstables() -> (Ledger<MemoryState>, Vec<RecordKey>) {
         |record, ms| Drawn { record, hlc: Hlc::new(ms + u64::from(record), 0), server_id: 1, field: 0, known: 7 };
     ledger.publish((0..250).flat_map(|record| [0, 3_600_000].map(|ms| drawn(record, ms))));
     (0..2).for_each(|_| ledger.step_checkpoint());
-    let blocks = ledger.published.memtable.state().scan(&all_blocks(), usize::MAX).unwrap();
+    let blocks = ledger.published.memtable.state().scan(&all_blocks(), ScanBudget::UNLIMITED).unwrap().records;
     (ledger, blocks.into_iter().map(|(key, _)| key).collect())
 }
 
@@ -242,11 +258,14 @@ fn in_two_sstables() -> (Ledger<MemoryState>, Vec<RecordKey>) {
 fn a_block_is_as_old_as_its_newest_run_and_has_none_of_another_hour() {
     let (ledger, blocks) = in_two_sstables();
     let state = ledger.published.memtable.state();
-    assert!(blocks.len() > 50 && blocks.len() == state.scan(&ScanRange::settled(), usize::MAX).unwrap().len());
+    assert!(
+        blocks.len() > 50
+            && blocks.len() == state.scan(&ScanRange::settled(), ScanBudget::UNLIMITED).unwrap().records.len()
+    );
     let before_ms = 100;
     let forgotten = blocks.into_iter().filter(|key| newest_under(key).unwrap().millis() < before_ms);
     state.apply_sorted(forgotten.map(|key| (key, None)).collect(), &Checkpoint::default()).unwrap();
-    let left = ledger.published.scan(&ScanRange::settled(), usize::MAX).unwrap();
+    let left = ledger.published.scan(&ScanRange::settled(), ScanBudget::UNLIMITED).unwrap().records;
     let left_ms: Vec<u64> = left.iter().map(|(key, _)| Settled::split_key(key).unwrap().1.millis()).collect();
     assert_eq!(left_ms.iter().filter(|ms| **ms >= before_ms).count(), 400);
     assert!(left_ms.iter().all(|ms| *ms > before_ms - 10), "{left_ms:?}");
@@ -263,7 +282,7 @@ fn a_block_that_is_damaged_is_an_error_for_those_who_need_it_and_for_no_others()
     for damaged in [whole.slice(..whole.len() - 1), [1, 7, 0, 0, 0].as_slice().into()] {
         let batch = vec![(blocks[0].clone(), Some(super::run::as_record(damaged)))];
         state.apply_sorted(batch, &Checkpoint::default()).unwrap();
-        assert!(read_all_runs(&*state).is_err() && ledger.published.scan(&range(0), 9).is_err());
+        assert!(read_all_runs(&*state).is_err() && ledger.published.scan(&range(0), ScanBudget::records(9)).is_err());
         ledger.check(&range(100), 9);
     }
 }
@@ -273,7 +292,7 @@ fn what_a_reader_has_of_the_journal_stays_as_it_was() {
     let mut ledger = Ledger::over(MemoryState::new());
     let drawn = |counter| Drawn { record: 1, hlc: Hlc::new(5, counter), server_id: 1, field: 0, known: 7 };
     ledger.publish([drawn(1)]);
-    let page = ledger.published.memtable.page(&ScanRange::settled(), 9);
+    let page = ledger.published.memtable.page(&ScanRange::settled(), ScanBudget::records(9));
     ledger.publish([drawn(2)]);
     assert_eq!(page.settled[0].parts().count(), 1);
     ledger.check(&ScanRange::settled(), 9);

@@ -8,7 +8,7 @@ use polyarch_protocol::{
 use crate::files::Files;
 use crate::log::LogReader;
 use crate::published::StateReader;
-use crate::state::{ScanRange, StateStore};
+use crate::state::{ScanBudget, ScanPage, ScanRange, StateStore};
 
 /// A store as a donor's walk reads it, on any thread, under a [`Pin`](crate::Pin).
 ///
@@ -34,13 +34,13 @@ impl<F: Files, S, P> LogSource for DonorRecords<'_, F, S, P> {
 }
 
 impl<F: Files, S: StateStore, P: Fn() -> LogPosition> SnapshotRecords for DonorRecords<'_, F, S, P> {
-    fn records(&self, after: Option<&RecordKey>, limit: usize) -> Result<Vec<(RecordKey, Arc<Record>)>, String> {
+    fn records(&self, after: Option<&RecordKey>, budget: ScanBudget) -> Result<ScanPage<Arc<Record>>, String> {
         // Whoever asks for a snapshot knows what a conflict ledger is: version 1 has neither.
         let range = match after {
             Some(after) => ScanRange::with_ledger().after(after.clone()),
             None => ScanRange::with_ledger(),
         };
-        self.records.scan(&range, limit).map_err(|error| error.to_string())
+        self.records.scan(&range, budget).map_err(|error| error.to_string())
     }
 
     fn published_end(&self) -> LogPosition {

@@ -9,7 +9,7 @@ use serde::Deserialize;
 #[cfg(feature = "fjall")]
 use super::fjall::FjallState;
 use super::sled::SledState;
-use super::{BatchEntry, Checkpoint, ScanRange, StateError, StateStore, WeightVisitor};
+use super::{BatchEntry, Checkpoint, ScanBudget, ScanPage, ScanRange, StateError, StateStore, WeightVisitor};
 
 /// What keeps a state on a disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -98,8 +98,8 @@ impl StateStore for DiskState {
         self.0.get(key)
     }
 
-    fn scan(&self, range: &ScanRange, limit: usize) -> Result<Vec<(RecordKey, Record)>, StateError> {
-        self.0.scan(range, limit)
+    fn scan(&self, range: &ScanRange, budget: ScanBudget) -> Result<ScanPage<Record>, StateError> {
+        self.0.scan(range, budget)
     }
 
     fn weigh(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {

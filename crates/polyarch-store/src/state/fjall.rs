@@ -36,7 +36,9 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::directory::caught;
 use super::health::Health;
 use super::layout::{Layout, RECORD_PREFIX};
-use super::{BatchEntry, Checkpoint, ScanRange, StateConfig, StateError, StateStore, WeightVisitor};
+use super::{
+    BatchEntry, Checkpoint, ScanBudget, ScanPage, ScanRange, StateConfig, StateError, StateStore, WeightVisitor,
+};
 use crate::files::{Directory, Files};
 
 /// Files of tables that are kept open.
@@ -160,8 +162,8 @@ impl StateStore for FjallState {
         })
     }
 
-    fn scan(&self, range: &ScanRange, limit: usize) -> Result<Vec<(RecordKey, Record)>, StateError> {
-        self.read(|handles| LAYOUT.scan(range, limit, handles.entries(range)))
+    fn scan(&self, range: &ScanRange, budget: ScanBudget) -> Result<ScanPage<Record>, StateError> {
+        self.read(|handles| LAYOUT.scan(range, budget, handles.entries(range)))
     }
 
     fn weigh(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {

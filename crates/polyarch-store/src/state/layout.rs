@@ -13,7 +13,7 @@ use polyarch_protocol::RecordKey;
 use serde::{Deserialize, Serialize};
 
 use super::bundle::{Packer, Unpacked};
-use super::{BatchEntry, BatchRecord, ScanRange, StateError, WeightVisitor};
+use super::{BatchEntry, BatchRecord, ScanBudget, ScanPage, ScanRange, StateError, WeightVisitor};
 
 /// Sets the keys of records apart from that of the metadata.
 pub(super) const RECORD_PREFIX: u8 = b'r';
@@ -88,19 +88,19 @@ impl Layout {
         }
     }
 
-    /// At most `limit` records of `range`, out of what lies there from [`Layout::first`] on.
+    /// The first records of `range` up to `budget`, out of what lies there from [`Layout::first`] on.
     pub(super) fn scan<K: AsRef<[u8]>, V: AsRef<[u8]>>(
         &self,
         range: &ScanRange,
-        limit: usize,
+        budget: ScanBudget,
         entries: impl Iterator<Item = Result<(K, V), StateError>>,
-    ) -> Result<Vec<(RecordKey, Record)>, StateError> {
-        let mut found = Vec::new();
-        if limit > 0 {
+    ) -> Result<ScanPage<Record>, StateError> {
+        let mut found = ScanPage::new(budget);
+        if !found.is_full() {
             self.walk(range, entries, |key, value| {
                 let record = decode_record(&key, value)?;
-                found.push((key, record));
-                Ok(if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+                found.push(key, record);
+                Ok(if found.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
             })?;
         }
         Ok(found)

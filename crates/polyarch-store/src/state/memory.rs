@@ -7,7 +7,10 @@ use polyarch_crdt::Record;
 use polyarch_protocol::RecordKey;
 
 use super::layout::decode_record;
-use super::{BatchEntry, BatchRecord, Checkpoint, ScanRange, StateError, StateOpener, StateStore, Succession};
+use super::{
+    BatchEntry, BatchRecord, Checkpoint, ScanBudget, ScanPage, ScanRange, StateError, StateOpener, StateStore,
+    Succession,
+};
 
 /// How many flushed images are kept to roll back to.
 const FLUSHED_MAX: usize = 4;
@@ -201,12 +204,12 @@ impl StateStore for MemoryState {
         Ok(self.images().read().live.records.get(key).map(|record| Record::clone(record)))
     }
 
-    fn scan(&self, range: &ScanRange, limit: usize) -> Result<Vec<(RecordKey, Record)>, StateError> {
+    fn scan(&self, range: &ScanRange, budget: ScanBudget) -> Result<ScanPage<Record>, StateError> {
         let images = self.images();
         let images = images.read();
         let from = images.live.records.range::<RecordKey, _>((range.start(), Bound::Unbounded));
         let within = from.take_while(|(key, _)| range.reaches(key.as_bytes()));
-        Ok(within.take(limit).map(|(key, record)| (key.clone(), Record::clone(record))).collect())
+        Ok(ScanPage::of(within.map(|(key, record)| (key.clone(), Record::clone(record))), budget))
     }
 
     fn apply_sorted(&self, batch: Vec<BatchEntry>, checkpoint: &Checkpoint) -> Result<(), StateError> {

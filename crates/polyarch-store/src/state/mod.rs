@@ -21,12 +21,12 @@ mod run_files;
 mod sled;
 mod watch;
 
-use std::borrow::Cow;
+use std::borrow::{Borrow, Cow};
 use std::collections::BTreeSet;
-use std::io;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, iter};
 
 use bytes::Bytes;
 use polyarch_crdt::Record;
@@ -40,6 +40,7 @@ pub use directory::{StateDirectory, watched};
 pub use disk::{DiskState, StateBackend, StateConfig};
 pub(crate) use layout::{decode, encode};
 pub use memory::{MemoryOpener, MemoryState, Rollback};
+pub use polyarch_protocol::{ScanBudget, ScanPage};
 
 /// One record of a batch; `None` removes it.
 pub type BatchEntry<'a> = (RecordKey, Option<BatchRecord<'a>>);
@@ -73,11 +74,11 @@ pub trait StateStore: Send + Sync + 'static {
     /// When it cannot be read, or what was read is no record.
     fn get(&self, key: &RecordKey) -> Result<Option<Record>, StateError>;
 
-    /// At most `limit` records of `range`, in order of keys.
+    /// The first records of `range`, in key order, up to `budget`. No record beyond the budget is decoded.
     ///
     /// # Errors
     /// When they cannot be read, or what was read is no record.
-    fn scan(&self, range: &ScanRange, limit: usize) -> Result<Vec<(RecordKey, Record)>, StateError>;
+    fn scan(&self, range: &ScanRange, budget: ScanBudget) -> Result<ScanPage<Record>, StateError>;
 
     /// Calls `visit` with each key of `range`, in order, and about how many bytes key and record have before compression.
     /// It may read the state meanwhile. Default: decodes each record.
@@ -435,18 +436,35 @@ pub fn for_each_record(state: &impl StateStore, mut visit: impl FnMut(&RecordKey
 
 fn for_each_of(
     state: &(impl StateStore + ?Sized),
-    mut range: ScanRange,
+    range: ScanRange,
     mut visit: impl FnMut(&RecordKey, &Record) -> ControlFlow<()>,
 ) -> Result<(), StateError> {
-    const PAGE: usize = 1_024;
-    loop {
-        let page = state.scan(&range, PAGE)?;
-        if page.iter().try_for_each(|(key, record)| visit(key, record)).is_break() {
-            return Ok(());
-        }
-        match page.into_iter().last() {
-            Some((last, _)) => range = range.after(last),
-            None => return Ok(()),
+    for entry in paged(range, |rest| state.scan(rest, ScanBudget::PAGE)) {
+        let (key, record) = entry?;
+        if visit(&key, &record).is_break() {
+            break;
         }
     }
+    Ok(())
+}
+
+/// Iterates over all records of `range` with one page in memory at a time. `scan` returns the first page of the range that
+/// it is given, and is called only when a record of that page is needed. The iterator ends after an error.
+pub fn paged<R: Borrow<Record>>(
+    range: ScanRange,
+    mut scan: impl FnMut(&ScanRange) -> Result<ScanPage<R>, StateError>,
+) -> impl Iterator<Item = Result<(RecordKey, R), StateError>> {
+    let (mut unread, mut records) = (Some(range), Vec::new().into_iter());
+    iter::from_fn(move || {
+        if records.len() == 0 {
+            let range = unread.take()?;
+            let page = match scan(&range) {
+                Ok(page) => page,
+                Err(error) => return Some(Err(error)),
+            };
+            unread = page.records.last().filter(|_| page.is_full()).map(|(last, _)| range.after(last.clone()));
+            records = page.records.into_iter();
+        }
+        records.next().map(Ok)
+    })
 }

@@ -43,7 +43,9 @@ use super::health::Health;
 use super::layout::{Layout, RECORD_PREFIX};
 use super::run_files::{Pointer, RUNS, RunFiles, RunWriter, is_long_run, is_of_a_run};
 use super::watch::{Beat, Watch};
-use super::{BatchEntry, Checkpoint, ScanRange, StateConfig, StateError, StateStore, WeightVisitor};
+use super::{
+    BatchEntry, Checkpoint, ScanBudget, ScanPage, ScanRange, StateConfig, StateError, StateStore, WeightVisitor,
+};
 use crate::files::Directory;
 
 /// Entries in a leaf: small enough that a changed record does not rewrite much.
@@ -281,17 +283,17 @@ impl StateStore for SledState {
         }
     }
 
-    fn scan(&self, range: &ScanRange, limit: usize) -> Result<Vec<(RecordKey, Record)>, StateError> {
+    fn scan(&self, range: &ScanRange, budget: ScanBudget) -> Result<ScanPage<Record>, StateError> {
         let records = range.clone().before_settled();
-        let mut found = self.with_tree(|lent| LAYOUT.scan(&records, limit, lent.entries(range)))?;
-        if found.len() == limit || !range.reaches_into(KeyspaceId::SETTLED) {
+        let mut found = self.with_tree(|lent| LAYOUT.scan(&records, budget, lent.entries(range)))?;
+        if found.is_full() || !range.reaches_into(KeyspaceId::SETTLED) {
             return Ok(found);
         }
         // Runs may lie in files.
         let (runs, mut read) = (range.clone().from(RecordKey::new(KeyspaceId::SETTLED, b"")), Ok(()));
         self.weigh(&runs, &mut |key, _| {
-            read = self.get(&key).map(|run| found.extend(run.map(|run| (key, run))));
-            if read.is_ok() && found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            read = self.get(&key).map(|run| found.fill(run.map(|run| (key, run))));
+            if read.is_ok() && !found.is_full() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         read.map(|()| found)
     }

@@ -9,7 +9,7 @@ use polyarch_protocol::{ChainHeads, Frontier, LogPosition, RecordKey, Settled, S
 use polyarch_store::files::Files;
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::log::{Log, LogConfig, LogError};
-use polyarch_store::state::{MemoryOpener, MemoryState, Rollback, ScanRange, StateStore};
+use polyarch_store::state::{MemoryOpener, MemoryState, Rollback, ScanBudget, ScanRange, StateStore};
 use polyarch_store::{CheckpointConfig, OpenError, StateReport, StoreConfig, verify_parts};
 use proptest::prelude::*;
 
@@ -231,7 +231,7 @@ impl World {
     }
 
     fn conflicts_in_ledger(&self) -> Conflicts {
-        let entries = self.node.store.reader().scan(&ScanRange::settled(), usize::MAX).unwrap();
+        let entries = self.node.store.reader().scan(&ScanRange::settled(), ScanBudget::UNLIMITED).unwrap().records;
         let conflict = |(key, entry): (RecordKey, Arc<Record>)| {
             let settled = Settled::read(&key, Record::clone(&entry)).unwrap();
             let values = settled.fields().next()?.1.into_iter().cloned().collect();

@@ -9,7 +9,7 @@ use polyarch_protocol::{
 };
 use polyarch_store::files::Files;
 use polyarch_store::files::simulated::SimulatedDisk;
-use polyarch_store::state::{MemoryOpener, MemoryState, Rollback, ScanRange, StateStore};
+use polyarch_store::state::{MemoryOpener, MemoryState, Rollback, ScanBudget, ScanRange, StateStore};
 use polyarch_store::{CheckpointSummary, LedgerBounds, StoreConfig};
 
 use crate::snapshots::joins::join;
@@ -65,7 +65,7 @@ fn conflict() -> [WriteSet; 3] {
 }
 
 fn entries(node: &MemoryNode, part: KeyspaceId) -> Vec<(RecordKey, Arc<Record>)> {
-    node.store.reader().scan(&ScanRange::prefix(part, b""), usize::MAX).unwrap()
+    node.store.reader().scan(&ScanRange::prefix(part, b""), ScanBudget::UNLIMITED).unwrap().records
 }
 
 /// Writes a checkpoint if one is due once the ledger was reviewed at that time; says whether one was.
@@ -216,8 +216,9 @@ fn what_was_spilled_is_noted_once_and_what_was_not_is_noted_again_after_a_crash(
     let spilled_bytes = |place: &Place| -> usize {
         place
             .state
-            .scan(&ScanRange::settled(), usize::MAX)
+            .scan(&ScanRange::settled(), ScanBudget::UNLIMITED)
             .unwrap()
+            .records
             .iter()
             .map(|(_, block)| block.encoded_bytes())
             .sum()
@@ -360,7 +361,7 @@ fn take_back_to_version_1(state: &MemoryState) {
     let (frontier, _stamps) = postcard::take_from_bytes::<FrontierV1>(&frontier).unwrap();
     held.frontier = frontier.into();
     let ledger = ScanRange::with_ledger().from(RecordKey::new(KeyspaceId::OPEN, b""));
-    let entries = state.scan(&ledger, usize::MAX).unwrap();
+    let entries = state.scan(&ledger, ScanBudget::UNLIMITED).unwrap().records;
     state.apply_sorted(entries.into_iter().map(|(key, _)| (key, None)).collect(), &held).unwrap();
     state.flush().unwrap();
 }

@@ -10,7 +10,8 @@ use polyarch_protocol::RecordKey;
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::files::{Directory, Files};
 use polyarch_store::state::{
-    MemoryOpener, MemoryState, ScanRange, StateBackend, StateConfig, StateDirectory, StateOpener, StateStore,
+    MemoryOpener, MemoryState, ScanBudget, ScanRange, StateBackend, StateConfig, StateDirectory, StateOpener,
+    StateStore,
 };
 use polyarch_store::{CheckpointConfig, StateReader, StoreConfig, StoreFiles};
 
@@ -46,7 +47,7 @@ impl Witness {
         for number in [round % PAIRS, (round * 7) % PAIRS + PAIRS] {
             self.see(&key(number), shown(&reader.get(&key(number)).unwrap()));
         }
-        let all = reader.scan(&ScanRange::prefix(keyspace(), b""), usize::MAX).unwrap();
+        let all = reader.scan(&ScanRange::prefix(keyspace(), b""), ScanBudget::UNLIMITED).unwrap().records;
         let all: BTreeMap<RecordKey, u64> = all.into_iter().map(|(key, record)| (key, shown(&record))).collect();
         for number in 0..PAIRS {
             let [one, two] = pair(number).map(|number| all.get(&key(number)).copied().unwrap_or(0));
@@ -61,7 +62,7 @@ impl Witness {
         let mut range = ScanRange::prefix(keyspace(), b"");
         let mut found: Vec<RecordKey> = Vec::new();
         loop {
-            let page = reader.scan(&range, 37).unwrap();
+            let page = reader.scan(&range, ScanBudget::records(37)).unwrap().records;
             let Some((last, _)) = page.last() else { break };
             range = range.after(last.clone());
             found.extend(page.iter().map(|(key, _)| key.clone()));

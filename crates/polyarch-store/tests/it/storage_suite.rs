@@ -10,8 +10,8 @@ use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Record};
 use polyarch_protocol::{KeyspaceId, LogPosition, RecordKey, Settled};
 use polyarch_store::state::{
-    BatchEntry, BatchRecord, Checkpoint, DiskState, MemoryOpener, MemoryState, ScanRange, StateBackend, StateConfig,
-    StateDirectory, StateOpener, StateStore,
+    BatchEntry, BatchRecord, Checkpoint, DiskState, MemoryOpener, MemoryState, ScanBudget, ScanRange, StateBackend,
+    StateConfig, StateDirectory, StateOpener, StateStore,
 };
 use proptest::prelude::*;
 
@@ -62,6 +62,7 @@ macro_rules! storage_suite {
                 a_batch_is_read_back
                 a_batch_overwrites_and_removes
                 a_scan_goes_in_order_from_where_it_is_told
+                a_scan_ends_with_the_record_that_reaches_its_byte_budget
                 keyspaces_do_not_mix
                 what_was_flushed_is_there_after_a_reopen
                 the_metadata_comes_with_its_batch
@@ -124,7 +125,7 @@ fn keys(found: &[(RecordKey, Record)]) -> Vec<RecordKey> {
 fn an_empty_state_holds_nothing(backend: &mut impl Backend) {
     let state = backend.opener().open().unwrap();
     assert_eq!(state.get(&key(1)).unwrap(), None);
-    assert_eq!(state.scan(&ScanRange::everything(), 10).unwrap(), []);
+    assert_eq!(state.scan(&ScanRange::everything(), ScanBudget::records(10)).unwrap().records, []);
     assert_eq!(state.checkpoint().unwrap(), None);
 }
 
@@ -142,14 +143,14 @@ fn a_batch_overwrites_and_removes(backend: &mut impl Backend) {
     let state = backend.opener().open().unwrap();
     state.apply_sorted(vec![put(key(1), "a"), put(key(2), "b"), put(key(3), "c")], &at(1)).unwrap();
     state.apply_sorted(vec![put(key(1), "d"), (key(2), None), (key(9), None)], &at(2)).unwrap();
-    let found = state.scan(&ScanRange::everything(), 10).unwrap();
+    let found = state.scan(&ScanRange::everything(), ScanBudget::records(10)).unwrap().records;
     assert_eq!(found, [(key(1), record("d")), (key(3), record("c"))]);
 }
 
 fn a_scan_goes_in_order_from_where_it_is_told(backend: &mut impl Backend) {
     let state = backend.opener().open().unwrap();
     state.apply_sorted((0..1_000).map(|n| put(key(n), "v")).collect(), &at(1)).unwrap();
-    let scan = |range: ScanRange, limit| keys(&state.scan(&range, limit).unwrap());
+    let scan = |range: ScanRange, limit| keys(&state.scan(&range, ScanBudget::records(limit)).unwrap().records);
     let some = |numbers: std::ops::Range<u32>| numbers.map(key).collect::<Vec<_>>();
     let all = ScanRange::prefix(keyspace(), b"");
     assert_eq!(scan(all.clone(), 5_000), some(0..1_000));
@@ -163,6 +164,25 @@ fn a_scan_goes_in_order_from_where_it_is_told(backend: &mut impl Backend) {
     assert_eq!(scan(all.after(key(999)), 500), []);
 }
 
+fn a_scan_ends_with_the_record_that_reaches_its_byte_budget(backend: &mut impl Backend) {
+    let state = backend.opener().open().unwrap();
+    let value = "v".repeat(10_000);
+    // sled reads the ledger's runs by another path than records.
+    let all: Vec<_> = (0..5).map(key).chain((0..5).map(run_place)).collect();
+    state.apply_sorted(all.iter().map(|key| put(key.clone(), &value)).collect(), &at(1)).unwrap();
+    let scan = |from: usize, records, bytes| {
+        let range = ScanRange::with_ledger().from(all[from].clone());
+        let page = state.scan(&range, ScanBudget::new(records, bytes)).unwrap();
+        (keys(&page.records), page.is_full())
+    };
+    for from in [0, 3, 5] {
+        assert_eq!(scan(from, 100, 25_000), (all[from..from + 3].to_vec(), true));
+        assert_eq!(scan(from, 2, 25_000), (all[from..from + 2].to_vec(), true));
+        assert_eq!(scan(from, 100, 0), (all[from..=from].to_vec(), true), "a scan always advances");
+        assert_eq!(scan(from, 100, 1_000_000), (all[from..].to_vec(), false));
+    }
+}
+
 fn keyspaces_do_not_mix(backend: &mut impl Backend) {
     let state = backend.opener().open().unwrap();
     let system = RecordKey::new(KeyspaceId::SYSTEM, b"\xff\xff");
@@ -172,11 +192,11 @@ fn keyspaces_do_not_mix(backend: &mut impl Backend) {
     let other = RecordKey::new(next, b"");
     let batch = [&system, &first, &last, &other].map(|key| put(key.clone(), "v")).to_vec();
     state.apply_sorted(batch, &at(1)).unwrap();
-    let found = state.scan(&ScanRange::prefix(keyspace(), b""), 10).unwrap();
+    let found = state.scan(&ScanRange::prefix(keyspace(), b""), ScanBudget::records(10)).unwrap().records;
     assert_eq!(keys(&found), [first, last.clone()]);
-    let found = state.scan(&ScanRange::prefix(keyspace(), b"\xff"), 10).unwrap();
+    let found = state.scan(&ScanRange::prefix(keyspace(), b"\xff"), ScanBudget::records(10)).unwrap().records;
     assert_eq!(keys(&found), [last]);
-    assert_eq!(state.scan(&ScanRange::everything(), 10).unwrap().len(), 4);
+    assert_eq!(state.scan(&ScanRange::everything(), ScanBudget::records(10)).unwrap().records.len(), 4);
 }
 
 fn what_was_flushed_is_there_after_a_reopen(backend: &mut impl Backend) {
@@ -185,7 +205,7 @@ fn what_was_flushed_is_there_after_a_reopen(backend: &mut impl Backend) {
     state.flush().unwrap();
     drop(state);
     let state = backend.opener().open().unwrap();
-    assert_eq!(state.scan(&ScanRange::everything(), 1_000).unwrap().len(), 500);
+    assert_eq!(state.scan(&ScanRange::everything(), ScanBudget::records(1_000)).unwrap().records.len(), 500);
     assert_eq!(state.get(&key(499)).unwrap(), Some(record("v")));
     assert_eq!(state.checkpoint().unwrap(), Some(at(7)));
 }
@@ -203,7 +223,11 @@ fn the_metadata_comes_with_its_batch(backend: &mut impl Backend) {
     assert_eq!(state.checkpoint().unwrap(), Some(checkpoint));
     state.apply_sorted(Vec::new(), &at(6)).unwrap();
     assert_eq!(state.checkpoint().unwrap(), Some(at(6)));
-    assert_eq!(state.scan(&ScanRange::everything(), 10).unwrap().len(), 1, "metadata is no record");
+    assert_eq!(
+        state.scan(&ScanRange::everything(), ScanBudget::records(10)).unwrap().records.len(),
+        1,
+        "metadata is no record"
+    );
 }
 
 fn large_values_and_keys_fit(backend: &mut impl Backend) {
@@ -233,7 +257,7 @@ fn keys_that_are_alike_for_long_stay_apart(backend: &mut impl Backend) {
         alike(8, b"z"),
     ];
     state.apply_sorted(all.iter().map(|key| put(key.clone(), "a")).collect(), &at(1)).unwrap();
-    let scan = |range: ScanRange, limit| keys(&state.scan(&range, limit).unwrap());
+    let scan = |range: ScanRange, limit| keys(&state.scan(&range, ScanBudget::records(limit)).unwrap().records);
     assert!(scan(ScanRange::everything(), 10) == all);
     assert!(scan(ScanRange::everything().after(all[3].clone()), 2) == all[4..6]);
     assert!(scan(ScanRange::everything().from(all[3].clone()), 1) == all[3..4]);
@@ -276,7 +300,7 @@ fn what_is_weighed_of_the_ledger_can_be_removed_by_its_time(backend: &mut impl B
     assert!((VALUE_BYTES..VALUE_BYTES * 6 / 5).contains(&(of_short_keys.sum::<usize>() / (2 * 35))));
     let old = weighed.into_iter().filter(|(key, _)| Settled::split_key(key).unwrap().1.millis() < 32);
     state.apply_sorted(old.map(|(key, _)| (key, None)).collect(), &at(2)).unwrap();
-    assert!(keys(&state.scan(&ScanRange::with_ledger(), usize::MAX).unwrap()) == settled(32..50));
+    assert!(keys(&state.scan(&ScanRange::with_ledger(), ScanBudget::UNLIMITED).unwrap().records) == settled(32..50));
 }
 
 /// A state in sled with three batches of a hundred runs, which lie in three files; and where those are.
@@ -329,7 +353,10 @@ fn in_sled_the_room_of_removed_runs_is_given_back_though_one_of_each_file_stays(
     let state = backend.opener().open().unwrap();
     state.flush().unwrap();
     let left = [199, 299].map(|number| (run_place(number), record(run_value(number))));
-    assert_eq!((state.scan(&ScanRange::settled(), 9).unwrap(), runs_on_disk()), (left.to_vec(), 2));
+    assert_eq!(
+        (state.scan(&ScanRange::settled(), ScanBudget::records(9)).unwrap().records, runs_on_disk()),
+        (left.to_vec(), 2)
+    );
 }
 
 #[test]
@@ -349,7 +376,7 @@ fn in_sled_a_damaged_file_of_runs_is_named_and_costs_no_more_than_those() {
     assert_eq!((0..300).filter_map(|number| state.get(&run_place(number)).unwrap()).count(), 200);
     fs::remove_dir_all(dir).unwrap();
     state.apply_sorted(vec![put(run_place(300), &run_value(300))], &at(3)).unwrap();
-    assert_eq!(keys(&state.scan(&ScanRange::settled(), 9).unwrap()), [run_place(300)]);
+    assert_eq!(keys(&state.scan(&ScanRange::settled(), ScanBudget::records(9)).unwrap().records), [run_place(300)]);
 }
 
 fn many_records_fit(backend: &mut impl Backend) {
@@ -364,7 +391,7 @@ fn many_records_fit(backend: &mut impl Backend) {
     state.flush().unwrap();
     drop(state);
     let state = backend.opener().open().unwrap();
-    let found = state.scan(&ScanRange::everything(), usize::MAX).unwrap();
+    let found = state.scan(&ScanRange::everything(), ScanBudget::UNLIMITED).unwrap().records;
     let expected: Vec<RecordKey> = (0..MANY).filter(|n| n % 3 != 1).map(key).collect();
     assert_eq!(keys(&found), expected);
     assert_eq!(state.get(&key(2)).unwrap(), Some(record("value 2 of round 2")));
@@ -433,11 +460,12 @@ fn it_behaves_like_an_ordered_map(mut backend: impl Backend, steps: Vec<Step>) -
             }
         }
         let found: BTreeMap<RecordKey, Record> =
-            state.scan(&ScanRange::with_ledger(), usize::MAX).unwrap().into_iter().collect();
+            state.scan(&ScanRange::with_ledger(), ScanBudget::UNLIMITED).unwrap().records.into_iter().collect();
         prop_assert_eq!(&found, &model);
         for number in (0..400).step_by(37) {
             prop_assert_eq!(state.get(&place(number)).unwrap(), model.get(&place(number)).cloned());
-            let after = state.scan(&ScanRange::with_ledger().after(place(number)), 3).unwrap();
+            let after =
+                state.scan(&ScanRange::with_ledger().after(place(number)), ScanBudget::records(3)).unwrap().records;
             let expected: Vec<_> = model.range(place(number)..).filter(|(k, _)| **k != place(number)).take(3).collect();
             prop_assert!(after.iter().map(|(k, v)| (k, v)).eq(expected));
         }

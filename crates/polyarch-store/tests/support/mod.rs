@@ -10,7 +10,7 @@ use polyarch_protocol::{
     WriteSet,
 };
 use polyarch_store::files::Files;
-use polyarch_store::state::{ScanRange, StateOpener, StateStore, for_each_record};
+use polyarch_store::state::{ScanBudget, ScanRange, StateOpener, StateStore, for_each_record};
 use polyarch_store::{OpenError, OpenReport, Store, StoreConfig, StoreFiles};
 use proptest::prelude::*;
 
@@ -166,7 +166,7 @@ impl<F: Files, S: StateStore> Node<F, S> {
 
     /// What readers see as live, as text.
     pub fn live(&self) -> BTreeMap<RecordKey, String> {
-        let records = self.store.reader().scan(&ScanRange::everything(), usize::MAX).unwrap();
+        let records = self.store.reader().scan(&ScanRange::everything(), ScanBudget::UNLIMITED).unwrap().records;
         records.iter().filter_map(|(key, record)| live(key, record)).collect()
     }
 }

@@ -14,7 +14,7 @@ use polyarch_protocol::{
 };
 use polyarch_store::files::simulated::{SimulatedDisk, SplitMix64};
 use polyarch_store::log::LogConfig;
-use polyarch_store::state::{MemoryOpener, MemoryState, Rollback, ScanRange};
+use polyarch_store::state::{MemoryOpener, MemoryState, Rollback, ScanBudget, ScanRange};
 use polyarch_store::{CheckpointConfig, JoinConfig, Pin, SnapshotReceiver, StoreConfig};
 
 use crate::support::{Node, key, keyspace, origin};
@@ -339,7 +339,9 @@ impl World {
                 return Err(format!("{number} shows {found:#?} and not {expected:#?}"));
             }
             let mut digest = Digest::default();
-            for (key, record) in member.node.store.reader().scan(&ScanRange::everything(), usize::MAX).unwrap() {
+            for (key, record) in
+                member.node.store.reader().scan(&ScanRange::everything(), ScanBudget::UNLIMITED).unwrap().records
+            {
                 for field in record.fields() {
                     field.siblings().iter().for_each(|sibling| digest.add(&key, field.path(), sibling));
                 }
@@ -390,7 +392,7 @@ impl Walk {
             Place::Behind(after) => {
                 let all = ScanRange::everything();
                 let rest = after.map_or(all.clone(), |after| all.after(after));
-                match donor.store.reader().scan(&rest, 1).unwrap().pop() {
+                match donor.store.reader().scan(&rest, ScanBudget::records(1)).unwrap().records.pop() {
                     Some((key, record)) if in_pieces => {
                         let mut pieces = record.pieces(1);
                         pieces.reverse();
