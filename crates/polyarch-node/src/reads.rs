@@ -1,13 +1,18 @@
 //! Client reads from the published state: single records, sets and scans.
+//!
+//! A read of one record runs on the network thread, because a switch of threads would take longer than the read. A read of
+//! a key range ([`RangeRead`]) runs on a blocking thread, because even a short page may have to sort the memtable's keys or
+//! skip many deleted records.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use polyarch_crdt::{Field, Record};
 use polyarch_protocol::catalog::{Catalog, FieldRules, KeyspaceKind};
 use polyarch_protocol::client::{
-    ClientRequest, ClientResponse, FieldRulesView, KeyspaceView, Refusal, Request, Response, ScanRequest,
+    BucketScan, ClientResponse, FieldRulesView, KeyspaceView, Refusal, Request, Response, ScanRequest,
 };
 use polyarch_protocol::edit::Explanation;
 use polyarch_protocol::limits::wire;
@@ -33,25 +38,62 @@ const ELEMENTS_MAX: usize = 250_000;
 /// The most that is read of a set. A stored element also has a keyspace id and siblings, so it is larger than in a response.
 const SET_BUDGET: ScanBudget = ScanBudget::new(ELEMENTS_MAX + 1, 3 * RECORD_BYTES_MAX);
 
+/// The outcome of [`Service::read`].
+pub(crate) enum Read {
+    /// The response.
+    Done(Response),
+    /// The request reads a key range: pass it to [`Service::read_range`].
+    Range(RangeRead),
+}
+
+/// A read of many records.
+pub(crate) enum RangeRead {
+    Scan(ScanRequest),
+    Buckets(BucketScan),
+    GetSet(KeyspaceId, Bytes),
+    ExplainSet(KeyspaceId, Bytes),
+}
+
 impl Service {
-    pub(crate) fn read(&self, request: ClientRequest) -> ClientResponse {
-        let result = match request.request {
-            Request::Get { keyspace, key } => self.get(&keyspace, &key),
-            Request::Explain { keyspace, key } => self.explain(&keyspace, &key),
-            Request::GetFieldRules { keyspace } => self.field_rules(&keyspace),
-            Request::Scan(scan) => self.scan(&scan),
-            Request::ScanBuckets(scan) => buckets::page(&self.view, &scan).map(Response::Buckets),
-            Request::ListKeyspaces => Ok(Response::Keyspaces(keyspaces(&self.view.published().catalog))),
-            _ => Err(Refusal::Malformed("not a read".to_owned())),
-        };
-        ClientResponse { id: request.id, result }
+    /// Executes a read, unless it reads a key range.
+    pub(crate) fn read(&self, request: Request) -> Result<Read, Refusal> {
+        Ok(match request {
+            Request::Get { keyspace, key } => match self.resolve(&keyspace)? {
+                Found { kind: KeyspaceKind::Set, keyspace, .. } => Read::Range(RangeRead::GetSet(keyspace, key)),
+                found => Read::Done(self.get(found, &key)?),
+            },
+            Request::Explain { keyspace, key } => match self.resolve(&keyspace)? {
+                Found { kind: KeyspaceKind::Set, keyspace, .. } => Read::Range(RangeRead::ExplainSet(keyspace, key)),
+                found => Read::Done(self.explain(found, &key)?),
+            },
+            Request::GetFieldRules { keyspace } => Read::Done(self.field_rules(&keyspace)?),
+            Request::Scan(scan) => Read::Range(RangeRead::Scan(scan)),
+            Request::ScanBuckets(scan) => Read::Range(RangeRead::Buckets(scan)),
+            Request::ListKeyspaces => Read::Done(Response::Keyspaces(keyspaces(&self.view.published().catalog))),
+            _ => return Err(Refusal::Malformed("not a read".to_owned())),
+        })
     }
 
-    fn get(&self, keyspace: &str, key: &[u8]) -> Result<Response, Refusal> {
-        let found = self.resolve(keyspace)?;
-        if found.kind == KeyspaceKind::Set {
-            return self.get_set(found.keyspace, key);
-        }
+    /// Executes a range read on a blocking thread, and returns the encoded response to request `id`.
+    pub(crate) async fn read_range(self: Arc<Self>, id: u64, read: RangeRead) -> Vec<u8> {
+        let permit = self.view.scan_permit().await;
+        let reading = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            let result = match read {
+                RangeRead::Scan(scan) => self.scan(&scan),
+                RangeRead::Buckets(scan) => buckets::page(&self.view, &scan).map(Response::Buckets),
+                RangeRead::GetSet(keyspace, key) => self.get_set(keyspace, &key),
+                RangeRead::ExplainSet(keyspace, key) => self.explain_set(keyspace, &key),
+            };
+            ClientResponse { id, result }.encode()
+        });
+        reading.await.unwrap_or_else(|error| {
+            let refusal = if error.is_cancelled() { Refusal::Stopping } else { Refusal::Unreadable(error.to_string()) };
+            ClientResponse { id, result: Err(refusal) }.encode()
+        })
+    }
+
+    fn get(&self, found: Found, key: &[u8]) -> Result<Response, Refusal> {
         let record_key = RecordKey::new(found.keyspace, key);
         let record = self.view.records.get(&record_key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
         // After the record, so that the token includes it, and the rules are those that the token speaks of.
@@ -80,15 +122,15 @@ impl Service {
         Ok(Response::Record { record, token })
     }
 
-    fn explain(&self, keyspace: &str, key: &[u8]) -> Result<Response, Refusal> {
-        let found = self.resolve(keyspace)?;
-        if found.kind == KeyspaceKind::Set {
-            let Response::Record { record, token } = self.get_set(found.keyspace, key)? else {
-                return Err(Refusal::Unreadable("it is no set".to_owned()));
-            };
-            let fields = show::explained_set(record);
-            return Ok(Response::Explained(Box::new(Explanation { kind: found.kind, fields, token })));
-        }
+    fn explain_set(&self, keyspace: KeyspaceId, key: &[u8]) -> Result<Response, Refusal> {
+        let Response::Record { record, token } = self.get_set(keyspace, key)? else {
+            return Err(Refusal::Unreadable("it is no set".to_owned()));
+        };
+        let fields = show::explained_set(record);
+        Ok(Response::Explained(Box::new(Explanation { kind: KeyspaceKind::Set, fields, token })))
+    }
+
+    fn explain(&self, found: Found, key: &[u8]) -> Result<Response, Refusal> {
         let record_key = RecordKey::new(found.keyspace, key);
         let record = self.view.records.get(&record_key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let Published { token, catalog, .. } = self.view.published();

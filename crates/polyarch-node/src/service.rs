@@ -1,4 +1,4 @@
-//! What clients are served: reads at once from the published state, writes through the driver.
+//! What clients are served: reads from the published state (`reads.rs`), writes through the driver.
 //!
 //! Each stream of a client is one pipeline. Answers go out in the order of the requests, and a
 //! read waits for the writes before it on its stream, and for no other.
@@ -25,6 +25,7 @@ use crate::config::Roles;
 use crate::driver::{ToDriver, ToDriverSender};
 use crate::merging::Merging;
 use crate::metrics::Latencies;
+use crate::reads::{RangeRead, Read};
 use crate::requests::{Client, Clients, RequestReader, Room, hand_over};
 use crate::snapshots::{Donor, give_up};
 use crate::view::View;
@@ -155,6 +156,8 @@ enum Pending {
     Sent { tag: u64, id: u64, written_since: Option<Instant>, _room: Room },
     /// A read that came then, due once it is first.
     Read(ClientRequest, Instant, Room),
+    /// A read that was first and turned out to read a key range.
+    Range { id: u64, read: RangeRead, since: Instant, _room: Room },
     /// To be asked once it is first: its answer may be long, and is to wait for nobody.
     Report { tag: u64, id: u64, question: Question, room: Room },
     /// An answer that waits for those before it.
@@ -244,10 +247,11 @@ impl Stream {
 
     /// Sends all answers that are due, some at a time.
     async fn send_answers(&mut self) -> Result<(), String> {
-        while matches!(self.pending.front(), Some(Pending::Ready(_) | Pending::Read(..) | Pending::Report { .. })) {
+        while self.pending.front().is_some_and(|first| !matches!(first, Pending::Sent { .. })) {
             let client = self.client.clone();
             let _turn = client.answering().await;
             self.report().await;
+            self.read_range().await;
             self.answer_ready();
             hand_over(&mut self.writer, self.service.stall_max).await?;
         }
@@ -274,6 +278,15 @@ impl Stream {
             let Some(answers) = self.answers.recv().await else { return };
             self.answered(answers);
         }
+    }
+
+    /// Queues the response to a range read, if one is first. Only this stream waits for it.
+    async fn read_range(&mut self) {
+        let first = self.pending.pop_front_if(|first| matches!(first, Pending::Range { .. }));
+        let Some(Pending::Range { id, read, since, _room }) = first else { return };
+        let response = self.service.clone().read_range(id, read).await;
+        self.service.latencies.reads.note(since.elapsed());
+        self.writer.queue(&response);
     }
 
     /// The client sends no more: answers what is pending, then ends the stream.
@@ -501,10 +514,16 @@ impl Stream {
             let response = match self.pending.pop_front() {
                 None => return,
                 Some(Pending::Ready(response)) => response,
-                Some(Pending::Read(request, since, _room)) => {
-                    let response = self.service.read(request);
+                Some(Pending::Read(ClientRequest { id, request, .. }, since, _room)) => {
+                    let result = match self.service.read(request) {
+                        Ok(Read::Range(read)) => {
+                            return self.pending.push_front(Pending::Range { id, read, since, _room });
+                        }
+                        Ok(Read::Done(response)) => Ok(response),
+                        Err(refusal) => Err(refusal),
+                    };
                     self.service.latencies.reads.note(since.elapsed());
-                    response
+                    ClientResponse { id, result }
                 }
                 Some(sent) => {
                     self.pending.push_front(sent);

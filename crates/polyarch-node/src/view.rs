@@ -1,13 +1,14 @@
 //! What reads see: the durable records together with the applied-set they belong to.
 
 use std::sync::Arc;
+use std::thread::available_parallelism;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
 use polyarch_crdt::{AppliedSet, SessionToken};
 use polyarch_protocol::LogPosition;
 use polyarch_protocol::catalog::Catalog;
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::Reader;
 
@@ -39,11 +40,20 @@ pub(crate) struct View {
     pub(crate) records: Reader,
     published: RwLock<Published>,
     advanced: watch::Sender<u64>,
+    scans: Arc<Semaphore>,
 }
 
 impl View {
     pub(crate) fn new(records: Reader, published: Published) -> Self {
-        Self { records, published: RwLock::new(published), advanced: watch::Sender::new(0) }
+        // At least two, so that one slow scan does not delay all others.
+        let scans = Arc::new(Semaphore::new(available_parallelism().map_or(1, usize::from).max(2)));
+        Self { records, published: RwLock::new(published), advanced: watch::Sender::new(0), scans }
+    }
+
+    /// Waits for a permit to scan for a client. There is one per core, which bounds the memory and the threads of scans
+    /// however many clients there are.
+    pub(crate) async fn scan_permit(&self) -> OwnedSemaphorePermit {
+        self.scans.clone().acquire_owned().await.expect("the semaphore is never closed")
     }
 
     pub(crate) fn published(&self) -> Published {
