@@ -11,6 +11,7 @@
 //! comparison. A snapshot on its way in is looked at, and how far it is is told. The conflict ledger is
 //! read, with nothing to compare it to.
 
+mod fingerprint;
 mod scratch;
 
 use std::collections::BTreeMap;
@@ -22,7 +23,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Origin, Record};
-use polyarch_protocol::{ChainHead, ChainHeads, Frontier, LogPosition, RecordKey, Records, StorageError, WriteSet};
+use polyarch_protocol::{
+    ChainHead, ChainHeads, Digest, Frontier, LogPosition, RecordKey, Records, StorageError, WriteSet,
+};
 
 use crate::files::{Directory, Files};
 use crate::lock::{DirectoryLock, LockError};
@@ -39,6 +42,7 @@ use crate::state::{
     count_digest, for_each_record, paged,
 };
 use crate::store::{LOG, SNAPSHOT, StoreFiles};
+use fingerprint::{is_fingerprint_of, with_fingerprints};
 use scratch::Scratch;
 
 /// How a directory is verified.
@@ -225,6 +229,11 @@ impl Findings {
         }
         self.report.problems.push(Problem { place: place.to_string(), what: what.to_string() });
     }
+
+    /// The number of problems found so far, listed or not.
+    fn count(&self) -> u64 {
+        self.report.problems.len() as u64 + self.report.problems_unlisted
+    }
 }
 
 /// The state, when it can be read and knows where it is; an empty one when there is none.
@@ -291,7 +300,7 @@ impl<S: StateStore> Base<S> {
 struct Walk<S> {
     /// State and the log behind its position.
     upon_state: Option<Replica<Overlay<S>>>,
-    /// The whole log, from nothing.
+    /// The whole log, from nothing. Its records, and therefore its digest, have fingerprints instead of values.
     upon_nothing: Option<Replica<Memory>>,
     held: Option<Checkpoint>,
     /// What the frames so far add up to; unknown before the first segment.
@@ -496,7 +505,8 @@ impl<S: StateStore> Walk<S> {
 
     fn apply(&mut self, end: LogPosition, write_set: &WriteSet, bytes: &Bytes, findings: &mut Findings) {
         if let Some(replica) = &mut self.upon_nothing {
-            let _counted = replica.frontier.apply(&mut replica.records, write_set, bytes).expect("memory can be read");
+            let write_set = with_fingerprints(write_set);
+            let _counted = replica.frontier.apply(&mut replica.records, &write_set, bytes).expect("memory can be read");
         }
         let Some(replica) = &mut self.upon_state else { return };
         if self.held.as_ref().is_some_and(|held| end <= held.position) {
@@ -534,9 +544,7 @@ fn compare_replicas<S: StateStore>(whole: &Replica<Memory>, upon_state: &Replica
     if whole.frontier.heads != upon_state.frontier.heads {
         findings.add("state", difference(&whole.frontier.heads, &upon_state.frontier.heads));
     }
-    if whole.frontier.digest != upon_state.frontier.digest {
-        findings.add("state", "its digest, brought up by the log, is not that of the whole log");
-    }
+    let (problems_before, mut digest) = (findings.count(), Digest::default());
     let published = upon_state.records.published();
     let mut expected = whole.records.0.iter().filter(|(_, record)| !essence(record, applied).is_empty()).peekable();
     for entry in paged(ScanRange::everything(), |rest| published.scan(rest, ScanBudget::PAGE)) {
@@ -547,18 +555,25 @@ fn compare_replicas<S: StateStore>(whole: &Replica<Memory>, upon_state: &Replica
         if record.is_empty() {
             continue;
         }
+        for field in record.fields() {
+            field.siblings().iter().for_each(|sibling| digest.add(&key, field.path(), sibling));
+        }
         while let Some((missing, _)) = expected.next_if(|(expected, _)| **expected < key) {
             findings.add(format!("state, {missing:?}"), "the record is missing");
         }
         match expected.next_if(|(expected, _)| **expected == key) {
             None => findings.add(format!("state, {key:?}"), "the log knows no such record"),
-            Some((_, other)) if essence(other, applied) != record => {
+            Some((_, other)) if !is_fingerprint_of(&essence(other, applied), &record) => {
                 findings.add(format!("state, {key:?}"), "the record is not what the log adds up to");
             }
             Some(_) => {}
         }
     }
     expected.for_each(|(missing, _)| findings.add(format!("state, {missing:?}"), "the record is missing"));
+    // If all records match the log, their digest is that of the whole log.
+    if findings.count() == problems_before && digest != upon_state.frontier.digest {
+        findings.add("state", "its digest, brought up by the log, is not that of the whole log");
+    }
 }
 
 /// A record without what checkpoints may have removed.
