@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use polyarch_protocol::KeyspaceId;
+use polyarch_protocol::{KeyspaceId, ScanBudget};
 use polyarch_store::state::{ScanRange, StateConfig, StateDirectory, StateOpener, StateStore};
 use serde_json::Value;
 use support::{Cluster, EQUAL_MAX, eventually, finish};
@@ -53,8 +53,10 @@ fn the_data_directories_of_0_2_0_contain_a_ledger_sstable() {
             assert!(!file_names(&fixture.data().join("state/0001/runs")).is_empty(), "no run file");
         }
         let state = StateDirectory::on_disk(fixture.data(), StateConfig::default()).open().expect("the state opens");
-        let blocks = state.scan(&ScanRange::prefix(KeyspaceId::SETTLED, &SSTABLE_BLOCKS), 1).expect("it is readable");
-        assert!(!blocks.is_empty(), "{backend}: no SSTable block");
+        let blocks = state
+            .scan(&ScanRange::prefix(KeyspaceId::SETTLED, &SSTABLE_BLOCKS), ScanBudget::records(1))
+            .expect("it is readable");
+        assert!(!blocks.records.is_empty(), "{backend}: no SSTable block");
     }
 }
 
