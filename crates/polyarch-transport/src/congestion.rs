@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use quinn::congestion::{BbrConfig, ControllerFactory, CubicConfig};
+use quinn::congestion::{ControllerFactory, CubicConfig};
+
+use crate::window_cap::CappedBbrFactory;
 
 /// The algorithm that limits what an endpoint sends. The two ends of a connection may use different ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,7 +20,7 @@ pub enum CongestionControl {
 impl CongestionControl {
     pub(crate) fn factory(self) -> Arc<dyn ControllerFactory + Send + Sync> {
         match self {
-            Self::Bbr => Arc::new(BbrConfig::default()),
+            Self::Bbr => Arc::new(CappedBbrFactory),
             Self::Cubic => Arc::new(CubicConfig::default()),
         }
     }

@@ -45,6 +45,7 @@ mod liveness;
 mod reset_key;
 mod stream;
 mod tls;
+mod window_cap;
 
 pub use certificate::{CertificateError, CertificateName, CertificateNameError, CertificateSummary};
 pub use config::{ConfigError, TransportConfig};
