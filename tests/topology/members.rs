@@ -53,6 +53,36 @@ async fn a_member_is_drained_under_load_removed_and_taken_back() {
     cluster.verify_equal_histories();
 }
 
+#[test]
+fn a_removed_node_logs_its_removal_once_and_stops_redialling() {
+    let mut cluster = Cluster::start(2);
+    cluster.node(2).kill();
+    cluster.polyarch(["node", "remove", "2", "--force", "--node", &cluster.address(1)]).ok();
+    let log = |cluster: &mut Cluster, id| fs::read_to_string(cluster.node(id).log()).expect("the node has a log");
+    cluster.node(2).serve();
+    eventually("node 2 to learn of its removal", SHAPED_WITHIN, || {
+        cluster.status(2).filter(|status| status["status"] == "removed")
+    });
+    let before = [1, 2].map(|id| log(&mut cluster, id).lines().count());
+    // Without the pause it would dial at least every two seconds. A dial that had begun may still be logged.
+    std::thread::sleep(Duration::from_secs(10));
+    for (id, before) in (1..).zip(before) {
+        let log = log(&mut cluster, id);
+        assert!(log.lines().count() <= before + 2, "node {id}:\n{log}");
+    }
+}
+
+#[test]
+fn a_member_that_cannot_be_dialled_is_logged_as_a_warning() {
+    let mut cluster = Cluster::start(2);
+    cluster.node(2).stop();
+    let (address, log) = (cluster.address(2), cluster.node(1).log());
+    eventually("the warning", SHAPED_WITHIN, || {
+        let is_warning = |line: &str| ["WARN", "cannot dial", &address].iter().all(|part| line.contains(part));
+        fs::read_to_string(&log).ok()?.lines().any(is_warning).then_some(())
+    });
+}
+
 async fn until_known_as(watch: &Watch, status: MemberStatus) {
     let is_known =
         |s: &Statuses| s.values().all(|s| s.peers.iter().any(|peer| peer.server_id == 3 && peer.status == status));

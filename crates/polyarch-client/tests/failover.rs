@@ -277,3 +277,38 @@ async fn credentials_that_cannot_be_used_are_named() {
     // The fixture holds certificates of one authority only.
     assert!(certs::create_ca(cluster.directory(), &"c".parse().unwrap(), &CertificateOptions::default()).is_err());
 }
+
+#[tokio::test]
+async fn every_client_uses_the_first_node_of_its_profile_that_answers() {
+    let cluster = Cluster::of(3);
+    let (socket, closed) = silent_node().await;
+    drop(socket);
+    let profile = cluster.profile([vec![closed], cluster.addresses()].concat());
+    for _ in 0..8 {
+        let client = Client::connect(profile.clone()).unwrap();
+        let writing = put(&client, "a");
+        let mut stream = cluster.nodes[0].accept().await;
+        let request = stream.next().await;
+        stream.answer(&request, written(dot(1, 1))).await;
+        in_time(writing).await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn keep_alives_and_later_requests_do_not_extend_an_idle_timeout() {
+    let cluster = Cluster::of(1);
+    let client = cluster.client().with_idle_timeout(Duration::from_secs(2));
+    let first = get(&client, "a");
+    let mut stream = cluster.nodes[0].accept().await;
+    let more_requests = async {
+        loop {
+            stream.next().await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            drop(get(&client, "b"));
+        }
+    };
+    tokio::select! {
+        result = in_time(first) => assert!(matches!(result.unwrap(), Err(Error::TimedOut { .. }))),
+        () = more_requests => {}
+    }
+}

@@ -528,3 +528,25 @@ fn an_endpoint_outside_of_a_runtime_or_with_nonsense_settings_is_an_error() {
     let refused = Endpoint::client(cluster.client("ada"), config);
     assert!(matches!(refused, Err(BindError::Config(_))), "{refused:?}");
 }
+
+#[tokio::test]
+async fn a_restarted_node_resets_the_connections_of_its_previous_process() {
+    let cluster = Cluster::new("c");
+    let credentials = cluster.node(1);
+    let process = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let server = {
+        let _entered = process.enter();
+        Endpoint::bind(credentials.clone(), loopback(), TransportConfig::default()).unwrap()
+    };
+    let address = server.local_address().unwrap();
+    // The idle timeout is beyond the test's deadline, so only a reset can end the connection.
+    let config = TransportConfig { idle_timeout_ms: 60_000, keep_alive_interval_ms: 100, ..TransportConfig::default() };
+    let client = Endpoint::client(cluster.client("ada"), config).unwrap();
+    let (connection, accepted) = pair(&client, &server, Alpn::Client).await;
+
+    // Without its runtime the endpoint sends nothing more, like a killed process.
+    tokio::task::spawn_blocking(move || drop(process)).await.unwrap();
+    drop((accepted, server));
+    let _restarted = Endpoint::bind(credentials, address, TransportConfig::default()).unwrap();
+    assert_eq!(soon(connection.closed()).await, CloseReason::Reset);
+}

@@ -187,18 +187,21 @@ async fn a_service_of_another_version_is_refused_by_both_sides() {
     let cluster = Cluster::new("c");
     let server = cluster.serve(1);
     let valid = cluster.forge_names(&[uri("polyarch://c/node/2")]);
-    let error = raw_connect_error(&server, Some(&valid), "polyarch-peer/3").await;
+    let error = raw_connect_error(&server, Some(&valid), "polyarch-peer/9").await;
     assert_eq!(alert(&error), 120, "{error}");
-    let refused = dial_raw_server(&server, &valid, "polyarch-peer/3").await;
+    let refused = dial_raw_server(&server, &valid, "polyarch-peer/9").await;
     assert!(matches!(&refused, ConnectError::Alpn { alpn: Alpn::Peer, .. }), "{refused}");
-    assert!(refused.to_string().ends_with("does not speak polyarch-peer/2 or polyarch-peer/1"), "{refused}");
+    assert!(
+        refused.to_string().ends_with("does not speak polyarch-peer/3 or polyarch-peer/2 or polyarch-peer/1"),
+        "{refused}"
+    );
 }
 
 #[tokio::test]
 async fn the_newest_version_that_both_sides_know_is_agreed() {
     let cluster = Cluster::new("c");
     let (one, two) = (cluster.serve(1), cluster.serve(2));
-    for (alpn, newest) in [(Alpn::Peer, 2), (Alpn::Client, 1)] {
+    for (alpn, newest) in [(Alpn::Peer, 3), (Alpn::Client, 2)] {
         let (dialled, accepted) = pair(&one, &two, alpn).await;
         assert_eq!((dialled.version(), accepted.version()), (newest, newest));
         assert_eq!(alpn.versions().next(), Some(newest));

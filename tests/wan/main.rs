@@ -1,0 +1,12 @@
+//! Real nodes and clients across slow, long and lossy links. See `docs/slow-links.md`.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod idle;
+mod interruptions;
+mod links;
+mod media_types;
+mod relay;
+mod sites;
+mod transfers;
