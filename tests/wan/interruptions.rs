@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::json;
 
-use crate::links::{BRANCH, SLOW_BRANCH};
+use crate::links::{BRANCH, Link, SLOW_BRANCH};
 use crate::relay::Site;
 use crate::sites::{ARRIVES_WITHIN, SMALL_SEGMENTS, Sites, noise, records};
 use crate::support::eventually;
@@ -60,6 +60,17 @@ fn an_import_survives_nat_rebinding() {
         is_done.store(true, Ordering::Relaxed);
         imported.ok().says("imported 1200 records");
     });
+}
+
+#[test]
+fn a_response_that_exceeds_the_send_window_is_not_taken_for_a_stalled_client() {
+    let link = Link { kbit_per_second: 5_000, ..BRANCH };
+    let (sites, mut rng) = (Sites::start(link, 2, "[limits]\nclient_stall_ms = 2000"), Rng(1));
+    for _ in 0..5 {
+        sites.at(1, &["put", "k", "v", "-", "--nothing-seen"], noise(&mut rng, 1_000_000).as_bytes());
+    }
+    let record = sites.remote(&["get", "k", "v", "--json"], b"").json();
+    assert_eq!(record["siblings"].as_array().map(Vec::len), Some(5));
 }
 
 #[test]

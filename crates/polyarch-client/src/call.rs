@@ -202,7 +202,7 @@ impl Course<'_> {
             let until = Instant::now() + backoff(self.setbacks / nodes - 1);
             sleep_until(until.min(self.deadline.at())).await;
         }
-        if Instant::now() < self.deadline.at() { Ok(()) } else { Err(last) }
+        if self.deadline.allows_retry() { Ok(()) } else { Err(last) }
     }
 
     /// To a node that was not found behind yet. When there is none, the refusal is the call's end.
@@ -222,7 +222,7 @@ impl Course<'_> {
 
 /// Whether the node chooses the size of the response.
 fn is_bulk(request: &Request) -> bool {
-    matches!(request, Request::Scan(_) | Request::ScanBuckets(_) | Request::Conflicts(_))
+    matches!(request, Request::Scan(_) | Request::ScanBuckets(_) | Request::Conflicts(_) | Request::Digest)
 }
 
 fn is_write(request: &Request) -> bool {

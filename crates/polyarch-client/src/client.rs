@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use polyarch_crdt::{Dot, Origin, TokenError};
+use polyarch_crdt::{AppliedSet, Dot, Origin, TokenError};
 use polyarch_protocol::catalog::{KeyspaceKind, MemberChange};
 use polyarch_protocol::client::{
     AlarmView, BucketPage, BucketScan, EventView, KeyspaceView, Refusal, Request, Response, StatusView, Supersede,
@@ -356,6 +356,20 @@ impl Client {
     /// [`Error::Protocol`] when it is older than snapshots.
     pub async fn snapshot_of(&self, node: &NodeAddress, resume: Option<Resume>) -> Result<SnapshotStream, Error> {
         SnapshotStream::open(&self.only(node), SnapshotFetch { resume, ..SnapshotFetch::default() }).await
+    }
+
+    /// Resumes a snapshot like [`snapshot_of`](Self::snapshot_of), without repeating the write sets in `log_held`, which
+    /// the earlier transfer delivered. A node of 0.2.0 repeats them.
+    ///
+    /// # Errors
+    /// As [`snapshot_of`](Self::snapshot_of).
+    pub async fn resume_snapshot(
+        &self,
+        node: &NodeAddress,
+        resume: Resume,
+        log_held: AppliedSet,
+    ) -> Result<SnapshotStream, Error> {
+        SnapshotStream::open(&self.only(node), SnapshotFetch { resume: Some(resume), log_held }).await
     }
 
     /// The name of the cluster that this client's certificate is for.

@@ -14,6 +14,9 @@ pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest time between two checks for progress. A call that is answered sooner is never checked.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
+/// How often a call may lose its connection after making progress. Each retry repeats the whole transfer.
+const RESTARTS_MAX: u32 = 3;
+
 /// A client's limit for each call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Timeout {
@@ -60,11 +63,20 @@ pub(crate) struct Deadline {
     /// The start of the call, or its last progress.
     since: Instant,
     delay_max: Duration,
+    /// Whether the current attempt has made progress, and how many earlier ones had.
+    has_progressed: bool,
+    restarts: u32,
 }
 
 impl Deadline {
     pub(crate) fn start(timeout: Timeout) -> Self {
-        Self { timeout, since: Instant::now(), delay_max: Duration::ZERO }
+        Self { timeout, since: Instant::now(), delay_max: Duration::ZERO, has_progressed: false, restarts: 0 }
+    }
+
+    /// Whether another attempt may begin. Progress that was lost again does not extend the deadline forever.
+    pub(crate) fn allows_retry(&mut self) -> bool {
+        self.restarts += u32::from(std::mem::take(&mut self.has_progressed));
+        self.restarts <= RESTARTS_MAX && Instant::now() < self.at()
     }
 
     /// When the call gives up unless it makes progress.
@@ -94,7 +106,7 @@ impl Deadline {
             let sample = sample();
             self.delay_max = sample.delay_max;
             if meter.get_or_insert_with(|| ProgressMeter::new(sample)).advance(sample) {
-                self.since = Instant::now();
+                (self.since, self.has_progressed) = (Instant::now(), true);
             }
             if Instant::now() >= self.at() {
                 return None;
@@ -144,6 +156,16 @@ mod tests {
         let samples = [(10, 5), (60, 5), (55, 5), (60, 5), (105, 5), (105, 6), (105, 6)];
         let progress = samples.map(|(sent, received)| meter.advance(sample(sent, received, 100)));
         assert_eq!(progress, [false, true, false, false, true, true, false]);
+    }
+
+    #[test]
+    fn a_transfer_that_keeps_starting_over_is_given_up() {
+        let mut deadline = Deadline::start(Timeout::Default);
+        let allowed = [true, false, true, true, false, true].map(|has_progressed| {
+            deadline.has_progressed = has_progressed;
+            deadline.allows_retry()
+        });
+        assert_eq!(allowed, [true, true, true, true, true, false]);
     }
 
     #[test]

@@ -75,7 +75,7 @@ pub use snapshot::SnapshotStream;
 
 pub use polyarch_crdt::document::FieldEdit;
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules};
-pub use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, SealedContext, TokenError};
+pub use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin, SealedContext, TokenError};
 pub use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind, MemberChange, MemberStatus};
 pub use polyarch_protocol::client::{
     AlarmView, BucketPage, BucketScan, CountersView, EventView, FeedView, FieldRulesView, KeyspaceView, PeerView,

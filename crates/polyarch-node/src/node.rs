@@ -34,7 +34,7 @@ use crate::view::{Published, View};
 use crate::{random_u64, random_u128};
 
 /// How long a stop waits for the last answers to be delivered.
-const STREAMS_END_MAX: Duration = Duration::from_secs(2);
+const STREAMS_END_MAX: Duration = Duration::from_secs(5);
 /// The longest time between two reports that a feed's group is still arriving.
 const FEED_PROGRESS_INTERVAL_MAX: Duration = Duration::from_millis(100);
 

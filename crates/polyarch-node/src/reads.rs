@@ -60,11 +60,11 @@ impl Service {
         Ok(match request {
             Request::Get { keyspace, key } => match self.resolve(&keyspace)? {
                 Found { kind: KeyspaceKind::Set, keyspace, .. } => Read::Range(RangeRead::GetSet(keyspace, key)),
-                found => Read::Done(self.get(found, &key)?),
+                found => Read::Done(self.get(&found, &key)?),
             },
             Request::Explain { keyspace, key } => match self.resolve(&keyspace)? {
                 Found { kind: KeyspaceKind::Set, keyspace, .. } => Read::Range(RangeRead::ExplainSet(keyspace, key)),
-                found => Read::Done(self.explain(found, &key)?),
+                found => Read::Done(self.explain(&found, &key)?),
             },
             Request::GetFieldRules { keyspace } => Read::Done(self.field_rules(&keyspace)?),
             Request::Scan(scan) => Read::Range(RangeRead::Scan(scan)),
@@ -93,7 +93,7 @@ impl Service {
         })
     }
 
-    fn get(&self, found: Found, key: &[u8]) -> Result<Response, Refusal> {
+    fn get(&self, found: &Found, key: &[u8]) -> Result<Response, Refusal> {
         let record_key = RecordKey::new(found.keyspace, key);
         let record = self.view.records.get(&record_key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
         // After the record, so that the token includes it, and the rules are those that the token speaks of.
@@ -102,7 +102,7 @@ impl Service {
         if record.fields().iter().any(Field::is_in_conflict) {
             self.contested_reads.fetch_add(1, Ordering::Relaxed);
         }
-        let found = Found { catalog, ..found };
+        let found = Found { catalog, ..*found };
         Ok(Response::Record { record: self.shower(&found).record(&record_key, &record), token })
     }
 
@@ -130,13 +130,13 @@ impl Service {
         Ok(Response::Explained(Box::new(Explanation { kind: KeyspaceKind::Set, fields, token })))
     }
 
-    fn explain(&self, found: Found, key: &[u8]) -> Result<Response, Refusal> {
+    fn explain(&self, found: &Found, key: &[u8]) -> Result<Response, Refusal> {
         let record_key = RecordKey::new(found.keyspace, key);
         let record = self.view.records.get(&record_key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let Published { token, catalog, .. } = self.view.published();
         // Each value may be there twice: as a sibling, and as what is shown.
         check_fits(2 * bytes_of(&record))?;
-        let found = Found { catalog, ..found };
+        let found = Found { catalog, ..*found };
         let fields = self.shower(&found).explained(&record);
         Ok(Response::Explained(Box::new(Explanation { kind: found.kind, fields, token })))
     }

@@ -32,7 +32,7 @@ use crate::view::View;
 
 /// Bytes of answers that are queued before they are sent.
 const FLUSH_BYTES: usize = 256 << 10;
-/// How long the last answers may take to be delivered when the node stops.
+/// How long the last answers may take to be delivered when the node stops, in addition to a few round trips.
 const LAST_ANSWERS_MAX: Duration = Duration::from_secs(1);
 /// The longest a request may ask the node to wait for a token.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -306,13 +306,14 @@ impl Stream {
                 *pending = Pending::Ready(ClientResponse { id, result: Err(Refusal::Stopping) });
             }
         }
+        let delivery_max = LAST_ANSWERS_MAX + 4 * self.writer.connection().round_trip();
         let last_answers = async {
             self.send_answers().await?;
             self.writer.finish().await.map_err(|error| error.to_string())?;
             self.writer.delivered().await.map_err(|error| error.to_string())
         };
         // A client that does not take them learns nothing more from this node.
-        let _ = tokio::time::timeout(LAST_ANSWERS_MAX, last_answers).await;
+        let _ = tokio::time::timeout(delivery_max, last_answers).await;
         Err(End::Stopping)
     }
 

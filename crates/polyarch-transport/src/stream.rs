@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::time::timeout;
 
 use crate::connection::{CloseCode, CloseReason, Connection};
@@ -14,6 +14,10 @@ use crate::frame::{BUFFER_BYTES_MIN, FrameDecoder, FrameError};
 
 /// How many pieces of a stream, about a packet each, are taken in one read.
 const CHUNKS_PER_READ: usize = 32;
+
+/// The longest piece that is handed to quinn. It frees send window only when a whole piece is acknowledged, so a longer
+/// one would hide the progress of a slow link.
+const PIECE_BYTES_MAX: usize = 32 << 10;
 
 /// The sending half of a stream.
 ///
@@ -66,7 +70,7 @@ impl FrameWriter {
         self.outgoing.len() + self.queued.len()
     }
 
-    /// Hands all queued frames over, in one write where the windows allow it. Waits while the peer, or the link, is
+    /// Hands all queued frames over. Waits while the peer, or the link, is
     /// slower. What was handed over is sent and repeated as needed; it is not known to have arrived.
     ///
     /// # Cancel safety
@@ -85,8 +89,9 @@ impl FrameWriter {
                 }
                 self.outgoing = self.queued.split().freeze();
             }
-            let written = self.stream.write_chunks(std::slice::from_mut(&mut self.outgoing)).await;
-            written.map_err(|error| explain(&self.connection, error))?;
+            let piece = self.outgoing.slice(..self.outgoing.len().min(PIECE_BYTES_MAX));
+            let written = self.stream.write_chunks(&mut [piece]).await;
+            self.outgoing.advance(written.map_err(|error| explain(&self.connection, error))?.bytes);
         }
     }
 

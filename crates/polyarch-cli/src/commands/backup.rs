@@ -137,7 +137,10 @@ async fn fetch(
     begun: Option<Incoming>,
     progress: &ProgressBar,
 ) -> Result<BackupDirectory, Failure> {
-    let mut stream = client.snapshot_of(node, begun.as_ref().map(Incoming::resume)).await?;
+    let mut stream = match &begun {
+        Some(begun) => client.resume_snapshot(node, begun.resume(), begun.fetch_rest().log_held).await?,
+        None => client.snapshot_of(node, None).await?,
+    };
     let (frames, incoming) = mpsc::channel(FRAMES_AHEAD);
     let shown = progress.clone();
     let taking = spawn_blocking(move || take(directory, begun, incoming, &shown));

@@ -186,7 +186,8 @@ pub(crate) async fn give_up(writer: &mut FrameWriter, reason: String) {
     // The receiver may be gone.
     let _ = timeout(STALL_MAX, async {
         writer.flush().await?;
-        writer.finish().await
+        writer.finish().await?;
+        writer.delivered().await
     })
     .await;
 }

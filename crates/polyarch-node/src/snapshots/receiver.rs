@@ -74,6 +74,7 @@ impl Fetch {
             warn!(%error, "a snapshot that was on its way in cannot be gone on with");
             None
         });
+        let is_first = held.is_none();
         let mut held = held.filter(|held| held.begun().donor == donor && held.begun().cluster_id == cluster_id);
         if let Some(whole) = held.take_if(|held| held.is_whole()) {
             return Ok(whole);
@@ -87,7 +88,8 @@ impl Fetch {
         writer.flush().await.map_err(|error| error.to_string())?;
 
         let (frames, incoming) = mpsc::channel(FRAMES_AHEAD);
-        let mut taking = Taking { held, files, floor_bytes, donor, cluster_id, progress, has_advanced: false };
+        let mut taking =
+            Taking { held, files, floor_bytes, donor, cluster_id, progress, is_first, has_advanced: false };
         let taken = tokio::task::spawn_blocking(move || (taking.all(incoming), taking.has_advanced));
         let broken = loop {
             match reader.next_unless_stalled(wire::FRAME_BYTES_MAX, SILENT_MAX + connection.delay_max()).await {
@@ -118,13 +120,16 @@ struct Taking {
     donor: u32,
     cluster_id: ClusterId,
     progress: Arc<SnapshotProgress>,
-    /// Whether something was stored that a resumed transfer does not repeat.
+    /// Whether no earlier transfer left a file.
+    is_first: bool,
+    /// Whether the file has more than before. Starting over does not count: a donor that cannot resume is to be left.
     has_advanced: bool,
 }
 
 impl Taking {
     fn all(&mut self, mut incoming: mpsc::Receiver<Bytes>) -> Result<Incoming, String> {
         let Some(first) = incoming.blocking_recv() else { return Err("the donor said nothing".to_owned()) };
+        let held_id = self.held.as_ref().map(Incoming::id);
         let mut receiver = self.begin(&decompress_part(first).map_err(|error| error.to_string())?)?;
         let begun_at = receiver.fetch_rest();
         while let Some(frame) = incoming.blocking_recv() {
@@ -139,7 +144,7 @@ impl Taking {
             self.progress.records.store(progress.records, Ordering::Relaxed);
             self.progress.bytes.store(progress.bytes, Ordering::Relaxed);
         }
-        self.has_advanced = receiver.fetch_rest() != begun_at;
+        self.has_advanced = (self.is_first || held_id == Some(receiver.id())) && receiver.fetch_rest() != begun_at;
         match receiver.is_whole() {
             true => Ok(receiver),
             false => Err("it ended before its end".to_owned()),
