@@ -15,6 +15,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use polyarch_crdt::Dot;
+use polyarch_protocol::catalog::MemberStatus;
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::condition::SnapshotView;
 use polyarch_protocol::peer::{ClusterId, PeerMessage};
@@ -539,7 +540,9 @@ impl Driver {
         let dial: Vec<_> = self.replica.members_to_dial().cloned().collect();
         let cut = self.replica.cut().clone();
         let (seen, wants_seeds) = (self.replica.in_sight(), self.replica.wants_seeds());
-        let targets = Targets { dial, cut, seen, wants_seeds, is_removed: self.replica.is_removed() };
+        let removed = self.replica.catalog().members().filter(|member| member.status == MemberStatus::Removed);
+        let (removed, is_removed) = (removed.map(|member| member.server_id).collect(), self.replica.is_removed());
+        let targets = Targets { dial, cut, seen, wants_seeds, is_removed, removed };
         self.targets.send_if_modified(|known| {
             let changed = *known != targets;
             *known = targets;

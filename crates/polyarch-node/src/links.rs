@@ -30,6 +30,8 @@ use crate::{CompressionConfig, LogReader, random_u64};
 
 /// Beside links that are up the configured addresses are dialled again after so many times the longest backoff.
 const SEEDS_PAUSE_TIMES: u32 = 3;
+/// The time between dials from or to a removed node.
+const REMOVED_DIAL_INTERVAL: Duration = Duration::from_millis(REMOVED_DIAL_INTERVAL_MS);
 /// Control messages that may wait for a link; a peer that lets more of them wait loses the link.
 const CONTROL_MESSAGES_MAX: usize = 256;
 /// Control messages of a link that may be on their way into the replica.
@@ -102,6 +104,8 @@ pub(crate) struct Targets {
     pub(crate) wants_seeds: bool,
     /// Whether this node was removed from the cluster.
     pub(crate) is_removed: bool,
+    /// The members that were.
+    pub(crate) removed: BTreeSet<u32>,
 }
 
 /// How dials are spaced.
@@ -220,7 +224,7 @@ impl Links {
     async fn pause_if_removed(&self) {
         let mut targets = self.targets.clone();
         let readmitted = targets.wait_for(|targets| !targets.is_removed);
-        let _ = timeout(Duration::from_millis(REMOVED_DIAL_INTERVAL_MS), readmitted).await;
+        let _ = timeout(REMOVED_DIAL_INTERVAL, readmitted).await;
     }
 
     async fn dial_seeds(self: Arc<Self>) {
@@ -229,11 +233,19 @@ impl Links {
         }
         let mut backoff = Backoff::new(&self.config);
         let mut running = JoinSet::new();
+        // Addresses at which a removed node answered, and until when they are not dialled.
+        let mut paused: BTreeMap<String, Instant> = BTreeMap::new();
         loop {
             self.until_seeds_are_wanted().await;
-            match self.connect_seed().await {
-                // Whoever it is may know no more than this node does: its end is not waited for.
-                Some((connection, id)) => _ = running.spawn(self.clone().run_dialed(connection, id)),
+            paused.retain(|_, until| *until > Instant::now());
+            match self.connect_seed(&paused).await {
+                Some((connection, id, seed)) => {
+                    if self.targets.borrow().removed.contains(&id) {
+                        paused.insert(seed, Instant::now() + REMOVED_DIAL_INTERVAL);
+                    }
+                    // Whoever it is may know no more than this node does: its end is not waited for.
+                    running.spawn(self.clone().run_dialed(connection, id));
+                }
                 None => {
                     backoff.grow();
                     // A member that is dead is out of sight for long, and all others may be linked.
@@ -266,7 +278,7 @@ impl Links {
 
     /// Dials the configured addresses until one is that of a member who is wanted: neither this
     /// node, which may be among them, nor one that links lead to or whose link is cut.
-    async fn connect_seed(&self) -> Option<(Connection, u32)> {
+    async fn connect_seed(&self, paused: &BTreeMap<String, Instant>) -> Option<(Connection, u32, String)> {
         let dial = |seed: &String| {
             let (endpoint, targets, seed) = (self.endpoint.clone(), self.targets.clone(), seed.clone());
             let (server_id, dial_log) = (self.server_id, self.dial_log.clone());
@@ -279,7 +291,7 @@ impl Links {
                     id != server_id && !is_there && !targets.cut.contains(&id)
                 };
                 match connection.identity().server_id() {
-                    Some(id) if is_wanted(id) => Ok((connection, id)),
+                    Some(id) if is_wanted(id) => Ok((connection, id, seed)),
                     _ => {
                         connection.close(CloseCode::NONE, "not needed");
                         Err(())
@@ -287,7 +299,8 @@ impl Links {
                 }
             }
         };
-        first_success(self.config.seeds.iter().map(dial)).await.ok()
+        let dials: Vec<_> = self.config.seeds.iter().filter(|seed| !paused.contains_key(*seed)).map(dial).collect();
+        first_success(dials).await.ok()
     }
 
     async fn connect(&self, addresses: &[String], expect: Expect) -> Option<Connection> {
