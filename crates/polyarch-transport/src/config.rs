@@ -24,7 +24,7 @@ use crate::tls::Alpn;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransportConfig {
     /// A connection on which nothing was received for this long is lost. Milliseconds, default 8000. Each side applies
-    /// its own value. On a long path the timeout is extended to 20 round trips, and outside a LAN it doubles for each
+    /// its own value. Outside a LAN the timeout is extended to 20 round trips, and it doubles for each
     /// recent timeout of the same peer, up to 60 s.
     pub idle_timeout_ms: u64,
     /// A connection on which nothing was sent for so long sends a sign of life. Milliseconds, default 2000. Must be

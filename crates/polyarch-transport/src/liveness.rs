@@ -6,7 +6,7 @@
 //! same peer that timed out recently.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::connection::WeakConnection;
@@ -14,6 +14,8 @@ use crate::identity::Identity;
 
 /// QUIC's retransmission timer backs off during an outage, so silence lasts several round trips longer than its cause.
 const SILENT_ROUND_TRIPS: u32 = 20;
+/// The same on a LAN, where a long round trip means a busy host or a full queue, and outages are not expected.
+const LAN_SILENT_ROUND_TRIPS: u32 = 4;
 /// The timeout is not extended beyond this.
 pub(crate) const EXTENDED_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// A path whose shortest round trip is below this is a LAN, where silence means that the peer is dead.
@@ -21,7 +23,7 @@ const LAN_ROUND_TRIP_MAX: Duration = Duration::from_millis(5);
 /// Timeouts of a peer are forgotten when there has been none for this long.
 const FLAP_MEMORY: Duration = Duration::from_secs(600);
 /// The watchdog checks this many times per configured timeout.
-const CHECKS_PER_TIMEOUT: u32 = 4;
+const CHECKS_PER_TIMEOUT: u32 = 8;
 
 /// The longest that a working path with this round-trip time is expected to stay silent.
 pub(crate) fn delay_max(round_trip: Duration) -> Duration {
@@ -29,8 +31,10 @@ pub(crate) fn delay_max(round_trip: Duration) -> Duration {
 }
 
 fn timeout(configured: Duration, round_trip: Duration, round_trip_min: Duration, flaps: u32) -> Duration {
-    let doublings = if round_trip_min < LAN_ROUND_TRIP_MAX { 0 } else { flaps.min(10) };
-    let extended = configured.max(delay_max(round_trip)).saturating_mul(1 << doublings);
+    let extended = match round_trip_min < LAN_ROUND_TRIP_MAX {
+        true => round_trip.saturating_mul(LAN_SILENT_ROUND_TRIPS),
+        false => configured.max(delay_max(round_trip)).saturating_mul(1 << flaps.min(10)),
+    };
     extended.min(EXTENDED_TIMEOUT_MAX).max(configured)
 }
 
@@ -55,7 +59,7 @@ pub(crate) async fn watch(connection: WeakConnection, peer: Identity, configured
     let (interval, recent) = (configured / CHECKS_PER_TIMEOUT, flaps.count(&peer, Instant::now()));
     let (mut received, mut silent) = (0, Duration::ZERO);
     loop {
-        tokio::time::sleep(interval).await;
+        tokio::time::sleep(until_next_check(interval)).await;
         let Some(connection) = connection.upgrade().filter(|open| open.close_reason().is_none()) else { return };
         let stats = connection.quinn().stats();
         // Frames rather than datagrams, because only frames are authenticated.
@@ -70,6 +74,12 @@ pub(crate) async fn watch(connection: WeakConnection, peer: Identity, configured
     }
 }
 
+/// Checks fall on multiples of their interval, so that an idle node wakes once for all of its connections.
+fn until_next_check(interval: Duration) -> Duration {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    interval - Duration::from_nanos((ORIGIN.elapsed().as_nanos() % interval.as_nanos()) as u64)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -82,6 +92,8 @@ mod tests {
     #[test]
     fn a_lan_keeps_the_configured_timeout_however_often_it_flaps() {
         assert_eq!([0, 1, 50].map(|flaps| timeout_ms(2_000, 1, flaps)), [2_000; 3]);
+        let [configured, busy, idle] = [2_000, 300, 1].map(Duration::from_millis);
+        assert_eq!(timeout(configured, busy, idle, 0), configured, "or however busy it is");
     }
 
     #[test]
