@@ -34,7 +34,7 @@
 //!
 //! - A feed that is in the middle of a group keeps its origins until the group is complete.
 //! - Timeouts grow with the link's round-trip time, and double with each stall until a group arrives ([`Pace`]).
-//! - Write sets may wait without a time limit for an origin whose own feed is delivering.
+//! - Write sets may wait without a time limit for an origin whose own feed is delivering, or for a snapshot.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,6 +90,10 @@ pub(crate) struct Sight<'a> {
     pub(crate) peers: &'a [Peer<'a>],
     /// Origins that a write set has waited for too long, each with the link that sent it.
     pub(crate) awaited: &'a [(Origin, LinkId)],
+    /// The same for origins that this link has refused, and that must therefore come in another way.
+    pub(crate) awaited_elsewhere: &'a [(Origin, LinkId)],
+    /// Origins that no peer can feed, while a snapshot is due or being fetched.
+    pub(crate) in_snapshot: &'a [Origin],
     /// Milliseconds that only rise.
     pub(crate) now_ms: u64,
 }
@@ -166,14 +170,16 @@ impl FeedPlan {
         wishes
     }
 
-    /// Links whose write sets wait, directly or through other links, for a feed that is delivering.
+    /// Links whose write sets wait, directly or through other links, for a feed that is delivering or for a snapshot.
     fn blocked_links(&self, sight: &Sight<'_>, timings: &FeedTimings) -> BTreeSet<LinkId> {
         let mut blocked = BTreeSet::new();
         loop {
             let is_coming = |origin: Origin| {
-                self.link_of(origin).is_some_and(|link| is_coming(origin, link, sight, timings, &blocked))
+                sight.in_snapshot.contains(&origin)
+                    || self.link_of(origin).is_some_and(|link| is_coming(origin, link, sight, timings, &blocked))
             };
-            let next = sight.awaited.iter().find(|(origin, link)| !blocked.contains(link) && is_coming(*origin));
+            let mut awaited = sight.awaited.iter().chain(sight.awaited_elsewhere);
+            let next = awaited.find(|(origin, link)| !blocked.contains(link) && is_coming(*origin));
             match next {
                 Some((_, link)) => blocked.insert(*link),
                 None => return blocked,
@@ -384,7 +390,17 @@ mod tests {
             })
             .collect();
         let unfed = BTreeSet::new();
-        let sight = Sight { me: ME, distances, applied: &own, unfed: &unfed, peers: &peers, awaited, now_ms };
+        let sight = Sight {
+            me: ME,
+            distances,
+            applied: &own,
+            unfed: &unfed,
+            peers: &peers,
+            awaited,
+            awaited_elsewhere: &[],
+            in_snapshot: &[],
+            now_ms,
+        };
         plan.update(&sight, &FeedTimings::default())
     }
 
@@ -556,6 +572,8 @@ mod tests {
                 unfed: &unfed,
                 peers: &peers,
                 awaited: &[],
+                awaited_elsewhere: &[],
+                in_snapshot: &[],
                 now_ms,
             };
             let wishes = plan.update(&sight, &FeedTimings::default());

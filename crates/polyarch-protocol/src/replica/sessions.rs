@@ -426,11 +426,12 @@ impl<S: Storage> Replica<S> {
             .map(|(link, server_id, pace, applied)| Peer { link: *link, server_id: *server_id, applied, pace: *pace })
             .collect();
         let stall_ms = self.config.timings.feeds.feed_stall_ms;
-        let mut awaited: Vec<(Origin, LinkId)> = Vec::new();
+        let (mut awaited, mut awaited_elsewhere) = (Vec::new(), Vec::new());
         for (link, session) in &self.sessions {
             let Some(since) = now.mono_ms.checked_sub(session.pace.stall_ms(stall_ms)) else { continue };
-            let origins = session.waiting.awaited(applied, since).filter(|origin| !session.refuses(*origin));
-            awaited.extend(origins.map(|origin| (origin, *link)));
+            for origin in session.waiting.awaited(applied, since) {
+                if session.refuses(origin) { &mut awaited_elsewhere } else { &mut awaited }.push((origin, *link));
+            }
         }
         let sight = Sight {
             me: self.config.server_id,
@@ -439,6 +440,8 @@ impl<S: Storage> Replica<S> {
             unfed: &unfed,
             peers: &peers,
             awaited: &awaited,
+            awaited_elsewhere: &awaited_elsewhere,
+            in_snapshot: &self.origins_in_snapshot(),
             now_ms: now.mono_ms,
         };
         let mut wishes = self.plan.update(&sight, &self.config.timings.feeds);
@@ -468,12 +471,28 @@ impl<S: Storage> Replica<S> {
         }
     }
 
+    /// Whether the origin's feed is delivering, and its peer has more of the origin.
+    fn is_arriving(&self, origin: Origin, now: Now) -> bool {
+        self.plan.link_of(origin).and_then(|link| self.sessions.get(&link)).is_some_and(|session| {
+            session.has_more_of(origin, self.frontier.heads.applied())
+                && session.pace.is_delivering(self.config.timings.feeds.feed_stall_ms, now.mono_ms)
+        })
+    }
+
     fn forget_void_refusals(&mut self, now: Now) {
         let applied = self.frontier.heads.applied();
         let forget_ms = self.config.timings.feeds.feed_stall_ms.saturating_mul(REFUSED_STALLS);
+        let is_fetching = self.fetches_snapshot_from().is_some();
+        // Progress voids no refusal of an origin that is arriving on another link. Each group would otherwise move the
+        // origin to the refusing peer and back, which resets both feeds.
+        let refused = self.sessions.values().flat_map(|session| session.refused.keys().copied());
+        let arriving: BTreeSet<Origin> = refused.filter(|origin| self.is_arriving(*origin, now)).collect();
         for session in self.sessions.values_mut() {
+            // A new request repeats the write sets that wait on the link, which would compete with the snapshot.
+            let forget_ms = if is_fetching && !session.waiting.is_empty() { u64::MAX } else { forget_ms };
             let stands = |origin: &Origin, r: &mut Refused| {
-                let is_void = applied.seq(*origin) > r.seq || now.mono_ms.saturating_sub(r.since_ms) >= forget_ms;
+                let is_outdated = applied.seq(*origin) > r.seq && !arriving.contains(origin);
+                let is_void = is_outdated || now.mono_ms.saturating_sub(r.since_ms) >= forget_ms;
                 !is_void || seeded_bug("refusals-stand")
             };
             session.refused.retain(stands);

@@ -110,6 +110,12 @@ impl<S: Storage> Replica<S> {
         !stopped.any(|origin| ours.seq(*origin) > 0 && heard.applied.seq(*origin) > 0)
     }
 
+    /// The origins that only a snapshot can bring, if one is due or being fetched.
+    pub(super) fn origins_in_snapshot(&self) -> Vec<Origin> {
+        let is_expected = self.snapshots.fetching.is_some() || self.snapshots.unfed_since_ms.is_some();
+        if is_expected { self.unfed_origins() } else { Vec::new() }
+    }
+
     /// Origins of which linked members have more than this node, none of which can feed it.
     fn unfed_origins(&self) -> Vec<Origin> {
         let applied = self.frontier.heads.applied();

@@ -372,6 +372,8 @@ impl Node {
             unfed: &[origin(self.id)].into(),
             peers: &peers,
             awaited: &[],
+            awaited_elsewhere: &[],
+            in_snapshot: &[],
             now_ms,
         };
         let wishes = self.feeds.update(&sight, &FeedTimings::default());
