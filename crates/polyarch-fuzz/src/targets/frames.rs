@@ -7,7 +7,7 @@ use polyarch_protocol::catalog::SystemRecord;
 use polyarch_protocol::client::{ClientRequest, ClientResponse};
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::{FeedGroup, PeerMessage, PeerVersion};
-use polyarch_protocol::{SnapshotPart, SnapshotRequest, WriteSet};
+use polyarch_protocol::{SnapshotFetch, SnapshotPart, SnapshotRequest, WriteSet, compress_part, decompress_part};
 use polyarch_transport::{FRAME_HEADER_BYTES, FrameDecoder, FrameError};
 
 /// An input is a frame, whose first byte says which reader it is for, and a stream of frames.
@@ -81,17 +81,15 @@ pub(super) fn frame(bytes: &[u8]) {
         Some(b'Q') => request(bytes),
         Some(b'A') => _ = read_again(bytes, ClientResponse::decode, ClientResponse::encode),
         Some(b'S') => _ = read_again(bytes, SystemRecord::decode, |record| record.encode().to_vec()),
-        Some(b'R') => {
-            assert!(SnapshotRequest::is_kind(bytes));
-            read_again(bytes, SnapshotRequest::decode, SnapshotRequest::encode);
-        }
-        Some(b'N') => _ = read_again(bytes, SnapshotPart::decode, SnapshotPart::encode),
+        Some(b'R' | b'G') => snapshot_request(bytes),
+        Some(b'N' | b'Y') => snapshot_part(bytes),
         Some(b'W') => write_set(bytes),
         // Each reader refuses what is another's.
         _ => {
             assert!(PeerMessage::decode(bytes).is_err() && ClientRequest::decode(bytes).is_err());
             assert!(ClientResponse::decode(bytes).is_err() && SystemRecord::decode(bytes).is_err());
             assert!(SnapshotRequest::decode(bytes).is_err() && SnapshotPart::decode(bytes).is_err());
+            assert!(SnapshotFetch::decode(bytes).is_err() && !SnapshotRequest::is_kind(bytes));
             assert!(WriteSet::decode(bytes).is_err() && ClientRequest::peek_id(bytes).is_none());
         }
     }
@@ -100,6 +98,22 @@ pub(super) fn frame(bytes: &[u8]) {
 fn peer_message(bytes: &[u8]) {
     let Some(message) = read_again(bytes, PeerMessage::decode, PeerMessage::encode) else { return };
     assert!(message.since() <= PeerVersion::NEWEST);
+}
+
+fn snapshot_request(bytes: &[u8]) {
+    assert!(SnapshotRequest::is_kind(bytes));
+    let older = read_again(bytes, SnapshotRequest::decode, SnapshotRequest::encode);
+    let fetch = read_again(bytes, |bytes| SnapshotFetch::decode(bytes).map(|(fetch, _)| fetch), SnapshotFetch::encode);
+    if let Some(older) = older {
+        assert_eq!(fetch.map(|fetch| fetch.resume), Some(older.resume));
+    }
+}
+
+fn snapshot_part(bytes: &[u8]) {
+    let Ok(plain) = decompress_part(Bytes::copy_from_slice(bytes)) else { return };
+    if read_again(&plain, SnapshotPart::decode, SnapshotPart::encode).is_some() {
+        assert_eq!(decompress_part(compress_part(plain.to_vec()).into()), Ok(plain), "compressed, it is the same");
+    }
 }
 
 fn request(bytes: &[u8]) {

@@ -57,6 +57,7 @@ fn a_member_that_differs_is_an_alarm_until_it_is_equal_and_so_is_its_clock() {
     let mut hear = |digest: u128, ahead_ms: u64| {
         let beat = heartbeat(&applied, node.now.wall_ms + ahead_ms);
         node.hear(902, PeerMessage::Heartbeat(Heartbeat { digest: Some(digest), ..beat }));
+        node.hear_clock(902, node.now.wall_ms + ahead_ms);
         node.alarms()
     };
     assert_eq!(hear(digest ^ 1, 0), ["digest-mismatch"]);

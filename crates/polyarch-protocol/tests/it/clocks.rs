@@ -2,7 +2,7 @@
 
 use polyarch_crdt::{Dot, Hlc, Origin};
 use polyarch_protocol::client::Refusal;
-use polyarch_protocol::peer::PeerMessage;
+use polyarch_protocol::peer::{ClockReply, PeerMessage, PeerVersion};
 use polyarch_protocol::{Event, Input, LinkId};
 use proptest::prelude::*;
 
@@ -19,9 +19,80 @@ fn among(n: u32) -> Node {
 
 /// What member `server_id` says of its clock: so far behind this node's.
 fn hear_clock(node: &mut Node, server_id: u32, behind_ms: u64) {
-    let applied: Vec<Dot> = node.applied().iter().collect();
-    let beat = heartbeat(&applied, node.now.wall_ms - behind_ms);
-    node.hear(u64::from(server_id) + 900, PeerMessage::Heartbeat(beat));
+    node.hear_clock(u64::from(server_id) + 900, node.now.wall_ms - behind_ms);
+}
+
+/// A node with link 2 of this version, whose round trip the transport estimates at 200 ms.
+fn linked(version: PeerVersion) -> Node {
+    let mut node = Node::founded(1);
+    node.link_up_of(2, 2, true, version);
+    node.hello(2, 2, 2);
+    node.replica.set_round_trip(LinkId(2), 200);
+    node
+}
+
+/// A peer whose clock is `offset_ms` ahead sends a heartbeat and replies to the probe that follows, if any. Its
+/// messages take `delay_ms`, the probe 100 ms. Returns whether there was a probe.
+fn exchange(node: &mut Node, offset_ms: i64, delay_ms: u64) -> bool {
+    let read_and_delay = |node: &mut Node| {
+        let clock_ms = node.now.wall_ms.saturating_add_signed(offset_ms);
+        node.run_ms(delay_ms);
+        clock_ms
+    };
+    node.run_ms(1_000);
+    let clock_ms = read_and_delay(node);
+    node.hear(2, PeerMessage::Heartbeat(heartbeat(&[], clock_ms)));
+    let probe = node.unposted().into_iter().find_map(|(_, message)| match message {
+        PeerMessage::ClockProbe(probe) => Some(probe),
+        _ => None,
+    });
+    let Some(probe) = probe else { return false };
+    node.run_ms(100);
+    let clock_ms = read_and_delay(node);
+    node.hear(2, PeerMessage::ClockReply(ClockReply { probe, clock_ms }));
+    true
+}
+
+#[test]
+fn delayed_heartbeats_and_replies_raise_no_clock_alarm() {
+    // Without probes the delay must be within 20 round trips.
+    for (version, delay_ms_max) in [(PeerVersion::V3, 60_000), (PeerVersion::V2, 4_000)] {
+        let mut node = linked(version);
+        for delay_ms in [delay_ms_max, 100, 900, 0, delay_ms_max, 2_000, 100] {
+            exchange(&mut node, 0, delay_ms);
+        }
+        assert_eq!(node.count(|e| matches!(e, Event::ClockOffset { .. })), 0, "{version:?}");
+    }
+}
+
+#[test]
+fn a_real_offset_is_an_alarm_until_the_clock_is_set_right() {
+    let cases = [(PeerVersion::V3, 700), (PeerVersion::V3, -700), (PeerVersion::V2, 700), (PeerVersion::V2, -5_000)];
+    for (version, offset_ms) in cases {
+        let mut node = linked(version);
+        for (offset_ms, alarms) in [(0, &[][..]), (offset_ms, &["clock-offset"]), (0, &[])] {
+            exchange(&mut node, offset_ms, 100);
+            assert_eq!(node.alarms(), alarms, "{version:?} at {offset_ms} ms");
+        }
+        let raised: Vec<_> = node.events.iter().filter(|e| matches!(e, Event::ClockOffset { .. })).collect();
+        assert_eq!(raised, [&Event::ClockOffset { server_id: 2, offset_ms }], "{version:?}");
+    }
+}
+
+#[test]
+fn a_steady_clock_is_probed_rarely_and_only_since_protocol_3() {
+    for (version, probes) in [(PeerVersion::V3, 2), (PeerVersion::V2, 0)] {
+        let mut node = linked(version);
+        assert_eq!((0..40).filter(|_| exchange(&mut node, 0, 100)).count(), probes, "{version:?}");
+    }
+}
+
+#[test]
+fn a_probe_is_answered_with_its_number_and_the_wall_clock() {
+    let mut node = linked(PeerVersion::V3);
+    node.hear(2, PeerMessage::ClockProbe(7));
+    let reply = PeerMessage::ClockReply(ClockReply { probe: 7, clock_ms: node.now.wall_ms });
+    assert!(node.sent.contains(&(LinkId(2), reply)));
 }
 
 #[test]
@@ -60,9 +131,9 @@ fn members_without_a_link_count_as_right_and_removed_ones_not_at_all() {
 fn a_member_whose_clock_is_behind_takes_writes() {
     let mut node = among(3);
     node.now.wall_ms -= 4 * HOUR_MS;
-    let beat = heartbeat(&[], node.now.wall_ms + 4 * HOUR_MS);
-    node.hear(902, PeerMessage::Heartbeat(beat.clone()));
-    node.hear(903, PeerMessage::Heartbeat(beat));
+    for link in [902, 903] {
+        node.hear_clock(link, node.now.wall_ms + 4 * HOUR_MS);
+    }
     node.put("k", "1").expect("its stamps are behind, and lose");
 }
 

@@ -46,6 +46,7 @@ fn hear_write(node: &mut Node, key: &str, seq: u64, hlc: Hlc) {
 fn both_write(node: &mut Node, keys: &[String], ahead_ms: u64) {
     let beat = heartbeat(&[Dot::new(THEIRS, keys.len() as u64)], node.now.wall_ms + ahead_ms);
     node.hear(1, PeerMessage::Heartbeat(beat));
+    node.hear_clock(1, node.now.wall_ms + ahead_ms);
     for (key, seq) in keys.iter().zip(1..) {
         node.put(key, &format!("ours-{seq}")).expect("it is writable");
         // Ahead also of what the clock here has heard of that one.

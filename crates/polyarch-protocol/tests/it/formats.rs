@@ -10,8 +10,11 @@ use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Sibling};
 use polyarch_protocol::catalog::SystemRecord;
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Response};
 use polyarch_protocol::codec::CodecError;
-use polyarch_protocol::peer::{FeedGroup, PeerMessage};
-use polyarch_protocol::{Digest, KeyspaceId, PeerDigest, RecordKey, Review, SnapshotPart, SnapshotRequest, WriteSet};
+use polyarch_protocol::peer::{ClockReply, FeedGroup, PeerMessage};
+use polyarch_protocol::{
+    Digest, KeysHeld, KeyspaceId, PeerDigest, RecordKey, Resume, Review, SnapshotFetch, SnapshotId, SnapshotPart,
+    SnapshotRequest, WriteSet, compress_part, decompress_part,
+};
 
 use crate::samples::{
     compressible_feed_group, feed_samples, peer_samples, request_samples, response_samples, review_samples,
@@ -159,6 +162,34 @@ fn snapshots() {
     };
     let samples: Vec<(&str, Frame)> = requests.chain(parts).collect();
     check(include_str!("../fixtures/snapshot.v1.hex"), &samples, encode, decode);
+}
+
+#[test]
+fn frames_since_peer_protocol_3() {
+    let lines: Vec<&str> = include_str!("../fixtures/peer_protocol.v3.hex").lines().collect();
+    let reply = PeerMessage::ClockReply(ClockReply { probe: 300, clock_ms: 1_764_950_400_000 });
+    let clocks = [("clock-probe", PeerMessage::ClockProbe(300)), ("clock-reply", reply)];
+    check(&lines[..2].join("\n"), &clocks, PeerMessage::encode, PeerMessage::decode);
+
+    let resume = Some(Resume { id: SnapshotId(1 << 100), keys: KeysHeld::All });
+    let log_held = [Dot::new(Origin::new(3, 7), 42)].into_iter().collect();
+    let fetches =
+        [("fetch", (SnapshotFetch::default(), true)), ("fetch-resume", (SnapshotFetch { resume, log_held }, true))];
+    check(&lines[2..4].join("\n"), &fetches, |(fetch, _)| fetch.encode(), SnapshotFetch::decode);
+
+    // As with feed groups, the encoder is held to the header only.
+    let frozen = unhex(lines[4].strip_prefix("compressed-part ").expect("it is the last line"));
+    let part = SnapshotPart::Log(vec![Bytes::from(vec![b'v'; 100])]).encode();
+    assert_eq!(compress_part(part.clone())[..6], frozen[..6]);
+    assert_eq!(decompress_part(frozen.into()), Ok(part.into()));
+}
+
+#[test]
+fn an_older_snapshot_request_is_a_fetch_without_compression() {
+    for (name, request) in snapshot_request_samples() {
+        let fetch = SnapshotFetch { resume: request.resume.clone(), ..SnapshotFetch::default() };
+        assert_eq!(SnapshotFetch::decode(&request.encode()), Ok((fetch, false)), "{name}");
+    }
 }
 
 #[test]

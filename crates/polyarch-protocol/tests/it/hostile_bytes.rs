@@ -311,6 +311,7 @@ proptest! {
         }
         prop_assert_eq!(&log, &node.applied());
         // What it says of twins and removals holds for a while.
+        node.advance(5 * polyarch_protocol::REMOVED_DIAL_INTERVAL_MS);
         node.run_ms(20_000);
         if !node.sees(1).takes_writes()
             && let Err(refusal) = node.change_member(1, MemberChange::Rejoin)

@@ -27,6 +27,7 @@ mod reviews;
 mod salvage;
 mod scripts;
 mod sessions;
+mod slow_links;
 mod snapshot_source;
 mod snapshots;
 mod topology;

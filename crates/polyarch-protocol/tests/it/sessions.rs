@@ -307,7 +307,7 @@ fn a_clock_that_is_off_is_an_alarm_once_until_it_was_right() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     for (clock_ms, alarms) in [(0, 1), (u64::MAX, 1), (node.now.wall_ms + 500, 1), (node.now.wall_ms + 501, 2)] {
-        node.hear(1, PeerMessage::Heartbeat(heartbeat(&[], clock_ms)));
+        node.hear_clock(1, clock_ms);
         assert_eq!(node.count(|e| matches!(e, Event::ClockOffset { .. })), alarms);
     }
 }
@@ -468,10 +468,9 @@ fn a_feed_that_delivers_is_not_begun_anew_for_origins_that_come_later() {
     }
     assert_eq!(node.subscribes_sent(1), before);
     assert!(node.applied().includes(dot(origins[0], 100)));
-    // Silent altogether, it is begun anew once a second and not once for each origin.
+    // Silent altogether, it is restarted after 1 s and 2 s more, and not once for each origin.
     node.run_ms(5_000);
-    let anew = node.subscribes_sent(1) - before;
-    assert!((4..=5).contains(&anew), "{anew}");
+    assert_eq!(node.subscribes_sent(1) - before, 2);
 }
 
 #[test]

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, Origin, Record};
 use polyarch_protocol::client::Supersede;
+use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::{
     ChainHeads, KeysHeld, KeyspaceId, LogPosition, RecordKey, Records, Resume, SnapshotBegin, SnapshotId, SnapshotPart,
-    SnapshotSource, SnapshotStep,
+    SnapshotSource, SnapshotStep, compress_part, decompress_part,
 };
 
 use crate::support::{CLUSTER, Fetched, MemoryStorage, Node, change, digest_of};
@@ -381,4 +382,61 @@ fn each_key_comes_once_and_none_that_holds_nothing() {
     let keys: BTreeSet<&[u8]> = fetched.records.keys().map(RecordKey::key).collect();
     assert!(!keys.contains(&b"gone"[..]) && keys.contains(&b"k100"[..]));
     assert!(fetched.records.values().all(|record| !record.is_empty()));
+}
+
+#[test]
+fn a_resumed_log_omits_the_write_sets_that_are_held() {
+    let mut donor = Node::founded(1);
+    let (begin, position) = begin(&mut donor);
+    for key in ["a", "b", "c", "d", "e"] {
+        donor.put(key, "later").expect("it takes writes");
+    }
+    let all = parts(&mut SnapshotSource::new(begin.clone(), position).with_part_bytes(1), &mut donor, |_| {});
+    let log_of = |parts: &[Vec<u8>]| -> Vec<Bytes> {
+        let logs = parts.iter().filter_map(|part| match SnapshotPart::decode(part) {
+            Ok(SnapshotPart::Log(write_sets)) => Some(write_sets),
+            _ => None,
+        });
+        logs.flatten().collect()
+    };
+    assert_eq!(log_of(&all).len(), 5);
+    for taken in 1..all.len() {
+        for part_bytes in [1, PART_BYTES] {
+            let mut fetched = fetched(&all[..taken]);
+            let Some(Resume { keys, .. }) = fetched.request().resume else { panic!("it has begun") };
+            let resumed = SnapshotSource::resumed(begin.clone(), position, keys).without_log(fetched.log_held());
+            let rest = parts(&mut resumed.with_part_bytes(part_bytes), &mut donor, |_| {});
+            assert_eq!(log_of(&rest), log_of(&all[taken..]), "after {taken} parts");
+            rest.iter().for_each(|part| fetched.take(part));
+            assert_is_all_of(&fetched, &donor);
+        }
+    }
+}
+
+#[test]
+fn parts_come_back_from_compression_and_never_grow() {
+    let mut donor = Node::founded(1);
+    donor.put("k", &"value ".repeat(1_000)).expect("it takes writes");
+    let parts = whole(&mut donor);
+    let frames: Vec<Vec<u8>> = parts.iter().cloned().map(compress_part).collect();
+    assert!(frames.concat().len() < parts.concat().len() / 4);
+    for (frame, part) in frames.into_iter().zip(parts) {
+        assert!(frame.len() <= part.len());
+        assert_eq!(decompress_part(frame.into()), Ok(part.into()));
+    }
+}
+
+#[test]
+fn a_damaged_compressed_part_is_rejected() {
+    let part = SnapshotPart::Log(vec![Bytes::from(vec![b'v'; 1_000])]).encode();
+    let (len, frame) = (part.len() as u32, compress_part(part));
+    let decompressed = |pieces: &[&[u8]]| decompress_part(pieces.concat().into());
+    for end in 1..frame.len() {
+        assert!(decompressed(&[&frame[..end]]).is_err(), "cut at {end}");
+    }
+    for claimed in [0, len - 1, len + 1, u32::MAX] {
+        assert_eq!(decompressed(&[&frame[..2], &claimed.to_le_bytes(), &frame[6..]]), Err(CodecError::Malformed));
+    }
+    assert_eq!(decompressed(&[&frame, &[0xff]]), Err(CodecError::Malformed));
+    assert_eq!(decompressed(&[b"Y\x02", &frame[2..]]), Err(CodecError::Version(2)));
 }

@@ -574,6 +574,50 @@ fn the_member_that_has_most_is_asked_and_after_a_failure_the_same_again() {
     assert_eq!(node.count(|e| matches!(e, Event::SnapshotFailed { .. })), 3, "what nobody fetches cannot fail");
 }
 
+const REFUSING: [(u64, RefuseReason); 2] = [(2, RefuseReason::LogRemoved), (3, RefuseReason::LogRemoved)];
+
+/// A node that has been fetching a snapshot of member 2 for 20 s. Member 3 could send one too.
+fn fetching_for_a_while() -> Node {
+    let mut node = Node::founded(1);
+    node.meet(2, 2);
+    refusing(&mut node, &REFUSING[..1], &[dot(TWO, 9)], 3 * STALL_MS);
+    node.meet(3, 3);
+    refusing(&mut node, &REFUSING, &[dot(TWO, 9)], 20 * STALL_MS);
+    assert_eq!(node.replica.fetches_snapshot_from(), Some(2));
+    node
+}
+
+#[test]
+fn interruptions_with_progress_raise_no_alarm_and_keep_the_donor() {
+    let ending_with = |input: fn(String) -> Input| {
+        let mut node = fetching_for_a_while();
+        for _ in 0..10 {
+            node.handle(input("the link is lost".to_owned()));
+            refusing(&mut node, &REFUSING, &[dot(TWO, 9)], 9 * STALL_MS);
+        }
+        let alarms = node.count(|e| matches!(e, Event::SnapshotFailed { .. }) && e.is_alarm());
+        (node.fetches.len(), node.fetches.contains(&LinkId(3)), alarms)
+    };
+    assert_eq!(ending_with(Input::SnapshotInterrupted), (11, false, 0));
+    assert_eq!(ending_with(Input::SnapshotFailed), (11, true, 1));
+}
+
+#[test]
+fn the_donor_of_an_interrupted_snapshot_is_awaited_as_long_as_the_transfer_took() {
+    for returns in [true, false] {
+        let mut node = fetching_for_a_while();
+        node.handle(Input::SnapshotInterrupted("the link is lost".to_owned()));
+        node.handle(Input::LinkDown(LinkId(2)));
+        refusing(&mut node, &REFUSING[1..], &[dot(TWO, 9)], 15 * STALL_MS);
+        assert_eq!(node.replica.fetches_snapshot_from(), None);
+        if returns {
+            node.meet(4, 2);
+        }
+        refusing(&mut node, &[REFUSING[1], (4, RefuseReason::LogRemoved)], &[dot(TWO, 9)], 10 * STALL_MS);
+        assert_eq!(node.replica.fetches_snapshot_from(), Some(if returns { 2 } else { 3 }));
+    }
+}
+
 /// The log of a node that joined a snapshot lacks what that brought.
 #[test]
 fn a_feed_across_a_joined_snapshot_is_refused_and_skips_nothing() {

@@ -6,7 +6,9 @@ use polyarch_crdt::{
 };
 use polyarch_protocol::catalog::{KeyspaceKind, MemberChange, MemberStatus};
 use polyarch_protocol::client::{Refusal, Response, Supersede, WriteChange, WriteRequest, Written};
-use polyarch_protocol::peer::{ClusterId, FeedGroup, Heartbeat, Hello, PeerMessage, PeerVersion, Subscribe};
+use polyarch_protocol::peer::{
+    ClockReply, ClusterId, FeedGroup, Heartbeat, Hello, PeerMessage, PeerVersion, Subscribe,
+};
 use polyarch_protocol::{
     BucketKeys, BucketReader, BucketsWanted, Change, Dependencies, Durability, Effect, Event, Feed, FeedStep, Frontier,
     Input, KeyspaceId, Limits, LinkId, Now, Output, RecordKey, Replica, ReplicaConfig, RequestTag, Storage, Timings,
@@ -416,6 +418,11 @@ impl Node {
     pub(crate) fn hear_applied(&mut self, link: u64, applied: &[Dot]) {
         let beat = heartbeat(applied, self.now.wall_ms);
         self.hear(link, PeerMessage::Heartbeat(beat));
+    }
+
+    /// The peer's reply to a clock probe, without any delay.
+    pub(crate) fn hear_clock(&mut self, link: u64, clock_ms: u64) {
+        self.hear(link, PeerMessage::ClockReply(ClockReply { probe: self.now.mono_ms, clock_ms }));
     }
 
     /// The newest subscription that was sent on a link.

@@ -1,7 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use polyarch_crdt::{Dot, FieldPath, Hlc, Record};
+use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Record};
 use polyarch_protocol::{
     ChainHeads, Digest, Frontier, KeysHeld, RecordKey, Records, Resume, SnapshotBegin, SnapshotPart, SnapshotRequest,
     StorageError, WriteSet,
@@ -28,7 +28,6 @@ impl Fetched {
             SnapshotPart::Begin(begin) => *self = Self { begin: Some(begin), ..Self::default() },
             SnapshotPart::Resumed(id) => {
                 assert_eq!(self.begin.as_ref().map(|begin| begin.id), Some(id), "another walk was resumed");
-                self.log.clear();
             }
             SnapshotPart::Records { records, cut } => {
                 assert!(!self.has_all_records, "records behind the log");
@@ -43,12 +42,19 @@ impl Fetched {
             }
             SnapshotPart::Log(write_sets) => {
                 self.has_all_records = true;
-                self.log.extend(write_sets);
+                // A donor that was not asked to omit them sends them again.
+                let held = self.log_held();
+                self.log.extend(write_sets.into_iter().filter(|bytes| !held.includes(dot_of(bytes))));
             }
             SnapshotPart::LogEnd(_) => self.has_all_records = true,
             SnapshotPart::End(heads) => self.end = Some(heads),
             SnapshotPart::GivenUp(reason) => panic!("a walk does not say itself that it is given up: {reason}"),
         }
+    }
+
+    /// The write sets of the donor's log that have arrived.
+    pub(crate) fn log_held(&self) -> AppliedSet {
+        self.log.iter().map(dot_of).collect()
     }
 
     /// Asks for what is missing.
@@ -105,6 +111,10 @@ impl Fetched {
             false => Err("it does not add up to its end".to_owned()),
         }
     }
+}
+
+fn dot_of(write_set: &Bytes) -> Dot {
+    WriteSet::peek_dot(write_set).expect("a replica wrote it")
 }
 
 struct Joined(BTreeMap<RecordKey, Record>);
