@@ -22,14 +22,15 @@ impl Bug {
     pub fn first_seed(self) -> u64 {
         match self.name {
             "twins-take-writes" => 550,
-            "lone-value-unnoted" => 95,
+            "lone-value-unnoted" => 120,
+            "absorb-removed-at-once" => 345,
             _ => 0,
         }
     }
 }
 
 /// All bugs there are.
-pub const BUGS: [Bug; 51] = [
+pub const BUGS: [Bug; 52] = [
     Bug { name: "no-sync", what: "the log says that it is synced and is not" },
     Bug { name: "no-sync-at-recovery", what: "what a start finds in the page cache is taken for durable" },
     Bug {
@@ -105,6 +106,7 @@ pub const BUGS: [Bug; 51] = [
         what: "a write leaves out what was superseded of the siblings that it was shown",
     },
     Bug { name: "lone-value-unnoted", what: "a value is forgotten that is replaced alone while it has siblings" },
+    Bug { name: "slow-feed-is-stalled", what: "a feed is restarted although bytes of a group are still arriving" },
 ];
 
 /// The bug of a name.

@@ -70,6 +70,7 @@ impl Case {
     /// The world in which it happens.
     pub fn scenario(&self) -> Scenario {
         let mut scenario = Scenario::draw(&mut Rng::stream(self.seed, "scenario", &[]));
+        scenario.draw_links(&mut Rng::stream(self.seed, "links", &[]));
         if let Some(nodes) = self.nodes {
             leave_nodes(&mut scenario, nodes);
         }

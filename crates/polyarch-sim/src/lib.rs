@@ -38,6 +38,7 @@ pub mod run;
 pub mod scenario;
 pub mod script;
 pub mod shrink;
+pub mod slow_links;
 pub mod story;
 pub mod topologies;
 pub mod workloads;

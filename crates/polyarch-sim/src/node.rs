@@ -137,6 +137,8 @@ pub struct LinkEnd {
     pub serving: Option<Serving>,
     /// How many streams were opened on it.
     pub streams: u64,
+    /// The newest of the peer's feed streams on which bytes have arrived.
+    pub reads_stream: u64,
     /// Groups that came and wait for their turn, each with its stream.
     pub arrived: VecDeque<(u64, Bytes)>,
     /// Streams of the groups that the replica has and has not yet taken.

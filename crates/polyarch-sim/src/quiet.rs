@@ -42,11 +42,13 @@ pub enum Quiet {
     Groups,
     /// All clients do anything, on keys that they share.
     Workloads,
+    /// No link has limited bandwidth.
+    SlowLinks,
 }
 
 impl Quiet {
     /// All there is to calm.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::LateJoin,
         Self::Topology,
         Self::Interval,
@@ -62,6 +64,7 @@ impl Quiet {
         Self::Parts,
         Self::Groups,
         Self::Workloads,
+        Self::SlowLinks,
     ];
 
     /// Takes it out of a world.
@@ -74,6 +77,7 @@ impl Quiet {
             }
             Self::Interval => scenario.durability = vec![Durability::Sync; nodes],
             Self::Versions => scenario.versions = vec![PeerVersion::NEWEST; nodes],
+            Self::SlowLinks => scenario.slow_links = None,
             Self::Loss => scenario.lost_permille = 0,
             Self::SlowMessages => scenario.slow_permille = 0,
             Self::Delays => scenario.delay_us = (200, 1_000),

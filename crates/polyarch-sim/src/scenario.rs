@@ -11,6 +11,7 @@ use polyarch_protocol::{Durability, Limits};
 use crate::formation::{self, Formation};
 use crate::invariants::links_are_as_planned::Pair;
 use crate::rng::Rng;
+use crate::slow_links::SlowLinks;
 use crate::workloads::{WORKLOADS, Workload};
 
 pub use crate::fault::{FAULTS, Fault};
@@ -21,6 +22,10 @@ const EVENTS_MAX: u64 = 3_000_000;
 const CLONES_PERMILLE: u64 = 150;
 /// In how many of 1,000 worlds in which logs are cut donors take seconds for a snapshot.
 const LONG_WALKS_PERMILLE: u64 = 300;
+/// In how many of 1,000 worlds some links have limited bandwidth.
+const SLOW_LINKS_PERMILLE: u64 = 150;
+/// In how many of 1,000 worlds nodes may speak peer protocol 2.
+const VERSION_2_PERMILLE: u64 = 250;
 
 /// What nodes let go of their logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -145,6 +150,8 @@ pub struct Scenario {
     pub slow_delay_us: (u64, u64),
     /// How many of 1,000 messages are slow.
     pub slow_permille: u64,
+    /// The links with limited bandwidth. They stay slow after all faults have ended.
+    pub slow_links: Option<SlowLinks>,
     /// When each node acknowledges.
     pub durability: Vec<Durability>,
     /// What each node speaks with others at most: while an upgrade is under way, not all the same.
@@ -266,6 +273,7 @@ impl Scenario {
             delay_us: rng.weighted(&[((50, 500), 5), ((500, 20_000), 3), ((10, 100_000), 2)]),
             slow_delay_us: (20_000, rng.between((50_000, 1_500_000))),
             slow_permille: rng.weighted(&[(0, 2), (20, 4), (150, 3)]),
+            slow_links: None,
             sync_us: rng.weighted(&[((100, 400), 4), ((1_000, 10_000), 4), ((100, 60_000), 3)]),
             inputs_max: rng.weighted(&[(1, 1), (4, 2), (64, 6)]),
             link_patience_us: rng.between((300_000, 3_000_000)),
@@ -319,6 +327,16 @@ impl Scenario {
 }
 
 impl Scenario {
+    /// Draws the slow links and the nodes of peer protocol 2. Both combine with every fault and act.
+    pub(crate) fn draw_links(&mut self, rng: &mut Rng) {
+        self.slow_links = rng.chance(SLOW_LINKS_PERMILLE).then(|| SlowLinks::draw(rng, self.nodes));
+        if rng.chance(VERSION_2_PERMILLE) {
+            for version in self.versions.iter_mut().filter(|_| rng.chance(500)) {
+                *version = PeerVersion::V2.min(*version);
+            }
+        }
+    }
+
     /// Leaves the world to the judges. What a fault may destroy is worked out by those who look into nodes, so nothing
     /// is destroyed in it.
     pub(crate) fn leave_to_judges(&mut self) {
@@ -356,6 +374,7 @@ impl Scenario {
             delay_us: (200, 1_000),
             slow_delay_us: (0, 0),
             slow_permille: 0,
+            slow_links: None,
             durability: vec![Durability::Sync; nodes],
             versions: vec![PeerVersion::NEWEST; nodes],
             sync_interval_us: 0,

@@ -219,6 +219,7 @@ impl<'a> Machine<'a> {
             Output::Answer(_, Err(refusal)) => Err(violation(names::ACCEPTED, at, format!("refuses: {refusal}"))),
             Output::Event(event) => {
                 let causes = Causes {
+                    clocks_may_seem_off: false,
                     topology_set_at_once: |_: Dot| false,
                     was_removed: false,
                     had_twin: false,

@@ -41,6 +41,7 @@ pub mod snapshots_are_needed;
 pub mod snapshots_can_be_joined;
 pub mod stamps_follow_causality;
 pub mod supersedes_what_was_shown;
+pub mod traffic_is_proportional;
 pub mod twins_take_no_writes;
 pub mod writes_wait_for_nobody;
 

@@ -3,6 +3,7 @@
 //! were set of which neither saw the other, that a server was removed when an operator wanted it, and that
 //! a disk is full when it was, and
 //! that a peer's log does not reach back when logs are cut, and that a server has two processes when it had.
+//! Network delay is no cause for a clock alarm.
 //!
 //! Source: an operator who was woken for nothing three times does not get up the fourth time.
 
@@ -24,6 +25,8 @@ pub struct Causes<F> {
     pub was_removed: bool,
     /// Whether any server ever had two processes.
     pub had_twin: bool,
+    /// Whether two clocks ever differed by more than the limit, or a link cannot measure the difference.
+    pub clocks_may_seem_off: bool,
     /// Whether the node's disk had no room at some time since it started.
     pub disk_was_full: bool,
     /// Whether nodes let go of log that others lack.
@@ -46,6 +49,7 @@ pub fn check(server_id: u32, event: &Event, causes: &Causes<impl Fn(Dot) -> bool
         Event::TopologyLost { dot, .. } => !(causes.topology_set_at_once)(*dot),
         Event::ToldRemoved { .. } => !causes.was_removed,
         Event::NotFed { .. } => !causes.logs_are_cut,
+        Event::ClockOffset { .. } => !causes.clocks_may_seem_off,
         Event::DiskFull { .. } => !causes.disk_was_full,
         _ => false,
     };

@@ -1,6 +1,6 @@
-//! On a link of version 1 nothing is said that 0.1.0 does not know: it would close the link.
+//! A link of an older version carries only frames that its release knows: any other would close the link.
 //!
-//! Source: rolling upgrade. The messages of 0.1.0 are told by their bytes, which are frozen, and not
+//! Source: rolling upgrade. The frames of 0.1.0 and 0.2.0 are recognized by their bytes, which are frozen, and not
 //! by the code that decides what is sent.
 
 use polyarch_protocol::peer::PeerVersion;
@@ -12,15 +12,21 @@ pub const NAME: &str = "older_links_stay_as_they_were";
 
 /// How many variants of a message 0.1.0 has, numbered from 0.
 const VARIANTS_V1: u8 = 7;
+/// The same for 0.2.0.
+const VARIANTS_V2: u8 = 13;
 
-/// A frame came to a node on the control stream of a link.
+/// A frame came to a node on the control stream of a link, or on the stream of a snapshot.
 pub fn check(server_id: u32, version: PeerVersion, frame: &[u8]) -> Checked {
-    let is_known = matches!(frame, [b'P', 1, variant, ..] if *variant < VARIANTS_V1);
-    match version > PeerVersion::V1 || is_known {
+    let is_known = match version {
+        PeerVersion::V1 => matches!(frame, [b'P', 1, 0..VARIANTS_V1, ..]),
+        PeerVersion::V2 => matches!(frame, [b'P', 1, 0..VARIANTS_V2, ..] | [b'R' | b'N', 1, ..]),
+        PeerVersion::V3 => true,
+    };
+    match is_known {
         true => Ok(()),
         false => {
             let begins: Vec<u8> = frame.iter().take(3).copied().collect();
-            Err(Violation::new(NAME, format!("node {server_id} was sent {begins:?} on a link of version 1")))
+            Err(Violation::new(NAME, format!("node {server_id} was sent {begins:?} on a link of {version:?}")))
         }
     }
 }
@@ -35,5 +41,16 @@ mod tests {
         assert_eq!(check(1, PeerVersion::V2, &[b'P', 1, 7, 0]), Ok(()));
         assert!(check(1, PeerVersion::V1, &[b'P', 1, 7, 0]).is_err());
         assert!(check(1, PeerVersion::V1, &[b'P', 2, 1, 0]).is_err());
+    }
+
+    #[test]
+    fn what_0_2_0_does_not_know_goes_on_newer_links_only() {
+        for frame in [[b'P', 1, 12], [b'R', 1, 0], [b'N', 1, 0]] {
+            assert_eq!(check(1, PeerVersion::V2, &frame), Ok(()));
+        }
+        for frame in [[b'P', 1, 13], [b'G', 1, 0], [b'Y', 1, 0]] {
+            assert!(check(1, PeerVersion::V2, &frame).is_err());
+            assert_eq!(check(1, PeerVersion::V3, &frame), Ok(()));
+        }
     }
 }

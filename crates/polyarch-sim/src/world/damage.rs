@@ -5,6 +5,8 @@ use std::ops::Range;
 use polyarch_store::state::Rollback;
 
 use super::World;
+use polyarch_protocol::peer::PeerVersion;
+
 use super::faults::End;
 use crate::disk::{Part, segment_number};
 use crate::fault::Fault;
@@ -112,7 +114,8 @@ impl World {
 
     /// The state of a node does not open any more, wherever the log begins.
     pub(super) fn damage_state(&mut self, at: usize) -> Result<bool, Violation> {
-        let is_mixed = self.report.versions_are_mixed;
+        // Links of version 1 carry no snapshots.
+        let is_mixed = self.report.versions_are_mixed && self.scenario.versions.contains(&PeerVersion::V1);
         if self.evidence[at].is_cut_off && (is_mixed || !self.is_known_beside(&[at])) {
             return Ok(false);
         }

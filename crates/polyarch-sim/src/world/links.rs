@@ -27,12 +27,19 @@ impl World {
     /// Puts a parcel on a link.
     pub(super) fn send(&mut self, at: usize, link: u64, parcel: Parcel) {
         let Some(side) = self.end(at, link).map(|end| 1 - end.side) else { return };
+        if !self.queue_at_bottleneck(link, side, &parcel) {
+            self.propagate(link, side, parcel, 0);
+        }
+    }
+
+    /// Schedules the arrival of a parcel whose transmission ends in `transmission_us`.
+    pub(super) fn propagate(&mut self, link: u64, side: usize, parcel: Parcel, transmission_us: u64) {
         let chance = self.streams.network(link, side);
         let range = match chance.chance(self.scenario.slow_permille) {
             true => self.scenario.slow_delay_us,
             false => self.scenario.delay_us,
         };
-        let delay_us = chance.between(range);
+        let delay_us = chance.between(range) + transmission_us + self.bottleneck_delay_us(link, side);
         if let Some(arrives_us) = self.network.send(link, side, &parcel, self.now_us, delay_us) {
             self.after(arrives_us - self.now_us, Event::Deliver { link, side, parcel });
         }
@@ -43,14 +50,25 @@ impl World {
         if self.nodes[at].process_of(boot).is_none() || self.end(at, link).is_none() {
             return Ok(());
         }
+        if let Parcel::Control(frame) | Parcel::AskSnapshot { frame, .. } | Parcel::Snapshot { frame, .. } = &parcel {
+            older_links_stay_as_they_were::check(self.nodes[at].server_id, self.version_of(at, link), frame)?;
+        }
         match parcel {
             Parcel::Control(frame) => {
                 let message = PeerMessage::decode(&frame).map_err(|error| {
                     Violation::new("messages_decode", format!("node {}: {error}", self.nodes[at].server_id))
                 })?;
-                let version = self.end(at, link).map_or(PeerVersion::NEWEST, |end| end.version);
-                older_links_stay_as_they_were::check(self.nodes[at].server_id, version, &frame)?;
+                if let PeerMessage::Subscribe(subscribe) = &message {
+                    self.note_subscription(at, link, subscribe);
+                }
                 self.push_input(at, Input::Message(LinkId(link), message), None);
+            }
+            Parcel::Group { stream, .. } | Parcel::GroupProgress { stream } if !self.reads(at, link, stream) => {}
+            Parcel::GroupProgress { .. } => {
+                // A node reads a feed only while the replica can take another group.
+                if self.end(at, link).is_some_and(|end| end.in_hand.len() < GROUPS_IN_FLIGHT_MAX) {
+                    self.push_input(at, Input::FeedProgress(LinkId(link)), None);
+                }
             }
             Parcel::Group { stream, frame } => {
                 self.meter_arrival(at, link, &frame);
@@ -71,9 +89,33 @@ impl World {
                 }
             }
             Parcel::AskSnapshot { fetch, frame } => self.snapshot_asked(at, link, fetch, &frame)?,
-            Parcel::Snapshot { fetch, frame } => self.snapshot_part(at, fetch, &frame)?,
+            Parcel::Snapshot { fetch, frame } => self.snapshot_part(at, fetch, frame)?,
+            Parcel::SnapshotProgress { fetch } => self.snapshot_progress(at, fetch),
         }
         Ok(())
+    }
+
+    pub(super) fn version_of(&mut self, at: usize, link: u64) -> PeerVersion {
+        self.end(at, link).map_or(PeerVersion::NEWEST, |end| end.version)
+    }
+
+    /// Whether a node reads a feed stream on which bytes have arrived. A newer stream discards the rest of older ones.
+    fn reads(&mut self, at: usize, link: u64, stream: u64) -> bool {
+        let Some(end) = self.end(at, link) else { return false };
+        if stream > end.reads_stream {
+            end.reads_stream = stream;
+            end.arrived.clear();
+        }
+        stream == end.reads_stream
+    }
+
+    /// Reports the round trip of each of a node's links to its replica.
+    pub(super) fn note_round_trips(&mut self, at: usize) {
+        let links = self.nodes[at].process.iter().flat_map(|process| process.links.keys());
+        let round_trips: Vec<_> = links.map(|link| (*link, self.round_trip_us(link.0) / 1_000)).collect();
+        if let Some(process) = self.nodes[at].process.as_mut() {
+            round_trips.into_iter().for_each(|(link, ms)| process.replica.set_round_trip(link, ms));
+        }
     }
 
     /// Hands groups to the replica while it has not too many in hand.
@@ -196,6 +238,7 @@ impl World {
                 version,
                 serving: None,
                 streams: 0,
+                reads_stream: 0,
                 arrived: Default::default(),
                 in_hand: Default::default(),
             };

@@ -3,6 +3,7 @@
 //! Events happen in the order of their times, and those of one time in the order in which they
 //! were scheduled; everything else is drawn from the seed. So a seed is a run.
 
+mod bottleneck;
 mod clients;
 mod clones;
 mod counted;
@@ -286,6 +287,8 @@ enum Event {
     Joined { at: usize, boot: u64 },
     /// A dial came through.
     Connect { from: (usize, u64), to: (usize, u64) },
+    /// A slow link is free for the next bytes to one side.
+    Transmit { link: u64, side: usize },
     /// A parcel comes to one side of a link.
     Deliver { link: u64, side: usize, parcel: Parcel },
     /// A process learns that a link is gone.
@@ -495,6 +498,7 @@ impl World {
                 Ok(())
             }
             Event::Connect { from, to } => self.connect(from, to),
+            Event::Transmit { link, side } => self.transmit(link, side),
             Event::Deliver { link, side, parcel } => self.deliver(link, side, parcel),
             Event::LinkDown { at, boot, link } => self.link_down(at, boot, link),
             Event::CloseLink { link } => {
@@ -829,11 +833,12 @@ impl World {
 
 impl World {
     fn convergence_bound_ms(&self) -> u64 {
-        match self.scenario.log_removal {
+        let bound_ms = match self.scenario.log_removal {
             _ if self.was_damaged => CONVERGENCE_BY_SNAPSHOTS_BOUND_MS,
             LogRemoval::Cuts => CONVERGENCE_BY_SNAPSHOTS_BOUND_MS,
             LogRemoval::Nothing | LogRemoval::WhatAllHave => CONVERGENCE_BOUND_MS,
-        }
+        };
+        bound_ms + self.slow_convergence_ms()
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
+use super::bottleneck::Bottleneck;
 use crate::invariants::links_are_as_planned::Pair;
 
 /// What travels on a link.
@@ -13,12 +14,16 @@ pub(super) enum Parcel {
     Control(Bytes),
     /// A frame of a feed's stream.
     Group { stream: u64, frame: Bytes },
+    /// Bytes of an incomplete group, on a slow link.
+    GroupProgress { stream: u64 },
     /// A group of this stream was taken: another may be sent.
     Taken { stream: u64 },
     /// Asks for a snapshot, on a stream of its own.
     AskSnapshot { fetch: u64, frame: Bytes },
     /// A part of it.
     Snapshot { fetch: u64, frame: Bytes },
+    /// Bytes of an incomplete part, on a slow link.
+    SnapshotProgress { fetch: u64 },
 }
 
 /// The channels of snapshots, away from those of feeds.
@@ -26,12 +31,14 @@ const SNAPSHOT_CHANNELS: u64 = 1 << 63;
 
 impl Parcel {
     /// Parcels of one channel stay in order.
-    fn channel(&self) -> u64 {
+    pub(super) fn channel(&self) -> u64 {
         match self {
             Self::Control(_) => 0,
             Self::Taken { .. } => 1,
-            Self::Group { stream, .. } => 2 + stream,
-            Self::AskSnapshot { fetch, .. } | Self::Snapshot { fetch, .. } => SNAPSHOT_CHANNELS | fetch,
+            Self::Group { stream, .. } | Self::GroupProgress { stream } => 2 + stream,
+            Self::AskSnapshot { fetch, .. } | Self::Snapshot { fetch, .. } | Self::SnapshotProgress { fetch } => {
+                SNAPSHOT_CHANNELS | fetch
+            }
         }
     }
 }
@@ -45,6 +52,8 @@ pub(super) struct Link {
     arrivals: [BTreeMap<u64, u64>; 2],
     /// What waits for a direction to open again.
     held: [VecDeque<Parcel>; 2],
+    /// What waits for bandwidth on its way to each side, if the link is slow.
+    pub(super) bottlenecks: [Bottleneck; 2],
 }
 
 /// All links, and which directions are closed.
@@ -69,13 +78,18 @@ impl Network {
 
     pub(super) fn connect(&mut self, ends: [(usize, u64); 2]) -> u64 {
         self.links_made += 1;
-        let link = Link { ends, arrivals: Default::default(), held: Default::default() };
+        let link =
+            Link { ends, arrivals: Default::default(), held: Default::default(), bottlenecks: Default::default() };
         self.links.insert(self.links_made, link);
         self.links_made
     }
 
     pub(super) fn link(&self, id: u64) -> Option<&Link> {
         self.links.get(&id)
+    }
+
+    pub(super) fn bottleneck(&mut self, id: u64, side: usize) -> Option<&mut Bottleneck> {
+        Some(&mut self.links.get_mut(&id)?.bottlenecks[side])
     }
 
     pub(super) fn ids(&self) -> Vec<u64> {
@@ -133,6 +147,11 @@ impl Network {
         self.links.get(&id)?.arrivals[side].get(&0).copied()
     }
 
+    /// When the last part of a snapshot arrives that was sent to `side`.
+    pub(super) fn snapshot_arrives_us(&self, id: u64, side: usize, fetch: u64) -> Option<u64> {
+        self.links.get(&id)?.arrivals[side].get(&(SNAPSHOT_CHANNELS | fetch)).copied()
+    }
+
     /// Whether a parcel that is due may be delivered; if the direction is closed it is held.
     pub(super) fn deliver(&mut self, id: u64, side: usize, parcel: &Parcel) -> Option<(usize, u64)> {
         let (from, to) = self.direction(id, side)?;
@@ -159,7 +178,8 @@ impl Network {
         released
     }
 
-    fn direction(&self, id: u64, side: usize) -> Option<(usize, usize)> {
+    /// The nodes from and to which parcels for `side` travel.
+    pub(super) fn direction(&self, id: u64, side: usize) -> Option<(usize, usize)> {
         let link = self.links.get(&id)?;
         Some((link.ends[1 - side].0, link.ends[side].0))
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use polyarch_crdt::{AppliedSet, Dot, seeded_bug};
 use polyarch_protocol::catalog::{MemberStatus, topology_key};
 use polyarch_protocol::client::ClientResponse;
-use polyarch_protocol::peer::PeerMessage;
+use polyarch_protocol::peer::{PeerMessage, PeerVersion};
 use polyarch_protocol::{
     BasedSet, ChainHeads, Durability, Input, KeyspaceId, Limits, LinkId, LogPosition, LogSource, Output, ReplicaConfig,
     Storage, Timings,
@@ -353,6 +353,9 @@ impl World {
 
     /// Hands one input to the replica and looks at what it did.
     fn handle_and_check(&mut self, at: usize, input: Input, intent: Option<&Intent>) -> Checked {
+        if matches!(input, Input::Tick | Input::Message(_, PeerMessage::Hello(_))) {
+            self.note_round_trips(at);
+        }
         let now = self.nodes[at].now(self.now_us);
         let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
         if let Input::Write(tag, _) = &input {
@@ -515,6 +518,9 @@ impl World {
             }
             Output::Serve(link, feed) => {
                 let boot = self.nodes[at].boot;
+                if let Some(bottleneck) = self.bottleneck_from(at, link.0) {
+                    bottleneck.reset_feed();
+                }
                 if let Some(end) = self.end(at, link.0) {
                     end.streams += 1;
                     end.serving = Some(Serving { feed, stream: end.streams, sent: Seen::default(), in_flight: 0 });
@@ -549,6 +555,7 @@ impl World {
                     topology_set_at_once: |dot| self.history.is_concurrent(dot, &topology),
                     was_removed: self.operators.ever_removed.contains(&server_id),
                     had_twin: !self.clones.ever.is_empty(),
+                    clocks_may_seem_off: self.clocks_may_seem_off(),
                     disk_was_full: self.armed[at].disk_was_full,
                     logs_are_cut: self.scenario.log_removal == LogRemoval::Cuts
                         || self.report.segments_cut > 0
@@ -579,6 +586,15 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// Whether clocks may differ by more than the limit, or a link is too old for clock probes. Without probes a
+    /// heartbeat that was held up for many round trips cannot be distinguished from a clock that is behind.
+    fn clocks_may_seem_off(&self) -> bool {
+        let faults = [Fault::ClockAhead, Fault::ClockBack, Fault::ClockStrobe, Fault::ClockFreeze];
+        2 * self.scenario.clock_offset_ms + self.scenario.clock_step_ms > Timings::default().clock_offset_max_ms
+            || faults.iter().any(|fault| self.report.faults.contains_key(fault))
+            || self.scenario.versions.iter().any(|version| *version < PeerVersion::V3)
     }
 
     /// Someone reads the alarm and starts the node again; some think it helps to cut the power.

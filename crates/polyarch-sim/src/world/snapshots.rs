@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin};
-use polyarch_protocol::peer::{PeerMessage, Refuse};
+use polyarch_protocol::peer::{PeerMessage, PeerVersion, Refuse};
 use polyarch_protocol::{
-    Durability, Input, KeysHeld, LinkId, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRequest, SnapshotSource,
-    SnapshotStep, Storage, WriteSet,
+    Durability, Input, LinkId, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart, SnapshotRequest, SnapshotSource,
+    SnapshotStep, Storage, WriteSet, compress_part, decompress_part,
 };
 use polyarch_store::{DonorRecords, Pin};
 
+use super::bottleneck::SLICE_US;
 use super::faults::End;
 use super::network::Parcel;
 use super::{CLUSTER, Event, World};
@@ -25,8 +26,9 @@ use crate::registers::Seen;
 
 /// Walks that run at one time at a node.
 const WALKS_MAX: usize = 4;
-/// How long a donor may be silent.
+/// How long a donor may be silent, in addition to [`SILENT_ROUND_TRIPS`].
 const SILENT_MAX_US: u64 = 5_000_000;
+const SILENT_ROUND_TRIPS: u64 = 20;
 
 /// How long a member takes another's word for it that its log does not give something.
 const REFUSAL_STANDS_US: u64 = 30_000_000;
@@ -68,6 +70,8 @@ struct Fetching {
     /// What an earlier fetch left, until the donor says whether it goes on.
     held: Option<SimIncoming>,
     receiver: Option<SimIncoming>,
+    /// The request that would have resumed the transfer after its first part.
+    begun_at: Option<SnapshotFetch>,
     heard_us: u64,
 }
 
@@ -111,7 +115,7 @@ impl Snapshots {
 /// The donor's side.
 impl World {
     pub(super) fn snapshot_asked(&mut self, at: usize, link: u64, fetch: u64, frame: &Bytes) -> Checked {
-        let request = SnapshotRequest::decode(frame).map_err(|error| {
+        let (SnapshotFetch { resume, log_held }, _) = SnapshotFetch::decode(frame).map_err(|error| {
             Violation::new("messages_decode", format!("node {}: {error}", self.nodes[at].server_id))
         })?;
         self.push_input(at, Input::SnapshotSent { link: LinkId(link), begins: true }, None);
@@ -121,9 +125,12 @@ impl World {
             self.give_up_snapshot(at, link, fetch, format!("it sends {WALKS_MAX} snapshots already"));
             return Ok(());
         }
-        let held = request.resume.and_then(|resume| Some((snapshots.held.remove(&resume.id)?, resume.keys)));
+        let held = resume.and_then(|resume| Some((snapshots.held.remove(&resume.id)?, resume.keys)));
         match held.filter(|((_, pin), _)| pin.is_valid()) {
-            Some(((begin, pin), keys)) => self.begin_walk(at, (link, fetch), begin, pin, Some(keys)),
+            Some(((begin, pin), keys)) => {
+                let source = SnapshotSource::resumed(begin.clone(), pin.position(), keys).without_log(log_held);
+                self.begin_walk(at, (link, fetch), begin, pin, source);
+            }
             None => {
                 snapshots.wanted.push((link, fetch));
                 self.push_input(at, Input::Tick, None);
@@ -139,12 +146,7 @@ impl World {
         self.send(at, link, Parcel::Snapshot { fetch, frame });
     }
 
-    fn begin_walk(&mut self, at: usize, key: (u64, u64), begin: SnapshotBegin, pin: Pin, keys: Option<KeysHeld>) {
-        let position = pin.position();
-        let source = match keys {
-            Some(keys) => SnapshotSource::resumed(begin.clone(), position, keys),
-            None => SnapshotSource::new(begin.clone(), position),
-        };
+    fn begin_walk(&mut self, at: usize, key: (u64, u64), begin: SnapshotBegin, pin: Pin, source: SnapshotSource) {
         let source = source.with_part_bytes(self.scenario.part_bytes);
         let boot = self.nodes[at].boot;
         let Some(process) = self.nodes[at].process.as_mut() else { return };
@@ -159,6 +161,10 @@ impl World {
             self.after(left_us, again);
             return Ok(());
         }
+        if self.bottleneck_from(at, link).is_some_and(|bottleneck| bottleneck.holds_part_of(fetch)) {
+            self.after(SLICE_US / 4, again);
+            return Ok(());
+        }
         let Some(process) = self.nodes[at].process_of(boot) else { return Ok(()) };
         let published_end = process.published_end;
         let records = DonorRecords { records: &process.reader, log: &process.log, published_end: || published_end };
@@ -171,12 +177,17 @@ impl World {
         if is_valid {
             self.heed(pinned_log_stays::check(at as u32 + 1, self.evidence[at].log_is_damaged(), &step))?;
         }
+        let arrives_us = self
+            .end(at, link)
+            .map(|end| 1 - end.side)
+            .and_then(|side| self.network.snapshot_arrives_us(link, side, fetch));
+        let in_flight_us = arrives_us.unwrap_or(0).saturating_sub(self.now_us);
         let Some(process) = self.nodes[at].process_of(boot) else { return Ok(()) };
         match step {
             SnapshotStep::Part(frame) => {
-                let frame = Bytes::from(frame);
                 self.heed(self.check_leaving_part(at, &frame))?;
-                self.send(at, link, Parcel::Snapshot { fetch, frame });
+                let frame = if self.version_of(at, link) >= PeerVersion::V3 { compress_part(frame) } else { frame };
+                self.send(at, link, Parcel::Snapshot { fetch, frame: frame.into() });
                 let delay_us = self.between(self.scenario.walk_gap_us);
                 self.after(delay_us, again);
                 if self.is_the_moment(at, |armed| &mut armed.in_walk, Fault::KillDonor) {
@@ -189,6 +200,8 @@ impl World {
                 self.push_input(at, Input::Tick, None);
                 self.after(1_000, again);
             }
+            // A donor keeps the link and the pin until its last part is delivered.
+            SnapshotStep::Done if in_flight_us > 0 => self.after(in_flight_us + 1, again),
             SnapshotStep::Done => {
                 process.snapshots.walks.remove(&(link, fetch));
                 self.push_input(at, Input::SnapshotSent { link: LinkId(link), begins: false }, None);
@@ -213,7 +226,7 @@ impl World {
     }
 
     /// What a snapshot is joined up to is on the donor's disk.
-    fn check_leaving_part(&self, at: usize, frame: &Bytes) -> Checked {
+    fn check_leaving_part(&self, at: usize, frame: &[u8]) -> Checked {
         let durable = self.history.node(at).durable().seen();
         let server_id = self.nodes[at].server_id;
         match SnapshotPart::decode(frame) {
@@ -274,7 +287,8 @@ impl World {
             };
             let start = pin.start().outline();
             let begin = SnapshotBegin { id, cluster_id: CLUSTER, donor: self.nodes[at].server_id, start };
-            self.begin_walk(at, key, begin, pin, None);
+            let source = SnapshotSource::new(begin.clone(), pin.position());
+            self.begin_walk(at, key, begin, pin, source);
         }
     }
 }
@@ -339,12 +353,16 @@ impl World {
             }
             held => held,
         };
-        let resume = held.as_ref().map(SimIncoming::resume);
+        let rest = held.as_ref().map_or_else(SnapshotFetch::default, SimIncoming::fetch_rest);
         self.fetches_made += 1;
         let (fetch, heard_us) = (self.fetches_made, self.now_us);
-        process.snapshots.fetching = Some(Fetching { link: link.0, fetch, donor, held, receiver: None, heard_us });
-        let frame = SnapshotRequest { resume }.encode().into();
-        self.send(at, link.0, Parcel::AskSnapshot { fetch, frame });
+        process.snapshots.fetching =
+            Some(Fetching { link: link.0, fetch, donor, held, receiver: None, begun_at: None, heard_us });
+        let frame = match self.version_of(at, link.0) >= PeerVersion::V3 {
+            true => rest.encode(),
+            false => SnapshotRequest { resume: rest.resume }.encode(),
+        };
+        self.send(at, link.0, Parcel::AskSnapshot { fetch, frame: frame.into() });
         self.after(SILENT_MAX_US, Event::SnapshotSilence { at, boot, fetch });
     }
 
@@ -355,10 +373,28 @@ impl World {
         let Some(fetching) = process.snapshots.fetching.as_ref().filter(|fetching| fetching.fetch == fetch) else {
             return;
         };
-        match (fetching.heard_us + SILENT_MAX_US).checked_sub(now_us).filter(|left_us| *left_us > 0) {
-            Some(left_us) => self.after(left_us, Event::SnapshotSilence { at, boot, fetch }),
-            None => self.fetch_ends(at, "it is silent".to_owned()),
+        let (heard_us, link) = (fetching.heard_us, fetching.link);
+        let until_us = heard_us + SILENT_MAX_US + SILENT_ROUND_TRIPS * self.round_trip_us(link);
+        match until_us.checked_sub(now_us).filter(|left_us| *left_us > 0) {
+            Some(left_us) => self.after(left_us.min(SILENT_MAX_US), Event::SnapshotSilence { at, boot, fetch }),
+            None => self.fetch_breaks(at, "it is silent".to_owned()),
         }
+    }
+
+    /// Bytes of an incomplete part have arrived.
+    pub(super) fn snapshot_progress(&mut self, at: usize, fetch: u64) {
+        let fetching = self.nodes[at].process.as_mut().and_then(|process| process.snapshots.fetching.as_mut());
+        if let Some(fetching) = fetching.filter(|fetching| fetching.fetch == fetch) {
+            fetching.heard_us = self.now_us;
+        }
+    }
+
+    /// The stream of a fetch has broken. That is an interruption if more of the snapshot was stored.
+    fn fetch_breaks(&mut self, at: usize, reason: String) {
+        let fetching = self.nodes[at].process.as_mut().and_then(|process| process.snapshots.fetching.take());
+        let has_advanced = fetching.is_some_and(|f| f.receiver.as_ref().map(SimIncoming::fetch_rest) != f.begun_at);
+        let input = if has_advanced { Input::SnapshotInterrupted(reason) } else { Input::SnapshotFailed(reason) };
+        self.push_input(at, input, None);
     }
 
     /// A fetch has ended without a snapshot.
@@ -373,12 +409,15 @@ impl World {
     pub(super) fn break_fetch(&mut self, at: usize, link: u64) {
         let Some(process) = self.nodes[at].process.as_ref() else { return };
         if process.snapshots.fetching.as_ref().is_some_and(|fetching| fetching.link == link) {
-            self.fetch_ends(at, "the link is gone".to_owned());
+            self.fetch_breaks(at, "the link is gone".to_owned());
         }
     }
 
     /// A part has come.
-    pub(super) fn snapshot_part(&mut self, at: usize, fetch: u64, frame: &Bytes) -> Checked {
+    pub(super) fn snapshot_part(&mut self, at: usize, fetch: u64, frame: Bytes) -> Checked {
+        let frame = &decompress_part(frame).map_err(|error| {
+            Violation::new("messages_decode", format!("node {}: {error}", self.nodes[at].server_id))
+        })?;
         let now_us = self.now_us;
         if self.nodes[at].process.is_some() && self.is_the_moment(at, |armed| &mut armed.in_fetch, Fault::KillReceiver)
         {
@@ -450,6 +489,7 @@ impl Fetching {
                 held
             }
         });
+        self.begun_at = self.receiver.as_ref().map(SimIncoming::fetch_rest);
         Ok(())
     }
 }

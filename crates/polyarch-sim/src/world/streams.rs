@@ -139,6 +139,7 @@ impl World {
                 None => Lasting::World,
             },
             Event::CloseLink { .. }
+            | Event::Transmit { .. }
             | Event::Impatience { .. }
             | Event::FaultEnds(_)
             | Event::SetTopology
