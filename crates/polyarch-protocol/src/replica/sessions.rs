@@ -461,7 +461,10 @@ impl<S: Storage> Replica<S> {
             };
             let Some(session) = self.sessions.get_mut(&link) else { continue };
             // A change waits for the end of a group that is still arriving: a new subscription would discard it.
-            let may_change = !session.pace.is_receiving_group(stall_ms, now.mono_ms);
+            // The last bytes of a replaced subscription also look like a group, so the peer must have something to send.
+            let applied = self.frontier.heads.applied();
+            let may_change = !session.pace.is_receiving_group(stall_ms, now.mono_ms)
+                || !session.subscribed.keys().any(|origin| session.has_more_of(*origin, applied));
             if wishes.stalled.contains(&link) && !seeded_bug("slow-feed-is-stalled") {
                 session.pace.stalled();
             }

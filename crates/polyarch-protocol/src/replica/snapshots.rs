@@ -43,9 +43,9 @@ pub(super) struct Snapshots {
     /// Why the last one did.
     failure: String,
     not_before_ms: u64,
-    /// When the first transfer from the current donor began.
+    /// When the transfer of the current snapshot first began.
     begun_ms: u64,
-    /// Until then only the last donor is used, because it can resume.
+    /// Until then only the last donor is used, because it can resume. 0 until a transfer has made progress.
     resume_until_ms: u64,
 }
 
@@ -73,7 +73,7 @@ impl<S: Storage> Replica<S> {
             return;
         }
         let server_id = self.sessions[&donor].server_id;
-        if self.snapshots.last_donor != Some(server_id) {
+        if self.snapshots.last_donor != Some(server_id) || self.snapshots.resume_until_ms == 0 {
             self.snapshots.begun_ms = now.mono_ms;
         }
         self.snapshots.fetching = Some((donor, server_id));
