@@ -113,7 +113,12 @@ fn write_sets_that_wait_for_a_snapshot_are_not_requested_again() {
     let mut node = Node::founded(1);
     wait_for_a_refused_origin(&mut node);
     node.run_ms(100 * STALL_MS);
+    let four = Origin::new(4, 9);
+    node.hear_applied(3, &[Dot::new(TWO, 9), Dot::new(THREE, 1), Dot::new(four, 1)]);
     assert_eq!((node.replica.fetches_snapshot_from(), node.subscribes_sent(3)), (Some(3), 1));
+    node.handle(Input::SnapshotFailed("the donor gave up".to_owned()));
+    node.run_ms(STALL_MS);
+    assert!(node.fed_on(3).contains(&four), "the change waited only for the transfer");
 }
 
 #[test]
