@@ -1,6 +1,7 @@
 //! Transfers that meet a long outage, a NAT rebinding or an explicit timeout.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -59,6 +60,24 @@ fn an_import_survives_nat_rebinding() {
         let imported = sites.try_remote(&["import", "k", "-", "--replace"], &records(&mut Rng(1), "r", 1_200));
         is_done.store(true, Ordering::Relaxed);
         imported.ok().says("imported 1200 records");
+    });
+}
+
+#[test]
+fn an_import_into_one_node_survives_an_outage() {
+    let sites = Sites::start(BRANCH, 2, "");
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            eventually("the import to begin", ARRIVES_WITHIN, || {
+                (sites.relay.bytes_to(Site::Near) > 100_000).then_some(())
+            });
+            sites.relay.set_down(true);
+            // Longer than a client with several nodes waits.
+            std::thread::sleep(Duration::from_secs(5));
+            sites.relay.set_down(false);
+        });
+        let input = records(&mut Rng(1), "r", 600);
+        sites.remote(&["import", "k", "-", "--replace"], &input).says("imported 600 records");
     });
 }
 

@@ -29,6 +29,9 @@ use crate::snapshot::SnapshotStream;
 /// Longest time a call may take; a greater timeout is taken as this.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// The idle timeout of a client with one node. Giving up earlier would only leave the outcome of writes unknown.
+const SOLE_NODE_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// A door to a cluster. Cheap to clone; all clones share one connection, and any number of tasks may use it at once.
 ///
 /// A client belongs to the tokio runtime that it was made in.
@@ -417,6 +420,7 @@ pub struct Builder {
     congestion: CongestionControl,
     in_flight_max: u32,
     transport: TransportConfig,
+    sole_node_timeout: Duration,
 }
 
 impl Builder {
@@ -426,6 +430,7 @@ impl Builder {
             preferred: 0,
             congestion: CongestionControl::default(),
             in_flight_max: 1_024,
+            sole_node_timeout: SOLE_NODE_TIMEOUT,
             transport: TransportConfig {
                 // A node that died silently must be abandoned early enough for the call to try another.
                 idle_timeout_ms: 3_000,
@@ -464,9 +469,10 @@ impl Builder {
         self
     }
 
-    /// How connections behave. The default gives a silent node up after 3 s, or later on a long path.
+    /// How connections behave. The default gives a silent node up after 3 s, or after 20 s if the client has no other
+    /// node; later on a long path.
     pub fn transport(mut self, transport: TransportConfig) -> Self {
-        self.transport = transport;
+        (self.transport, self.sole_node_timeout) = (transport, Duration::ZERO);
         self
     }
 
@@ -478,7 +484,7 @@ impl Builder {
         self.profile.check(Path::new("profile"))?;
         let endpoint = Endpoint::client_with(self.profile.load_credentials()?, self.transport, self.congestion)?;
         let timeout = self.profile.timeout();
-        let dialler = Dialler::new(endpoint, self.in_flight_max);
+        let dialler = Dialler::new(endpoint, self.in_flight_max, self.sole_node_timeout);
         Ok(Client { nodes: Arc::new(Nodes::new(dialler, self.profile.nodes, self.preferred)), timeout, seen: None })
     }
 }

@@ -40,10 +40,14 @@ pub(crate) struct Nodes {
 pub(crate) struct Dialler {
     endpoint: Endpoint,
     in_flight_max: u32,
+    /// The idle timeout where there is no other node to fail over to.
+    sole_node_timeout: Duration,
 }
 
 struct Node {
     address: NodeAddress,
+    /// Whether the client knows no other node.
+    is_sole: bool,
     link: RwLock<Option<Arc<Link>>>,
     /// One dial at a time.
     dialling: AsyncMutex<()>,
@@ -72,7 +76,9 @@ struct Rounds {
 
 impl Nodes {
     pub(crate) fn new(dialler: Dialler, nodes: impl IntoIterator<Item = NodeAddress>, first: usize) -> Self {
-        let nodes: Arc<[Node]> = nodes.into_iter().map(Node::new).collect();
+        let addresses: Vec<NodeAddress> = nodes.into_iter().collect();
+        let is_sole = addresses.len() == 1;
+        let nodes: Arc<[Node]> = addresses.into_iter().map(|address| Node::new(address, is_sole)).collect();
         assert!(!nodes.is_empty(), "a client has at least one node");
         Self { current: AtomicUsize::new(first % nodes.len()), dialler, nodes, rounds: AsyncMutex::default() }
     }
@@ -191,15 +197,15 @@ impl fmt::Debug for Nodes {
 }
 
 impl Dialler {
-    pub(crate) fn new(endpoint: Endpoint, in_flight_max: u32) -> Self {
-        Self { endpoint, in_flight_max }
+    pub(crate) fn new(endpoint: Endpoint, in_flight_max: u32, sole_node_timeout: Duration) -> Self {
+        Self { endpoint, in_flight_max, sole_node_timeout }
     }
 
     pub(crate) fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
 
-    async fn dial(&self, address: &NodeAddress) -> Result<Link, DialFailure> {
+    async fn dial(&self, address: &NodeAddress, is_sole: bool) -> Result<Link, DialFailure> {
         let failure =
             |reason, is_closed| DialFailure { reason, obstacle: Obstacle::NoAnswer, is_lasting: false, is_closed };
         let connection = tokio::select! {
@@ -208,14 +214,17 @@ impl Dialler {
                 return Err(failure("its port is closed; is it running?".to_owned(), true));
             }
         };
+        if is_sole {
+            connection.extend_idle_timeout(self.sole_node_timeout);
+        }
         let opened = Link::open(connection, self.in_flight_max).await;
         opened.map_err(|reason| failure(format!("the connection was lost: {reason}"), false))
     }
 }
 
 impl Node {
-    fn new(address: NodeAddress) -> Self {
-        Self { address, link: RwLock::default(), dialling: AsyncMutex::default(), failure: Mutex::default() }
+    fn new(address: NodeAddress, is_sole: bool) -> Self {
+        Self { address, is_sole, link: RwLock::default(), dialling: AsyncMutex::default(), failure: Mutex::default() }
     }
 
     fn live_link(&self) -> Option<Arc<Link>> {
@@ -235,7 +244,7 @@ impl Node {
         if let Some(link) = self.live_link() {
             return Ok(link);
         }
-        let dialled = dialler.dial(&self.address).await;
+        let dialled = dialler.dial(&self.address, self.is_sole).await;
         let failure = dialled.as_ref().err().cloned();
         if let Some(failure) = &failure {
             tracing::debug!(node = %self.address, reason = failure.reason, "cannot connect");

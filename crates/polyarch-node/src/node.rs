@@ -455,7 +455,8 @@ fn transport_config(config: &NodeConfig) -> TransportConfig {
     let (defaults, peer_idle_timeout_ms) = (TransportConfig::default(), config.gossip.idle_timeout_ms);
     TransportConfig {
         peer_idle_timeout_ms,
-        idle_timeout_ms: defaults.idle_timeout_ms.max(peer_idle_timeout_ms),
+        // As long as a client with one node waits for an outage to end.
+        idle_timeout_ms: peer_idle_timeout_ms.max(20_000),
         // Raising the idle timeout on a metered link makes keep-alives rarer on accepted connections too.
         keep_alive_interval_ms: peer_idle_timeout_ms / 2,
         // A feed and a snapshot each fill a stream's window on a slow link, and must not block the control stream.

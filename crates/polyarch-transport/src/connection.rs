@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -32,6 +32,8 @@ struct Shared {
     version: u8,
     /// Whether the watchdog closed it.
     has_timed_out: AtomicBool,
+    /// A lower bound on its idle timeout, in milliseconds.
+    idle_timeout_ms_min: AtomicU64,
     _place: Place,
 }
 
@@ -46,8 +48,18 @@ impl WeakConnection {
 
 impl Connection {
     pub(crate) fn new(quinn: quinn::Connection, identity: Identity, (alpn, version): (Alpn, u8), place: Place) -> Self {
-        let has_timed_out = AtomicBool::new(false);
-        Self { shared: Arc::new(Shared { quinn, identity, alpn, version, has_timed_out, _place: place }) }
+        let (has_timed_out, idle_timeout_ms_min) = (AtomicBool::new(false), AtomicU64::new(0));
+        Self {
+            shared: Arc::new(Shared {
+                quinn,
+                identity,
+                alpn,
+                version,
+                has_timed_out,
+                idle_timeout_ms_min,
+                _place: place,
+            }),
+        }
     }
 
     pub(crate) fn downgrade(&self) -> WeakConnection {
@@ -150,6 +162,15 @@ impl Connection {
     /// How the connection ended, or `None` while it is open.
     pub fn close_reason(&self) -> Option<CloseReason> {
         self.shared.quinn.close_reason().map(|error| self.explain(error))
+    }
+
+    /// Raises this side's idle timeout for this connection. More than a minute has no effect.
+    pub fn extend_idle_timeout(&self, timeout: Duration) {
+        self.shared.idle_timeout_ms_min.store(timeout.as_millis() as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn idle_timeout_min(&self) -> Duration {
+        Duration::from_millis(self.shared.idle_timeout_ms_min.load(Ordering::Relaxed))
     }
 
     /// The current estimate of the round-trip time, queueing included.
@@ -297,8 +318,8 @@ pub enum CloseReason {
     /// Nothing was heard for the idle time-out: the peer or the network is down.
     #[error("timed out")]
     TimedOut,
-    /// The peer does not know the connection any more: it has restarted.
-    #[error("reset: the peer has restarted")]
+    /// The peer does not know the connection any more.
+    #[error("reset: the peer has restarted, or has timed the connection out")]
     Reset,
     /// The peer's QUIC or TLS layer ended it, not its program.
     #[error("aborted by the peer's transport, error {error:#x}: {reason:?}")]

@@ -447,8 +447,8 @@ pub enum ConnectError {
         /// What was asked for.
         alpn: Alpn,
     },
-    /// The peer has too many handshakes under way. Try again later.
-    #[error("{address} is busy")]
+    /// The peer has too many handshakes under way, or is stopping. Try again later.
+    #[error("{address} is busy or stopping")]
     Busy {
         /// The address that was dialled.
         address: SocketAddr,

@@ -67,7 +67,8 @@ pub(crate) async fn watch(connection: WeakConnection, peer: Identity, configured
         // Intervals rather than elapsed time, so that a pause of this process does not count as the peer's silence.
         silent = if frames == received { silent + interval } else { Duration::ZERO };
         received = frames;
-        if silent >= timeout(configured, stats.path.rtt, stats.path.min_rtt, recent) {
+        if silent >= timeout(configured, stats.path.rtt, stats.path.min_rtt, recent).max(connection.idle_timeout_min())
+        {
             flaps.record(&peer, recent.saturating_add(1), Instant::now());
             return connection.time_out();
         }
