@@ -19,7 +19,7 @@ use polyarch_crdt::{AppliedSet, Base, ClosedEpoch, Dot, FieldPath, Record};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{BaseDefinition, SystemRecord};
-use crate::keyspace::RecordKey;
+use crate::model::keyspace::RecordKey;
 
 /// The bases that a node knows of.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

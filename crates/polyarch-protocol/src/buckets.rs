@@ -14,8 +14,8 @@ use polyarch_crdt::{AppliedSet, Record};
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
-use crate::digest::{Digest, record_hash};
-use crate::keyspace::RecordKey;
+use crate::model::digest::{Digest, record_hash};
+use crate::model::keyspace::RecordKey;
 
 /// Buckets whose keys are compared at a time, at most.
 pub const BUCKETS_COMPARED_MAX: usize = 16;
@@ -30,7 +30,7 @@ pub struct PeerDigest {
     /// What the node had durably applied.
     pub applied: AppliedSet,
     /// The digest of exactly that: 64 KiB.
-    #[serde(with = "crate::digest::packed")]
+    #[serde(with = "crate::model::digest::packed")]
     pub digest: Digest,
 }
 
@@ -237,7 +237,7 @@ mod tests {
     use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin};
 
     use super::*;
-    use crate::keyspace::KeyspaceId;
+    use crate::model::keyspace::KeyspaceId;
 
     fn key(name: &str) -> RecordKey {
         RecordKey::new(KeyspaceId::SYSTEM, name.as_bytes())

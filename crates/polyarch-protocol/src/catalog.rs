@@ -13,9 +13,9 @@ use polyarch_crdt::{ClusterKey, ClusterKeys, Dot, FieldPath, Hlc, Origin, Record
 use serde::{Deserialize, Serialize};
 
 use crate::bases::{Bases, BasesReader};
-use crate::chain::ChainHead;
 use crate::codec::{self, CodecError, Kind};
-use crate::keyspace::{KeyspaceId, RecordKey};
+use crate::model::chain::ChainHead;
+use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::topology::Topology;
 
 /// What a keyspace shows of values written concurrently. Variants are appended only.

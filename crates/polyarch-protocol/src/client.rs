@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::buckets::PeerDigest;
 use crate::catalog::{FieldRules, KeyspaceKind, MemberChange, MemberStatus};
-use crate::chain::ChainHash;
 use crate::codec::{self, CodecError, Kind};
 use crate::condition::ConditionView;
 use crate::conflict::{Claim, ConflictPage, ConflictQuery, ConflictValueQuery, ReviewRequest};
 use crate::conflict_rate::ConflictRateView;
 use crate::edit::{EditRequest, Explanation};
-use crate::keyspace::{KeyspaceId, RecordKey};
 use crate::limits::wire;
+use crate::model::chain::ChainHash;
+use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::topology::Topology;
 
 /// One request, numbered by the client.

@@ -126,7 +126,7 @@ pub(crate) fn compared_buckets<'de, D: Deserializer<'de>>(deserializer: D) -> Re
 
 /// Reads the buckets that a client asks for: no more than there are.
 pub(crate) fn buckets<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u16>, D::Error> {
-    deserializer.deserialize_seq(AtMost { max: crate::digest::DIGEST_BUCKETS, items: PhantomData })
+    deserializer.deserialize_seq(AtMost { max: crate::model::digest::DIGEST_BUCKETS, items: PhantomData })
 }
 
 /// Reads the records of a page of [`crate::client::Response::Buckets`]: no more than one has.

@@ -6,7 +6,7 @@ use crate::buckets::DifferingKey;
 use crate::catalog::MemberStatus;
 use crate::client::listed;
 use crate::conflict_rate::{ConflictCause, WriteCounts};
-use crate::digest::of_all_buckets;
+use crate::model::digest::of_all_buckets;
 use crate::topology::Topology;
 
 /// Something an operator may want to know.

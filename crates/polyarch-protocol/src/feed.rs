@@ -14,11 +14,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin, seeded_bug};
 
-use crate::chain::{ChainHead, ChainHeads};
 use crate::limits::wire;
+use crate::model::chain::{ChainHead, ChainHeads};
+use crate::model::write_set::WriteSet;
 use crate::peer::{FeedGroup, Refuse, RefuseReason, Subscribe};
 use crate::storage::{LogPosition, LogReadError, LogSource};
-use crate::write_set::WriteSet;
 
 /// Serves one subscription from a log.
 #[derive(Debug)]

@@ -4,13 +4,13 @@ use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use crate::chain::ChainHeads;
-use crate::digest::Digest;
-use crate::keyspace::{KeyspaceId, RecordKey};
 use crate::ledger::{self, Noted, is_element};
 use crate::limits::SIBLINGS_TOLD;
+use crate::model::chain::ChainHeads;
+use crate::model::digest::Digest;
+use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::model::write_set::{Change, Dependencies, WriteSet};
 use crate::storage::{Records, StorageError};
-use crate::write_set::{Change, Dependencies, WriteSet};
 
 /// How far a node's state is: everything about it that is not records.
 ///

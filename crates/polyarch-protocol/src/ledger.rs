@@ -29,13 +29,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Origin, Outcome, Record, Sibling, SiblingRef, seeded_bug};
 
-use crate::keyspace::{
+use crate::ledger_notes::{LedgerNotes, SettledField, Values};
+use crate::model::keyspace::{
     KeyspaceId, RecordKey, append_elements_prefix, elements_prefix, elements_prefix_len, sets_prefix, split_element,
 };
-use crate::ledger_notes::{LedgerNotes, SettledField, Values};
+use crate::model::write_set::{Change, WriteSet};
 use crate::replaced::Replaced;
 use crate::review::Review;
-use crate::write_set::{Change, WriteSet};
 
 /// The field of an entry under which the name stands of who settled it by a review. No document has it.
 const REVIEWER: &str = "reviewer";

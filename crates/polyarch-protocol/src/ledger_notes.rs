@@ -7,8 +7,8 @@ use std::mem;
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, SiblingRef};
 use smallvec::SmallVec;
 
-use crate::keyspace::RecordKey;
 use crate::ledger::Settled;
+use crate::model::keyspace::RecordKey;
 use crate::replaced::Replaced;
 
 /// Room that stays at most when what was settled has been taken.
@@ -234,7 +234,7 @@ fn take_value<'a>(left: &mut &'a [u8]) -> Option<SiblingRef<'a>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::KeyspaceId;
+    use crate::model::keyspace::KeyspaceId;
 
     /// Adds one that is told from others by all it has.
     fn push(fields: &mut SettledFields, number: u8, value_len: usize) {

@@ -22,15 +22,13 @@ pub mod storage;
 
 mod bases;
 mod buckets;
-mod chain;
-mod digest;
 mod event;
 mod feed;
 mod flood;
 mod frontier;
-mod keyspace;
 mod ledger;
 mod ledger_notes;
+mod model;
 mod plan;
 mod progress;
 mod reach;
@@ -43,21 +41,21 @@ mod snapshot_transfer;
 mod text;
 mod topology;
 mod waiting;
-mod write_set;
 
 pub use bases::{BasedSet, Bases};
 pub use buckets::{
     BUCKETS_COMPARED_MAX, BucketKeys, BucketReader, BucketsWanted, DifferingKey, HeldBy, KeyHash, PeerDigest,
 };
-pub use chain::{ChainHash, ChainHead, ChainHeads};
-pub use digest::{DIGEST_BUCKETS, Digest, of_all_buckets};
 pub use event::{Event, LostEpoch};
 pub use feed::{Feed, FeedStep};
 pub use frontier::{ApplySummary, ContestedField, Frontier, FrontierV1};
-pub use keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix, sets_prefix, split_element};
 pub use ledger::{LedgerScope, OpenEntry, Settled, is_of_the_ledger, is_open_entry, open_entry, open_key};
 pub use ledger_notes::{LedgerNotes, SettledCopy, SettledField, SettledFields};
 pub use limits::Limits;
+pub use model::chain::{ChainHash, ChainHead, ChainHeads};
+pub use model::digest::{DIGEST_BUCKETS, Digest, of_all_buckets};
+pub use model::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix, sets_prefix, split_element};
+pub use model::write_set::{Change, Dependencies, Effect, WriteSet, WriteSetError};
 pub use plan::{FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes};
 pub use progress::{MemberProgress, Progress, ProgressTaken};
 pub use reach::{Distances, LinkState, LinkStates, Taken};
@@ -75,4 +73,3 @@ pub use snapshot_transfer::{SnapshotFetch, compress_part, decompress_part};
 pub use storage::{LogBatch, LogMark, LogPosition, LogReadError, LogSource, Records, Storage, StorageError};
 pub use text::one_line;
 pub use topology::{Edge, ParseTopologyError, Topology, TopologyError};
-pub use write_set::{Change, Dependencies, Effect, WriteSet, WriteSetError};

@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::bases::{BasedSet, Bases};
 use crate::buckets::{BucketKeys, PeerDigest};
-use crate::chain::ChainHead;
 use crate::codec::{self, CodecError, Kind};
 use crate::compression::{compress, decompress};
 use crate::limits::wire;
+use crate::model::chain::ChainHead;
 use crate::progress::MemberProgress;
 use crate::reach::LinkState;
 

@@ -4,7 +4,7 @@ use std::mem;
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Hlc, Sibling, SiblingRef};
 
-use crate::keyspace::RecordKey;
+use crate::model::keyspace::RecordKey;
 
 /// Values that are remembered at least, unless they have so many bytes; at most it is twice as much. Few, so that their
 /// memory is still close to the processor when it is used again. What is older is in the log.
@@ -150,7 +150,7 @@ mod tests {
     use polyarch_crdt::Origin;
 
     use super::*;
-    use crate::keyspace::KeyspaceId;
+    use crate::model::keyspace::KeyspaceId;
 
     fn key(key: &str) -> RecordKey {
         RecordKey::new(KeyspaceId::SYSTEM, key.as_bytes())

@@ -11,8 +11,8 @@ use polyarch_crdt::{FieldPath, Record};
 use serde::{Deserialize, Serialize};
 
 use crate::conflict::Claim;
-use crate::keyspace::{KeyspaceId, RecordKey};
-use crate::write_set::{Change, Effect};
+use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::model::write_set::{Change, Effect};
 
 /// One thing that was said, as long as it stands. Version (1), then this in postcard. Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

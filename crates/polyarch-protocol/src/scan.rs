@@ -4,7 +4,7 @@ use std::borrow::Borrow;
 
 use polyarch_crdt::Record;
 
-use crate::keyspace::RecordKey;
+use crate::model::keyspace::RecordKey;
 
 /// How many records and bytes one page of a scan may hold.
 ///

@@ -30,15 +30,15 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Hlc, Origin, Record, seeded_bug};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::chain::ChainHeads;
 use crate::codec::{self, CodecError, Kind};
 use crate::frontier::Frontier;
-use crate::keyspace::RecordKey;
 use crate::limits::wire;
+use crate::model::chain::ChainHeads;
+use crate::model::keyspace::RecordKey;
+use crate::model::write_set::WriteSet;
 use crate::peer::ClusterId;
 use crate::scan::{ScanBudget, ScanPage};
 use crate::storage::{LogPosition, LogSource};
-use crate::write_set::WriteSet;
 
 /// Names one walk of one donor. Random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -12,10 +12,10 @@ use polyarch_crdt::Record;
 use serde::{Deserialize, Serialize};
 
 use crate::bases::Bases;
-use crate::chain::ChainHeads;
-use crate::keyspace::RecordKey;
 use crate::ledger::{open_entry, open_key};
 use crate::ledger_notes::LedgerNotes;
+use crate::model::chain::ChainHeads;
+use crate::model::keyspace::RecordKey;
 
 /// A place between two frames of a node's log. Segment numbers rise and are never used again.
 /// Displayed as `SEGMENT:OFFSET`.

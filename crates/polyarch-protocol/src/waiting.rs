@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Origin};
 
-use crate::write_set::{Change, WriteSet};
+use crate::model::write_set::{Change, WriteSet};
 
 /// Write sets of one link that came before something they depend on.
 ///
@@ -117,8 +117,8 @@ mod tests {
     use polyarch_crdt::{FieldPath, Hlc};
 
     use super::*;
-    use crate::keyspace::KeyspaceId;
-    use crate::write_set::{Dependencies, Effect};
+    use crate::model::keyspace::KeyspaceId;
+    use crate::model::write_set::{Dependencies, Effect};
 
     const A: Origin = Origin::new(1, 1);
     const B: Origin = Origin::new(2, 1);

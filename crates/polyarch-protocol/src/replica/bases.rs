@@ -10,12 +10,12 @@ use super::coordinator::system_change;
 use super::sessions::Session;
 use super::{LinkId, Now, Replica};
 use crate::catalog::{self, BaseDefinition, Member, MemberStatus, SystemRecord};
-use crate::chain::ChainHead;
-use crate::keyspace::KeyspaceId;
 use crate::limits::wire;
+use crate::model::chain::ChainHead;
+use crate::model::keyspace::KeyspaceId;
+use crate::model::write_set::WriteSet;
 use crate::peer::PeerVersion;
 use crate::storage::Storage;
-use crate::write_set::WriteSet;
 
 /// The most that an epoch takes in the record of a base.
 const CLOSED_EPOCH_BYTES: usize = 5 + 5 + 10 + 32;

@@ -111,7 +111,7 @@ impl Evidence {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::{KeyspaceId, RecordKey};
+    use crate::model::keyspace::{KeyspaceId, RecordKey};
 
     const CLOCKS: SkewedClocks = SkewedClocks { ahead: 3, behind: 1, ahead_ms: 700 };
 

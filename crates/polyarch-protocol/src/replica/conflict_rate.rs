@@ -19,10 +19,10 @@ use crate::catalog::Catalog;
 use crate::conflict_rate::{ConflictRateView, WriteCounts};
 use crate::event::Event;
 use crate::frontier::ContestedField;
-use crate::keyspace::KeyspaceId;
 use crate::limits::wire::CONFLICT_RATES_MAX;
+use crate::model::keyspace::KeyspaceId;
+use crate::model::write_set::{Change, WriteSet};
 use crate::storage::Storage;
-use crate::write_set::{Change, WriteSet};
 
 const MINUTE_MS: u64 = 60_000;
 /// Fewer in a minute are no alarm, whatever their share.
@@ -301,7 +301,7 @@ mod tests {
     use polyarch_crdt::{FieldPath, Origin};
 
     use super::*;
-    use crate::write_set::Effect;
+    use crate::model::write_set::Effect;
 
     fn keyspace(number: u64) -> KeyspaceId {
         KeyspaceId { dot: Dot::new(Origin::new(1, 1), number), index: 0 }

@@ -11,11 +11,11 @@ use crate::catalog::{self, KeyspaceDefinition, KeyspaceKind, MemberStatus, Syste
 use crate::client::{Refusal, Supersede, Written};
 use crate::edit::{Edit, EditRequest};
 use crate::event::Event;
-use crate::keyspace::KeyspaceId;
 use crate::limits::wire;
+use crate::model::keyspace::KeyspaceId;
+use crate::model::write_set::{Change, Dependencies, Effect, WriteSet, has_a_place_twice};
 use crate::peer::ClusterId;
 use crate::storage::{Storage, StorageError};
-use crate::write_set::{Change, Dependencies, Effect, WriteSet, has_a_place_twice};
 
 /// The most that a dot takes in a write set: 5, 5 and 10 bytes.
 pub(super) const DOT_BYTES: usize = 20;

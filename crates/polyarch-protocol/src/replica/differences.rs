@@ -21,9 +21,9 @@ use polyarch_crdt::AppliedSet;
 use super::{LinkId, Now, Output, Replica};
 use crate::buckets::{BUCKETS_COMPARED_MAX, BucketKeys, BucketsWanted, DifferingKey, HeldBy, PeerDigest, compare};
 use crate::condition::DifferentView;
-use crate::digest::DIGEST_BUCKETS;
 use crate::event::Event;
-use crate::keyspace::{KeyspaceId, RecordKey};
+use crate::model::digest::DIGEST_BUCKETS;
+use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::peer::PeerMessage;
 use crate::storage::Storage;
 

@@ -13,7 +13,7 @@ use super::{LinkId, Now, Replica};
 use crate::catalog::{self, Catalog, Member, MemberChange, MemberStatus, SystemRecord};
 use crate::client::{Refusal, Written};
 use crate::event::Event;
-use crate::keyspace::{KeyspaceId, RecordKey};
+use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::peer::PeerMessage;
 use crate::storage::{Storage, StorageError};
 use crate::topology::Topology;

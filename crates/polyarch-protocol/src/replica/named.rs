@@ -2,7 +2,7 @@
 
 use polyarch_crdt::{Dot, FieldPath};
 
-use crate::keyspace::RecordKey;
+use crate::model::keyspace::RecordKey;
 
 /// Conflicts that are remembered at most. One that is forgotten is listed once more, if it is named again.
 const CONFLICTS_MAX: usize = 4_096;

@@ -12,10 +12,10 @@ use super::coordinator::{CHANGE_BYTES, DOT_BYTES, context_scope};
 use crate::catalog::KeyspaceKind;
 use crate::client::{Refusal, Supersede};
 use crate::edit::{Action, Edit};
-use crate::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix};
 use crate::limits::wire;
+use crate::model::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix};
+use crate::model::write_set::{Change, Effect};
 use crate::storage::Storage;
-use crate::write_set::{Change, Effect};
 
 /// Whose edit it is.
 #[derive(Debug, Clone, Copy)]

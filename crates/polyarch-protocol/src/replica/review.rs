@@ -8,11 +8,11 @@ use super::{Now, Replica};
 use crate::client::{Refusal, Written};
 use crate::conflict::{Claim, ReviewAction, ReviewRequest};
 use crate::edit::{Edit, EditRequest};
-use crate::keyspace::{KeyspaceId, RecordKey};
 use crate::limits::wire;
+use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::model::write_set::{Change, Effect};
 use crate::review::Review;
 use crate::storage::Storage;
-use crate::write_set::{Change, Effect};
 
 /// How long somebody may claim a key's conflicts.
 const CLAIM_MS_MAX: u64 = 24 * 3_600_000;

@@ -8,7 +8,7 @@ use crate::catalog::{self, Catalog, FieldRules, KeyspaceKind, MemberRules, Syste
 use crate::client::{Refusal, Written};
 use crate::condition::MergeRuleView;
 use crate::event::Event;
-use crate::keyspace::KeyspaceId;
+use crate::model::keyspace::KeyspaceId;
 use crate::storage::Storage;
 
 /// Rules of one keyspace at most: all of them are looked at for a field.

@@ -6,9 +6,9 @@
 use bytes::Bytes;
 
 use super::{Now, Replica};
+use crate::model::write_set::WriteSet;
 use crate::storage::Storage;
 use crate::waiting::is_due;
-use crate::write_set::WriteSet;
 
 impl<S: Storage> Replica<S> {
     pub(super) fn take_salvaged(&mut self, write_sets: &[Bytes], now: Now) {

@@ -10,11 +10,11 @@ use super::clock_offset::ClockOffset;
 use super::{LinkId, Now, Output, Replica};
 use crate::event::Event;
 use crate::feed::Feed;
+use crate::model::write_set::WriteSet;
 use crate::peer::{ClockReply, Heartbeat, Hello, PeerMessage, PeerVersion, Refuse, RefuseReason, Subscribe, Twin};
 use crate::plan::{Pace, Peer, Sight};
 use crate::storage::Storage;
 use crate::waiting::{Waiting, WaitingWriteSet, is_due};
-use crate::write_set::WriteSet;
 
 /// A refusal that nothing else made void is forgotten after so many
 /// [`FeedTimings::feed_stall_ms`](crate::FeedTimings::feed_stall_ms): the peer's disk may answer again.

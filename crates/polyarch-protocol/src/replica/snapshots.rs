@@ -10,7 +10,7 @@ use super::views::missing;
 use super::{LinkId, Now, Output, Replica};
 use crate::event::{Event, SNAPSHOT_FAILURES_TOLD};
 use crate::frontier::Frontier;
-use crate::keyspace::KeyspaceId;
+use crate::model::keyspace::KeyspaceId;
 use crate::peer::PeerVersion;
 use crate::storage::{Storage, StorageError};
 

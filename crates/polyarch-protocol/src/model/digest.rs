@@ -4,7 +4,7 @@ use polyarch_crdt::{FieldPath, Record, Sibling};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128};
 
-use crate::keyspace::RecordKey;
+use crate::model::keyspace::RecordKey;
 
 /// How many buckets keys are spread over.
 pub const DIGEST_BUCKETS: usize = 4_096;
@@ -157,7 +157,7 @@ mod tests {
     use polyarch_crdt::{Dot, Hlc, Origin};
 
     use super::*;
-    use crate::keyspace::KeyspaceId;
+    use crate::model::keyspace::KeyspaceId;
 
     fn sibling(seq: u64) -> Sibling {
         Sibling { dot: Dot::new(Origin::new(1, 1), seq), hlc: Hlc::new(seq, 0), value: Bytes::from_static(b"v") }

@@ -3,8 +3,8 @@ use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, append_encoded};
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
-use crate::keyspace::{KeyspaceId, RecordKey};
 use crate::limits::wire;
+use crate::model::keyspace::{KeyspaceId, RecordKey};
 
 /// The first byte of an encoded write set.
 const KIND: u8 = b'W';

@@ -1,0 +1,6 @@
+//! The data model: keyspaces, write sets, their hash chains, and digests.
+
+pub(crate) mod chain;
+pub(crate) mod digest;
+pub(crate) mod keyspace;
+pub(crate) mod write_set;
