@@ -8,7 +8,8 @@ use polyarch_crdt::{ContextError, Dot, FieldPath, Hlc, Origin, Record, SealedCon
 use serde::{Deserialize, Serialize};
 
 use crate::buckets::PeerDigest;
-use crate::catalog::{FieldRules, KeyspaceKind, MemberChange, MemberStatus};
+use crate::cluster::catalog::{FieldRules, KeyspaceKind, MemberChange, MemberStatus};
+use crate::cluster::topology::Topology;
 use crate::codec::{self, CodecError, Kind};
 use crate::condition::ConditionView;
 use crate::conflict::{Claim, ConflictPage, ConflictQuery, ConflictValueQuery, ReviewRequest};
@@ -17,7 +18,6 @@ use crate::edit::{EditRequest, Explanation};
 use crate::limits::wire;
 use crate::model::chain::ChainHash;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::topology::Topology;
 
 /// One request, numbered by the client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -29,7 +29,7 @@ pub enum Kind {
     Request = b'Q',
     /// A [`crate::client::ClientResponse`].
     Response = b'A',
-    /// A [`crate::catalog::SystemRecord`], as a value of the system keyspace.
+    /// A [`crate::cluster::catalog::SystemRecord`], as a value of the system keyspace.
     System = b'S',
     /// A [`crate::SnapshotRequest`].
     SnapshotRequest = b'R',

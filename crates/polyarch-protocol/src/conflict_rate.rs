@@ -11,7 +11,7 @@ use bytes::Bytes;
 use polyarch_crdt::FieldPath;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::KeyspaceKind;
+use crate::cluster::catalog::KeyspaceKind;
 use crate::codec;
 
 /// How often writes of one keyspace conflict, as one node sees it: those that clients brought to it, and those that

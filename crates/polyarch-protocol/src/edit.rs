@@ -5,8 +5,8 @@ use polyarch_crdt::FieldPath;
 use polyarch_crdt::document::FieldEdit;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::KeyspaceKind;
 use crate::client::{Request, SiblingView, Supersede, WriteChange, WriteRequest};
+use crate::cluster::catalog::KeyspaceKind;
 use crate::codec;
 
 /// Changes that become visible together.

@@ -3,11 +3,11 @@ use std::fmt;
 use polyarch_crdt::{Dot, Hlc, Origin};
 
 use crate::buckets::DifferingKey;
-use crate::catalog::MemberStatus;
 use crate::client::listed;
+use crate::cluster::catalog::MemberStatus;
+use crate::cluster::topology::Topology;
 use crate::conflict_rate::{ConflictCause, WriteCounts};
 use crate::model::digest::of_all_buckets;
-use crate::topology::Topology;
 
 /// Something an operator may want to know.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,7 +8,6 @@
 //! **Architecture Invariant:** nothing in this crate reads a clock, a disk, a socket, a random
 //! source or a `HashMap` in iteration order.
 
-pub mod catalog;
 pub mod client;
 pub mod codec;
 pub mod compression;
@@ -20,18 +19,15 @@ pub mod limits;
 pub mod peer;
 pub mod storage;
 
-mod bases;
 mod buckets;
+mod cluster;
 mod event;
 mod feed;
-mod flood;
 mod frontier;
 mod ledger;
 mod ledger_notes;
 mod model;
 mod plan;
-mod progress;
-mod reach;
 mod replaced;
 mod replica;
 mod review;
@@ -39,13 +35,16 @@ mod scan;
 mod snapshot;
 mod snapshot_transfer;
 mod text;
-mod topology;
 mod waiting;
 
-pub use bases::{BasedSet, Bases};
 pub use buckets::{
     BUCKETS_COMPARED_MAX, BucketKeys, BucketReader, BucketsWanted, DifferingKey, HeldBy, KeyHash, PeerDigest,
 };
+pub use cluster::bases::{BasedSet, Bases};
+pub use cluster::catalog;
+pub use cluster::link_state::{Distances, LinkState, LinkStates, Taken};
+pub use cluster::progress::{MemberProgress, Progress, ProgressTaken};
+pub use cluster::topology::{Edge, ParseTopologyError, Topology, TopologyError};
 pub use event::{Event, LostEpoch};
 pub use feed::{Feed, FeedStep};
 pub use frontier::{ApplySummary, ContestedField, Frontier, FrontierV1};
@@ -57,8 +56,6 @@ pub use model::digest::{DIGEST_BUCKETS, Digest, of_all_buckets};
 pub use model::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix, sets_prefix, split_element};
 pub use model::write_set::{Change, Dependencies, Effect, WriteSet, WriteSetError};
 pub use plan::{FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes};
-pub use progress::{MemberProgress, Progress, ProgressTaken};
-pub use reach::{Distances, LinkState, LinkStates, Taken};
 pub use replica::{
     Durability, Input, LinkId, Now, Output, REMOVED_DIAL_INTERVAL_MS, Replica, ReplicaConfig, RequestTag, Timings,
     context_scope,
@@ -72,4 +69,3 @@ pub use snapshot::{
 pub use snapshot_transfer::{SnapshotFetch, compress_part, decompress_part};
 pub use storage::{LogBatch, LogMark, LogPosition, LogReadError, LogSource, Records, Storage, StorageError};
 pub use text::one_line;
-pub use topology::{Edge, ParseTopologyError, Topology, TopologyError};

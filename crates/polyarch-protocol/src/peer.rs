@@ -9,14 +9,14 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Base, Dot, Origin};
 use serde::{Deserialize, Serialize};
 
-use crate::bases::{BasedSet, Bases};
 use crate::buckets::{BucketKeys, PeerDigest};
+use crate::cluster::bases::{BasedSet, Bases};
+use crate::cluster::link_state::LinkState;
+use crate::cluster::progress::MemberProgress;
 use crate::codec::{self, CodecError, Kind};
 use crate::compression::{compress, decompress};
 use crate::limits::wire;
 use crate::model::chain::ChainHead;
-use crate::progress::MemberProgress;
-use crate::reach::LinkState;
 
 /// A cluster's identity, drawn at its founding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

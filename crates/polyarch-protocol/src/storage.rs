@@ -11,7 +11,7 @@ use bytes::Bytes;
 use polyarch_crdt::Record;
 use serde::{Deserialize, Serialize};
 
-use crate::bases::Bases;
+use crate::cluster::bases::Bases;
 use crate::ledger::{open_entry, open_key};
 use crate::ledger_notes::LedgerNotes;
 use crate::model::chain::ChainHeads;

@@ -42,7 +42,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use polyarch_crdt::{AppliedSet, Origin};
 
 use super::pace::Pace;
-use crate::reach::Distances;
+use crate::cluster::link_state::Distances;
 use crate::replica::LinkId;
 
 /// A feed that delivers other origins may leave one standing for so many times
@@ -348,8 +348,8 @@ mod tests {
     use polyarch_crdt::Dot;
 
     use super::*;
-    use crate::reach::{LinkState, LinkStates, Taken};
-    use crate::topology::Edge;
+    use crate::cluster::link_state::{LinkState, LinkStates, Taken};
+    use crate::cluster::topology::Edge;
 
     const ME: u32 = 1;
     const O: Origin = Origin::new(2, 7);

@@ -21,8 +21,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::reach::LinkStates;
-use crate::topology::{self, Edge, Parts, Topology};
+use crate::cluster::link_state::LinkStates;
+use crate::cluster::topology::{self, Edge, Parts, Topology};
 
 /// When links are opened and closed, in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     const NOBODY: [u32; 0] = [];
-    use crate::reach::{LinkState, Taken};
+    use crate::cluster::link_state::{LinkState, Taken};
 
     /// A node 3 among members 1 to 6.
     struct Node {

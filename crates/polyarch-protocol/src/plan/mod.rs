@@ -2,7 +2,7 @@
 //! which origin ([`feeds`]).
 //!
 //! Both are state machines without a clock that are asked again and again. All they share is the
-//! graph of links that are up ([`crate::reach`]): the topology decides about links alone, feeds go
+//! graph of links that are up ([`crate::cluster::link_state`]): the topology decides about links alone, feeds go
 //! the shortest way over whatever links there are.
 
 mod feeds;

@@ -6,7 +6,7 @@
 //! a list and the state are two things.)
 
 use super::{Now, Replica};
-use crate::catalog::MemberStatus;
+use crate::cluster::catalog::MemberStatus;
 use crate::condition::RegainedView;
 use crate::event::{Event, LostEpoch};
 use crate::storage::Storage;

@@ -9,7 +9,7 @@ use polyarch_crdt::{AppliedSet, Base, Dot, Origin, seeded_bug};
 use super::coordinator::system_change;
 use super::sessions::Session;
 use super::{LinkId, Now, Replica};
-use crate::catalog::{self, BaseDefinition, Member, MemberStatus, SystemRecord};
+use crate::cluster::catalog::{self, BaseDefinition, Member, MemberStatus, SystemRecord};
 use crate::limits::wire;
 use crate::model::chain::ChainHead;
 use crate::model::keyspace::KeyspaceId;

@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 use polyarch_crdt::FieldPath;
 
 use super::hot_keys::HotKeys;
-use crate::catalog::KeyspaceKind;
+use crate::cluster::catalog::KeyspaceKind;
 use crate::conflict_rate::{ConflictCause, HotKey};
 use crate::frontier::ContestedField;
 

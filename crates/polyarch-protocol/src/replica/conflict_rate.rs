@@ -15,7 +15,7 @@ use polyarch_crdt::{AppliedSet, Dot, Origin};
 
 use super::conflict_cause::{Clues, ContextFault, Evidence, SkewedClocks};
 use super::{Now, Replica};
-use crate::catalog::Catalog;
+use crate::cluster::catalog::Catalog;
 use crate::conflict_rate::{ConflictRateView, WriteCounts};
 use crate::event::Event;
 use crate::frontier::ContestedField;

@@ -7,8 +7,8 @@ use polyarch_crdt::{AppliedSet, ClusterKey, Dot, FieldPath, Hlc, Origin, Session
 
 use super::resolve::Writer;
 use super::{Now, Replica};
-use crate::catalog::{self, KeyspaceDefinition, KeyspaceKind, MemberStatus, SystemRecord};
 use crate::client::{Refusal, Supersede, Written};
+use crate::cluster::catalog::{self, KeyspaceDefinition, KeyspaceKind, MemberStatus, SystemRecord};
 use crate::edit::{Edit, EditRequest};
 use crate::event::Event;
 use crate::limits::wire;

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use polyarch_crdt::AppliedSet;
 
 use super::{LinkId, Now, Replica};
-use crate::catalog::MemberStatus;
+use crate::cluster::catalog::MemberStatus;
+use crate::cluster::link_state::{Distances, LinkState, Taken};
 use crate::event::Event;
 use crate::peer::{PeerMessage, Twin};
 use crate::plan::LinkSight;
-use crate::reach::{Distances, LinkState, Taken};
 use crate::storage::Storage;
 
 /// How long a node takes no writes after a member last told it that it has a twin.

@@ -10,13 +10,13 @@ use polyarch_crdt::{AppliedSet, Dot, FieldPath, seeded_bug};
 
 use super::coordinator::system_change;
 use super::{LinkId, Now, Replica};
-use crate::catalog::{self, Catalog, Member, MemberChange, MemberStatus, SystemRecord};
 use crate::client::{Refusal, Written};
+use crate::cluster::catalog::{self, Catalog, Member, MemberChange, MemberStatus, SystemRecord};
+use crate::cluster::topology::Topology;
 use crate::event::Event;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::peer::PeerMessage;
 use crate::storage::{Storage, StorageError};
-use crate::topology::Topology;
 
 /// A drain of this member that is under way.
 #[derive(Debug)]

@@ -6,8 +6,8 @@ use std::borrow::Cow;
 use polyarch_crdt::{AppliedSet, seeded_bug};
 
 use super::{LinkId, Now, Replica};
+use crate::cluster::progress::{MemberProgress, ProgressTaken};
 use crate::peer::PeerMessage;
-use crate::progress::{MemberProgress, ProgressTaken};
 use crate::storage::Storage;
 
 /// Where all hear this member's heartbeats, its progress is told so many times less often: it counts once a link is lost.

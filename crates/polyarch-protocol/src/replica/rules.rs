@@ -4,8 +4,8 @@ use polyarch_crdt::Dot;
 use polyarch_crdt::merge::PathPattern;
 
 use super::{Now, Replica};
-use crate::catalog::{self, Catalog, FieldRules, KeyspaceKind, MemberRules, SystemRecord};
 use crate::client::{Refusal, Written};
+use crate::cluster::catalog::{self, Catalog, FieldRules, KeyspaceKind, MemberRules, SystemRecord};
 use crate::condition::MergeRuleView;
 use crate::event::Event;
 use crate::model::keyspace::KeyspaceId;

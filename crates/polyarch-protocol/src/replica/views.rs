@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use polyarch_crdt::{AppliedSet, Origin};
 
 use super::{LinkId, Now, Replica, RequestTag};
-use crate::catalog::Member;
 use crate::client::{FeedView, PeerView, Refusal, Response};
+use crate::cluster::catalog::Member;
 use crate::storage::Storage;
 
 /// Something of an origin that others have and this node has not.

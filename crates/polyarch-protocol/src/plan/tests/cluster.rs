@@ -2,10 +2,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
 
+use crate::cluster::link_state::{Distances, LinkState, LinkStates, Taken};
+use crate::cluster::topology::{self, Edge, Parts, Topology};
 use crate::plan::{FeedPlan, FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes, Pace, Peer, Sight};
-use crate::reach::{Distances, LinkState, LinkStates, Taken};
 use crate::replica::LinkId;
-use crate::topology::{self, Edge, Parts, Topology};
 
 /// One round: a link state, a heartbeat and what a feed brings cross one link.
 pub(super) const ROUND_MS: u64 = 100;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::Cluster;
 use super::graphs::{Seeded, fixed, graphs, pairs, permutations, turns};
-use crate::topology::{Edge, Topology};
+use crate::cluster::topology::{Edge, Topology};
 
 /// All are fed after so long at most. Whoever sees nobody dials one more each 250 ms.
 const FED_MS: u64 = 2_000;

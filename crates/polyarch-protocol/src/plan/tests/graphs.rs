@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use crate::topology::Edge;
+use crate::cluster::topology::Edge;
 
 /// All pairs of the members 1 to `n`.
 pub(super) fn pairs(n: u32) -> Vec<Edge> {

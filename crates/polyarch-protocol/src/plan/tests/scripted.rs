@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use super::Cluster;
 use super::cluster::{Node, ROUND_MS, origin};
-use crate::topology::{Edge, Topology};
+use crate::cluster::topology::{Edge, Topology};
 
 /// What of a scripted change is over after so long: dialling, a hold, a feed's return.
 const REST_MS: u64 = 8_000;

@@ -12,11 +12,11 @@ use polyarch_crdt::merge::{PathPattern, RULES};
 use polyarch_crdt::{ClusterKey, ClusterKeys, Dot, FieldPath, Hlc, Origin, Record, Sibling, lww};
 use serde::{Deserialize, Serialize};
 
-use crate::bases::{Bases, BasesReader};
+use crate::cluster::bases::{Bases, BasesReader};
+use crate::cluster::topology::Topology;
 use crate::codec::{self, CodecError, Kind};
 use crate::model::chain::ChainHead;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::topology::Topology;
 
 /// What a keyspace shows of values written concurrently. Variants are appended only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

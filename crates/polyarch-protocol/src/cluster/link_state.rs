@@ -15,8 +15,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::flood::{self, Entry, Flooded, Found};
-use crate::topology::{self, Edge};
+use crate::cluster::flood::{self, Entry, Flooded, Found};
+use crate::cluster::topology::{self, Edge};
 
 /// The members that one server has links to, as it said itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -264,7 +264,7 @@ fn breadth_first(from: usize, neighbours: &[Vec<usize>]) -> Vec<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::flood::STRANGERS_MAX;
+    use crate::cluster::flood::STRANGERS_MAX;
 
     fn entry(server_id: u32, boot_id: u128, version: u64, linked: &[u32]) -> LinkState {
         LinkState { server_id, boot_id, version, outdates: None, linked: linked.to_vec() }

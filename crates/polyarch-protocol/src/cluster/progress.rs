@@ -16,8 +16,8 @@ use std::collections::BTreeSet;
 use polyarch_crdt::AppliedSet;
 use serde::{Deserialize, Serialize};
 
-use crate::bases::{BasedSet, Bases};
-use crate::flood::{self, Entry, Flooded, Found};
+use crate::cluster::bases::{BasedSet, Bases};
+use crate::cluster::flood::{self, Entry, Flooded, Found};
 use crate::limits::wire;
 
 /// What one server has durably applied, as it said itself.

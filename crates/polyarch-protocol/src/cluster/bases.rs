@@ -18,7 +18,7 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Base, ClosedEpoch, Dot, FieldPath, Record};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{BaseDefinition, SystemRecord};
+use crate::cluster::catalog::{BaseDefinition, SystemRecord};
 use crate::model::keyspace::RecordKey;
 
 /// The bases that a node knows of.
@@ -164,7 +164,7 @@ impl<'a> BasesReader<'a> {
                 .map(|(origin, head)| ClosedEpoch { last: Dot::new(origin, head.seq), chain: head.hash.0 });
             match parent.map(|parent| Base::new(name, parent.map(|parent| &**parent), closed)) {
                 Ok(Ok(base)) => self.read.insert(Arc::new(base)),
-                _ => self.unreadable.push(crate::catalog::base_key(name)),
+                _ => self.unreadable.push(crate::cluster::catalog::base_key(name)),
             }
         }
     }

@@ -1,0 +1,8 @@
+//! Cluster state: the catalog, the topology, and the link state and progress of each member.
+
+pub(crate) mod bases;
+pub mod catalog;
+pub(crate) mod flood;
+pub(crate) mod link_state;
+pub(crate) mod progress;
+pub(crate) mod topology;
