@@ -25,12 +25,9 @@ mod event;
 mod feed;
 mod frontier;
 mod ledger;
-mod ledger_notes;
 mod model;
 mod plan;
-mod replaced;
 mod replica;
-mod review;
 mod scan;
 mod snapshot;
 mod snapshot_transfer;
@@ -48,8 +45,9 @@ pub use cluster::topology::{Edge, ParseTopologyError, Topology, TopologyError};
 pub use event::{Event, LostEpoch};
 pub use feed::{Feed, FeedStep};
 pub use frontier::{ApplySummary, ContestedField, Frontier, FrontierV1};
+pub use ledger::pending::{LedgerNotes, SettledCopy, SettledField, SettledFields};
+pub use ledger::review::Review;
 pub use ledger::{LedgerScope, OpenEntry, Settled, is_of_the_ledger, is_open_entry, open_entry, open_key};
-pub use ledger_notes::{LedgerNotes, SettledCopy, SettledField, SettledFields};
 pub use limits::Limits;
 pub use model::chain::{ChainHash, ChainHead, ChainHeads};
 pub use model::digest::{DIGEST_BUCKETS, Digest, of_all_buckets};
@@ -60,7 +58,6 @@ pub use replica::{
     Durability, Input, LinkId, Now, Output, REMOVED_DIAL_INTERVAL_MS, Replica, ReplicaConfig, RequestTag, Timings,
     context_scope,
 };
-pub use review::Review;
 pub use scan::{ScanBudget, ScanPage};
 pub use snapshot::{
     ForkedOrigin, FrontierOutline, KeysHeld, Resume, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord,

@@ -12,8 +12,8 @@ use polyarch_crdt::Record;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::bases::Bases;
+use crate::ledger::pending::LedgerNotes;
 use crate::ledger::{open_entry, open_key};
-use crate::ledger_notes::LedgerNotes;
 use crate::model::chain::ChainHeads;
 use crate::model::keyspace::RecordKey;
 

@@ -8,10 +8,10 @@ use super::{Now, Replica};
 use crate::client::{Refusal, Written};
 use crate::conflict::{Claim, ReviewAction, ReviewRequest};
 use crate::edit::{Edit, EditRequest};
+use crate::ledger::review::Review;
 use crate::limits::wire;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, Effect};
-use crate::review::Review;
 use crate::storage::Storage;
 
 /// How long somebody may claim a key's conflicts.

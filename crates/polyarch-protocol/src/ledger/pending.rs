@@ -8,8 +8,8 @@ use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, SiblingRef};
 use smallvec::SmallVec;
 
 use crate::ledger::Settled;
+use crate::ledger::recent_values::Replaced;
 use crate::model::keyspace::RecordKey;
-use crate::replaced::Replaced;
 
 /// Room that stays at most when what was settled has been taken.
 const ROOM_KEPT_BYTES: usize = 1 << 20;

@@ -24,18 +24,22 @@
 //! replaced before a conflict is settled is looked for among the last values that were (`replaced.rs`), and is otherwise named
 //! by its GTID only. Whoever reads the ledger finds it in another entry of the record, in the log, or at another member.
 
+pub(crate) mod pending;
+pub(crate) mod recent_values;
+pub(crate) mod review;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Origin, Outcome, Record, Sibling, SiblingRef, seeded_bug};
 
-use crate::ledger_notes::{LedgerNotes, SettledField, Values};
+use crate::ledger::pending::{LedgerNotes, SettledField, Values};
+use crate::ledger::recent_values::Replaced;
+use crate::ledger::review::Review;
 use crate::model::keyspace::{
     KeyspaceId, RecordKey, append_elements_prefix, elements_prefix, elements_prefix_len, sets_prefix, split_element,
 };
 use crate::model::write_set::{Change, WriteSet};
-use crate::replaced::Replaced;
-use crate::review::Review;
 
 /// The field of an entry under which the name stands of who settled it by a review. No document has it.
 const REVIEWER: &str = "reviewer";
