@@ -7,7 +7,6 @@ use bytes::Bytes;
 use polyarch_crdt::{ContextError, Dot, FieldPath, Hlc, Origin, Record, SealedContext, Sibling};
 use serde::{Deserialize, Serialize};
 
-use crate::buckets::PeerDigest;
 use crate::cluster::catalog::{FieldRules, KeyspaceKind, MemberChange, MemberStatus};
 use crate::cluster::topology::Topology;
 use crate::codec::{self, CodecError, Kind};
@@ -18,6 +17,7 @@ use crate::edit::{EditRequest, Explanation};
 use crate::limits::wire;
 use crate::model::chain::ChainHash;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::replication::digest_diff::PeerDigest;
 
 /// One request, numbered by the client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -19,11 +19,11 @@ use crate::limits::wire;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
-    /// A [`crate::peer::PeerMessage`].
+    /// A [`crate::replication::peer::PeerMessage`].
     Peer = b'P',
-    /// A [`crate::peer::FeedGroup`].
+    /// A [`crate::replication::peer::FeedGroup`].
     Feed = b'F',
-    /// A [`crate::peer::FeedGroup`], compressed.
+    /// A [`crate::replication::peer::FeedGroup`], compressed.
     CompressedFeed = b'Z',
     /// A [`crate::client::ClientRequest`].
     Request = b'Q',
@@ -116,12 +116,13 @@ pub(crate) fn closed_epochs<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
 pub(crate) fn snapshot_records<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {
-    deserializer.deserialize_seq(AtMost { max: crate::snapshot::PART_RECORDS_MAX, items: PhantomData })
+    deserializer.deserialize_seq(AtMost { max: crate::replication::snapshot::PART_RECORDS_MAX, items: PhantomData })
 }
 
 /// Reads the buckets whose keys are compared: no more than are compared at a time.
 pub(crate) fn compared_buckets<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u16>, D::Error> {
-    deserializer.deserialize_seq(AtMost { max: crate::buckets::BUCKETS_COMPARED_MAX, items: PhantomData })
+    deserializer
+        .deserialize_seq(AtMost { max: crate::replication::digest_diff::BUCKETS_COMPARED_MAX, items: PhantomData })
 }
 
 /// Reads the buckets that a client asks for: no more than there are.

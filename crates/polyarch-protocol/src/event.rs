@@ -2,12 +2,12 @@ use std::fmt;
 
 use polyarch_crdt::{Dot, Hlc, Origin};
 
-use crate::buckets::DifferingKey;
 use crate::client::listed;
 use crate::cluster::catalog::MemberStatus;
 use crate::cluster::topology::Topology;
 use crate::conflict_rate::{ConflictCause, WriteCounts};
 use crate::model::digest::of_all_buckets;
+use crate::replication::digest_diff::DifferingKey;
 
 /// Something an operator may want to know.
 #[derive(Debug, Clone, PartialEq, Eq)]

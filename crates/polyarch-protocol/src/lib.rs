@@ -16,34 +16,24 @@ pub mod conflict;
 pub mod conflict_rate;
 pub mod edit;
 pub mod limits;
-pub mod peer;
 pub mod storage;
 
-mod buckets;
 mod cluster;
 mod event;
-mod feed;
 mod frontier;
 mod ledger;
 mod model;
-mod plan;
 mod replica;
+mod replication;
 mod scan;
-mod snapshot;
-mod snapshot_transfer;
 mod text;
-mod waiting;
 
-pub use buckets::{
-    BUCKETS_COMPARED_MAX, BucketKeys, BucketReader, BucketsWanted, DifferingKey, HeldBy, KeyHash, PeerDigest,
-};
 pub use cluster::bases::{BasedSet, Bases};
 pub use cluster::catalog;
 pub use cluster::link_state::{Distances, LinkState, LinkStates, Taken};
 pub use cluster::progress::{MemberProgress, Progress, ProgressTaken};
 pub use cluster::topology::{Edge, ParseTopologyError, Topology, TopologyError};
 pub use event::{Event, LostEpoch};
-pub use feed::{Feed, FeedStep};
 pub use frontier::{ApplySummary, ContestedField, Frontier, FrontierV1};
 pub use ledger::pending::{LedgerNotes, SettledCopy, SettledField, SettledFields};
 pub use ledger::review::Review;
@@ -53,16 +43,21 @@ pub use model::chain::{ChainHash, ChainHead, ChainHeads};
 pub use model::digest::{DIGEST_BUCKETS, Digest, of_all_buckets};
 pub use model::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix, sets_prefix, split_element};
 pub use model::write_set::{Change, Dependencies, Effect, WriteSet, WriteSetError};
-pub use plan::{FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes};
 pub use replica::{
     Durability, Input, LinkId, Now, Output, REMOVED_DIAL_INTERVAL_MS, Replica, ReplicaConfig, RequestTag, Timings,
     context_scope,
 };
-pub use scan::{ScanBudget, ScanPage};
-pub use snapshot::{
+pub use replication::digest_diff::{
+    BUCKETS_COMPARED_MAX, BucketKeys, BucketReader, BucketsWanted, DifferingKey, HeldBy, KeyHash, PeerDigest,
+};
+pub use replication::feed::{Feed, FeedStep};
+pub use replication::peer;
+pub use replication::plan::{FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes};
+pub use replication::snapshot::{
     ForkedOrigin, FrontierOutline, KeysHeld, Resume, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord,
     SnapshotRecords, SnapshotRequest, SnapshotSource, SnapshotStep,
 };
-pub use snapshot_transfer::{SnapshotFetch, compress_part, decompress_part};
+pub use replication::snapshot_transfer::{SnapshotFetch, compress_part, decompress_part};
+pub use scan::{ScanBudget, ScanPage};
 pub use storage::{LogBatch, LogMark, LogPosition, LogReadError, LogSource, Records, Storage, StorageError};
 pub use text::one_line;

@@ -247,7 +247,7 @@ mod tests {
         assert_eq!(messages.concat().len(), 9);
         assert!(messages.len() > 2);
         for message in messages {
-            let bytes = crate::peer::PeerMessage::Progress(message).encode().len();
+            let bytes = crate::replication::peer::PeerMessage::Progress(message).encode().len();
             assert!((1..wire::CONTROL_BYTES_MAX).contains(&bytes), "{bytes}");
         }
     }

@@ -14,7 +14,7 @@ use crate::limits::wire;
 use crate::model::chain::ChainHead;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::WriteSet;
-use crate::peer::PeerVersion;
+use crate::replication::peer::PeerVersion;
 use crate::storage::Storage;
 
 /// The most that an epoch takes in the record of a base.

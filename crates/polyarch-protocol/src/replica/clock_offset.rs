@@ -6,7 +6,7 @@
 
 use super::{LinkId, Now, Replica};
 use crate::event::Event;
-use crate::peer::{ClockReply, PeerMessage, PeerVersion};
+use crate::replication::peer::{ClockReply, PeerMessage, PeerVersion};
 use crate::storage::Storage;
 
 /// Time between probes while heartbeats agree with the estimate.

@@ -1,8 +1,8 @@
 //! What a replica is told once.
 
 use crate::limits::Limits;
-use crate::peer::ClusterId;
-use crate::plan::{FeedTimings, LinkTimings};
+use crate::replication::peer::ClusterId;
+use crate::replication::plan::{FeedTimings, LinkTimings};
 
 /// When a write is acknowledged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

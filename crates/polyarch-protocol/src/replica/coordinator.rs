@@ -14,7 +14,7 @@ use crate::event::Event;
 use crate::limits::wire;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::{Change, Dependencies, Effect, WriteSet, has_a_place_twice};
-use crate::peer::ClusterId;
+use crate::replication::peer::ClusterId;
 use crate::storage::{Storage, StorageError};
 
 /// The most that a dot takes in a write set: 5, 5 and 10 bytes.

@@ -19,12 +19,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use polyarch_crdt::AppliedSet;
 
 use super::{LinkId, Now, Output, Replica};
-use crate::buckets::{BUCKETS_COMPARED_MAX, BucketKeys, BucketsWanted, DifferingKey, HeldBy, PeerDigest, compare};
 use crate::condition::DifferentView;
 use crate::event::Event;
 use crate::model::digest::DIGEST_BUCKETS;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::peer::PeerMessage;
+use crate::replication::digest_diff::{
+    BUCKETS_COMPARED_MAX, BucketKeys, BucketsWanted, DifferingKey, HeldBy, PeerDigest, compare,
+};
+use crate::replication::peer::PeerMessage;
 use crate::storage::Storage;
 
 /// The shortest and the longest pause before two members compare their buckets again.

@@ -9,8 +9,8 @@ use super::{LinkId, Now, Replica};
 use crate::cluster::catalog::MemberStatus;
 use crate::cluster::link_state::{Distances, LinkState, Taken};
 use crate::event::Event;
-use crate::peer::{PeerMessage, Twin};
-use crate::plan::LinkSight;
+use crate::replication::peer::{PeerMessage, Twin};
+use crate::replication::plan::LinkSight;
 use crate::storage::Storage;
 
 /// How long a node takes no writes after a member last told it that it has a twin.

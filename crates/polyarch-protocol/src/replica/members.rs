@@ -15,7 +15,7 @@ use crate::cluster::catalog::{self, Catalog, Member, MemberChange, MemberStatus,
 use crate::cluster::topology::Topology;
 use crate::event::Event;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::peer::PeerMessage;
+use crate::replication::peer::PeerMessage;
 use crate::storage::{Storage, StorageError};
 
 /// A drain of this member that is under way.

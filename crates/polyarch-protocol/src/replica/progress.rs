@@ -7,7 +7,7 @@ use polyarch_crdt::{AppliedSet, seeded_bug};
 
 use super::{LinkId, Now, Replica};
 use crate::cluster::progress::{MemberProgress, ProgressTaken};
-use crate::peer::PeerMessage;
+use crate::replication::peer::PeerMessage;
 use crate::storage::Storage;
 
 /// Where all hear this member's heartbeats, its progress is told so many times less often: it counts once a link is lost.

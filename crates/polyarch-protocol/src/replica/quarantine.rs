@@ -154,7 +154,7 @@ impl<S: Storage> Replica<S> {
     /// Peers that have stopped an origin and have no more of it than this node: not to be fed by them.
     pub(super) fn exhausted_feeds(&self) -> Vec<(Origin, LinkId)> {
         let applied = self.frontier.heads.applied();
-        let of = |(link, heartbeat): (LinkId, &crate::peer::Heartbeat)| -> Vec<(Origin, LinkId)> {
+        let of = |(link, heartbeat): (LinkId, &crate::replication::peer::Heartbeat)| -> Vec<(Origin, LinkId)> {
             let stopped = heartbeat.paused.iter().filter(|o| heartbeat.applied.seq(**o) <= applied.seq(**o));
             stopped.map(|origin| (*origin, link)).collect()
         };

@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::{Now, Replica};
 use crate::model::write_set::WriteSet;
+use crate::replication::causal_buffer::is_due;
 use crate::storage::Storage;
-use crate::waiting::is_due;
 
 impl<S: Storage> Replica<S> {
     pub(super) fn take_salvaged(&mut self, write_sets: &[Bytes], now: Now) {

@@ -9,12 +9,14 @@ use polyarch_crdt::{AppliedSet, Base, Dot, Origin, seeded_bug};
 use super::clock_offset::ClockOffset;
 use super::{LinkId, Now, Output, Replica};
 use crate::event::Event;
-use crate::feed::Feed;
 use crate::model::write_set::WriteSet;
-use crate::peer::{ClockReply, Heartbeat, Hello, PeerMessage, PeerVersion, Refuse, RefuseReason, Subscribe, Twin};
-use crate::plan::{Pace, Peer, Sight};
+use crate::replication::causal_buffer::{Waiting, WaitingWriteSet, is_due};
+use crate::replication::feed::Feed;
+use crate::replication::peer::{
+    ClockReply, Heartbeat, Hello, PeerMessage, PeerVersion, Refuse, RefuseReason, Subscribe, Twin,
+};
+use crate::replication::plan::{Pace, Peer, Sight};
 use crate::storage::Storage;
-use crate::waiting::{Waiting, WaitingWriteSet, is_due};
 
 /// A refusal that nothing else made void is forgotten after so many
 /// [`FeedTimings::feed_stall_ms`](crate::FeedTimings::feed_stall_ms): the peer's disk may answer again.

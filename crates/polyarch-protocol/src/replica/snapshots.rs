@@ -11,7 +11,7 @@ use super::{LinkId, Now, Output, Replica};
 use crate::event::{Event, SNAPSHOT_FAILURES_TOLD};
 use crate::frontier::Frontier;
 use crate::model::keyspace::KeyspaceId;
-use crate::peer::PeerVersion;
+use crate::replication::peer::PeerVersion;
 use crate::storage::{Storage, StorageError};
 
 /// After a fetch that failed another is begun, at the earliest, so many

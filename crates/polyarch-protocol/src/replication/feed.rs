@@ -17,7 +17,7 @@ use polyarch_crdt::{Dot, Origin, seeded_bug};
 use crate::limits::wire;
 use crate::model::chain::{ChainHead, ChainHeads};
 use crate::model::write_set::WriteSet;
-use crate::peer::{FeedGroup, Refuse, RefuseReason, Subscribe};
+use crate::replication::peer::{FeedGroup, Refuse, RefuseReason, Subscribe};
 use crate::storage::{LogPosition, LogReadError, LogSource};
 
 /// Serves one subscription from a log.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{self, CodecError, Kind};
 use crate::compression::{compress, decompress};
 use crate::limits::wire;
-use crate::snapshot::{Resume, SnapshotRequest};
+use crate::replication::snapshot::{Resume, SnapshotRequest};
 
 /// A request for a snapshot from a receiver that accepts compressed parts.
 ///

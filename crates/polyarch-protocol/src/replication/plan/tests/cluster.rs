@@ -4,8 +4,10 @@ use polyarch_crdt::{AppliedSet, Dot, Origin};
 
 use crate::cluster::link_state::{Distances, LinkState, LinkStates, Taken};
 use crate::cluster::topology::{self, Edge, Parts, Topology};
-use crate::plan::{FeedPlan, FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes, Pace, Peer, Sight};
 use crate::replica::LinkId;
+use crate::replication::plan::{
+    FeedPlan, FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes, Pace, Peer, Sight,
+};
 
 /// One round: a link state, a heartbeat and what a feed brings cross one link.
 pub(super) const ROUND_MS: u64 = 100;

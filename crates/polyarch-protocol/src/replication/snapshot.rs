@@ -36,7 +36,7 @@ use crate::limits::wire;
 use crate::model::chain::ChainHeads;
 use crate::model::keyspace::RecordKey;
 use crate::model::write_set::WriteSet;
-use crate::peer::ClusterId;
+use crate::replication::peer::ClusterId;
 use crate::scan::{ScanBudget, ScanPage};
 use crate::storage::{LogPosition, LogSource};
 

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Base, Dot, Origin};
 use serde::{Deserialize, Serialize};
 
-use crate::buckets::{BucketKeys, PeerDigest};
 use crate::cluster::bases::{BasedSet, Bases};
 use crate::cluster::link_state::LinkState;
 use crate::cluster::progress::MemberProgress;
@@ -17,6 +16,7 @@ use crate::codec::{self, CodecError, Kind};
 use crate::compression::{compress, decompress};
 use crate::limits::wire;
 use crate::model::chain::ChainHead;
+use crate::replication::digest_diff::{BucketKeys, PeerDigest};
 
 /// A cluster's identity, drawn at its founding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
