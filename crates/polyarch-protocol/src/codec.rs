@@ -25,9 +25,9 @@ pub enum Kind {
     Feed = b'F',
     /// A [`crate::replication::peer::FeedGroup`], compressed.
     CompressedFeed = b'Z',
-    /// A [`crate::client::ClientRequest`].
+    /// A [`crate::api::ClientRequest`].
     Request = b'Q',
-    /// A [`crate::client::ClientResponse`].
+    /// A [`crate::api::ClientResponse`].
     Response = b'A',
     /// A [`crate::cluster::catalog::SystemRecord`], as a value of the system keyspace.
     System = b'S',
@@ -130,7 +130,7 @@ pub(crate) fn buckets<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<
     deserializer.deserialize_seq(AtMost { max: crate::model::digest::DIGEST_BUCKETS, items: PhantomData })
 }
 
-/// Reads the records of a page of [`crate::client::Response::Buckets`]: no more than one has.
+/// Reads the records of a page of [`crate::api::Response::Buckets`]: no more than one has.
 pub(crate) fn outlines<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::OUTLINES_MAX, items: PhantomData })
 }
@@ -139,7 +139,7 @@ pub(crate) fn outlines<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deseriali
 pub(crate) fn conflict_states<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {
-    deserializer.deserialize_seq(AtMost { max: crate::conflict::ConflictState::ALL.len(), items: PhantomData })
+    deserializer.deserialize_seq(AtMost { max: crate::api::conflict::ConflictState::ALL.len(), items: PhantomData })
 }
 
 /// Reads how often writes conflict: no more keyspaces than are counted.

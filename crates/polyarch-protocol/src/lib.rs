@@ -8,18 +8,13 @@
 //! **Architecture Invariant:** nothing in this crate reads a clock, a disk, a socket, a random
 //! source or a `HashMap` in iteration order.
 
-pub mod client;
 pub mod codec;
 pub mod compression;
-pub mod condition;
-pub mod conflict;
-pub mod conflict_rate;
-pub mod edit;
 pub mod limits;
 pub mod storage;
 
+pub mod api;
 mod cluster;
-mod event;
 mod frontier;
 mod ledger;
 mod model;
@@ -28,12 +23,17 @@ mod replication;
 mod scan;
 mod text;
 
+pub use api as client;
+pub use api::conflict;
+pub use api::conflict_rate;
+pub use api::edit;
+pub use api::event::{Event, LostEpoch};
+pub use api::health as condition;
 pub use cluster::bases::{BasedSet, Bases};
 pub use cluster::catalog;
 pub use cluster::link_state::{Distances, LinkState, LinkStates, Taken};
 pub use cluster::progress::{MemberProgress, Progress, ProgressTaken};
 pub use cluster::topology::{Edge, ParseTopologyError, Topology, TopologyError};
-pub use event::{Event, LostEpoch};
 pub use frontier::{ApplySummary, ContestedField, Frontier, FrontierV1};
 pub use ledger::pending::{LedgerNotes, SettledCopy, SettledField, SettledFields};
 pub use ledger::review::Review;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use polyarch_crdt::{FieldPath, Record};
 use serde::{Deserialize, Serialize};
 
-use crate::conflict::Claim;
+use crate::api::conflict::Claim;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, Effect};
 

@@ -6,9 +6,9 @@
 //! a list and the state are two things.)
 
 use super::{Now, Replica};
+use crate::api::event::{Event, LostEpoch};
+use crate::api::health::RegainedView;
 use crate::cluster::catalog::MemberStatus;
-use crate::condition::RegainedView;
-use crate::event::{Event, LostEpoch};
 use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {

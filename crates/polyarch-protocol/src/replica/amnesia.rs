@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use polyarch_crdt::{AppliedSet, Origin, seeded_bug};
 
 use super::{Now, Replica};
-use crate::condition::RegainedView;
-use crate::event::{Event, LostEpoch};
+use crate::api::event::{Event, LostEpoch};
+use crate::api::health::RegainedView;
 use crate::storage::Storage;
 
 /// Epochs of which a loss is remembered at most: heartbeats name them. Beyond that they are fed all

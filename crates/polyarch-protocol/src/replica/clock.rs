@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 
 use super::Replica;
-use crate::client::Refusal;
-use crate::event::Event;
+use crate::api::Refusal;
+use crate::api::event::Event;
 use crate::storage::Storage;
 
 /// This node's clock is far ahead of a majority.

@@ -5,7 +5,7 @@
 //! zero: delay can widen the interval, but cannot raise an alarm.
 
 use super::{LinkId, Now, Replica};
-use crate::event::Event;
+use crate::api::event::Event;
 use crate::replication::peer::{ClockReply, PeerMessage, PeerVersion};
 use crate::storage::Storage;
 

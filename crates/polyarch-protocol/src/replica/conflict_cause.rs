@@ -9,8 +9,8 @@ use std::cmp::Ordering;
 use polyarch_crdt::FieldPath;
 
 use super::hot_keys::HotKeys;
+use crate::api::conflict_rate::{ConflictCause, HotKey};
 use crate::cluster::catalog::KeyspaceKind;
-use crate::conflict_rate::{ConflictCause, HotKey};
 use crate::frontier::ContestedField;
 
 /// Of fewer conflicts one key, or one clock, has most by chance.

@@ -15,9 +15,9 @@ use polyarch_crdt::{AppliedSet, Dot, Origin};
 
 use super::conflict_cause::{Clues, ContextFault, Evidence, SkewedClocks};
 use super::{Now, Replica};
+use crate::api::conflict_rate::{ConflictRateView, WriteCounts};
+use crate::api::event::Event;
 use crate::cluster::catalog::Catalog;
-use crate::conflict_rate::{ConflictRateView, WriteCounts};
-use crate::event::Event;
 use crate::frontier::ContestedField;
 use crate::limits::wire::CONFLICT_RATES_MAX;
 use crate::model::keyspace::KeyspaceId;

@@ -7,10 +7,10 @@ use polyarch_crdt::{AppliedSet, ClusterKey, Dot, FieldPath, Hlc, Origin, Session
 
 use super::resolve::Writer;
 use super::{Now, Replica};
-use crate::client::{Refusal, Supersede, Written};
+use crate::api::edit::{Edit, EditRequest};
+use crate::api::event::Event;
+use crate::api::{Refusal, Supersede, Written};
 use crate::cluster::catalog::{self, KeyspaceDefinition, KeyspaceKind, MemberStatus, SystemRecord};
-use crate::edit::{Edit, EditRequest};
-use crate::event::Event;
 use crate::limits::wire;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::{Change, Dependencies, Effect, WriteSet, has_a_place_twice};

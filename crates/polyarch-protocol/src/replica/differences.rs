@@ -19,8 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use polyarch_crdt::AppliedSet;
 
 use super::{LinkId, Now, Output, Replica};
-use crate::condition::DifferentView;
-use crate::event::Event;
+use crate::api::event::Event;
+use crate::api::health::DifferentView;
 use crate::model::digest::DIGEST_BUCKETS;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::replication::digest_diff::{

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::conflict_rate::HotKey;
+use crate::api::conflict_rate::HotKey;
 use crate::limits::wire::HOT_KEYS_MAX;
 
 /// A longer key is not counted: there are as many of these lists as keyspaces, twice.

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use polyarch_crdt::AppliedSet;
 
 use super::{LinkId, Now, Replica};
+use crate::api::event::Event;
 use crate::cluster::catalog::MemberStatus;
 use crate::cluster::link_state::{Distances, LinkState, Taken};
-use crate::event::Event;
 use crate::replication::peer::{PeerMessage, Twin};
 use crate::replication::plan::LinkSight;
 use crate::storage::Storage;

@@ -10,10 +10,10 @@ use polyarch_crdt::{AppliedSet, Dot, FieldPath, seeded_bug};
 
 use super::coordinator::system_change;
 use super::{LinkId, Now, Replica};
-use crate::client::{Refusal, Written};
+use crate::api::event::Event;
+use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{self, Catalog, Member, MemberChange, MemberStatus, SystemRecord};
 use crate::cluster::topology::Topology;
-use crate::event::Event;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::replication::peer::PeerMessage;
 use crate::storage::{Storage, StorageError};

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use polyarch_crdt::{Dot, Origin};
 
 use super::{LinkId, Now, Replica};
-use crate::client::Refusal;
-use crate::condition::{ForkMember, ForkSide, PauseCause, PausedView};
-use crate::event::Event;
+use crate::api::Refusal;
+use crate::api::event::Event;
+use crate::api::health::{ForkMember, ForkSide, PauseCause, PausedView};
 use crate::storage::Storage;
 
 /// A stopped feed.

@@ -9,9 +9,9 @@ use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, SealedContext,
 
 use super::Replica;
 use super::coordinator::{CHANGE_BYTES, DOT_BYTES, context_scope};
-use crate::client::{Refusal, Supersede};
+use crate::api::edit::{Action, Edit};
+use crate::api::{Refusal, Supersede};
 use crate::cluster::catalog::KeyspaceKind;
-use crate::edit::{Action, Edit};
 use crate::limits::wire;
 use crate::model::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix};
 use crate::model::write_set::{Change, Effect};

@@ -5,9 +5,9 @@ use polyarch_crdt::{Dot, FieldPath, Sibling};
 
 use super::resolve::Writer;
 use super::{Now, Replica};
-use crate::client::{Refusal, Written};
-use crate::conflict::{Claim, ReviewAction, ReviewRequest};
-use crate::edit::{Edit, EditRequest};
+use crate::api::conflict::{Claim, ReviewAction, ReviewRequest};
+use crate::api::edit::{Edit, EditRequest};
+use crate::api::{Refusal, Written};
 use crate::ledger::review::Review;
 use crate::limits::wire;
 use crate::model::keyspace::{KeyspaceId, RecordKey};

@@ -4,10 +4,10 @@ use polyarch_crdt::Dot;
 use polyarch_crdt::merge::PathPattern;
 
 use super::{Now, Replica};
-use crate::client::{Refusal, Written};
+use crate::api::event::Event;
+use crate::api::health::MergeRuleView;
+use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{self, Catalog, FieldRules, KeyspaceKind, MemberRules, SystemRecord};
-use crate::condition::MergeRuleView;
-use crate::event::Event;
 use crate::model::keyspace::KeyspaceId;
 use crate::storage::Storage;
 

@@ -8,7 +8,7 @@ use polyarch_crdt::{AppliedSet, Base, Dot, Origin, seeded_bug};
 
 use super::clock_offset::ClockOffset;
 use super::{LinkId, Now, Output, Replica};
-use crate::event::Event;
+use crate::api::event::Event;
 use crate::model::write_set::WriteSet;
 use crate::replication::causal_buffer::{Waiting, WaitingWriteSet, is_due};
 use crate::replication::feed::Feed;

@@ -8,7 +8,7 @@ use polyarch_crdt::{AppliedSet, Origin};
 use super::sessions::Session;
 use super::views::missing;
 use super::{LinkId, Now, Output, Replica};
-use crate::event::{Event, SNAPSHOT_FAILURES_TOLD};
+use crate::api::event::{Event, SNAPSHOT_FAILURES_TOLD};
 use crate::frontier::Frontier;
 use crate::model::keyspace::KeyspaceId;
 use crate::replication::peer::PeerVersion;

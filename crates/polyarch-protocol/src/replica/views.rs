@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use polyarch_crdt::{AppliedSet, Origin};
 
 use super::{LinkId, Now, Replica, RequestTag};
-use crate::client::{FeedView, PeerView, Refusal, Response};
+use crate::api::{FeedView, PeerView, Refusal, Response};
 use crate::cluster::catalog::Member;
 use crate::storage::Storage;
 

@@ -2,10 +2,10 @@ use std::fmt;
 
 use polyarch_crdt::{Dot, Hlc, Origin};
 
-use crate::client::listed;
+use crate::api::conflict_rate::{ConflictCause, WriteCounts};
+use crate::api::listed;
 use crate::cluster::catalog::MemberStatus;
 use crate::cluster::topology::Topology;
-use crate::conflict_rate::{ConflictCause, WriteCounts};
 use crate::model::digest::of_all_buckets;
 use crate::replication::digest_diff::DifferingKey;
 

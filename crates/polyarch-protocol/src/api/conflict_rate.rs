@@ -1,5 +1,5 @@
 //! How often writes of a keyspace conflict, and why: what a node answers to
-//! [`Request::ConflictRates`](crate::client::Request::ConflictRates).
+//! [`Request::ConflictRates`](crate::api::Request::ConflictRates).
 //!
 //! A write is *in conflict* when it puts a value beside another, different one that it does not replace. Elements of
 //! sets and parts of counters never are, nor are fields of documents for which a merge rule decides.

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Hlc};
 use serde::{Deserialize, Serialize};
 
-use crate::client::Supersede;
+use crate::api::Supersede;
+use crate::api::edit::Action;
 use crate::codec;
-use crate::edit::Action;
 
 /// Which conflicts to tell.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

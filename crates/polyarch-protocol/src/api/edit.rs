@@ -5,7 +5,7 @@ use polyarch_crdt::FieldPath;
 use polyarch_crdt::document::FieldEdit;
 use serde::{Deserialize, Serialize};
 
-use crate::client::{Request, SiblingView, Supersede, WriteChange, WriteRequest};
+use crate::api::{Request, SiblingView, Supersede, WriteChange, WriteRequest};
 use crate::cluster::catalog::KeyspaceKind;
 use crate::codec;
 

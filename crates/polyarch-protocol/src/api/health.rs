@@ -1,5 +1,5 @@
-//! What a node answers to [`Request::Condition`](crate::client::Request::Condition): what is out of
-//! the ordinary on it, beside how it is ([`StatusView`](crate::client::StatusView)).
+//! What a node answers to [`Request::Condition`](crate::api::Request::Condition): what is out of
+//! the ordinary on it, beside how it is ([`StatusView`](crate::api::StatusView)).
 
 use polyarch_crdt::{Dot, Origin};
 use serde::{Deserialize, Serialize};

@@ -3,17 +3,23 @@
 //! A client's stream carries [`ClientRequest`]s one way and [`ClientResponse`]s the other.
 //! Answers come in the order of the requests, and a read waits for the writes before it.
 
+pub mod conflict;
+pub mod conflict_rate;
+pub mod edit;
+pub(crate) mod event;
+pub mod health;
+
 use bytes::Bytes;
 use polyarch_crdt::{ContextError, Dot, FieldPath, Hlc, Origin, Record, SealedContext, Sibling};
 use serde::{Deserialize, Serialize};
 
+use crate::api::conflict::{Claim, ConflictPage, ConflictQuery, ConflictValueQuery, ReviewRequest};
+use crate::api::conflict_rate::ConflictRateView;
+use crate::api::edit::{EditRequest, Explanation};
+use crate::api::health::ConditionView;
 use crate::cluster::catalog::{FieldRules, KeyspaceKind, MemberChange, MemberStatus};
 use crate::cluster::topology::Topology;
 use crate::codec::{self, CodecError, Kind};
-use crate::condition::ConditionView;
-use crate::conflict::{Claim, ConflictPage, ConflictQuery, ConflictValueQuery, ReviewRequest};
-use crate::conflict_rate::ConflictRateView;
-use crate::edit::{EditRequest, Explanation};
 use crate::limits::wire;
 use crate::model::chain::ChainHash;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
