@@ -79,7 +79,7 @@ impl<S: Storage> Replica<S> {
         let topologies =
             topologies.map(|(dot, topology)| Event::TopologyLost { dot: *dot, topology: topology.clone() });
         let field_rules = catalog.field_rules_losers().iter();
-        let field_rules = field_rules.map(|(dot, keyspace)| super::rules::lost(catalog, *dot, *keyspace));
+        let field_rules = field_rules.map(|(dot, keyspace)| super::write::rules::lost(catalog, *dot, *keyspace));
         let not_applied = catalog.rules_in_use().into_iter().filter_map(|rule| {
             let members = catalog.members_without(rule);
             (!members.is_empty()).then(|| Event::RuleNotApplied { rule: rule.to_owned(), members })

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use polyarch_crdt::{AppliedSet, Base, Dot, Origin, seeded_bug};
 
-use super::coordinator::system_change;
 use super::sessions::Session;
+use super::write::coordinator::system_change;
 use super::{LinkId, Now, Replica};
 use crate::cluster::catalog::{self, BaseDefinition, Member, MemberStatus, SystemRecord};
 use crate::limits::wire;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, seeded_bug};
 
-use super::coordinator::system_change;
+use super::write::coordinator::system_change;
 use super::{LinkId, Now, Replica};
 use crate::api::event::Event;
 use crate::api::{Refusal, Written};

@@ -11,12 +11,10 @@
 mod alarms;
 mod amnesia;
 mod bases;
-mod clock;
 mod clock_offset;
 mod config;
 mod conflict_cause;
 mod conflict_rate;
-mod coordinator;
 mod differences;
 mod hot_keys;
 mod links;
@@ -25,13 +23,11 @@ mod named;
 mod progress;
 mod quarantine;
 mod quota;
-mod resolve;
-mod review;
-mod rules;
 mod salvage;
 mod sessions;
 mod snapshots;
-mod views;
+mod status;
+mod write;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -58,11 +54,8 @@ use crate::replication::peer::{PeerMessage, PeerVersion};
 use crate::replication::plan::{FeedPlan, LinkPlan};
 use crate::storage::{LogPosition, Storage, StorageError};
 use amnesia::Amnesia;
-use clock::ClockAhead;
 pub use config::{Durability, ReplicaConfig, Timings};
 use conflict_rate::ConflictRates;
-use coordinator::Epoch;
-pub use coordinator::context_scope;
 use differences::Differences;
 pub use links::REMOVED_DIAL_INTERVAL_MS;
 use links::{ToldRemoved, Twins};
@@ -70,7 +63,10 @@ use members::Drain;
 use quarantine::Pause;
 use sessions::{Session, Unreadable};
 use snapshots::Snapshots;
-use views::Lag;
+use status::Lag;
+use write::clock::ClockAhead;
+use write::coordinator::Epoch;
+pub use write::coordinator::context_scope;
 
 /// A link as its driver numbers it; numbers are not used again while a process lives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -6,7 +6,7 @@
 use polyarch_crdt::{AppliedSet, Origin};
 
 use super::sessions::Session;
-use super::views::missing;
+use super::status::missing;
 use super::{LinkId, Now, Output, Replica};
 use crate::api::event::{Event, SNAPSHOT_FAILURES_TOLD};
 use crate::frontier::Frontier;

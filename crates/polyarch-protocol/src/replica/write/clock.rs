@@ -7,14 +7,14 @@
 
 use std::collections::BTreeSet;
 
-use super::Replica;
 use crate::api::Refusal;
 use crate::api::event::Event;
+use crate::replica::Replica;
 use crate::storage::Storage;
 
 /// This node's clock is far ahead of a majority.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ClockAhead {
+pub(in crate::replica) struct ClockAhead {
     /// Of each of these by this much at least, in milliseconds.
     ahead_ms: u64,
     /// The members, in order.
@@ -24,7 +24,7 @@ pub(super) struct ClockAhead {
 impl<S: Storage> Replica<S> {
     /// Compares this node's clock with what linked members said of theirs. A member without a link
     /// counts as one that is right with it.
-    pub(super) fn compare_clocks(&mut self) {
+    pub(in crate::replica) fn compare_clocks(&mut self) {
         let mut members: BTreeSet<u32> = self.catalog.present();
         members.insert(self.config.server_id);
         let max = self.config.timings.hlc_ahead_max_ms;
@@ -51,13 +51,13 @@ impl<S: Storage> Replica<S> {
     }
 
     /// The alarm of a clock that is far ahead, while it is.
-    pub(super) fn clock_alarm(&self) -> Option<Event> {
+    pub(in crate::replica) fn clock_alarm(&self) -> Option<Event> {
         let ClockAhead { ahead_ms, of } = self.clock_ahead.clone()?;
         Some(Event::ClockAhead { ahead_ms, of })
     }
 
     /// Why this node's clock may stamp no writes, if it may not.
-    pub(super) fn clock_refusal(&self) -> Option<Refusal> {
+    pub(in crate::replica) fn clock_refusal(&self) -> Option<Refusal> {
         let ClockAhead { ahead_ms, of } = self.clock_ahead.clone()?;
         Some(Refusal::ClockAhead { ahead_ms, of })
     }

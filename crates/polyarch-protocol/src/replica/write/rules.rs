@@ -3,19 +3,24 @@
 use polyarch_crdt::Dot;
 use polyarch_crdt::merge::PathPattern;
 
-use super::{Now, Replica};
 use crate::api::event::Event;
 use crate::api::health::MergeRuleView;
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{self, Catalog, FieldRules, KeyspaceKind, MemberRules, SystemRecord};
 use crate::model::keyspace::KeyspaceId;
+use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
 /// Rules of one keyspace at most: all of them are looked at for a field.
 const FIELD_RULES_MAX: usize = 256;
 
 impl<S: Storage> Replica<S> {
-    pub(super) fn set_field_rules(&mut self, name: &str, rules: FieldRules, now: Now) -> Result<Written, Refusal> {
+    pub(in crate::replica) fn set_field_rules(
+        &mut self,
+        name: &str,
+        rules: FieldRules,
+        now: Now,
+    ) -> Result<Written, Refusal> {
         self.check_administrable()?;
         let Some((id, definition)) = self.catalog.keyspace(name) else {
             return Err(Refusal::UnknownKeyspace(name.to_owned()));
@@ -35,12 +40,12 @@ impl<S: Storage> Replica<S> {
     }
 
     /// A rule of this program's own does not end: no member applies it from now on, so that all go on showing the same.
-    pub(super) fn withdraw_rule(&mut self, rule: &str) {
+    pub(in crate::replica) fn withdraw_rule(&mut self, rule: &str) {
         self.config.merge_rules.retain(|(name, _)| name != rule);
     }
 
     /// Writes down which rules this member's program has beside those that every node knows, where that is not known.
-    pub(super) fn announce_rules(&mut self, now: Now) {
+    pub(in crate::replica) fn announce_rules(&mut self, now: Now) {
         let server_id = self.config.server_id;
         let is_known = self.catalog.member_rules(server_id).eq(self
             .config
@@ -55,7 +60,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// The rules that are not applied, or unlawful, with the keyspaces that name them.
-    pub(super) fn doubtful_rules(&self) -> Vec<MergeRuleView> {
+    pub(in crate::replica) fn doubtful_rules(&self) -> Vec<MergeRuleView> {
         let of_keyspace = |(id, definition, _): (_, &catalog::KeyspaceDefinition, _)| {
             let view = |rule: &catalog::FieldRule| MergeRuleView {
                 keyspace: definition.name.clone(),
@@ -73,7 +78,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Says which rules are no longer applied, since members' programs differ, and which are again.
-    pub(super) fn tell_of_rules(&mut self, before: &Catalog, after: &Catalog) {
+    pub(in crate::replica) fn tell_of_rules(&mut self, before: &Catalog, after: &Catalog) {
         for (dot, keyspace) in after.field_rules_losers() {
             if !before.field_rules_losers().iter().any(|(known, _)| known == dot) {
                 self.event(lost(after, *dot, *keyspace));
@@ -93,7 +98,7 @@ impl<S: Storage> Replica<S> {
 }
 
 /// The alarm of merge rules that lost against others, which were set at the same time.
-pub(super) fn lost(catalog: &Catalog, dot: Dot, keyspace: KeyspaceId) -> Event {
+pub(in crate::replica) fn lost(catalog: &Catalog, dot: Dot, keyspace: KeyspaceId) -> Event {
     let name = catalog.keyspaces().find(|(id, ..)| *id == keyspace).map(|(_, definition, _)| definition.name.clone());
     Event::FieldRulesLost { dot, keyspace: name.unwrap_or_else(|| keyspace.to_string()) }
 }

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, ClusterKey, Dot, FieldPath, Hlc, Origin, SessionToken, seeded_bug};
 
 use super::resolve::Writer;
-use super::{Now, Replica};
 use crate::api::edit::{Edit, EditRequest};
 use crate::api::event::Event;
 use crate::api::{Refusal, Supersede, Written};
@@ -14,26 +13,27 @@ use crate::cluster::catalog::{self, KeyspaceDefinition, KeyspaceKind, MemberStat
 use crate::limits::wire;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::{Change, Dependencies, Effect, WriteSet, has_a_place_twice};
+use crate::replica::{Now, Replica};
 use crate::replication::peer::ClusterId;
 use crate::storage::{Storage, StorageError};
 
 /// The most that a dot takes in a write set: 5, 5 and 10 bytes.
-pub(super) const DOT_BYTES: usize = 20;
+pub(in crate::replica) const DOT_BYTES: usize = 20;
 /// The most that a change takes beside its key, value and dots: the keyspace's id and lengths.
-pub(super) const CHANGE_BYTES: usize = 40;
+pub(in crate::replica) const CHANGE_BYTES: usize = 40;
 /// The most that a write set takes beside its changes and dependencies.
 const WRITE_SET_BYTES: usize = 64;
 
 /// This process's open epoch.
 #[derive(Debug)]
-pub(super) struct Epoch {
-    pub(super) origin: Origin,
+pub(in crate::replica) struct Epoch {
+    pub(in crate::replica) origin: Origin,
     /// What was applied from others since the last own write set: the next one's dependencies.
     unsaid: AppliedSet,
 }
 
 impl Epoch {
-    pub(super) fn note_applied(&mut self, dot: Dot) {
+    pub(in crate::replica) fn note_applied(&mut self, dot: Dot) {
         self.unsaid.reach(dot);
     }
 }
@@ -51,7 +51,7 @@ impl ClusterId {
 }
 
 impl<S: Storage> Replica<S> {
-    pub(super) fn edit(&mut self, request: EditRequest, now: Now) -> Result<Written, Refusal> {
+    pub(in crate::replica) fn edit(&mut self, request: EditRequest, now: Now) -> Result<Written, Refusal> {
         let changes = self.changes_of(request, Writer::Application)?;
         match changes.is_empty() {
             true => Ok(self.nothing_written()),
@@ -60,7 +60,11 @@ impl<S: Storage> Replica<S> {
     }
 
     /// What a client's changes become; nothing where they change nothing.
-    pub(super) fn changes_of(&mut self, request: EditRequest, writer: Writer) -> Result<Vec<Change>, Refusal> {
+    pub(in crate::replica) fn changes_of(
+        &mut self,
+        request: EditRequest,
+        writer: Writer,
+    ) -> Result<Vec<Change>, Refusal> {
         self.check_writable()?;
         self.check_size(&request)?;
         let gives_context = |edit: &Edit| matches!(edit.supersede, Supersede::Shown(_));
@@ -88,7 +92,12 @@ impl<S: Storage> Replica<S> {
         Ok(changes)
     }
 
-    pub(super) fn create_keyspace(&mut self, name: String, kind: KeyspaceKind, now: Now) -> Result<Written, Refusal> {
+    pub(in crate::replica) fn create_keyspace(
+        &mut self,
+        name: String,
+        kind: KeyspaceKind,
+        now: Now,
+    ) -> Result<Written, Refusal> {
         self.check_writable()?;
         if !catalog::is_keyspace_name(&name) {
             return Err(Refusal::KeyspaceName(name));
@@ -103,7 +112,7 @@ impl<S: Storage> Replica<S> {
         })
     }
 
-    pub(super) fn found(&mut self, key: ClusterKey, now: Now) {
+    pub(in crate::replica) fn found(&mut self, key: ClusterKey, now: Now) {
         assert!(self.frontier.heads.applied().is_empty(), "only an empty node founds a cluster");
         let changes = vec![
             system_change(catalog::cluster_key_key(key.id), Vec::new(), &SystemRecord::ClusterKey(key)),
@@ -118,25 +127,25 @@ impl<S: Storage> Replica<S> {
     }
 
     /// The answer to a write that changes nothing: a session that passes it on sees what is here.
-    pub(super) fn nothing_written(&self) -> Written {
+    pub(in crate::replica) fn nothing_written(&self) -> Written {
         let token = SessionToken { seen: self.frontier.heads.applied().beyond_base() };
         Written { dot: None, hlc: None, token: token.to_bytes().into() }
     }
 
-    pub(super) fn check_writable(&self) -> Result<(), Refusal> {
+    pub(in crate::replica) fn check_writable(&self) -> Result<(), Refusal> {
         self.writes_refused().map_or(Ok(()), Err)
     }
 
     /// Whether this node may write records of the system keyspace: draining it may, removed it may
     /// not, for nobody would hear of it.
-    pub(super) fn check_administrable(&self) -> Result<(), Refusal> {
+    pub(in crate::replica) fn check_administrable(&self) -> Result<(), Refusal> {
         let removed = self.own_status().filter(|status| *status == MemberStatus::Removed);
         self.system_writes_refused().or(removed.map(Refusal::MemberIs)).map_or(Ok(()), Err)
     }
 
     /// Whether this node may take its own removal back: only where there is no other member. The
     /// others would not hear of it, and go on refusing it.
-    pub(super) fn check_rejoinable(&self) -> Result<(), Refusal> {
+    pub(in crate::replica) fn check_rejoinable(&self) -> Result<(), Refusal> {
         let is_alone = self.catalog.present().into_iter().all(|id| id == self.config.server_id);
         match is_alone && self.told_removed.is_none() {
             true => self.system_writes_refused().map_or(Ok(()), Err),
@@ -157,7 +166,7 @@ impl<S: Storage> Replica<S> {
         Ok(())
     }
 
-    pub(super) fn check_key(&self, key: &[u8]) -> Result<(), Refusal> {
+    pub(in crate::replica) fn check_key(&self, key: &[u8]) -> Result<(), Refusal> {
         let (len, max) = (key.len(), self.config.limits.key_bytes_max);
         match len {
             0 => Err(Refusal::KeyEmpty),
@@ -175,7 +184,7 @@ impl<S: Storage> Replica<S> {
 
     /// Refuses what would not fit its write set, before anything of the epoch is touched. Counts at
     /// least what the encoded form takes: a longer one could not be kept here nor read elsewhere.
-    pub(super) fn check_length(&self, changes: &[Change]) -> Result<(), Refusal> {
+    pub(in crate::replica) fn check_length(&self, changes: &[Change]) -> Result<(), Refusal> {
         let of_change = |c: &Change| {
             let place = c.key.len() + c.field.as_str().len();
             CHANGE_BYTES + place + c.effect.value().map_or(0, Bytes::len) + c.supersedes.len() * DOT_BYTES
@@ -197,7 +206,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Makes changes into a write set of this process's epoch and commits it.
-    pub(super) fn write_changes(
+    pub(in crate::replica) fn write_changes(
         &mut self,
         now: Now,
         changes: impl FnOnce(Dot, Hlc) -> Vec<Change>,
@@ -273,7 +282,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// A peer has more of this process's epoch than the process: it was set back. The next write opens another.
-    pub(super) fn close_epoch_if_overtaken(&mut self, seen: &AppliedSet) {
+    pub(in crate::replica) fn close_epoch_if_overtaken(&mut self, seen: &AppliedSet) {
         let Some(origin) = self.epoch.as_ref().map(|epoch| epoch.origin) else {
             return;
         };
@@ -286,7 +295,7 @@ impl<S: Storage> Replica<S> {
 
     /// Follows up on a peer's write set of so many bytes: a failed storage ends all writing, one that is full
     /// all feeds until there is room. Says whether it was not taken.
-    pub(super) fn is_stopped_by(&mut self, result: Result<(), StorageError>, len: usize, now: Now) -> bool {
+    pub(in crate::replica) fn is_stopped_by(&mut self, result: Result<(), StorageError>, len: usize, now: Now) -> bool {
         match result {
             Ok(()) => return false,
             Err(StorageError::Full(reason)) => self.fill(reason, len, now),
@@ -296,7 +305,7 @@ impl<S: Storage> Replica<S> {
     }
 }
 
-pub(super) fn system_change(key: Bytes, supersedes: Vec<Dot>, record: &SystemRecord) -> Change {
+pub(in crate::replica) fn system_change(key: Bytes, supersedes: Vec<Dot>, record: &SystemRecord) -> Change {
     Change {
         keyspace: KeyspaceId::SYSTEM,
         key,

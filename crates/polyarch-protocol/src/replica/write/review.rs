@@ -4,7 +4,6 @@
 use polyarch_crdt::{Dot, FieldPath, Sibling};
 
 use super::resolve::Writer;
-use super::{Now, Replica};
 use crate::api::conflict::{Claim, ReviewAction, ReviewRequest};
 use crate::api::edit::{Edit, EditRequest};
 use crate::api::{Refusal, Written};
@@ -12,6 +11,7 @@ use crate::ledger::review::Review;
 use crate::limits::wire;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, Effect};
+use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
 /// How long somebody may claim a key's conflicts.
@@ -19,7 +19,12 @@ const CLAIM_MS_MAX: u64 = 24 * 3_600_000;
 
 impl<S: Storage> Replica<S> {
     /// `reviewer`: the name in the client's certificate.
-    pub(super) fn review(&mut self, reviewer: &str, request: ReviewRequest, now: Now) -> Result<Written, Refusal> {
+    pub(in crate::replica) fn review(
+        &mut self,
+        reviewer: &str,
+        request: ReviewRequest,
+        now: Now,
+    ) -> Result<Written, Refusal> {
         self.check_writable()?;
         let ReviewRequest { keyspace, key, action } = request;
         let Some((id, _)) = self.catalog.keyspace(&keyspace) else {

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use polyarch_crdt::document::{self, DocumentError, FieldEdit, FieldWrite};
 use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, SealedContext, Sibling, counter, seeded_bug};
 
-use super::Replica;
 use super::coordinator::{CHANGE_BYTES, DOT_BYTES, context_scope};
 use crate::api::edit::{Action, Edit};
 use crate::api::{Refusal, Supersede};
@@ -15,11 +14,12 @@ use crate::cluster::catalog::KeyspaceKind;
 use crate::limits::wire;
 use crate::model::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix};
 use crate::model::write_set::{Change, Effect};
+use crate::replica::Replica;
 use crate::storage::Storage;
 
 /// Whose edit it is.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Writer {
+pub(in crate::replica) enum Writer {
     /// In an `lww` keyspace its write replaces all that the node holds.
     Application,
     /// Who decides a conflict replaces what they were shown and no more, also there.
@@ -47,7 +47,7 @@ impl Place {
 
 impl<S: Storage> Replica<S> {
     /// Adds to `changes` what an edit becomes. Returns the document that it changes, if it does one.
-    pub(super) fn resolve(
+    pub(in crate::replica) fn resolve(
         &mut self,
         edit: Edit,
         writer: Writer,
@@ -151,7 +151,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Remembers the siblings that applied changes have settled, where it is contexts that say which.
-    pub(super) fn note_named(&mut self, changes: &[Change]) {
+    pub(in crate::replica) fn note_named(&mut self, changes: &[Change]) {
         let is_review = changes.last().is_some_and(|change| change.keyspace == KeyspaceId::REVIEWS);
         for change in changes.iter().filter(|change| change.supersedes.len() > 1) {
             if is_review || matches!(self.catalog.kind(change.keyspace), Some(KeyspaceKind::Mv | KeyspaceKind::Doc)) {
@@ -224,7 +224,7 @@ impl<S: Storage> Replica<S> {
 
     /// Refuses to let a document grow beyond what one write could delete, or put again. `changes`: those of one write, of
     /// whatever keys.
-    pub(super) fn check_document(&mut self, key: &RecordKey, changes: &[Change]) -> Result<(), Refusal> {
+    pub(in crate::replica) fn check_document(&mut self, key: &RecordKey, changes: &[Change]) -> Result<(), Refusal> {
         let record = self.storage.record(key).map_err(|error| Refusal::Unreadable(error.into_reason()))?;
         let bytes = |field: &Field| ValueBytes::of(field.siblings().iter().map(|sibling| &sibling.value));
         let live = record.fields().iter().filter(|field| !field.siblings().is_empty());
