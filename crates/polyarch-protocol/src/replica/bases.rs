@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use polyarch_crdt::{AppliedSet, Base, Dot, Origin, seeded_bug};
 
-use super::sessions::Session;
+use super::peers::sessions::Session;
 use super::write::coordinator::system_change;
 use super::{LinkId, Now, Replica};
 use crate::cluster::catalog::{self, BaseDefinition, Member, MemberStatus, SystemRecord};

@@ -9,23 +9,15 @@
 //! it is the same for a client's write and a peer's.
 
 mod alarms;
-mod amnesia;
 mod bases;
-mod clock_offset;
 mod config;
 mod conflict_cause;
 mod conflict_rate;
-mod differences;
 mod hot_keys;
-mod links;
 mod members;
 mod named;
-mod progress;
-mod quarantine;
+mod peers;
 mod quota;
-mod salvage;
-mod sessions;
-mod snapshots;
 mod status;
 mod write;
 
@@ -53,16 +45,16 @@ use crate::replication::feed::Feed;
 use crate::replication::peer::{PeerMessage, PeerVersion};
 use crate::replication::plan::{FeedPlan, LinkPlan};
 use crate::storage::{LogPosition, Storage, StorageError};
-use amnesia::Amnesia;
 pub use config::{Durability, ReplicaConfig, Timings};
 use conflict_rate::ConflictRates;
-use differences::Differences;
-pub use links::REMOVED_DIAL_INTERVAL_MS;
-use links::{ToldRemoved, Twins};
 use members::Drain;
-use quarantine::Pause;
-use sessions::{Session, Unreadable};
-use snapshots::Snapshots;
+use peers::digest_diff::Differences;
+pub use peers::links::REMOVED_DIAL_INTERVAL_MS;
+use peers::links::{ToldRemoved, Twins};
+use peers::lost_writes::Amnesia;
+use peers::quarantine::Pause;
+use peers::sessions::{Session, Unreadable};
+use peers::snapshots::Snapshots;
 use status::Lag;
 use write::clock::ClockAhead;
 use write::coordinator::Epoch;

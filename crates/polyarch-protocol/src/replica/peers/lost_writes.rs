@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 
 use polyarch_crdt::{AppliedSet, Origin, seeded_bug};
 
-use super::{Now, Replica};
 use crate::api::event::{Event, LostEpoch};
 use crate::api::health::RegainedView;
+use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
 /// Epochs of which a loss is remembered at most: heartbeats name them. Beyond that they are fed all
@@ -26,7 +26,7 @@ const QUIET_GOSSIPS: u64 = 5;
 
 /// What this server was found to have lost of its own, by epoch, since the process began.
 #[derive(Debug, Default)]
-pub(super) struct Amnesia {
+pub(in crate::replica) struct Amnesia {
     losses: BTreeMap<Origin, Loss>,
     /// Something was found missing since all was last told to be back.
     is_open: bool,
@@ -48,7 +48,7 @@ impl<S: Storage> Replica<S> {
     /// Looks in what member `from` has for more of this server's own epochs than is here. To be told
     /// of all that a member shows or sends, before it is taken in: a feed may be ahead of heartbeats.
     /// The open epoch is no matter of this: [`Replica::close_epoch_if_overtaken`] comes first.
-    pub(super) fn note_losses(&mut self, from: u32, theirs: &AppliedSet, now: Now) {
+    pub(in crate::replica) fn note_losses(&mut self, from: u32, theirs: &AppliedSet, now: Now) {
         // A twin's write sets were never here, and of a twin more is said.
         if self.own_twins().is_some() || seeded_bug("amnesia-unnoticed") {
             return;
@@ -82,7 +82,7 @@ impl<S: Storage> Replica<S> {
 
     /// Looks whether what was lost is durably here again, whichever way it came: off a feed, or with
     /// a whole applied-set.
-    pub(super) fn note_regained(&mut self, now: Now) {
+    pub(in crate::replica) fn note_regained(&mut self, now: Now) {
         if !self.amnesia.is_open {
             return;
         }
@@ -114,12 +114,12 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Own write sets that were lost and are here again.
-    pub(super) fn regained_write_sets(&self) -> u64 {
+    pub(in crate::replica) fn regained_write_sets(&self) -> u64 {
         let of = |view: RegainedView| view.applied.min(view.peer_has).saturating_sub(view.had);
         self.regained_views().into_iter().map(of).fold(0, u64::saturating_add)
     }
 
-    pub(super) fn regained_views(&self) -> Vec<RegainedView> {
+    pub(in crate::replica) fn regained_views(&self) -> Vec<RegainedView> {
         let view = |(origin, loss): (&Origin, &Loss)| RegainedView {
             origin: *origin,
             had: loss.had,

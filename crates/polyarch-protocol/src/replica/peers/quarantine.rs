@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::{Dot, Origin};
 
-use super::{LinkId, Now, Replica};
 use crate::api::Refusal;
 use crate::api::event::Event;
 use crate::api::health::{ForkMember, ForkSide, PauseCause, PausedView};
+use crate::replica::{LinkId, Now, Replica};
 use crate::storage::Storage;
 
 /// A stopped feed.
 #[derive(Debug)]
-pub(super) struct Pause {
+pub(in crate::replica) struct Pause {
     cause: Cause,
     /// Unix milliseconds.
     since_ms: u64,
@@ -54,12 +54,12 @@ impl Cause {
 
 impl<S: Storage> Replica<S> {
     /// The alarms of the feeds that are stopped now.
-    pub(super) fn pause_alarms(&self) -> Vec<Event> {
+    pub(in crate::replica) fn pause_alarms(&self) -> Vec<Event> {
         self.paused.iter().map(|(origin, pause)| pause.cause.alarm(*origin)).collect()
     }
 
     /// A member holds another history of an origin.
-    pub(super) fn pause_forked(&mut self, origin: Origin, dot: Dot, server_id: u32, now: Now) {
+    pub(in crate::replica) fn pause_forked(&mut self, origin: Origin, dot: Dot, server_id: u32, now: Now) {
         match self.paused.get_mut(&origin) {
             Some(Pause { cause: Cause::Fork { others, .. }, .. }) => {
                 others.insert(server_id);
@@ -70,7 +70,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// A write set cannot be read here.
-    pub(super) fn pause_poisoned(&mut self, dot: Dot, reason: String, now: Now) {
+    pub(in crate::replica) fn pause_poisoned(&mut self, dot: Dot, reason: String, now: Now) {
         let cause = Cause::Poison { dot, reason };
         self.event(cause.alarm(dot.origin));
         self.pause(dot.origin, cause, now);
@@ -82,7 +82,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// What depends on a stopped origin would wait for ever, and use up the room that the others need.
-    pub(super) fn pause_what_waits_for_paused(&mut self, now: Now) {
+    pub(in crate::replica) fn pause_what_waits_for_paused(&mut self, now: Now) {
         self.lift_void_pauses();
         if self.paused.is_empty() {
             return;
@@ -119,7 +119,11 @@ impl<S: Storage> Replica<S> {
 
     /// Lets the feed of an origin go on from where it stood, or with `None` all that are stopped.
     /// One that waits for another goes on with that other. Says which do.
-    pub(super) fn retry_origin(&mut self, origin: Option<Origin>, now: Now) -> Result<Vec<Origin>, Refusal> {
+    pub(in crate::replica) fn retry_origin(
+        &mut self,
+        origin: Option<Origin>,
+        now: Now,
+    ) -> Result<Vec<Origin>, Refusal> {
         let before: Vec<Origin> = self.paused.keys().copied().collect();
         match origin {
             Some(origin) if !self.paused.contains_key(&origin) => return Err(Refusal::NotPaused(origin)),
@@ -152,7 +156,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Peers that have stopped an origin and have no more of it than this node: not to be fed by them.
-    pub(super) fn exhausted_feeds(&self) -> Vec<(Origin, LinkId)> {
+    pub(in crate::replica) fn exhausted_feeds(&self) -> Vec<(Origin, LinkId)> {
         let applied = self.frontier.heads.applied();
         let of = |(link, heartbeat): (LinkId, &crate::replication::peer::Heartbeat)| -> Vec<(Origin, LinkId)> {
             let stopped = heartbeat.paused.iter().filter(|o| heartbeat.applied.seq(**o) <= applied.seq(**o));
@@ -161,7 +165,7 @@ impl<S: Storage> Replica<S> {
         self.established().filter_map(|(link, s)| Some((link, s.heartbeat.as_ref()?))).flat_map(of).collect()
     }
 
-    pub(super) fn paused_views(&self) -> Vec<PausedView> {
+    pub(in crate::replica) fn paused_views(&self) -> Vec<PausedView> {
         let (known, held) = (self.known_of_others(), self.frontier.heads.applied());
         let view = |(origin, pause): (&Origin, &Pause)| PausedView {
             origin: *origin,

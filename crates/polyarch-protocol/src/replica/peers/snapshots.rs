@@ -6,11 +6,11 @@
 use polyarch_crdt::{AppliedSet, Origin};
 
 use super::sessions::Session;
-use super::status::missing;
-use super::{LinkId, Now, Output, Replica};
 use crate::api::event::{Event, SNAPSHOT_FAILURES_TOLD};
 use crate::frontier::Frontier;
 use crate::model::keyspace::KeyspaceId;
+use crate::replica::status::missing;
+use crate::replica::{LinkId, Now, Output, Replica};
 use crate::replication::peer::PeerVersion;
 use crate::storage::{Storage, StorageError};
 
@@ -31,7 +31,7 @@ const NO_LINK: LinkId = LinkId(0);
 
 /// What this node does about write sets that no peer's log still has.
 #[derive(Debug, Default)]
-pub(super) struct Snapshots {
+pub(in crate::replica) struct Snapshots {
     /// Since when there have been such.
     unfed_since_ms: Option<u64>,
     /// The member that a snapshot is being fetched from, and its link.
@@ -56,7 +56,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Asks for a snapshot once there are write sets that others have and no link has fed for a while.
-    pub(super) fn fetch_when_unfed(&mut self, now: Now) {
+    pub(in crate::replica) fn fetch_when_unfed(&mut self, now: Now) {
         // What comes in would take the room that the log and the checkpoints need.
         let Some(donor) = self.donor(now).filter(|_| self.failed.is_none() && self.full.is_none()) else {
             self.snapshots.unfed_since_ms = None;
@@ -111,7 +111,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// The origins that only a snapshot can bring, if one is due or being fetched.
-    pub(super) fn origins_in_snapshot(&self) -> Vec<Origin> {
+    pub(in crate::replica) fn origins_in_snapshot(&self) -> Vec<Origin> {
         let is_expected = self.snapshots.fetching.is_some() || self.snapshots.unfed_since_ms.is_some();
         if is_expected { self.unfed_origins() } else { Vec::new() }
     }
@@ -131,7 +131,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// This node begins or ends to send a snapshot.
-    pub(super) fn snapshot_sent(&mut self, link: LinkId, begins: bool) {
+    pub(in crate::replica) fn snapshot_sent(&mut self, link: LinkId, begins: bool) {
         let Some(session) = self.sessions.get_mut(&link) else { return };
         session.snapshots_sent = match begins {
             true => session.snapshots_sent.saturating_add(1),
@@ -141,19 +141,19 @@ impl<S: Storage> Replica<S> {
 
     /// Whether a snapshot is on its way on a link. It is then kept, planned or not: whoever fetches may
     /// lack the very record that plans it, and would lose its fetch again and again.
-    pub(super) fn carries_snapshot(&self, link: LinkId) -> bool {
+    pub(in crate::replica) fn carries_snapshot(&self, link: LinkId) -> bool {
         let is_fetching = self.snapshots.fetching.is_some_and(|(on, _)| on == link);
         is_fetching || self.sessions.get(&link).is_some_and(|session| session.snapshots_sent > 0)
     }
 
     /// An earlier process fetched a snapshot whole: no other is fetched until that is joined.
-    pub(super) fn snapshot_held(&mut self, from: u32) {
+    pub(in crate::replica) fn snapshot_held(&mut self, from: u32) {
         self.snapshots.fetching = Some((NO_LINK, from));
     }
 
     /// A fetch has ended without a snapshot to join: its link was lost, the donor gave up, or the disk
     /// did not take it.
-    pub(super) fn fetch_failed(&mut self, reason: String, now: Now) {
+    pub(in crate::replica) fn fetch_failed(&mut self, reason: String, now: Now) {
         let Some((_, server_id)) = self.snapshots.fetching.take() else { return };
         self.snapshots.last_donor = Some(server_id);
         let doubled = RETRY_STALLS << self.snapshots.failures.min(8);
@@ -166,7 +166,7 @@ impl<S: Storage> Replica<S> {
 
     /// A transfer made progress before it ended, so earlier failures no longer count. The donor is awaited for as long
     /// as the transfer has taken, which is what starting over would cost.
-    pub(super) fn fetch_interrupted(&mut self, reason: String, now: Now) {
+    pub(in crate::replica) fn fetch_interrupted(&mut self, reason: String, now: Now) {
         let spent_ms = now.mono_ms.saturating_sub(self.snapshots.begun_ms);
         self.snapshots.resume_until_ms = now.mono_ms.saturating_add(spent_ms.min(DONOR_WAIT_MS_MAX));
         self.snapshots.failures = 0;
@@ -174,7 +174,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// The alarm that no snapshot comes to a node that needs one.
-    pub(super) fn snapshot_alarm(&self) -> Option<Event> {
+    pub(in crate::replica) fn snapshot_alarm(&self) -> Option<Event> {
         let Snapshots { unfed_since_ms, last_donor, failures, failure, .. } = &self.snapshots;
         let from = last_donor.filter(|_| unfed_since_ms.is_some() && *failures >= SNAPSHOT_FAILURES_TOLD)?;
         Some(Event::SnapshotFailed { from, reason: failure.clone(), failures: *failures })
@@ -199,7 +199,7 @@ impl<S: Storage> Replica<S> {
         self.durable.position = self.storage.staged_end();
         self.durable.applied = self.frontier.heads.applied().clone();
         self.durable.digest = Some(self.frontier.digest.total());
-        self.clock = super::recovered_clock(&self.frontier, self.clock.last(), &self.config, now);
+        self.clock = crate::replica::recovered_clock(&self.frontier, self.clock.last(), &self.config, now);
         if let Some(epoch) = &mut self.epoch {
             gained.iter().for_each(|dot| epoch.note_applied(dot));
         }

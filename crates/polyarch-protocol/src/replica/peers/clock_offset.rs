@@ -4,8 +4,8 @@
 //! confines the offset to an interval of that length, as in NTP. Alarms use the end of the interval that is closer to
 //! zero: delay can widen the interval, but cannot raise an alarm.
 
-use super::{LinkId, Now, Replica};
 use crate::api::event::Event;
+use crate::replica::{LinkId, Now, Replica};
 use crate::replication::peer::{ClockReply, PeerMessage, PeerVersion};
 use crate::storage::Storage;
 
@@ -20,7 +20,7 @@ const AGING_MS: u64 = 1_000;
 
 /// What is known of one peer's clock.
 #[derive(Debug, Default)]
-pub(super) struct ClockOffset {
+pub(in crate::replica) struct ClockOffset {
     estimate: Option<Estimate>,
     probed_ms: Option<u64>,
 }
@@ -50,17 +50,17 @@ impl Estimate {
 
 impl ClockOffset {
     /// The best estimate, for display.
-    pub(super) fn likely_ms(&self) -> Option<i64> {
+    pub(in crate::replica) fn likely_ms(&self) -> Option<i64> {
         self.estimate.map(|estimate| estimate.likely_ms)
     }
 
     /// The possible offset that is closest to zero.
-    pub(super) fn proven_ms(&self) -> Option<i64> {
+    pub(in crate::replica) fn proven_ms(&self) -> Option<i64> {
         self.estimate.map(|estimate| 0.clamp(estimate.min_ms, estimate.max_ms))
     }
 
     /// The best estimate, if the offset is certain to exceed the limit.
-    pub(super) fn beyond(&self, offset_ms_max: u64) -> Option<i64> {
+    pub(in crate::replica) fn beyond(&self, offset_ms_max: u64) -> Option<i64> {
         self.likely_ms().filter(|_| self.proven_ms().is_some_and(|proven| proven.unsigned_abs() > offset_ms_max))
     }
 
@@ -95,7 +95,7 @@ fn difference(clock_ms: u64, now: Now) -> i64 {
 
 impl<S: Storage> Replica<S> {
     /// Handles the clock reading in a peer's heartbeat.
-    pub(super) fn check_clock(&mut self, link: LinkId, clock_ms: u64, now: Now) {
+    pub(in crate::replica) fn check_clock(&mut self, link: LinkId, clock_ms: u64, now: Now) {
         let Some(session) = self.sessions.get_mut(&link) else { return };
         if session.version >= PeerVersion::V3 {
             if session.clock.take_probe(clock_ms, now) {
@@ -108,7 +108,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    pub(super) fn take_clock_reply(&mut self, link: LinkId, reply: ClockReply, now: Now) {
+    pub(in crate::replica) fn take_clock_reply(&mut self, link: LinkId, reply: ClockReply, now: Now) {
         let Some(round_trip_ms) = now.mono_ms.checked_sub(reply.probe) else { return };
         let estimate = Estimate::new(reply.clock_ms, round_trip_ms / 2, round_trip_ms, now);
         self.update_clock(link, |clock| clock.refine(estimate, now));

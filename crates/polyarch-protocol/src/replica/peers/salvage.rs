@@ -5,13 +5,13 @@
 
 use bytes::Bytes;
 
-use super::{Now, Replica};
 use crate::model::write_set::WriteSet;
+use crate::replica::{Now, Replica};
 use crate::replication::causal_buffer::is_due;
 use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
-    pub(super) fn take_salvaged(&mut self, write_sets: &[Bytes], now: Now) {
+    pub(in crate::replica) fn take_salvaged(&mut self, write_sets: &[Bytes], now: Now) {
         for bytes in write_sets {
             if self.full.is_some() || self.failed.is_some() {
                 return;

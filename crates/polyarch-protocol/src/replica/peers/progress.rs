@@ -5,8 +5,8 @@ use std::borrow::Cow;
 
 use polyarch_crdt::{AppliedSet, seeded_bug};
 
-use super::{LinkId, Now, Replica};
 use crate::cluster::progress::{MemberProgress, ProgressTaken};
+use crate::replica::{LinkId, Now, Replica};
 use crate::replication::peer::PeerMessage;
 use crate::storage::Storage;
 
@@ -42,14 +42,14 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Tells a new link all that is known of everybody.
-    pub(super) fn send_progress(&mut self, link: LinkId) {
+    pub(in crate::replica) fn send_progress(&mut self, link: LinkId) {
         for entries in self.progress.messages() {
             self.send(link, PeerMessage::Progress(entries));
         }
     }
 
     /// Takes what a peer says of members.
-    pub(super) fn take_progress(&mut self, from: LinkId, entries: Vec<MemberProgress>) {
+    pub(in crate::replica) fn take_progress(&mut self, from: LinkId, entries: Vec<MemberProgress>) {
         let mut newer = Vec::new();
         for entry in entries {
             match self.progress.take(&entry) {
@@ -67,7 +67,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Tells all how far this member is, when that is due and news.
-    pub(super) fn tell_progress(&mut self, now: Now) {
+    pub(in crate::replica) fn tell_progress(&mut self, now: Now) {
         let waited_ms = now.mono_ms.saturating_sub(self.progress_told_ms);
         let interval_ms = self.config.timings.progress_interval_ms;
         let is_for_later = || waited_ms < interval_ms.saturating_mul(HEARD_INTERVALS) && self.is_heard_by_all();

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Base, Dot, Origin, seeded_bug};
 
 use super::clock_offset::ClockOffset;
-use super::{LinkId, Now, Output, Replica};
 use crate::api::event::Event;
 use crate::model::write_set::WriteSet;
+use crate::replica::{LinkId, Now, Output, Replica};
 use crate::replication::causal_buffer::{Waiting, WaitingWriteSet, is_due};
 use crate::replication::feed::Feed;
 use crate::replication::peer::{
@@ -28,60 +28,60 @@ const UNREADABLE_HOLD_MS: u64 = 10_000;
 
 /// A member that sent what is not known here.
 #[derive(Debug)]
-pub(super) struct Unreadable {
+pub(in crate::replica) struct Unreadable {
     /// Its process, once it had said hello: of another the operator is told anew.
     boot_id: Option<u128>,
     /// Until then it is left alone.
-    pub(super) until_ms: u64,
+    pub(in crate::replica) until_ms: u64,
     /// What it sent.
     reason: String,
 }
 
 /// One link, from its handshake to its loss.
 #[derive(Debug)]
-pub(super) struct Session {
-    pub(super) server_id: u32,
+pub(in crate::replica) struct Session {
+    pub(in crate::replica) server_id: u32,
     dialed: bool,
     /// What is spoken on it.
-    pub(super) version: PeerVersion,
+    pub(in crate::replica) version: PeerVersion,
     /// Where the other end was seen.
-    pub(super) address: String,
+    pub(in crate::replica) address: String,
     /// The peer's boot id once it said hello and was accepted.
-    pub(super) established: Option<u128>,
-    pub(super) heartbeat: Option<Heartbeat>,
+    pub(in crate::replica) established: Option<u128>,
+    pub(in crate::replica) heartbeat: Option<Heartbeat>,
     /// A base that the peer has too: what is said to it may name that. Only on links of version 2.
-    pub(super) base: Option<Arc<Base>>,
+    pub(in crate::replica) base: Option<Arc<Base>>,
     /// What the peer had when the link came up: with that applied, this node has caught up.
-    pub(super) first_applied: Option<AppliedSet>,
-    pub(super) clock: ClockOffset,
+    pub(in crate::replica) first_applied: Option<AppliedSet>,
+    pub(in crate::replica) clock: ClockOffset,
     /// With equal applied-sets: whether the digests were equal.
-    pub(super) equal: Option<bool>,
+    pub(in crate::replica) equal: Option<bool>,
     subscription: u64,
     /// Origins that the newest subscription asks for, each with what was applied of it then.
     subscribed: BTreeMap<Origin, u64>,
     /// Write sets that took the peer out of the cluster, and that it knows itself, with its return.
-    pub(super) outlived: AppliedSet,
-    pub(super) pace: Pace,
+    pub(in crate::replica) outlived: AppliedSet,
+    pub(in crate::replica) pace: Pace,
     /// Origins that this peer cannot feed us, from where we were when it said so.
-    pub(super) refused: BTreeMap<Origin, Refused>,
-    pub(super) waiting: Waiting,
+    pub(in crate::replica) refused: BTreeMap<Origin, Refused>,
+    pub(in crate::replica) waiting: Waiting,
     /// Origins that the peer's newest subscription asks of this node.
     serving: BTreeSet<Origin>,
     /// Groups whose [`Output::GroupTaken`] is held back while too much waits.
     owed: usize,
     /// Snapshots that this node sends on it.
-    pub(super) snapshots_sent: u32,
+    pub(in crate::replica) snapshots_sent: u32,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Refused {
+pub(in crate::replica) struct Refused {
     seq: u64,
     since_ms: u64,
     reason: RefuseReason,
 }
 
 impl Session {
-    pub(super) fn new(server_id: u32, dialed: bool, version: PeerVersion, address: String) -> Self {
+    pub(in crate::replica) fn new(server_id: u32, dialed: bool, version: PeerVersion, address: String) -> Self {
         Self {
             server_id,
             dialed,
@@ -106,29 +106,29 @@ impl Session {
     }
 
     /// Whether the peer was last known to have more of an origin than `applied`.
-    pub(super) fn has_more_of(&self, origin: Origin, applied: &AppliedSet) -> bool {
+    pub(in crate::replica) fn has_more_of(&self, origin: Origin, applied: &AppliedSet) -> bool {
         self.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.applied.seq(origin) > applied.seq(origin))
     }
 
     /// Whether the peer said that it does not feed an origin.
-    pub(super) fn refuses(&self, origin: Origin) -> bool {
+    pub(in crate::replica) fn refuses(&self, origin: Origin) -> bool {
         self.refused.contains_key(&origin)
     }
 
     /// Whether it said so because its log has not, or does not give, what is wanted of the origin.
-    pub(super) fn lacks_log_of(&self, origin: Origin) -> bool {
+    pub(in crate::replica) fn lacks_log_of(&self, origin: Origin) -> bool {
         let lacks = |reason| matches!(reason, RefuseReason::LogRemoved | RefuseReason::LogUnreadable);
         self.refused.get(&origin).is_some_and(|refused| lacks(refused.reason))
     }
 
     /// Whether anything may come on its feed.
-    pub(super) fn is_fed(&self) -> bool {
+    pub(in crate::replica) fn is_fed(&self) -> bool {
         !self.subscribed.is_empty() || !self.waiting.is_empty()
     }
 }
 
 impl<S: Storage> Replica<S> {
-    pub(super) fn link_up(&mut self, link: LinkId, session: Session, now: Now) {
+    pub(in crate::replica) fn link_up(&mut self, link: LinkId, session: Session, now: Now) {
         // Without a hello, so that the other side does not take it for a link each time it dials.
         if self.cut.contains(&session.server_id) {
             return self.close(link, "the link is cut by an operator");
@@ -152,7 +152,7 @@ impl<S: Storage> Replica<S> {
         self.send(link, PeerMessage::Hello(hello));
     }
 
-    pub(super) fn link_down(&mut self, link: LinkId, now: Now) {
+    pub(in crate::replica) fn link_down(&mut self, link: LinkId, now: Now) {
         let Some(session) = self.sessions.remove(&link) else { return };
         self.unlinked(&session);
         self.replan(now);
@@ -168,7 +168,7 @@ impl<S: Storage> Replica<S> {
         self.linked_changed();
     }
 
-    pub(super) fn message(&mut self, link: LinkId, message: PeerMessage, now: Now) {
+    pub(in crate::replica) fn message(&mut self, link: LinkId, message: PeerMessage, now: Now) {
         let Some(session) = self.sessions.get_mut(&link) else { return };
         if message.since() > session.version {
             return self.unreadable(link, "a message of a later version than was agreed for the link", now);
@@ -210,7 +210,7 @@ impl<S: Storage> Replica<S> {
 
     /// Ends a link that brought what is not known here. Its sender speaks a version that was not
     /// agreed, or has a bug; dialled again at once it would do the same again, and so without end.
-    pub(super) fn unreadable(&mut self, link: LinkId, reason: &str, now: Now) {
+    pub(in crate::replica) fn unreadable(&mut self, link: LinkId, reason: &str, now: Now) {
         let Some(session) = self.sessions.get(&link) else { return };
         let (server_id, boot_id) = (session.server_id, session.established);
         let until_ms = now.mono_ms.saturating_add(UNREADABLE_HOLD_MS);
@@ -224,13 +224,13 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Whether links to this member are left alone for a while.
-    pub(super) fn is_unreadable(&self, server_id: u32, now: Now) -> bool {
+    pub(in crate::replica) fn is_unreadable(&self, server_id: u32, now: Now) -> bool {
         self.unreadable.get(&server_id).is_some_and(|held| now.mono_ms < held.until_ms)
     }
 
     /// The alarms of members that send what is not known here. When its time is up such a member is
     /// dialled again, and does it again soon, or no more.
-    pub(super) fn unreadable_alarms(&self, now: Now) -> impl Iterator<Item = Event> {
+    pub(in crate::replica) fn unreadable_alarms(&self, now: Now) -> impl Iterator<Item = Event> {
         let is_recent = move |held: &Unreadable| now.mono_ms < held.until_ms.saturating_add(UNREADABLE_HOLD_MS);
         let recent = self.unreadable.iter().filter(move |(_, held)| is_recent(held));
         recent.map(|(server_id, held)| Event::Unreadable { server_id: *server_id, reason: held.reason.clone() })
@@ -244,7 +244,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Wakes the feeds that serve any of these origins; the others would read the log for nothing.
-    pub(super) fn wake_feeds(&mut self, origins: &BTreeSet<Origin>) {
+    pub(in crate::replica) fn wake_feeds(&mut self, origins: &BTreeSet<Origin>) {
         let serves = |session: &Session| origins.iter().any(|origin| session.serving.contains(origin));
         let woken = self.sessions.iter().filter(|(_, session)| serves(session));
         // What is durable needs nothing more of the log.
@@ -327,7 +327,7 @@ impl<S: Storage> Replica<S> {
         self.sessions[&one].established == self.sessions[&other].established
     }
 
-    pub(super) fn close(&mut self, link: LinkId, reason: &str) {
+    pub(in crate::replica) fn close(&mut self, link: LinkId, reason: &str) {
         if let Some(session) = self.sessions.remove(&link) {
             self.unlinked(&session);
         }
@@ -398,7 +398,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Chooses feeds anew and subscribes where the choice changed.
-    pub(super) fn replan(&mut self, now: Now) {
+    pub(in crate::replica) fn replan(&mut self, now: Now) {
         self.forget_void_refusals(now);
         self.pause_what_waits_for_paused(now);
         let exhausted = self.exhausted_feeds();
@@ -509,7 +509,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Begins those feeds anew that would still bring what has come in another way.
-    pub(super) fn subscribe_anew_to(&mut self, gained: &AppliedSet, now: Now) {
+    pub(in crate::replica) fn subscribe_anew_to(&mut self, gained: &AppliedSet, now: Now) {
         let brings = |session: &Session| gained.iter().any(|dot| session.subscribed.contains_key(&dot.origin));
         let links: Vec<(LinkId, BTreeSet<Origin>)> = self
             .established()
@@ -543,13 +543,13 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    pub(super) fn feed_progress(&mut self, link: LinkId, now: Now) {
+    pub(in crate::replica) fn feed_progress(&mut self, link: LinkId, now: Now) {
         if let Some(session) = self.sessions.get_mut(&link).filter(|_| !seeded_bug("slow-feed-is-stalled")) {
             session.pace.received_part(now.mono_ms);
         }
     }
 
-    pub(super) fn feed_group(&mut self, link: LinkId, subscription: u64, write_sets: Vec<Bytes>, now: Now) {
+    pub(in crate::replica) fn feed_group(&mut self, link: LinkId, subscription: u64, write_sets: Vec<Bytes>, now: Now) {
         let Some(session) = self.sessions.get_mut(&link) else { return };
         let held_up_changes = session.pace.finish_frame();
         if session.established.is_some() && session.subscription == subscription {
@@ -633,7 +633,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Applies whatever waits on any link and no longer has to.
-    pub(super) fn take_waiting(&mut self, now: Now) {
+    pub(in crate::replica) fn take_waiting(&mut self, now: Now) {
         loop {
             let applied = self.frontier.heads.applied();
             let Some(due) =
@@ -664,7 +664,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Sends heartbeats that are due.
-    pub(super) fn gossip(&mut self, now: Now) {
+    pub(in crate::replica) fn gossip(&mut self, now: Now) {
         let waited_ms = now.mono_ms.saturating_sub(self.gossip.sent_ms);
         let timings = &self.config.timings;
         let changed = self.gossip.changed && waited_ms >= timings.gossip_coalesce_ms;
@@ -675,7 +675,7 @@ impl<S: Storage> Replica<S> {
         if self.failed.is_some() || !is_due {
             return;
         }
-        self.gossip = super::Gossip { sent_ms: now.mono_ms, ..Default::default() };
+        self.gossip = crate::replica::Gossip { sent_ms: now.mono_ms, ..Default::default() };
         let heartbeat = self.own_heartbeat(now);
         let links: Vec<(LinkId, Option<Arc<Base>>)> =
             self.established().map(|(link, session)| (link, self.base_for(session))).collect();
@@ -698,11 +698,11 @@ impl<S: Storage> Replica<S> {
         self.sessions.get(&link).is_some_and(|session| session.established.is_some())
     }
 
-    pub(super) fn established(&self) -> impl Iterator<Item = (LinkId, &Session)> {
+    pub(in crate::replica) fn established(&self) -> impl Iterator<Item = (LinkId, &Session)> {
         self.sessions.iter().filter(|(_, s)| s.established.is_some()).map(|(link, s)| (*link, s))
     }
 
-    pub(super) fn is_linked(&self, server_id: u32) -> bool {
+    pub(in crate::replica) fn is_linked(&self, server_id: u32) -> bool {
         self.established().any(|(_, s)| s.server_id == server_id)
     }
 }

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use polyarch_crdt::AppliedSet;
 
-use super::{LinkId, Now, Replica};
 use crate::api::event::Event;
 use crate::cluster::catalog::MemberStatus;
 use crate::cluster::link_state::{Distances, LinkState, Taken};
+use crate::replica::{LinkId, Now, Replica};
 use crate::replication::peer::{PeerMessage, Twin};
 use crate::replication::plan::LinkSight;
 use crate::storage::Storage;
@@ -32,9 +32,9 @@ const DISPLACED_MAX: usize = 8;
 
 /// What a member said of this one's removal.
 #[derive(Debug)]
-pub(super) struct ToldRemoved {
+pub(in crate::replica) struct ToldRemoved {
     /// Who said it last.
-    pub(super) by: u32,
+    pub(in crate::replica) by: u32,
     /// The write sets that say so.
     because: AppliedSet,
     /// Until when it holds, unless it is said again.
@@ -50,7 +50,7 @@ impl ToldRemoved {
 
 /// What is known of processes that share a server id.
 #[derive(Debug, Default)]
-pub(super) struct Twins {
+pub(in crate::replica) struct Twins {
     /// Of each server that is linked, the processes whose link was closed for that of a newer one,
     /// each with the newest link at that time. One that comes back on a newer one yet, while the
     /// newer process is still there, proves that both live: a restarted process never comes back.
@@ -63,7 +63,7 @@ pub(super) struct Twins {
 
 impl<S: Storage> Replica<S> {
     /// Notes that sessions have come or gone.
-    pub(super) fn linked_changed(&mut self) {
+    pub(in crate::replica) fn linked_changed(&mut self) {
         let linked: BTreeSet<u32> = self.established().map(|(_, session)| session.server_id).collect();
         if let Some(own) = self.link_states.set_own(&linked) {
             self.flood(&PeerMessage::LinkStates(vec![own]), None);
@@ -73,7 +73,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Tells a new link all that is known of the others.
-    pub(super) fn send_link_states(&mut self, link: LinkId) {
+    pub(in crate::replica) fn send_link_states(&mut self, link: LinkId) {
         let entries: Vec<LinkState> = self.link_states.entries().cloned().collect();
         for entries in entries.chunks(LINK_STATES_AT_ONCE) {
             self.send(link, PeerMessage::LinkStates(entries.to_vec()));
@@ -82,7 +82,7 @@ impl<S: Storage> Replica<S> {
 
     /// Takes what a peer says of links. What it changes is planned for with the next tick: it comes in
     /// hundreds of messages when a mesh forms.
-    pub(super) fn take_link_states(&mut self, from: LinkId, entries: Vec<LinkState>, now: Now) {
+    pub(in crate::replica) fn take_link_states(&mut self, from: LinkId, entries: Vec<LinkState>, now: Now) {
         let mut newer = Vec::new();
         for entry in entries {
             match self.link_states.take(&entry) {
@@ -110,7 +110,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Plans links anew where something has changed, and with each tick.
-    pub(super) fn plan_links(&mut self, now: Now) {
+    pub(in crate::replica) fn plan_links(&mut self, now: Now) {
         if !std::mem::take(&mut self.links_due) || self.failed.is_some() {
             return;
         }
@@ -153,7 +153,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// What is due with each tick.
-    pub(super) fn tick_links(&mut self, now: Now) {
+    pub(in crate::replica) fn tick_links(&mut self, now: Now) {
         if std::mem::take(&mut self.own_outdated) {
             self.flood(&PeerMessage::LinkStates(vec![self.link_states.own().clone()]), None);
         }
@@ -171,7 +171,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// A newer process of a server takes the place of an older one.
-    pub(super) fn displace(&mut self, server_id: u32, boot_id: u128) {
+    pub(in crate::replica) fn displace(&mut self, server_id: u32, boot_id: u128) {
         let newest = self.sessions.keys().next_back().copied();
         let displaced = self.twins.displaced.entry(server_id).or_default();
         displaced.retain(|(known, _)| *known != boot_id);
@@ -183,7 +183,7 @@ impl<S: Storage> Replica<S> {
 
     /// Whether a process that says hello on `link` lost its link to another of the same server id
     /// that is still linked. If so both are told, and the one that came back is refused.
-    pub(super) fn refuse_twin(&mut self, link: LinkId, boot_id: u128, now: Now) -> bool {
+    pub(in crate::replica) fn refuse_twin(&mut self, link: LinkId, boot_id: u128, now: Now) -> bool {
         let server_id = self.sessions[&link].server_id;
         let Some(displaced) = self.twins.displaced.get_mut(&server_id) else { return false };
         if !displaced.iter().any(|(known, newest)| *known == boot_id && Some(link) > *newest) {
@@ -210,7 +210,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Takes no writes for a while: another living process has this server id.
-    pub(super) fn hold_as_twin(&mut self, addresses: &[String], now: Now) {
+    pub(in crate::replica) fn hold_as_twin(&mut self, addresses: &[String], now: Now) {
         let server_id = self.config.server_id;
         let shortened = |address: &String| address.chars().take(TWIN_ADDRESS_CHARS_MAX).collect();
         let addresses: Vec<String> = addresses.iter().take(TWIN_ADDRESSES_MAX).map(shortened).collect();
@@ -223,7 +223,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// A member says that this server was removed. It may know more than the catalog here.
-    pub(super) fn hold_as_removed(&mut self, by: u32, because: &AppliedSet, now: Now) {
+    pub(in crate::replica) fn hold_as_removed(&mut self, by: u32, because: &AppliedSet, now: Now) {
         let until_ms = now.mono_ms.saturating_add(REMOVED_HOLD_MS);
         let told = ToldRemoved { by, because: because.clone(), until_ms };
         if !self.own_record_is(MemberStatus::Removed) && told.is_known(self.frontier.heads.applied()) {
@@ -237,12 +237,12 @@ impl<S: Storage> Replica<S> {
         self.told_removed = Some(told);
     }
 
-    pub(super) fn own_record_is(&self, status: MemberStatus) -> bool {
+    pub(in crate::replica) fn own_record_is(&self, status: MemberStatus) -> bool {
         self.catalog.member(self.config.server_id).is_some_and(|member| member.status == status)
     }
 
     /// Where this server's twins were seen, if it has any.
-    pub(super) fn own_twins(&self) -> Option<&[String]> {
+    pub(in crate::replica) fn own_twins(&self) -> Option<&[String]> {
         self.twins.own.as_ref().map(|(addresses, _)| &addresses[..])
     }
 }

@@ -18,11 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::AppliedSet;
 
-use super::{LinkId, Now, Output, Replica};
 use crate::api::event::Event;
 use crate::api::health::DifferentView;
 use crate::model::digest::DIGEST_BUCKETS;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::replica::{LinkId, Now, Output, Replica};
 use crate::replication::digest_diff::{
     BUCKETS_COMPARED_MAX, BucketKeys, BucketsWanted, DifferingKey, HeldBy, PeerDigest, compare,
 };
@@ -37,7 +37,7 @@ const KEYS_TOLD_MAX: usize = 8;
 
 /// All that this node knows of members that differ.
 #[derive(Debug, Default)]
-pub(super) struct Differences {
+pub(in crate::replica) struct Differences {
     members: BTreeMap<u32, Difference>,
     /// What the driver reads now.
     scanning: Option<BucketsWanted>,
@@ -97,14 +97,14 @@ impl Difference {
 
 impl<S: Storage> Replica<S> {
     /// The digests were found equal at an equal applied-set.
-    pub(super) fn note_equal(&mut self, server_id: u32) {
+    pub(in crate::replica) fn note_equal(&mut self, server_id: u32) {
         if self.differences.members.remove(&server_id).is_some() {
             self.event(Event::DigestsEqual { server_id });
         }
     }
 
     /// The digests were found different at an equal applied-set.
-    pub(super) fn note_different(&mut self, link: LinkId, server_id: u32, theirs: u128, now: Now) {
+    pub(in crate::replica) fn note_different(&mut self, link: LinkId, server_id: u32, theirs: u128, now: Now) {
         let Some(ours) = self.durable.digest else { return };
         self.note_mismatch(server_id, ours, theirs);
         if self.differences.members.entry(server_id).or_default().is_due(now) {
@@ -124,7 +124,7 @@ impl<S: Storage> Replica<S> {
 
     /// The alarms of members that differ now, and of this node's own records. Which keys it is about
     /// was told when they were compared.
-    pub(super) fn difference_alarms(&self) -> Vec<Event> {
+    pub(in crate::replica) fn difference_alarms(&self) -> Vec<Event> {
         let present = self.catalog.present();
         let members = self.differences.members.iter().filter(|(server_id, _)| present.contains(*server_id));
         let mismatch = |(server_id, difference): (&u32, &Difference)| {
@@ -137,7 +137,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// A link to a member is lost.
-    pub(super) fn interrupt_comparison(&mut self, server_id: u32) {
+    pub(in crate::replica) fn interrupt_comparison(&mut self, server_id: u32) {
         if let Some(difference) = self.differences.members.get_mut(&server_id) {
             difference.interrupt();
         }
@@ -145,7 +145,7 @@ impl<S: Storage> Replica<S> {
 
     /// The members that differed at the last equal applied-set, and how many of the
     /// [`DIGEST_BUCKETS`] were equal when they were compared last, if they were.
-    pub(super) fn different_views(&self) -> Vec<DifferentView> {
+    pub(in crate::replica) fn different_views(&self) -> Vec<DifferentView> {
         let equal = |differing: usize| (DIGEST_BUCKETS - differing) as u32;
         let view = |(server_id, difference): (&u32, &Difference)| DifferentView {
             server_id: *server_id,
@@ -169,7 +169,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// A member tells its buckets.
-    pub(super) fn take_digest(&mut self, link: LinkId, server_id: u32, theirs: &PeerDigest) {
+    pub(in crate::replica) fn take_digest(&mut self, link: LinkId, server_id: u32, theirs: &PeerDigest) {
         // One of another applied-set says nothing: the two try again when theirs are equal.
         let Some(ours) = self.durable_digest().filter(|ours| ours.applied == theirs.applied) else { return };
         let differing: Vec<u16> = ours.digest.differing(&theirs.digest).into_iter().map(|at| at as u16).collect();
@@ -223,7 +223,7 @@ impl<S: Storage> Replica<S> {
 
     /// What the driver read for [`Output::ScanBuckets`]; nothing, when more was applied meanwhile or
     /// a record could not be read.
-    pub(super) fn take_scanned(&mut self, ours: Option<BucketKeys>) {
+    pub(in crate::replica) fn take_scanned(&mut self, ours: Option<BucketKeys>) {
         let Some(wanted) = self.differences.scanning.take() else { return };
         let Some(ours) = ours else {
             // Begun again the next time.
@@ -260,7 +260,7 @@ impl<S: Storage> Replica<S> {
 
     /// A member tells its keys, and wants to know this node's: it may have forgotten what this node
     /// has told its operator already.
-    pub(super) fn take_keys(&mut self, server_id: u32, theirs: BucketKeys) {
+    pub(in crate::replica) fn take_keys(&mut self, server_id: u32, theirs: BucketKeys) {
         let Some(difference) = self.differences.members.get_mut(&server_id) else { return };
         if !difference.comparing.as_ref().is_some_and(|comparing| comparing.is_of(&theirs)) {
             if theirs.applied != self.durable.applied {
