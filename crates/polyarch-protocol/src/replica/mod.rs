@@ -11,13 +11,9 @@
 mod alarms;
 mod bases;
 mod config;
-mod conflict_cause;
-mod conflict_rate;
-mod hot_keys;
+mod conflicts;
 mod members;
-mod named;
 mod peers;
-mod quota;
 mod status;
 mod write;
 
@@ -46,7 +42,7 @@ use crate::replication::peer::{PeerMessage, PeerVersion};
 use crate::replication::plan::{FeedPlan, LinkPlan};
 use crate::storage::{LogPosition, Storage, StorageError};
 pub use config::{Durability, ReplicaConfig, Timings};
-use conflict_rate::ConflictRates;
+use conflicts::rate::ConflictRates;
 use members::Drain;
 use peers::digest_diff::Differences;
 pub use peers::links::REMOVED_DIAL_INTERVAL_MS;
@@ -306,8 +302,8 @@ pub struct Replica<S> {
     stamped_ahead: BTreeSet<Origin>,
     counters: CountersView,
     conflict_rates: ConflictRates,
-    named: named::Named,
-    lone_values: quota::Quota,
+    named: conflicts::recently_settled::Named,
+    lone_values: conflicts::quota::Quota,
     outputs: VecDeque<(LogPosition, Output)>,
     /// Answers that wait for no sync, nor behind what does.
     at_once: VecDeque<Output>,
@@ -408,8 +404,8 @@ impl<S: Storage> Replica<S> {
             stamped_ahead: BTreeSet::new(),
             counters: CountersView::default(),
             conflict_rates: ConflictRates::new(now),
-            named: named::Named::default(),
-            lone_values: quota::Quota::default(),
+            named: conflicts::recently_settled::Named::default(),
+            lone_values: conflicts::quota::Quota::default(),
             outputs: VecDeque::new(),
             at_once: VecDeque::new(),
         };

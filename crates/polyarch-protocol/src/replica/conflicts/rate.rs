@@ -13,8 +13,7 @@ use std::collections::BTreeMap;
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
 
-use super::conflict_cause::{Clues, ContextFault, Evidence, SkewedClocks};
-use super::{Now, Replica};
+use super::cause::{Clues, ContextFault, Evidence, SkewedClocks};
 use crate::api::conflict_rate::{ConflictRateView, WriteCounts};
 use crate::api::event::Event;
 use crate::cluster::catalog::Catalog;
@@ -22,6 +21,7 @@ use crate::frontier::ContestedField;
 use crate::limits::wire::CONFLICT_RATES_MAX;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::{Change, WriteSet};
+use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
 const MINUTE_MS: u64 = 60_000;
@@ -30,7 +30,7 @@ const CONFLICTS_MIN: u64 = 10;
 
 /// The counts of all keyspaces.
 #[derive(Debug)]
-pub(super) struct ConflictRates {
+pub(in crate::replica) struct ConflictRates {
     /// In order of ids, at most [`CONFLICT_RATES_MAX`]: another one is counted once one of them has had no write for a
     /// minute.
     keyspaces: Vec<KeyspaceRate>,
@@ -39,7 +39,7 @@ pub(super) struct ConflictRates {
     /// When the running minute began.
     began_ms: u64,
     /// Whether the client whose write is made gave the context of a read.
-    pub(super) gives_context: bool,
+    pub(in crate::replica) gives_context: bool,
     /// Of each other member, the origin that wrote last and what its write sets depended on. Without what a base holds, and
     /// what they named before this process began.
     writers: BTreeMap<u32, (Origin, AppliedSet)>,
@@ -67,7 +67,7 @@ struct Minute {
 
 impl<S: Storage> Replica<S> {
     /// Counts what a write set changed, and what of that is in conflict.
-    pub(super) fn count_writes(&mut self, write_set: &WriteSet, contested: &[ContestedField]) {
+    pub(in crate::replica) fn count_writes(&mut self, write_set: &WriteSet, contested: &[ContestedField]) {
         self.conflict_rates.count(&write_set.changes);
         let server_id = write_set.dot.origin.server_id;
         if server_id != self.config.server_id && self.catalog.member(server_id).is_some() {
@@ -84,18 +84,18 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Tells of keyspaces that have too many conflicts, and of those that no longer have.
-    pub(super) fn watch_conflicts(&mut self, now: Now) {
+    pub(in crate::replica) fn watch_conflicts(&mut self, now: Now) {
         let (catalog, per_million_max) = (self.catalog.clone(), self.config.conflicts_per_million_max);
         let events = self.conflict_rates.watch(now.mono_ms, per_million_max, &catalog);
         events.into_iter().for_each(|event| self.event(event));
     }
 
     /// The alarms of keyspaces with too many conflicts, while they have.
-    pub(super) fn conflict_alarms(&self) -> Vec<Event> {
+    pub(in crate::replica) fn conflict_alarms(&self) -> Vec<Event> {
         self.conflict_rates.keyspaces.iter().filter_map(|rate| rate.alarm.clone()).collect()
     }
 
-    pub(super) fn conflict_rate_views(&self) -> Vec<ConflictRateView> {
+    pub(in crate::replica) fn conflict_rate_views(&self) -> Vec<ConflictRateView> {
         self.conflict_rates.keyspaces.iter().filter_map(|rate| rate.view(&self.catalog)).collect()
     }
 
@@ -144,7 +144,7 @@ impl<S: Storage> Replica<S> {
 }
 
 impl ConflictRates {
-    pub(super) fn new(now: Now) -> Self {
+    pub(in crate::replica) fn new(now: Now) -> Self {
         Self { keyspaces: Vec::new(), latest: 0, began_ms: now.mono_ms, gives_context: false, writers: BTreeMap::new() }
     }
 
