@@ -30,12 +30,12 @@ use polyarch_crdt::{AppliedSet, Record, seeded_bug};
 use polyarch_protocol::{Frontier, LogPosition, RecordKey};
 
 use crate::files::{Files, is_full};
-use crate::forgetting::{Extent, Forgetting, Forgotten, LedgerBounds, LedgerWatch};
+use crate::ledger::SortedRuns;
+use crate::ledger::retention::{Extent, Forgetting, Forgotten, LedgerBounds, LedgerWatch};
 use crate::marks::{CHECKPOINT, write_mark};
 use crate::memtable::{Generation, newest_first};
 use crate::pins::Pins;
 use crate::published::Published;
-use crate::settled::SortedRuns;
 use crate::state::{BatchEntry, BatchRecord, Checkpoint, Provenance, StateError, StateStore, panic_message};
 
 /// When a checkpoint is due.

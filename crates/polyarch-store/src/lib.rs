@@ -14,9 +14,9 @@ pub mod state;
 
 mod backup;
 mod checkpointer;
-mod forgetting;
 mod hashing;
 mod join;
+mod ledger;
 mod lock;
 mod log_check;
 mod marks;
@@ -26,7 +26,6 @@ mod pins;
 mod published;
 mod repair;
 mod salvage;
-mod settled;
 mod snapshot;
 mod store;
 mod verify;
@@ -36,8 +35,8 @@ pub use backup::{
     verify_backup,
 };
 pub use checkpointer::{CheckpointConfig, CheckpointDone, CheckpointError, CheckpointJob, CheckpointSummary};
-pub use forgetting::LedgerBounds;
 pub use join::{JoinConfig, JoinError, JoinJob, JoinPhase, JoinProgress, Joined, RetiredState};
+pub use ledger::retention::LedgerBounds;
 pub use lock::{DirectoryLock, LockError};
 pub use log_check::LogFinding;
 pub use marks::MarkError;

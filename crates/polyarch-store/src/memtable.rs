@@ -20,8 +20,8 @@ use parking_lot::RwLock;
 use polyarch_crdt::Record;
 use polyarch_protocol::{KeyspaceId, RecordKey, SettledFields};
 
-use crate::forgetting::Extent;
-use crate::settled::Journal;
+use crate::ledger::Journal;
+use crate::ledger::retention::Extent;
 use crate::state::{BatchEntry, BatchRecord, ScanBudget, ScanRange};
 use arena::{Copies, Stored};
 use table::{Order, Table};

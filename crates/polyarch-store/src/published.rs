@@ -5,8 +5,8 @@ use std::sync::Arc;
 use polyarch_crdt::Record;
 use polyarch_protocol::{KeyspaceId, RecordKey};
 
+use crate::ledger::append_entries;
 use crate::memtable::{Entry, Found, Memtable, MemtablePage, newest_first};
-use crate::settled::append_entries;
 use crate::state::{ScanBudget, ScanPage, ScanRange, StateError, StateStore, paged};
 
 /// The published records of a store.

@@ -28,6 +28,7 @@ use polyarch_protocol::{
 };
 
 use crate::files::{Directory, Files};
+use crate::ledger::read_all_runs;
 use crate::lock::{DirectoryLock, LockError};
 use crate::log::{Inspected, LogError, LogInspection, check_begins};
 use crate::marks::{CHECKPOINT, MarkError, read_log_begins, read_mark};
@@ -35,7 +36,6 @@ use crate::overlay::Overlay;
 use crate::published::Published;
 use crate::repair;
 use crate::salvage::{SALVAGE, Salvage};
-use crate::settled::read_all_runs;
 use crate::snapshot::{INCOMING, SnapshotError, SnapshotProgress, look};
 use crate::state::{
     Checkpoint, Provenance, STATE, ScanBudget, ScanRange, StateConfig, StateDirectory, StateOpener, StateStore,

@@ -12,8 +12,8 @@ use polyarch_crdt::Record;
 use polyarch_protocol::{Digest, RecordKey, Settled, is_of_the_ledger, open_entry, open_key};
 
 use super::JoinConfig;
+use crate::ledger::{Journal, SortedRuns};
 use crate::memtable::footprint;
-use crate::settled::{Journal, SortedRuns};
 use crate::state::{BatchEntry, Checkpoint, Provenance, StateError, StateStore};
 
 /// Writes records, in order of keys, to a state that holds none.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use polyarch_crdt::{Hlc, SiblingRef};
 use polyarch_protocol::{Settled, SettledCopy, SettledField, SettledFields};
 
-use crate::forgetting::Extent;
+use crate::ledger::retention::Extent;
 
 /// Nothing is added to a piece that would then have more. So the writer copies no more because a reader has the last one.
 const PIECE_BYTES: usize = 32 << 10;

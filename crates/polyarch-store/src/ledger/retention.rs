@@ -13,7 +13,7 @@ use std::time::Duration;
 use polyarch_protocol::RecordKey;
 use tracing::{info, warn};
 
-use crate::settled::{SortedRuns, newest_under};
+use crate::ledger::{SortedRuns, newest_under};
 use crate::state::{ScanRange, StateError, StateStore};
 
 /// Bytes of keys that one checkpoint removes at most, for they are in its memory.

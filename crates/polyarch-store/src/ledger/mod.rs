@@ -16,6 +16,7 @@
 
 mod journal;
 mod page;
+pub(crate) mod retention;
 mod run;
 mod sorted;
 mod sstable;
