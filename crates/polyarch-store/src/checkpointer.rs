@@ -33,9 +33,9 @@ use crate::files::{Files, is_full};
 use crate::ledger::SortedRuns;
 use crate::ledger::retention::{Extent, Forgetting, Forgotten, LedgerBounds, LedgerWatch};
 use crate::marks::{CHECKPOINT, write_mark};
+use crate::memtable::published::Published;
 use crate::memtable::{Generation, newest_first};
 use crate::pins::Pins;
-use crate::published::Published;
 use crate::state::{BatchEntry, BatchRecord, Checkpoint, Provenance, StateError, StateStore, panic_message};
 
 /// When a checkpoint is due.

@@ -35,9 +35,9 @@ use crate::checkpointer::{CheckpointConfig, CheckpointError, Checkpointer, Purpo
 use crate::files::{Directory, Files, LogFile};
 use crate::log::LogReader;
 use crate::memtable::Entry;
-use crate::overlay::Overlay;
+use crate::memtable::published::{Published, StateReader};
+use crate::memtable::staged::Overlay;
 use crate::pins::Pin;
-use crate::published::{Published, StateReader};
 use crate::snapshot::{SnapshotError, SnapshotReceiver, SnapshotRecordReader};
 use crate::state::{Checkpoint, Provenance, ScanBudget, ScanRange, StateError, StateStore, Succession, panic_message};
 

@@ -14,16 +14,13 @@ pub mod state;
 
 mod backup;
 mod checkpointer;
-mod hashing;
 mod join;
 mod ledger;
 mod lock;
 mod log_check;
 mod marks;
 mod open;
-mod overlay;
 mod pins;
-mod published;
 mod repair;
 mod salvage;
 mod snapshot;
@@ -40,9 +37,9 @@ pub use ledger::retention::LedgerBounds;
 pub use lock::{DirectoryLock, LockError};
 pub use log_check::LogFinding;
 pub use marks::MarkError;
+pub use memtable::published::StateReader;
 pub use open::{OpenError, OpenReport, StateReport};
 pub use pins::Pin;
-pub use published::StateReader;
 pub use repair::{
     LeftOut, Parting, RepairError, RepairPart, RepairParts, RepairReport, Repaired, make_repair, repair, resume_repair,
     settle, whole_checkpoint, write_marks,

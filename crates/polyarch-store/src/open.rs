@@ -34,7 +34,7 @@ use crate::files::{Files, is_full};
 use crate::lock::LockError;
 use crate::log::{Log, LogBoundary, LogError, Recovery, Survey};
 use crate::marks::MarkError;
-use crate::overlay::Overlay;
+use crate::memtable::staged::Overlay;
 use crate::pins::Pins;
 use crate::state::{Checkpoint, Provenance, StateError, StateOpener, StateStore, count_digest, for_each_record};
 use crate::store::StoreConfig;

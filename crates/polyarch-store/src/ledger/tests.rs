@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use super::run::RunKey;
 use super::sstable::{SsTable, all_blocks};
 use super::{SortedRuns, newest_under, read_all_runs};
-use crate::published::Published;
+use crate::memtable::published::Published;
 use crate::state::{Checkpoint, DiskState, MemoryState, ScanBudget, ScanRange, StateBackend, StateConfig, StateStore};
 
 const KEYSPACE: KeyspaceId = KeyspaceId { dot: Dot::new(Origin::new(1, 1), 9), index: 0 };

@@ -12,7 +12,7 @@ use polyarch_protocol::{KeyspaceId, RecordKey, is_open_entry, open_key};
 
 use super::arena::{Arena, Cell, Stored};
 use super::{Changed, batch_bytes, whole_key};
-use crate::hashing::BuildKeyHasher;
+use crate::memtable::hashing::BuildKeyHasher;
 use crate::state::ScanRange;
 
 /// What a key takes beside its cell, in tables that are partly empty.

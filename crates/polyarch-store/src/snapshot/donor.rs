@@ -7,7 +7,7 @@ use polyarch_protocol::{
 
 use crate::files::Files;
 use crate::log::LogReader;
-use crate::published::StateReader;
+use crate::memtable::published::StateReader;
 use crate::state::{ScanBudget, ScanPage, ScanRange, StateStore};
 
 /// A store as a donor's walk reads it, on any thread, under a [`Pin`](crate::Pin).

@@ -7,9 +7,9 @@ use indexmap::map::Entry as Place;
 use polyarch_crdt::Record;
 use polyarch_protocol::{KeyspaceId, LedgerNotes, RecordKey, Records, StorageError, open_entry, open_key};
 
-use crate::hashing::BuildKeyHasher;
+use crate::memtable::hashing::BuildKeyHasher;
+use crate::memtable::published::Published;
 use crate::memtable::{Changed, Entry, newest_first};
-use crate::published::Published;
 use crate::state::{ScanBudget, ScanRange, StateError, StateStore};
 
 /// Records changed since the last publication, over those that are published.

@@ -10,6 +10,9 @@
 //! with another state at one moment. A look-up that goes on to the state takes the one of that moment.
 
 mod arena;
+pub(crate) mod hashing;
+pub(crate) mod published;
+pub(crate) mod staged;
 mod table;
 
 use std::iter::Peekable;
