@@ -17,7 +17,6 @@ mod checkpointer;
 mod join;
 mod ledger;
 mod lock;
-mod log_check;
 mod marks;
 mod open;
 mod pins;
@@ -35,7 +34,7 @@ pub use checkpointer::{CheckpointConfig, CheckpointDone, CheckpointError, Checkp
 pub use join::{JoinConfig, JoinError, JoinJob, JoinPhase, JoinProgress, Joined, RetiredState};
 pub use ledger::retention::LedgerBounds;
 pub use lock::{DirectoryLock, LockError};
-pub use log_check::LogFinding;
+pub use log::check_thread::LogFinding;
 pub use marks::MarkError;
 pub use memtable::published::StateReader;
 pub use open::{OpenError, OpenReport, StateReport};

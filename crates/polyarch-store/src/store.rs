@@ -27,8 +27,8 @@ use crate::checkpointer::{CheckpointConfig, CheckpointDone, CheckpointJob, Check
 use crate::files::{Directory, Files, is_full};
 use crate::join::{Adopted, JoinConfig, JoinError, JoinJob, Joined, RetiredState};
 use crate::lock::DirectoryLock;
+use crate::log::check_thread::{LogCheckThread, LogFinding};
 use crate::log::{Log, LogCheck, LogConfig, LogError, LogReader, SegmentSummary, Survey};
-use crate::log_check::{LogCheckThread, LogFinding};
 use crate::marks::{CHECKPOINT, LOG_BEGINS, read_log_begins, read_mark, write_log_begins, write_mark};
 use crate::memtable::published::{Published, StateReader};
 use crate::memtable::staged::{Overlay, storage_error};

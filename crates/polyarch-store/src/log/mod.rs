@@ -40,6 +40,7 @@
 //! what a write set means.
 
 mod check;
+pub(crate) mod check_thread;
 mod config;
 mod error;
 mod format;
