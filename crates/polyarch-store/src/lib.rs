@@ -14,7 +14,6 @@ pub mod state;
 
 mod backup;
 mod checkpointer;
-mod join;
 mod ledger;
 mod lock;
 mod marks;
@@ -31,7 +30,6 @@ pub use backup::{
     verify_backup,
 };
 pub use checkpointer::{CheckpointConfig, CheckpointDone, CheckpointError, CheckpointJob, CheckpointSummary};
-pub use join::{JoinConfig, JoinError, JoinJob, JoinPhase, JoinProgress, Joined, RetiredState};
 pub use ledger::retention::LedgerBounds;
 pub use lock::{DirectoryLock, LockError};
 pub use log::check_thread::LogFinding;
@@ -44,6 +42,7 @@ pub use repair::{
     settle, whole_checkpoint, write_marks,
 };
 pub use salvage::{Salvage, SalvageReader};
+pub use snapshot::merge::{JoinConfig, JoinError, JoinJob, JoinPhase, JoinProgress, Joined, RetiredState};
 pub use snapshot::{DonorRecords, SequenceError, SnapshotError, SnapshotPhase, SnapshotProgress, SnapshotReceiver};
 #[cfg(feature = "seeded-bugs")]
 pub use store::SeededBugs;

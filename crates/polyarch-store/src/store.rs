@@ -25,7 +25,6 @@ use polyarch_protocol::{
 
 use crate::checkpointer::{CheckpointConfig, CheckpointDone, CheckpointJob, CheckpointSummary, Checkpointer, Purpose};
 use crate::files::{Directory, Files, is_full};
-use crate::join::{Adopted, JoinConfig, JoinError, JoinJob, Joined, RetiredState};
 use crate::lock::DirectoryLock;
 use crate::log::check_thread::{LogCheckThread, LogFinding};
 use crate::log::{Log, LogCheck, LogConfig, LogError, LogReader, SegmentSummary, Survey};
@@ -35,6 +34,7 @@ use crate::memtable::staged::{Overlay, storage_error};
 use crate::open::{OpenError, OpenReport, Opened, Replay, begin_owed_boundary, open_state, owed_open_entries};
 use crate::pins::{Pin, Pins};
 use crate::repair;
+use crate::snapshot::merge::{Adopted, JoinConfig, JoinError, JoinJob, Joined, RetiredState};
 use crate::snapshot::{SnapshotError, SnapshotReceiver};
 use crate::state::{DiskState, StateConfig, StateDirectory, StateError, StateOpener, StateStore, Succession};
 

@@ -27,6 +27,7 @@
 //! joined.
 
 mod donor;
+pub(crate) mod merge;
 mod read;
 mod sequence;
 
