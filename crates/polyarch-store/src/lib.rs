@@ -12,41 +12,38 @@ pub mod log;
 pub mod memtable;
 pub mod state;
 
-mod backup;
 mod checkpointer;
 mod ledger;
 mod lock;
+mod maintenance;
 mod marks;
 mod open;
 mod pins;
-mod repair;
-mod salvage;
 mod snapshot;
 mod store;
-mod verify;
 
-pub use backup::{
-    BackupDirectory, BackupDirectoryError, BackupManifest, BackupOrigin, BackupReport, BackupSurvey, SurveyError,
-    verify_backup,
-};
 pub use checkpointer::{CheckpointConfig, CheckpointDone, CheckpointError, CheckpointJob, CheckpointSummary};
 pub use ledger::retention::LedgerBounds;
 pub use lock::{DirectoryLock, LockError};
 pub use log::check_thread::LogFinding;
+pub use maintenance::backup::{
+    BackupDirectory, BackupDirectoryError, BackupManifest, BackupOrigin, BackupReport, BackupSurvey, SurveyError,
+    verify_backup,
+};
+pub use maintenance::repair::{
+    LeftOut, Parting, RepairError, RepairPart, RepairParts, RepairReport, Repaired, make_repair, repair, resume_repair,
+    settle, whole_checkpoint, write_marks,
+};
+pub use maintenance::salvage::{Salvage, SalvageReader};
+pub use maintenance::verify::{
+    DumpError, LogEntry, Problem, VerifyConfig, VerifyError, VerifyReport, chain_heads, dump, verify, verify_parts,
+};
 pub use marks::MarkError;
 pub use memtable::published::StateReader;
 pub use open::{OpenError, OpenReport, StateReport};
 pub use pins::Pin;
-pub use repair::{
-    LeftOut, Parting, RepairError, RepairPart, RepairParts, RepairReport, Repaired, make_repair, repair, resume_repair,
-    settle, whole_checkpoint, write_marks,
-};
-pub use salvage::{Salvage, SalvageReader};
 pub use snapshot::merge::{JoinConfig, JoinError, JoinJob, JoinPhase, JoinProgress, Joined, RetiredState};
 pub use snapshot::{DonorRecords, SequenceError, SnapshotError, SnapshotPhase, SnapshotProgress, SnapshotReceiver};
 #[cfg(feature = "seeded-bugs")]
 pub use store::SeededBugs;
 pub use store::{AdoptError, DiskStore, Store, StoreConfig, StoreFiles};
-pub use verify::{
-    DumpError, LogEntry, Problem, VerifyConfig, VerifyError, VerifyReport, chain_heads, dump, verify, verify_parts,
-};

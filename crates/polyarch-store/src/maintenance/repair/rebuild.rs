@@ -10,9 +10,9 @@ use polyarch_protocol::{ChainHeads, LogPosition, WriteSet};
 use super::{Parting, RepairError, RepairReport};
 use crate::files::Files;
 use crate::log::{Log, LogConfig, LogSalvaged, salvage};
+use crate::maintenance::salvage::{SALVAGE, SalvageWriter};
 use crate::marks::{CHECKPOINT, LOG_BEGINS, write_log_begins, write_mark};
 use crate::open::would_recur;
-use crate::salvage::{SALVAGE, SalvageWriter};
 use crate::state::{Checkpoint, Provenance, StateError, StateOpener, StateStore, count_digest};
 use crate::store::LOG;
 

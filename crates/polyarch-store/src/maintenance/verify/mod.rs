@@ -31,11 +31,11 @@ use crate::files::{Directory, Files};
 use crate::ledger::read_all_runs;
 use crate::lock::{DirectoryLock, LockError};
 use crate::log::{Inspected, LogError, LogInspection, check_begins};
+use crate::maintenance::repair;
+use crate::maintenance::salvage::{SALVAGE, Salvage};
 use crate::marks::{CHECKPOINT, MarkError, read_log_begins, read_mark};
 use crate::memtable::published::Published;
 use crate::memtable::staged::Overlay;
-use crate::repair;
-use crate::salvage::{SALVAGE, Salvage};
 use crate::snapshot::{INCOMING, SnapshotError, SnapshotProgress, look};
 use crate::state::{
     Checkpoint, Provenance, STATE, ScanBudget, ScanRange, StateConfig, StateDirectory, StateOpener, StateStore,

@@ -18,8 +18,8 @@ use polyarch_protocol::{ChainHeads, LogPosition, SnapshotBegin, SnapshotPart, Wr
 use serde::{Deserialize, Serialize};
 
 use crate::files::{Directory, Files};
+use crate::maintenance::verify::{Problem, VerifyError};
 use crate::snapshot::{BACKUP, Frames, Sequence, SequenceError, SnapshotError, SnapshotReceiver};
-use crate::verify::{Problem, VerifyError};
 
 /// The file that makes a directory a backup.
 const MANIFEST: &str = "manifest.toml";

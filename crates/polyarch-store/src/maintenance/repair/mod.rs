@@ -18,7 +18,7 @@
 //! there on can be done again: before that a repair that was cut short has changed nothing, and behind it the
 //! directory does not open until the next repair has ended it.
 
-mod making;
+mod rebuild;
 
 use std::fs;
 use std::io;
@@ -31,11 +31,11 @@ use serde::{Deserialize, Serialize};
 use crate::files::{Directory, Files, private_directory};
 use crate::lock::{DirectoryLock, LockError};
 use crate::log::{LogError, LogSalvaged};
+use crate::maintenance::salvage::SALVAGE;
 use crate::marks::{CHECKPOINT, LOG_BEGINS};
-use crate::salvage::SALVAGE;
 use crate::state::{Checkpoint, STATE, StateConfig, StateDirectory, StateError, StateOpener};
 use crate::store::{LOG, StoreConfig};
-pub use making::{RepairPart, RepairParts, Repaired, make_repair, settle, whole_checkpoint, write_marks};
+pub use rebuild::{RepairPart, RepairParts, Repaired, make_repair, settle, whole_checkpoint, write_marks};
 
 /// Where what is new is made.
 const REPAIR: &str = "repair";

@@ -1,0 +1,6 @@
+//! Maintenance of a data directory: backup, verification, repair and salvage.
+
+pub(crate) mod backup;
+pub(crate) mod repair;
+pub(crate) mod salvage;
+pub(crate) mod verify;
