@@ -31,9 +31,9 @@ use polyarch_transport::CloseCode;
 use tokio::sync::{OwnedSemaphorePermit, mpsc as tokio_mpsc, oneshot, watch};
 use tracing::{debug, error, info, warn};
 
-use crate::answers::{Answer, Outbox};
 use crate::buckets::keys_of;
 use crate::chain_hash::chain_hash;
+use crate::channels::answers::{Answer, Outbox};
 use crate::events::EventLedger;
 use crate::links::{Control, LinkHandle, Targets};
 use crate::metrics::Latencies;

@@ -18,10 +18,10 @@
 //! # }
 //! ```
 
-mod answers;
 mod authorize;
 mod buckets;
 mod chain_hash;
+mod channels;
 mod config;
 mod conflicts;
 mod dial_log;

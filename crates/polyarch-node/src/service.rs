@@ -19,8 +19,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-use crate::answers::Answer;
 use crate::authorize::Verb;
+use crate::channels::answers::Answer;
 use crate::config::Roles;
 use crate::driver::{ToDriver, ToDriverSender};
 use crate::merging::Merging;

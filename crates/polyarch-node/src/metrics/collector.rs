@@ -12,7 +12,7 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout};
 
 use super::families::Measured;
-use crate::answers::Answer;
+use crate::channels::answers::Answer;
 use crate::driver::{ToDriver, ToDriverSender};
 use crate::service::Service;
 
