@@ -12,7 +12,7 @@ use polyarch_protocol::{Durability, FeedTimings, Limits, LinkTimings, Timings, o
 use polyarch_store::state::StateBackend;
 use serde::Deserialize;
 
-use crate::retention::Retention;
+use crate::driver::retention::Retention;
 use crate::settings::NodeSettings;
 
 /// A node's configuration. Paths are relative to the file that holds it.

@@ -20,7 +20,6 @@
 
 mod authorize;
 mod buckets;
-mod chain_hash;
 mod channels;
 mod config;
 mod conflicts;
@@ -37,9 +36,7 @@ mod reads;
 mod repairing;
 mod requests;
 mod restoring;
-mod retention;
 mod rules;
-mod salvage;
 mod service;
 mod settings;
 mod show;

@@ -7,6 +7,10 @@
 //! **Architecture Invariant:** no other thread touches the replica, and this one never waits for a
 //! peer or a client.
 
+pub(crate) mod chain_hash;
+pub(crate) mod retention;
+pub(crate) mod salvage;
+
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,13 +36,13 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc as tokio_mpsc, oneshot, watch};
 use tracing::{debug, error, info, warn};
 
 use crate::buckets::keys_of;
-use crate::chain_hash::chain_hash;
 use crate::channels::answers::{Answer, Outbox};
+use crate::driver::chain_hash::chain_hash;
+use crate::driver::retention::{Retention, Segment};
+use crate::driver::salvage::{Pass, Salvaging};
 use crate::events::EventLedger;
 use crate::links::{Control, LinkHandle, Targets};
 use crate::metrics::Latencies;
-use crate::retention::{Retention, Segment};
-use crate::salvage::{Pass, Salvaging};
 use crate::snapshots::{Fetch, FetchError, Incoming, Pinned, SnapshotProgress};
 use crate::view::{Published, View};
 
