@@ -18,32 +18,24 @@
 //! # }
 //! ```
 
-mod authorize;
 mod buckets;
 mod channels;
 mod config;
-mod conflicts;
 mod dial_log;
 mod driver;
 mod events;
 mod feed_reader;
 mod founding;
 mod links;
-mod merging;
 mod metrics;
 mod node;
-mod reads;
 mod repairing;
-mod requests;
 mod restoring;
-mod rules;
 mod service;
 mod settings;
-mod show;
 mod snapshots;
 mod view;
 
-pub use authorize::Verb;
 pub use config::{
     CompressionConfig, ConfigError, ConflictsConfig, DurabilityConfig, GossipConfig, LimitsConfig, LogRetention,
     MetricsConfig, NodeConfig, Roles, RuntimeConfig, StorageConfig,
@@ -55,6 +47,7 @@ pub use polyarch_store::state::StateBackend;
 pub use polyarch_transport::CongestionControl;
 pub use repairing::{RepairDataError, abandon_salvage, repair, resume_repair, survey};
 pub use restoring::{RestoreError, RestoreSource, Restored, restore, restore_is_unfinished};
+pub use service::authorize::Verb;
 pub use settings::{NetworkConfig, NodeSettings};
 
 /// Reads records on any thread.

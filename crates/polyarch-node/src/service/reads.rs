@@ -21,7 +21,7 @@ use polyarch_store::state::{ScanBudget, ScanRange};
 
 use crate::buckets;
 use crate::service::Service;
-use crate::show::{self, Shower, VIEW_BYTES};
+use crate::service::render::{self, Shower, VIEW_BYTES};
 use crate::view::Published;
 
 /// Records of one page of a scan at most.
@@ -118,7 +118,7 @@ impl Service {
                 "the set is too large for one answer; read it page by page: `scan`".to_owned(),
             ));
         }
-        let record = show::set(elements.records.iter().filter_map(element_of));
+        let record = render::set(elements.records.iter().filter_map(element_of));
         Ok(Response::Record { record, token })
     }
 
@@ -126,7 +126,7 @@ impl Service {
         let Response::Record { record, token } = self.get_set(keyspace, key)? else {
             return Err(Refusal::Unreadable("it is no set".to_owned()));
         };
-        let fields = show::explained_set(record);
+        let fields = render::explained_set(record);
         Ok(Response::Explained(Box::new(Explanation { kind: KeyspaceKind::Set, fields, token })))
     }
 
@@ -185,7 +185,7 @@ impl Service {
             last = Some(record_key.key_bytes());
             // Of a set each element is an entry under the set's key.
             let (key, shown) = match split_element(record_key.key()).filter(|_| is_set) {
-                Some((set, element)) => (set.into(), show::set([(element, &*record)])),
+                Some((set, element)) => (set.into(), render::set([(element, &*record)])),
                 None => (record_key.key_bytes(), shower.record(&record_key, &record)),
             };
             if !shown.siblings.is_empty() {

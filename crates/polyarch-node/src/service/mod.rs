@@ -3,6 +3,14 @@
 //! Each stream of a client is one pipeline. Answers go out in the order of the requests, and a
 //! read waits for the writes before it on its stream, and for no other.
 
+pub(crate) mod admission;
+pub(crate) mod authorize;
+pub(crate) mod conflicts;
+pub(crate) mod merge;
+pub(crate) mod reads;
+pub(crate) mod render;
+pub(crate) mod rule_check;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,14 +27,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-use crate::authorize::Verb;
 use crate::channels::answers::Answer;
 use crate::config::Roles;
 use crate::driver::{ToDriver, ToDriverSender};
-use crate::merging::Merging;
 use crate::metrics::Latencies;
-use crate::reads::{RangeRead, Read};
-use crate::requests::{Client, Clients, RequestReader, Room, hand_over};
+use crate::service::admission::{Client, Clients, RequestReader, Room, hand_over};
+use crate::service::authorize::Verb;
+use crate::service::merge::Merging;
+use crate::service::reads::{RangeRead, Read};
 use crate::snapshots::{Donor, give_up};
 use crate::view::View;
 

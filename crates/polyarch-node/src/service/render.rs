@@ -10,7 +10,7 @@ use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{KeyspaceId, RecordKey, context_scope};
 use serde_json::Value;
 
-use crate::merging::Merging;
+use crate::service::merge::Merging;
 
 /// What is looked at to show a record.
 pub(crate) struct Shower<'a> {

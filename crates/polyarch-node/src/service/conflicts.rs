@@ -22,8 +22,8 @@ use polyarch_store::state::{ScanBudget, ScanRange, paged};
 
 use crate::Reader;
 use crate::node::now;
-use crate::reads::RECORD_BYTES_MAX;
 use crate::service::Service;
+use crate::service::reads::RECORD_BYTES_MAX;
 
 /// Entries that are read at once at most, and about how many bytes of them.
 const PAGE_RECORDS: usize = 1_024;
