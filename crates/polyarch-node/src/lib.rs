@@ -21,19 +21,16 @@
 mod buckets;
 mod channels;
 mod config;
-mod dial_log;
 mod driver;
 mod events;
-mod feed_reader;
 mod founding;
-mod links;
 mod metrics;
 mod node;
+mod peers;
 mod repairing;
 mod restoring;
 mod service;
 mod settings;
-mod snapshots;
 mod view;
 
 pub use config::{

@@ -23,13 +23,13 @@ use crate::config::NodeConfig;
 use crate::driver::{Driver, DriverConfig, Snapshots, ToDriver, ToDriverSender};
 use crate::events::EventLedger;
 use crate::founding::{NodeIdentity, identified};
-use crate::links::{DialConfig, Links, Targets};
 use crate::metrics::{self, Collector, Latencies};
+use crate::peers::links::{DialConfig, Links, Targets};
+use crate::peers::snapshots::{Donor, SnapshotProgress};
 use crate::service::Service;
 use crate::service::admission::Clients;
 use crate::service::merge::Merging;
 use crate::settings::NodeSettings;
-use crate::snapshots::{Donor, SnapshotProgress};
 use crate::view::{Published, View};
 use crate::{random_u64, random_u128};
 

@@ -41,9 +41,9 @@ use crate::driver::chain_hash::chain_hash;
 use crate::driver::retention::{Retention, Segment};
 use crate::driver::salvage::{Pass, Salvaging};
 use crate::events::EventLedger;
-use crate::links::{Control, LinkHandle, Targets};
 use crate::metrics::Latencies;
-use crate::snapshots::{Fetch, FetchError, Incoming, Pinned, SnapshotProgress};
+use crate::peers::links::{Control, LinkHandle, Targets};
+use crate::peers::snapshots::{Fetch, FetchError, Incoming, Pinned, SnapshotProgress};
 use crate::view::{Published, View};
 
 /// Inputs after which a group is synced. More would only make the first wait.

@@ -31,11 +31,11 @@ use crate::channels::answers::Answer;
 use crate::config::Roles;
 use crate::driver::{ToDriver, ToDriverSender};
 use crate::metrics::Latencies;
+use crate::peers::snapshots::{Donor, give_up};
 use crate::service::admission::{Client, Clients, RequestReader, Room, hand_over};
 use crate::service::authorize::Verb;
 use crate::service::merge::Merging;
 use crate::service::reads::{RangeRead, Read};
-use crate::snapshots::{Donor, give_up};
 use crate::view::View;
 
 /// Bytes of answers that are queued before they are sent.

@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::driver::ToDriverSender;
-use crate::links::{too_large, unreadable};
+use crate::peers::links::{too_large, unreadable};
 
 /// Passes the groups of a link's newest feed to the replica, and reports progress within a slow group.
 pub(crate) struct FeedReader {

@@ -22,10 +22,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
-use crate::dial_log::DialLog;
 use crate::driver::{ToDriver, ToDriverSender};
-use crate::feed_reader::FeedReader;
-use crate::snapshots::{Donor, give_up};
+use crate::peers::dial_log::DialLog;
+use crate::peers::feed_reader::FeedReader;
+use crate::peers::snapshots::{Donor, give_up};
 use crate::{CompressionConfig, LogReader, random_u64};
 
 /// Beside links that are up the configured addresses are dialled again after so many times the longest backoff.

@@ -1,0 +1,6 @@
+//! Connections to other members: dialling, links, feeds and snapshot transfers.
+
+pub(crate) mod dial_log;
+pub(crate) mod feed_reader;
+pub(crate) mod links;
+pub(crate) mod snapshots;
