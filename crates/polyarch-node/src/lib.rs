@@ -23,12 +23,10 @@ mod channels;
 mod config;
 mod driver;
 mod events;
-mod founding;
+mod lifecycle;
 mod metrics;
 mod node;
 mod peers;
-mod repairing;
-mod restoring;
 mod service;
 mod settings;
 mod view;
@@ -37,13 +35,13 @@ pub use config::{
     CompressionConfig, ConfigError, ConflictsConfig, DurabilityConfig, GossipConfig, LimitsConfig, LogRetention,
     MetricsConfig, NodeConfig, Roles, RuntimeConfig, StorageConfig,
 };
-pub use founding::{Founded, NodeIdentity, init, join};
+pub use lifecycle::init::{Founded, NodeIdentity, init, join};
+pub use lifecycle::repair::{RepairDataError, abandon_salvage, repair, resume_repair, survey};
+pub use lifecycle::restore::{RestoreError, RestoreSource, Restored, restore, restore_is_unfinished};
 pub use node::{Node, NodeBuilder, StartError};
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, RegisterError};
 pub use polyarch_store::state::StateBackend;
 pub use polyarch_transport::CongestionControl;
-pub use repairing::{RepairDataError, abandon_salvage, repair, resume_repair, survey};
-pub use restoring::{RestoreError, RestoreSource, Restored, restore, restore_is_unfinished};
 pub use service::authorize::Verb;
 pub use settings::{NetworkConfig, NodeSettings};
 

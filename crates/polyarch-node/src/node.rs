@@ -22,7 +22,7 @@ use tracing::{error, info, warn};
 use crate::config::NodeConfig;
 use crate::driver::{Driver, DriverConfig, Snapshots, ToDriver, ToDriverSender};
 use crate::events::EventLedger;
-use crate::founding::{NodeIdentity, identified};
+use crate::lifecycle::init::{NodeIdentity, identified};
 use crate::metrics::{self, Collector, Latencies};
 use crate::peers::links::{DialConfig, Links, Targets};
 use crate::peers::snapshots::{Donor, SnapshotProgress};

@@ -11,7 +11,7 @@ use polyarch_store::{
 };
 
 use crate::config::NodeConfig;
-use crate::founding::identified;
+use crate::lifecycle::init::identified;
 use crate::node::{StartError, store_config};
 
 /// Bytes of write sets that are read at once.

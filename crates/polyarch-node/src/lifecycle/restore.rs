@@ -16,7 +16,7 @@ use polyarch_store::{
 };
 
 use crate::config::NodeConfig;
-use crate::founding::{IDENTITY_FILE, NodeIdentity, check_vacant, create_directory, credentials, identity};
+use crate::lifecycle::init::{IDENTITY_FILE, NodeIdentity, check_vacant, create_directory, credentials, identity};
 use crate::node::{StartError, store_config};
 
 /// `identity.toml` of a directory that is not restored yet.

@@ -182,7 +182,9 @@ pub(crate) fn identified(config: &NodeConfig) -> Result<(Credentials, NodeIdenti
     let directory = config.data_dir.clone();
     let Some(identity) = NodeIdentity::read(&directory)? else {
         return Err(match directory.join("log").exists() {
-            _ if crate::restoring::restore_is_unfinished(&directory)? => StartError::RestoreUnfinished { directory },
+            _ if crate::lifecycle::restore::restore_is_unfinished(&directory)? => {
+                StartError::RestoreUnfinished { directory }
+            }
             true => StartError::IdentityMissing { directory },
             false => StartError::NotFounded { directory },
         });
@@ -206,7 +208,7 @@ pub(crate) fn check_vacant(directory: &Path) -> Result<(), StartError> {
         let owner = format!("server {} of cluster {}", identity.server_id, identity.cluster);
         return Err(StartError::NotVacant { directory: directory.to_owned(), holds: owner });
     }
-    if crate::restoring::restore_is_unfinished(directory)? {
+    if crate::lifecycle::restore::restore_is_unfinished(directory)? {
         return Err(StartError::RestoreUnfinished { directory: directory.to_owned() });
     }
     let is_empty = std::fs::read_dir(directory).map_or(true, |mut entries| entries.next().is_none());

@@ -1,0 +1,5 @@
+//! Operations on the data directory of a stopped node: init, join, restore and repair.
+
+pub(crate) mod init;
+pub(crate) mod repair;
+pub(crate) mod restore;
