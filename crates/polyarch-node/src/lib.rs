@@ -28,9 +28,9 @@ mod metrics;
 mod node;
 mod peers;
 mod service;
-mod settings;
 mod view;
 
+pub use config::settings::{NetworkConfig, NodeSettings};
 pub use config::{
     CompressionConfig, ConfigError, ConflictsConfig, DurabilityConfig, GossipConfig, LimitsConfig, LogRetention,
     MetricsConfig, NodeConfig, Roles, RuntimeConfig, StorageConfig,
@@ -43,7 +43,6 @@ pub use polyarch_crdt::merge::{Candidate, FieldMerge, RegisterError};
 pub use polyarch_store::state::StateBackend;
 pub use polyarch_transport::CongestionControl;
 pub use service::authorize::Verb;
-pub use settings::{NetworkConfig, NodeSettings};
 
 /// Reads records on any thread.
 pub(crate) type Reader = polyarch_store::StateReader<polyarch_store::state::DiskState>;

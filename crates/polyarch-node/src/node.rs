@@ -20,6 +20,7 @@ use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
 
 use crate::config::NodeConfig;
+use crate::config::settings::NodeSettings;
 use crate::driver::{Driver, DriverConfig, Snapshots, ToDriver, ToDriverSender};
 use crate::events::EventLedger;
 use crate::lifecycle::init::{NodeIdentity, identified};
@@ -29,7 +30,6 @@ use crate::peers::snapshots::{Donor, SnapshotProgress};
 use crate::service::Service;
 use crate::service::admission::Clients;
 use crate::service::merge::Merging;
-use crate::settings::NodeSettings;
 use crate::view::{Published, View};
 use crate::{random_u64, random_u128};
 

@@ -2,6 +2,8 @@
 //!
 //! What concerns the cluster (members, keyspaces, keys) is not here: it is replicated.
 
+pub(crate) mod settings;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -12,8 +14,8 @@ use polyarch_protocol::{Durability, FeedTimings, Limits, LinkTimings, Timings, o
 use polyarch_store::state::StateBackend;
 use serde::Deserialize;
 
+use crate::config::settings::NodeSettings;
 use crate::driver::retention::Retention;
-use crate::settings::NodeSettings;
 
 /// A node's configuration. Paths are relative to the file that holds it.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
