@@ -141,8 +141,8 @@ impl Random {
 
 #[cfg(test)]
 mod tests {
-    use super::super::plan::Sizes;
     use super::*;
+    use crate::bench::plan::Sizes;
 
     fn draw(keys: u64, distribution: Distribution) -> Draw {
         let sizes = Sizes { value_bytes: 1 << 20, key_bytes: 16 };

@@ -275,8 +275,8 @@ fn ratio(part: u64, whole: u64) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::load::new_histogram;
     use super::*;
+    use crate::bench::load::new_histogram;
 
     #[test]
     fn a_percentile_is_what_so_many_requests_did_not_exceed() {

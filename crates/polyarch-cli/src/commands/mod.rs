@@ -2,29 +2,24 @@
 
 pub(crate) mod alarms;
 pub(crate) mod backup;
-pub(crate) mod batch;
 pub(crate) mod certs;
 pub(crate) mod conflicts;
+pub(crate) mod data;
 pub(crate) mod diff;
 pub(crate) mod doctor;
-pub(crate) mod document;
 pub(crate) mod events;
 pub(crate) mod fork;
-pub(crate) mod keyspace;
 pub(crate) mod left_out;
 pub(crate) mod link;
 pub(crate) mod log;
 pub(crate) mod members;
-pub(crate) mod merge;
 pub(crate) mod node;
 pub(crate) mod quarantine;
-pub(crate) mod record;
 pub(crate) mod repair;
 pub(crate) mod restore;
 pub(crate) mod review;
 pub(crate) mod status;
 pub(crate) mod topology;
-pub(crate) mod transfer;
 pub(crate) mod verify;
 
 use polyarch_client::Written;

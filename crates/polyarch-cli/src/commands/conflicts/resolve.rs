@@ -7,8 +7,8 @@ use polyarch_client::{Action, Client, Dot, ExplainedField, FieldEdit, FieldPath,
 use polyarch_crdt::document;
 
 use super::{Reading, Which, parse_field, written_by};
+use crate::commands::data::record::value_of;
 use crate::commands::print_written;
-use crate::commands::record::value_of;
 use crate::failure::Failure;
 use crate::terminal::note;
 

@@ -3,7 +3,7 @@
 use clap::{Subcommand, ValueEnum};
 use polyarch_client::{KeyspaceKind, KeyspaceView};
 
-use super::print_written;
+use crate::commands::print_written;
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::KeyspaceObject;

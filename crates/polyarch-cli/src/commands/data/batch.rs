@@ -6,7 +6,7 @@ use clap::Args;
 use polyarch_client::Batch;
 use polyarch_protocol::limits::wire;
 
-use super::print_written;
+use crate::commands::print_written;
 use crate::connection::{ConnectionArguments, SessionArguments};
 use crate::failure::Failure;
 use crate::json::BatchChange;

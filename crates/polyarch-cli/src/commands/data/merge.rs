@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use polyarch_client::{FieldRule, FieldRules};
 
-use super::print_written;
+use crate::commands::print_written;
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::FieldRulesObject;

@@ -6,8 +6,8 @@ use std::os::unix::ffi::OsStrExt;
 use clap::Args;
 use polyarch_client::{ExplainedField, FieldOutcome, SiblingView};
 
-use super::print_written;
 use super::record::{RecordPlace, value_of};
+use crate::commands::print_written;
 use crate::connection::{ConnectionArguments, SessionArguments};
 use crate::failure::Failure;
 use crate::json::ExplanationObject;

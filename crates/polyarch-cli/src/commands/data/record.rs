@@ -10,7 +10,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use polyarch_client::{Record, Supersede};
 use polyarch_protocol::limits::wire;
 
-use super::print_written;
+use crate::commands::print_written;
 use crate::connection::{ConnectionArguments, SessionArguments};
 use crate::failure::Failure;
 use crate::json::{RecordObject, supersede};
@@ -120,7 +120,7 @@ pub(crate) struct ScanCommand {
 #[derive(Debug, Args)]
 pub(crate) struct RecordPlace {
     /// The keyspace: its name or id
-    pub(super) keyspace: String,
+    pub(in crate::commands) keyspace: String,
     /// The key, of at least one byte
     #[arg(allow_negative_numbers = true, value_parser = OsStringValueParser::new().try_map(not_empty))]
     key: OsString,
@@ -135,11 +135,11 @@ struct Seen {
 }
 
 impl RecordPlace {
-    pub(super) fn key(&self) -> &[u8] {
+    pub(in crate::commands) fn key(&self) -> &[u8] {
         self.key.as_bytes()
     }
 
-    pub(super) fn not_found(&self) -> Failure {
+    pub(in crate::commands) fn not_found(&self) -> Failure {
         Failure::not_found(format_args!("keyspace `{}` has no key `{}`", self.keyspace, escaped(self.key())))
     }
 }
@@ -255,7 +255,7 @@ fn different_values(record: &Record) -> impl Iterator<Item = &[u8]> {
     record.values().map(|value| &value[..]).filter(move |value| seen.insert(*value))
 }
 
-pub(super) fn value_of(argument: &OsStr) -> Result<Vec<u8>, Failure> {
+pub(in crate::commands) fn value_of(argument: &OsStr) -> Result<Vec<u8>, Failure> {
     match argument.as_bytes() {
         b"-" => read_stdin(wire::WRITE_SET_BYTES_MAX as u64),
         value => Ok(value.to_vec()),

@@ -1,0 +1,8 @@
+//! Commands that read and write data.
+
+pub(crate) mod batch;
+pub(crate) mod document;
+pub(crate) mod keyspace;
+pub(crate) mod merge;
+pub(crate) mod record;
+pub(crate) mod transfer;
