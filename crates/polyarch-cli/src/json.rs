@@ -30,7 +30,7 @@ pub(crate) use input::supersede;
 pub use input::{BatchChange, ImportRecord, ImportValue};
 
 use crate::commands::alarms::section;
-use crate::commands::doctor;
+use crate::commands::conflicts::doctor;
 use crate::commands::quarantine::to_do;
 use crate::commands::topology::{Shape, ShapeMember};
 

@@ -3,9 +3,11 @@
 //! A conflict is named `KEYSPACE/KEY`, on every node alike, and within a document `--field` says which field is meant.
 //! Its values are named by the GTIDs of their writes.
 
+pub(crate) mod doctor;
 mod list;
 mod reading;
 mod resolve;
+pub(crate) mod review;
 mod show;
 
 use std::ffi::OsString;
