@@ -8,7 +8,7 @@ use crate::{assert_clean, assert_objects};
 /// Where events have their names, and where it says which are no alarms.
 const EVENTS: &str = "crates/polyarch-protocol/src/api/event.rs";
 /// Where those alarms have their names that no node can tell of itself: constants.
-const COMMAND: &str = "crates/polyarch-cli/src/commands/alarms.rs";
+const COMMAND: &str = "crates/polyarch-cli/src/commands/cluster/alarms.rs";
 /// Where the sections are.
 const PAGE: &str = "docs/operations/alarms.md";
 

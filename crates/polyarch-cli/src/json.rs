@@ -29,10 +29,10 @@ pub(crate) use conflict::ConflictObject;
 pub(crate) use input::supersede;
 pub use input::{BatchChange, ImportRecord, ImportValue};
 
-use crate::commands::alarms::section;
+use crate::commands::cluster::alarms::section;
+use crate::commands::cluster::quarantine::to_do;
+use crate::commands::cluster::topology::{Shape, ShapeMember};
 use crate::commands::conflicts::doctor;
-use crate::commands::quarantine::to_do;
-use crate::commands::topology::{Shape, ShapeMember};
 
 /// `"key"`, or `"key_base64"` if it is not UTF-8.
 #[derive(Debug, PartialEq, Eq, Serialize)]

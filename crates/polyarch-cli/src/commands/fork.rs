@@ -13,9 +13,9 @@ use polyarch_crdt::AppliedSet;
 use polyarch_node::{NodeConfig, RepairDataError, repair, resume_repair};
 use polyarch_store::{Parting, RepairError, RepairReport, chain_heads};
 
-use super::diff::{Pair, Peer};
+use super::cluster::diff::{Pair, Peer};
+use super::cluster::quarantine::parse_origin;
 use super::left_out::LeftOutFile;
-use super::quarantine::parse_origin;
 use super::repair::nothing_changed;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;

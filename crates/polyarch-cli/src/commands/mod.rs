@@ -1,23 +1,16 @@
 //! One file for each family of commands.
 
-pub(crate) mod alarms;
 pub(crate) mod backup;
 pub(crate) mod certs;
+pub(crate) mod cluster;
 pub(crate) mod conflicts;
 pub(crate) mod data;
-pub(crate) mod diff;
-pub(crate) mod events;
 pub(crate) mod fork;
 pub(crate) mod left_out;
-pub(crate) mod link;
 pub(crate) mod log;
-pub(crate) mod members;
 pub(crate) mod node;
-pub(crate) mod quarantine;
 pub(crate) mod repair;
 pub(crate) mod restore;
-pub(crate) mod status;
-pub(crate) mod topology;
 pub(crate) mod verify;
 
 use polyarch_client::Written;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use polyarch_client::{ConflictCause, ConflictRateView, HotKey, KeyspaceKind};
 
-use crate::commands::alarms::section;
+use crate::commands::cluster::alarms::section;
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::ConflictRateObject;

@@ -8,7 +8,7 @@ use polyarch_client::{
     NodeAddress, PeerView, RegainedView, StatusView, of_all_buckets,
 };
 
-use crate::commands::quarantine;
+use crate::commands::cluster::quarantine;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::json::{NoStatusObject, StatusObject};

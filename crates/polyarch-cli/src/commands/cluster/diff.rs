@@ -72,7 +72,7 @@ pub(crate) struct Diff {
 
 /// How a node is named.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Peer {
+pub(in crate::commands) enum Peer {
     Member(u32),
     At(NodeAddress),
 }
@@ -222,16 +222,16 @@ impl Found {
 }
 
 /// One of the two nodes.
-pub(super) struct Node {
-    pub(super) server_id: u32,
-    pub(super) client: Client,
+pub(in crate::commands) struct Node {
+    pub(in crate::commands) server_id: u32,
+    pub(in crate::commands) client: Client,
     /// In the session that the two have in common.
     in_session: Client,
 }
 
-pub(super) struct Pair {
-    pub(super) here: Node,
-    pub(super) there: Node,
+pub(in crate::commands) struct Pair {
+    pub(in crate::commands) here: Node,
+    pub(in crate::commands) there: Node,
 }
 
 /// What a closer look at a key showed.
@@ -244,7 +244,7 @@ enum Look {
 }
 
 impl Pair {
-    pub(super) async fn find(connection: &Connection, peer: &Peer) -> Result<Self, Failure> {
+    pub(in crate::commands) async fn find(connection: &Connection, peer: &Peer) -> Result<Self, Failure> {
         let (address, status) = connection.client.status_with_node().await?;
         let session = connection.client.session();
         let node = |server_id, address: &NodeAddress| Node {

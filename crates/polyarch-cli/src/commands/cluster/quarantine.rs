@@ -108,7 +108,7 @@ fn picked(connection: &Connection) -> Result<&NodeAddress, Failure> {
 }
 
 /// An origin as nodes print it: `SERVER_ID-EPOCH`.
-pub(super) fn parse_origin(text: &str) -> Result<Origin, String> {
+pub(in crate::commands) fn parse_origin(text: &str) -> Result<Origin, String> {
     let first: Result<Dot, _> = format!("{text}:1").parse();
     first
         .map(|dot| dot.origin)

@@ -1,0 +1,10 @@
+//! Commands that inspect and change a running cluster.
+
+pub(crate) mod alarms;
+pub(crate) mod diff;
+pub(crate) mod events;
+pub(crate) mod link;
+pub(crate) mod members;
+pub(crate) mod quarantine;
+pub(crate) mod status;
+pub(crate) mod topology;
