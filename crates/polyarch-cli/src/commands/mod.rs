@@ -1,17 +1,11 @@
 //! One file for each family of commands.
 
-pub(crate) mod backup;
 pub(crate) mod certs;
 pub(crate) mod cluster;
 pub(crate) mod conflicts;
 pub(crate) mod data;
-pub(crate) mod fork;
-pub(crate) mod left_out;
-pub(crate) mod log;
+pub(crate) mod maintenance;
 pub(crate) mod node;
-pub(crate) mod repair;
-pub(crate) mod restore;
-pub(crate) mod verify;
 
 use polyarch_client::Written;
 

@@ -13,10 +13,10 @@ use polyarch_crdt::AppliedSet;
 use polyarch_node::{NodeConfig, RepairDataError, repair, resume_repair};
 use polyarch_store::{Parting, RepairError, RepairReport, chain_heads};
 
-use super::cluster::diff::{Pair, Peer};
-use super::cluster::quarantine::parse_origin;
-use super::left_out::LeftOutFile;
+use super::dropped_writes::LeftOutFile;
 use super::repair::nothing_changed;
+use crate::commands::cluster::diff::{Pair, Peer};
+use crate::commands::cluster::quarantine::parse_origin;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::json::{ForkObject, KeptObject};

@@ -9,7 +9,7 @@ use polyarch_node::{NodeConfig, RepairDataError, abandon_salvage, repair, survey
 use polyarch_store::{Problem, RepairError, RepairReport};
 use tokio::runtime::Builder;
 
-use crate::commands::left_out::LeftOutFile;
+use crate::commands::maintenance::dropped_writes::LeftOutFile;
 use crate::failure::Failure;
 use crate::json::{AbandonedObject, RepairedObject};
 use crate::signals::{StopSignal, stoppable};
@@ -157,7 +157,7 @@ async fn repaired(config: NodeConfig) -> Result<RepairReport, Failure> {
 }
 
 /// It was stopped before the first step that changes anything.
-pub(super) fn nothing_changed(signal: StopSignal) -> Failure {
+pub(in crate::commands) fn nothing_changed(signal: StopSignal) -> Failure {
     Failure::stopped(signal, format_args!("nothing was changed: {}", signal.name()))
 }
 

@@ -1,0 +1,9 @@
+//! Commands that back up, restore, verify and repair a data directory.
+
+pub(crate) mod backup;
+pub(crate) mod dropped_writes;
+pub(crate) mod fork;
+pub(crate) mod log;
+pub(crate) mod repair;
+pub(crate) mod restore;
+pub(crate) mod verify;
