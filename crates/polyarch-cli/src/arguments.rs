@@ -28,7 +28,7 @@ use crate::commands::maintenance::log::Log;
 use crate::commands::maintenance::repair::Repair;
 use crate::commands::maintenance::restore::Restore;
 use crate::commands::maintenance::verify::Verify;
-use crate::commands::node::{Found, Serve};
+use crate::commands::serve::{Found, Serve};
 use crate::connection::ConnectionArguments;
 use crate::demo::Demo;
 use crate::failure::Failure;

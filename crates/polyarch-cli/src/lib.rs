@@ -38,11 +38,10 @@ mod commands;
 mod connection;
 mod demo;
 mod failure;
+mod fan_out;
 mod json;
 mod local_cluster;
 mod logging;
-mod ports;
-mod roll_call;
 mod signals;
 mod terminal;
 mod waiting;
@@ -56,7 +55,7 @@ use polyarch_node::{Node, NodeBuilder};
 
 use crate::arguments::Arguments;
 pub use crate::json::{BatchChange, ImportRecord, ImportValue};
-pub use crate::ports::ReservedPorts;
+pub use crate::local_cluster::ports::ReservedPorts;
 
 /// Runs the command that this process was given.
 pub fn main() -> ExitCode {

@@ -5,7 +5,7 @@ pub(crate) mod cluster;
 pub(crate) mod conflicts;
 pub(crate) mod data;
 pub(crate) mod maintenance;
-pub(crate) mod node;
+pub(crate) mod serve;
 
 use polyarch_client::Written;
 

@@ -11,8 +11,8 @@ use polyarch_client::{AlarmView, FeedView, MemberStatus, PeerView, StatusView};
 
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
+use crate::fan_out::{RollCall, should_run};
 use crate::json::AlarmObject;
-use crate::roll_call::{RollCall, should_run};
 use crate::terminal::{Output, has_colours, moment, note};
 
 const NO_ANSWER: &str = "no-answer";

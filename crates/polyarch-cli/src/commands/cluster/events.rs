@@ -5,8 +5,8 @@ use polyarch_client::{Client, EventView};
 
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
+use crate::fan_out::RollCall;
 use crate::json::EventObject;
-use crate::roll_call::RollCall;
 use crate::terminal::{Output, moment};
 
 /// Show what a node has told its operator: links, members, settings, alarms

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use polyarch_client::{Client, Error, MemberChange, MemberStatus, PeerView, Refusal, StatusView};
 use tokio::time::sleep;
 
-use crate::commands::node::Found;
+use crate::commands::serve::Found;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::json::{MemberObject, WrittenObject};

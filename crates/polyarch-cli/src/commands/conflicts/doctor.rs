@@ -13,8 +13,8 @@ use polyarch_client::{ConflictCause, ConflictRateView, HotKey, KeyspaceKind};
 use crate::commands::cluster::alarms::section;
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
+use crate::fan_out::RollCall;
 use crate::json::ConflictRateObject;
-use crate::roll_call::RollCall;
 use crate::terminal::{Output, escaped, note};
 
 /// The alarm of too many conflicts.

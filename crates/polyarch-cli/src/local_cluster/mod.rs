@@ -2,6 +2,8 @@
 //!
 //! Its nodes are this very executable, started with `serve`; they end when the cluster is dropped.
 
+pub(crate) mod ports;
+
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -13,7 +15,7 @@ use tokio::time::timeout;
 use toml::{Table, Value};
 
 use crate::failure::Failure;
-use crate::ports::ReservedPorts;
+use crate::local_cluster::ports::ReservedPorts;
 use crate::waiting::wait_until_equal;
 
 /// How long one node may take to start.
