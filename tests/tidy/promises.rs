@@ -23,11 +23,11 @@ const LEVELS: [(&str, &[&str]); 7] = [
             "crates/polyarch-node/",
         ],
     ),
-    ("script", &["crates/polyarch-sim/tests/", "crates/polyarch-protocol/tests/"]),
-    ("simulation", &["crates/polyarch-sim/"]),
+    ("script", &["dev/polyarch-sim/tests/", "crates/polyarch-protocol/tests/"]),
+    ("simulation", &["dev/polyarch-sim/"]),
     ("storage", &["crates/polyarch-store/"]),
     ("real", &["tests/"]),
-    ("fuzz", &["crates/polyarch-fuzz/"]),
+    ("fuzz", &["dev/polyarch-fuzz/"]),
 ];
 /// A cell that names nothing.
 const NOTHING: &str = "—";

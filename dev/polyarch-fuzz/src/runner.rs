@@ -220,7 +220,7 @@ fn explain(outcome: &Outcome) -> io::Result<()> {
     lines[lines.len().saturating_sub(LINES_SHOWN)..].iter().for_each(|line| println!("    {line}"));
     for path in &outcome.artifacts {
         println!("replay it:  cargo run -p polyarch-fuzz -- replay {name} {}", path.display());
-        println!("keep it:    cp {} crates/polyarch-fuzz/corpus/{name}/WHAT-IT-SHOWS", path.display());
+        println!("keep it:    cp {} dev/polyarch-fuzz/corpus/{name}/WHAT-IT-SHOWS", path.display());
     }
     Ok(())
 }

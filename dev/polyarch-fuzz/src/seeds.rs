@@ -5,14 +5,14 @@ use polyarch_store::files::simulated::SplitMix64;
 use crate::script::WALL_MS;
 
 const FIXTURES: [&str; 8] = [
-    include_str!("../../polyarch-protocol/tests/fixtures/client_request.v1.hex"),
-    include_str!("../../polyarch-protocol/tests/fixtures/client_response.v1.hex"),
-    include_str!("../../polyarch-protocol/tests/fixtures/feed_group.v1.hex"),
-    include_str!("../../polyarch-protocol/tests/fixtures/peer_message.v1.hex"),
-    include_str!("../../polyarch-protocol/tests/fixtures/peer_protocol.v3.hex"),
-    include_str!("../../polyarch-protocol/tests/fixtures/snapshot.v1.hex"),
-    include_str!("../../polyarch-protocol/tests/fixtures/system_record.v1.hex"),
-    include_str!("../../polyarch-protocol/tests/fixtures/write_set.v1.hex"),
+    include_str!("../../../crates/polyarch-protocol/tests/fixtures/client_request.v1.hex"),
+    include_str!("../../../crates/polyarch-protocol/tests/fixtures/client_response.v1.hex"),
+    include_str!("../../../crates/polyarch-protocol/tests/fixtures/feed_group.v1.hex"),
+    include_str!("../../../crates/polyarch-protocol/tests/fixtures/peer_message.v1.hex"),
+    include_str!("../../../crates/polyarch-protocol/tests/fixtures/peer_protocol.v3.hex"),
+    include_str!("../../../crates/polyarch-protocol/tests/fixtures/snapshot.v1.hex"),
+    include_str!("../../../crates/polyarch-protocol/tests/fixtures/system_record.v1.hex"),
+    include_str!("../../../crates/polyarch-protocol/tests/fixtures/write_set.v1.hex"),
 ];
 
 /// Scripts: no bytes are better than others, but a script of some length comes further.

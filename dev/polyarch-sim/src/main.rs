@@ -37,7 +37,7 @@ enum Command {
         /// Seconds after which what was reached is good enough.
         #[arg(long, default_value_t = 120)]
         seconds: u64,
-        /// The file [default: in `crates/polyarch-sim/regressions`, by what it shows].
+        /// The file [default: in `dev/polyarch-sim/regressions`, by what it shows].
         #[arg(long)]
         out: Option<PathBuf>,
     },
