@@ -13,16 +13,20 @@ pub mod memtable;
 pub mod state;
 
 mod checkpointer;
+mod config;
 mod ledger;
 mod lock;
 mod maintenance;
 mod marks;
 mod open;
 mod pins;
+#[cfg(feature = "seeded-bugs")]
+mod seeded;
 mod snapshot;
 mod store;
 
 pub use checkpointer::{CheckpointConfig, CheckpointDone, CheckpointError, CheckpointJob, CheckpointSummary};
+pub use config::StoreConfig;
 pub use ledger::retention::LedgerBounds;
 pub use lock::{DirectoryLock, LockError};
 pub use log::check_thread::LogFinding;
@@ -42,8 +46,8 @@ pub use marks::MarkError;
 pub use memtable::published::StateReader;
 pub use open::{OpenError, OpenReport, StateReport};
 pub use pins::Pin;
+#[cfg(feature = "seeded-bugs")]
+pub use seeded::SeededBugs;
 pub use snapshot::merge::{JoinConfig, JoinError, JoinJob, JoinPhase, JoinProgress, Joined, RetiredState};
 pub use snapshot::{DonorRecords, SequenceError, SnapshotError, SnapshotPhase, SnapshotProgress, SnapshotReceiver};
-#[cfg(feature = "seeded-bugs")]
-pub use store::SeededBugs;
-pub use store::{AdoptError, DiskStore, Store, StoreConfig, StoreFiles};
+pub use store::{AdoptError, DiskStore, Store, StoreFiles};

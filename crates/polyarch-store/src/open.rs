@@ -30,6 +30,7 @@ use polyarch_protocol::{
 };
 
 use crate::checkpointer::{CheckpointError, Checkpointer, Purpose};
+use crate::config::StoreConfig;
 use crate::files::{Files, is_full};
 use crate::lock::LockError;
 use crate::log::{Log, LogBoundary, LogError, Recovery, Survey};
@@ -37,7 +38,6 @@ use crate::marks::MarkError;
 use crate::memtable::staged::Overlay;
 use crate::pins::Pins;
 use crate::state::{Checkpoint, Provenance, StateError, StateOpener, StateStore, count_digest, for_each_record};
-use crate::store::StoreConfig;
 
 /// How many write sets are replayed between two publications.
 const REPLAY_GROUP: usize = 1_024;
@@ -440,7 +440,7 @@ pub(crate) struct Replay<'a, F, S> {
     pub(crate) data: &'a F,
     pub(crate) pins: &'a Pins,
     #[cfg(feature = "seeded-bugs")]
-    pub(crate) bugs: crate::store::SeededBugs,
+    pub(crate) bugs: crate::seeded::SeededBugs,
 }
 
 impl<F: Files, S: StateStore> Replay<'_, F, S> {

@@ -12,7 +12,7 @@ use polyarch_protocol::{Frontier, LogPosition};
 pub(crate) struct Pins {
     table: Arc<Mutex<Table>>,
     #[cfg(feature = "seeded-bugs")]
-    bugs: crate::store::SeededBugs,
+    bugs: crate::seeded::SeededBugs,
 }
 
 #[derive(Default)]
@@ -68,7 +68,7 @@ impl Drop for Pin {
 
 impl Pins {
     #[cfg(feature = "seeded-bugs")]
-    pub(crate) fn with_bugs(bugs: crate::store::SeededBugs) -> Self {
+    pub(crate) fn with_bugs(bugs: crate::seeded::SeededBugs) -> Self {
         Self { bugs, ..Self::default() }
     }
 

@@ -23,62 +23,28 @@ use polyarch_protocol::{
     Bases, ChainHeads, Frontier, KeyspaceId, LedgerNotes, LogPosition, RecordKey, Records, Storage, StorageError,
 };
 
-use crate::checkpointer::{CheckpointConfig, CheckpointDone, CheckpointJob, CheckpointSummary, Checkpointer, Purpose};
+use crate::checkpointer::{CheckpointDone, CheckpointJob, CheckpointSummary, Checkpointer, Purpose};
+use crate::config::StoreConfig;
 use crate::files::{Directory, Files, is_full};
 use crate::lock::DirectoryLock;
 use crate::log::check_thread::{LogCheckThread, LogFinding};
-use crate::log::{Log, LogCheck, LogConfig, LogError, LogReader, SegmentSummary, Survey};
+use crate::log::{Log, LogCheck, LogError, LogReader, SegmentSummary, Survey};
 use crate::maintenance::repair;
 use crate::marks::{CHECKPOINT, LOG_BEGINS, read_log_begins, read_mark, write_log_begins, write_mark};
 use crate::memtable::published::{Published, StateReader};
 use crate::memtable::staged::{Overlay, storage_error};
 use crate::open::{OpenError, OpenReport, Opened, Replay, begin_owed_boundary, open_state, owed_open_entries};
 use crate::pins::{Pin, Pins};
+#[cfg(feature = "seeded-bugs")]
+use crate::seeded::SeededBugs;
 use crate::snapshot::merge::{Adopted, JoinConfig, JoinError, JoinJob, Joined, RetiredState};
 use crate::snapshot::{SnapshotError, SnapshotReceiver};
-use crate::state::{DiskState, StateConfig, StateDirectory, StateError, StateOpener, StateStore, Succession};
+use crate::state::{DiskState, StateDirectory, StateError, StateOpener, StateStore, Succession};
 
 /// The log's directory within the data directory.
 pub(crate) const LOG: &str = "log";
 /// The directory of a snapshot on its way in.
 pub(crate) const SNAPSHOT: &str = "snapshot";
-
-/// How a store is kept.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct StoreConfig {
-    /// The log.
-    pub log: LogConfig,
-    /// When the memtable goes to the state.
-    pub checkpoint: CheckpointConfig,
-    /// How much a join of a snapshot does at once.
-    pub join: JoinConfig,
-    /// The state, where it is on a disk.
-    pub state: StateConfig,
-    /// Whether all records are read and counted at every open, and not only when there is reason
-    /// to doubt them. Default false: it takes about a second per 500,000 records.
-    pub check_state_at_open: bool,
-    /// Faults to switch on, so that a simulator can show that it sees them.
-    #[cfg(feature = "seeded-bugs")]
-    pub bugs: SeededBugs,
-}
-
-/// Faults that a simulation must notice. Unreachable from any shipped binary.
-#[cfg(feature = "seeded-bugs")]
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct SeededBugs {
-    /// Void absorb entries are removed at once, not when a checkpoint has their dots.
-    pub absorb_removed_at_once: bool,
-    /// The coordinator computes on what is published, not on what is staged.
-    pub reads_durable_instead_of_staged: bool,
-    /// A checkpoint takes absorb entries away from walks that began before their dots came.
-    pub absorb_not_pinned: bool,
-    /// Segments of the log are removed that a walk is yet to read.
-    pub log_not_pinned: bool,
-    /// A snapshot is joined without the log that came with it.
-    pub join_without_log: bool,
-    /// Conflicts are in no ledger. Shows what the ledger costs, too.
-    pub no_ledger: bool,
-}
 
 /// Where a store's files are: the data directory and the log's directory in it.
 #[derive(Debug, Clone)]
@@ -298,8 +264,8 @@ impl<F: Files, S: StateStore> Store<F, S> {
     }
 
     /// Whether memory holds all it may of what is not in the state (see
-    /// [`CheckpointConfig::memtable_times_max`]): whoever writes has to wait for the checkpoint that
-    /// is running, or, when that fails, to stop.
+    /// [`CheckpointConfig::memtable_times_max`](crate::CheckpointConfig::memtable_times_max)): whoever writes has to
+    /// wait for the checkpoint that is running, or, when that fails, to stop.
     pub fn is_memtable_full(&self) -> bool {
         self.checkpointer.is_full()
     }
@@ -347,8 +313,9 @@ impl<F: Files, S: StateStore> Store<F, S> {
         }
     }
 
-    /// Has checkpoints keep the conflict ledger within [`CheckpointConfig::ledger`]. To be called every second or so, with
-    /// the milliseconds since 1970: it reads nothing, and before the first call nothing is forgotten.
+    /// Has checkpoints keep the conflict ledger within [`CheckpointConfig::ledger`](crate::CheckpointConfig::ledger).
+    /// To be called every second or so, with the milliseconds since 1970: it reads nothing, and before the first call
+    /// nothing is forgotten.
     ///
     /// Every ten minutes it makes one due if a bound may be exceeded by a sixteenth. Of those that come anyway the first
     /// sees to it, and then one whenever half of the bound was added.

@@ -28,13 +28,14 @@ use polyarch_crdt::{AppliedSet, Origin};
 use polyarch_protocol::{LogPosition, WriteSet, one_line};
 use serde::{Deserialize, Serialize};
 
+use crate::config::StoreConfig;
 use crate::files::{Directory, Files, private_directory};
 use crate::lock::{DirectoryLock, LockError};
 use crate::log::{LogError, LogSalvaged};
 use crate::maintenance::salvage::SALVAGE;
 use crate::marks::{CHECKPOINT, LOG_BEGINS};
 use crate::state::{Checkpoint, STATE, StateConfig, StateDirectory, StateError, StateOpener};
-use crate::store::{LOG, StoreConfig};
+use crate::store::LOG;
 pub use rebuild::{RepairPart, RepairParts, Repaired, make_repair, settle, whole_checkpoint, write_marks};
 
 /// Where what is new is made.
