@@ -8,8 +8,11 @@
 //! Each is replaced as a whole and synced before what it speaks of may happen or be relied upon. A
 //! log that begins earlier than `log.toml` says is one whose removal was cut short. Without the file
 //! nothing was ever removed.
+//!
+//! A third marker file, `repair/ready.toml`, exists while a repair installs its result: see [`is_unfinished`].
 
 use std::io;
+use std::path::Path;
 
 use polyarch_protocol::{LogPosition, one_line};
 use serde::de::DeserializeOwned;
@@ -21,6 +24,10 @@ use crate::files::Files;
 pub(crate) const CHECKPOINT: &str = "checkpoint.toml";
 /// The file that says where the log begins.
 pub(crate) const LOG_BEGINS: &str = "log.toml";
+/// The directory in which a repair builds the new files.
+pub(crate) const REPAIR: &str = "repair";
+/// The file in [`REPAIR`] that marks the new files as complete and records how to install them.
+pub(crate) const READY: &str = "ready.toml";
 const BYTES_MAX: usize = 4_096;
 const VERSION: u32 = 1;
 
@@ -109,6 +116,11 @@ pub(crate) fn read_log_begins(data: &impl Files) -> Result<u64, MarkError> {
 /// Notes, durably, that all segments before this one may be gone.
 pub(crate) fn write_log_begins(data: &impl Files, begins: u64) -> io::Result<()> {
     write(data, LOG_BEGINS, &LogBegins { version: VERSION, begins })
+}
+
+/// Whether a repair of a data directory was cut short when it had begun to change it.
+pub(crate) fn is_unfinished(directory: &Path) -> bool {
+    directory.join(REPAIR).join(READY).exists()
 }
 
 #[derive(Deserialize)]

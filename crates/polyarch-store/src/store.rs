@@ -29,8 +29,7 @@ use crate::files::{Directory, Files, is_full};
 use crate::lock::DirectoryLock;
 use crate::log::check_thread::{LogCheckThread, LogFinding};
 use crate::log::{Log, LogCheck, LogError, LogReader, SegmentSummary, Survey};
-use crate::maintenance::repair;
-use crate::marks::{CHECKPOINT, LOG_BEGINS, read_log_begins, read_mark, write_log_begins, write_mark};
+use crate::marks::{self, CHECKPOINT, LOG_BEGINS, read_log_begins, read_mark, write_log_begins, write_mark};
 use crate::memtable::published::{Published, StateReader};
 use crate::memtable::staged::{Overlay, storage_error};
 use crate::open::{OpenError, OpenReport, Opened, Replay, begin_owed_boundary, open_state, owed_open_entries};
@@ -105,7 +104,7 @@ impl DiskStore {
         };
         let data = opened(directory)?;
         let lock = DirectoryLock::acquire(directory)?;
-        if repair::is_unfinished(directory) {
+        if marks::is_unfinished(directory) {
             return Err(OpenError::RepairUnfinished(directory.to_owned()));
         }
         let log = opened(&directory.join(LOG))?;

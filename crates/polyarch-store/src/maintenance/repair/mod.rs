@@ -33,15 +33,11 @@ use crate::files::{Directory, Files, private_directory};
 use crate::lock::{DirectoryLock, LockError};
 use crate::log::{LogError, LogSalvaged};
 use crate::maintenance::salvage::SALVAGE;
-use crate::marks::{CHECKPOINT, LOG_BEGINS};
+use crate::marks::{CHECKPOINT, LOG_BEGINS, READY, REPAIR, is_unfinished};
 use crate::state::{Checkpoint, STATE, StateConfig, StateDirectory, StateError, StateOpener};
 use crate::store::LOG;
 pub use rebuild::{RepairPart, RepairParts, Repaired, make_repair, settle, whole_checkpoint, write_marks};
 
-/// Where what is new is made.
-const REPAIR: &str = "repair";
-/// Says that it is whole, and what is to be done with it.
-const READY: &str = "ready.toml";
 /// What the name of a log begins with that was set aside.
 const LOG_SET_ASIDE: &str = "log.damaged-";
 /// And an earlier salvage.
@@ -168,11 +164,6 @@ impl Ready {
     fn kept(&self) -> Option<LogPosition> {
         Some(LogPosition { segment: self.segment?, offset: self.offset? })
     }
-}
-
-/// Whether a repair of a data directory was cut short when it had begun to change it.
-pub(crate) fn is_unfinished(directory: &Path) -> bool {
-    directory.join(REPAIR).join(READY).exists()
 }
 
 /// Repairs a data directory, or takes one side of a fork in it. Asks `goes_on` now and then, with the

@@ -31,9 +31,8 @@ use crate::files::{Directory, Files};
 use crate::ledger::read_all_runs;
 use crate::lock::{DirectoryLock, LockError};
 use crate::log::{Inspected, LogError, LogInspection, check_begins};
-use crate::maintenance::repair;
 use crate::maintenance::salvage::{SALVAGE, Salvage};
-use crate::marks::{CHECKPOINT, MarkError, read_log_begins, read_mark};
+use crate::marks::{self, CHECKPOINT, MarkError, read_log_begins, read_mark};
 use crate::memtable::published::Published;
 use crate::memtable::staged::Overlay;
 use crate::snapshot::{INCOMING, SnapshotError, SnapshotProgress, look};
@@ -164,7 +163,7 @@ pub fn verify(directory: &Path, config: &VerifyConfig) -> Result<VerifyReport, V
         let what = format!("{what}; `polyarch repair` takes what is whole of it");
         report.problems.push(Problem { place: "salvage".into(), what });
     }
-    if repair::is_unfinished(directory) {
+    if marks::is_unfinished(directory) {
         let what = "it did not end; run `polyarch repair` again, which ends it or does it anew";
         report.problems.insert(0, Problem { place: "repair".into(), what: what.into() });
     }
