@@ -17,8 +17,8 @@ use std::sync::Arc;
 use polyarch_crdt::Record;
 use polyarch_protocol::{OpenEntry, RecordKey};
 
-use super::{Entry, record_footprint};
-use crate::state::{BatchRecord, StateError, decode, encode};
+use super::Entry;
+use crate::state::{BatchRecord, StateError, decode, encode, record_footprint};
 
 /// What a piece of memory has room for; a longer cell gets one of its own length.
 const PIECE_BYTES: usize = 64 << 10;

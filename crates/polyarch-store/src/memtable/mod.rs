@@ -299,23 +299,6 @@ fn batch_bytes(key: &RecordKey) -> usize {
     key.memory_bytes() + size_of::<Option<BatchRecord>>()
 }
 
-/// About how many bytes of memory a decoded record takes with its key.
-pub(crate) fn footprint(key: &RecordKey, record: &Record) -> usize {
-    key.as_bytes().len() + record_footprint(record)
-}
-
-fn record_footprint(record: &Record) -> usize {
-    const RECORD: usize = 96;
-    const FIELD: usize = 64;
-    const SIBLING: usize = 64;
-    const DOT: usize = 16;
-    let fields = record.fields().iter().map(|field| {
-        let values: usize = field.siblings().iter().map(|sibling| SIBLING + sibling.value.len()).sum();
-        FIELD + field.path().as_str().len() + values + DOT * field.absorb().len()
-    });
-    RECORD + fields.sum::<usize>()
-}
-
 /// Merges two sequences in order of keys; of a key that both have the first's value is taken.
 pub(crate) fn newest_first<K: Ord, V>(
     newer: impl Iterator<Item = (K, V)>,

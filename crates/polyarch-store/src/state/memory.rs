@@ -9,7 +9,7 @@ use polyarch_protocol::RecordKey;
 use super::layout::decode_record;
 use super::{
     BatchEntry, BatchRecord, Checkpoint, ScanBudget, ScanPage, ScanRange, StateError, StateOpener, StateStore,
-    Succession,
+    Succession, footprint,
 };
 
 /// How many flushed images are kept to roll back to.
@@ -241,7 +241,7 @@ impl StateStore for MemoryState {
     fn size(&self) -> Result<u64, StateError> {
         let images = self.images();
         let images = images.read();
-        Ok(images.live.records.iter().map(|(key, record)| crate::memtable::footprint(key, record) as u64).sum())
+        Ok(images.live.records.iter().map(|(key, record)| footprint(key, record) as u64).sum())
     }
 
     fn is_atomic(&self) -> bool {

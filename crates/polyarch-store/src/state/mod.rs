@@ -14,6 +14,7 @@ mod directory;
 mod disk;
 #[cfg(feature = "fjall")]
 mod fjall;
+mod footprint;
 mod health;
 mod layout;
 mod memory;
@@ -38,6 +39,7 @@ pub use checkpoint::{Checkpoint, Provenance};
 pub(crate) use directory::{STATE, panic_message};
 pub use directory::{StateDirectory, watched};
 pub use disk::{DiskState, StateBackend, StateConfig};
+pub(crate) use footprint::{footprint, record_footprint};
 pub(crate) use layout::{decode, encode};
 pub use memory::{MemoryOpener, MemoryState, Rollback};
 pub use polyarch_protocol::{ScanBudget, ScanPage};

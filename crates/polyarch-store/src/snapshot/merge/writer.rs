@@ -13,8 +13,7 @@ use polyarch_protocol::{Digest, RecordKey, Settled, is_of_the_ledger, open_entry
 
 use super::JoinConfig;
 use crate::ledger::{Journal, SortedRuns};
-use crate::memtable::footprint;
-use crate::state::{BatchEntry, Checkpoint, Provenance, StateError, StateStore};
+use crate::state::{BatchEntry, Checkpoint, Provenance, StateError, StateStore, footprint};
 
 /// Writes records, in order of keys, to a state that holds none.
 pub(super) struct Writer<'scope, 'env, S> {
