@@ -42,6 +42,7 @@
 mod check;
 pub(crate) mod check_thread;
 mod config;
+mod current_segment;
 mod error;
 mod format;
 mod inspect;
@@ -73,7 +74,8 @@ pub use recovery::Recovery;
 pub(crate) use recovery::{Survey, check_begins};
 pub use salvage::{LogSalvaged, salvage};
 
-use crate::files::{Directory, Files, LogFile, is_full};
+use crate::files::{Directory, Files, LogFile};
+use current_segment::CurrentSegment;
 use format::{SegmentHeader, encode_frame, frame_bytes, segment_name};
 use reader::{Mark, Published, PublishedSegment};
 use walk::Segment;
@@ -110,15 +112,6 @@ pub struct Log<F: Files> {
     /// The segments that opening it did not read, and the one after them, for their check.
     unread: Vec<Segment>,
     published: Arc<Mutex<Published>>,
-}
-
-/// A segment's open file.
-#[derive(Debug)]
-struct CurrentSegment<L> {
-    number: u64,
-    file: L,
-    /// The file's length: zeros are written to there.
-    allocated: u64,
 }
 
 /// Consecutive bytes of one segment that wait for the sync.
@@ -598,47 +591,5 @@ impl StagedGroup {
     fn frames(&self) -> Option<&[u8]> {
         let header = self.begins.map_or(0, |segment| segment.first as usize);
         self.bytes.get(header..).filter(|frames| !frames.is_empty())
-    }
-}
-
-impl<L: LogFile> CurrentSegment<L> {
-    /// Makes the file reach `end`, and on to the next step within the segment's size if there is room.
-    fn allocate<F: Files<File = L>>(&mut self, end: u64, files: &F, config: &LogConfig) -> Result<(), LogError> {
-        if end <= self.allocated {
-            return Ok(());
-        }
-        let name = segment_name(self.number);
-        self.grow(end, files, config).map_err(LogError::ahead("allocate space for", name))
-    }
-
-    fn grow<F: Files<File = L>>(&mut self, end: u64, files: &F, config: &LogConfig) -> io::Result<()> {
-        let step = end.next_multiple_of(config.allocate_bytes).min(config.segment_bytes).max(end);
-        let longest = self.longest(files, config);
-        if end > longest {
-            let what = format!("no more than {} MiB are free, which checkpoints may need", config.reserve_bytes >> 20);
-            return Err(io::Error::new(io::ErrorKind::StorageFull, what));
-        }
-        let len = if step > longest { end } else { step };
-        let allocated = self.file.allocate(len);
-        match allocated {
-            Ok(()) => self.allocated = len,
-            // A part of the step is there, and may be enough.
-            Err(error) if is_full(&error) => {
-                self.allocated = self.file.len()?.max(self.allocated);
-                if self.allocated < end {
-                    return Err(error);
-                }
-            }
-            Err(error) => return Err(error),
-        }
-        Ok(())
-    }
-
-    /// How long the file may become, by what the disk has free.
-    fn longest<F: Files<File = L>>(&self, files: &F, config: &LogConfig) -> u64 {
-        match config.reserve_bytes {
-            0 => u64::MAX,
-            reserve => files.free_bytes().map_or(u64::MAX, |free| self.allocated + free.saturating_sub(reserve)),
-        }
     }
 }

@@ -1,0 +1,63 @@
+//! The open file of a log segment, and the preallocation of its disk space.
+
+use std::io;
+
+use super::format::segment_name;
+use super::{LogConfig, LogError};
+use crate::files::{Files, LogFile, is_full};
+
+/// A segment's open file.
+#[derive(Debug)]
+pub(super) struct CurrentSegment<L> {
+    pub(super) number: u64,
+    pub(super) file: L,
+    /// The file's length: zeros are written to there.
+    pub(super) allocated: u64,
+}
+
+impl<L: LogFile> CurrentSegment<L> {
+    /// Makes the file reach `end`, and on to the next step within the segment's size if there is room.
+    pub(super) fn allocate<F: Files<File = L>>(
+        &mut self,
+        end: u64,
+        files: &F,
+        config: &LogConfig,
+    ) -> Result<(), LogError> {
+        if end <= self.allocated {
+            return Ok(());
+        }
+        let name = segment_name(self.number);
+        self.grow(end, files, config).map_err(LogError::ahead("allocate space for", name))
+    }
+
+    pub(super) fn grow<F: Files<File = L>>(&mut self, end: u64, files: &F, config: &LogConfig) -> io::Result<()> {
+        let step = end.next_multiple_of(config.allocate_bytes).min(config.segment_bytes).max(end);
+        let longest = self.longest(files, config);
+        if end > longest {
+            let what = format!("no more than {} MiB are free, which checkpoints may need", config.reserve_bytes >> 20);
+            return Err(io::Error::new(io::ErrorKind::StorageFull, what));
+        }
+        let len = if step > longest { end } else { step };
+        let allocated = self.file.allocate(len);
+        match allocated {
+            Ok(()) => self.allocated = len,
+            // A part of the step is there, and may be enough.
+            Err(error) if is_full(&error) => {
+                self.allocated = self.file.len()?.max(self.allocated);
+                if self.allocated < end {
+                    return Err(error);
+                }
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// How long the file may become, by what the disk has free.
+    fn longest<F: Files<File = L>>(&self, files: &F, config: &LogConfig) -> u64 {
+        match config.reserve_bytes {
+            0 => u64::MAX,
+            reserve => files.free_bytes().map_or(u64::MAX, |free| self.allocated + free.saturating_sub(reserve)),
+        }
+    }
+}
