@@ -29,10 +29,8 @@ pub(crate) use conflict::ConflictObject;
 pub(crate) use input::supersede;
 pub use input::{BatchChange, ImportRecord, ImportValue};
 
-use crate::commands::cluster::alarms::section;
-use crate::commands::cluster::quarantine::to_do;
+use crate::advice::{conflict_remedies, quarantine_remedy, section};
 use crate::commands::cluster::topology::{Shape, ShapeMember};
-use crate::commands::conflicts::doctor;
 
 /// `"key"`, or `"key_base64"` if it is not UTF-8.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -407,7 +405,7 @@ impl<'a> From<&'a PausedView> for PausedObject<'a> {
             since_ms: paused.since_ms,
             applied: paused.applied,
             behind: paused.behind,
-            to_do: to_do(paused),
+            to_do: quarantine_remedy(paused),
         }
     }
 }
@@ -573,7 +571,7 @@ impl<'a> ConflictRateObject<'a> {
             hot_keys: rate.hot_keys.iter().map(hot).collect(),
             cause: rate.cause.name(),
             evidence: rate.cause.to_string(),
-            to_do: doctor::to_do(rate),
+            to_do: conflict_remedies(rate),
         }
     }
 }

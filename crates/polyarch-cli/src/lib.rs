@@ -32,6 +32,7 @@
 //! | 4 | not reachable, timed out, or not known whether a write was done |
 //! | 129, 130, 143 | ended by SIGHUP, SIGINT (Ctrl-C), SIGTERM before it was done |
 
+mod advice;
 mod arguments;
 mod bench;
 mod commands;

@@ -9,6 +9,7 @@ use clap::Args;
 use clap::builder::styling::{AnsiColor, Style};
 use polyarch_client::{AlarmView, FeedView, MemberStatus, PeerView, StatusView};
 
+use crate::advice::section;
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::fan_out::{RollCall, should_run};
@@ -87,11 +88,6 @@ impl Alarms {
             holding => Err(Failure::alarming(format_args!("{holding} alarms hold"))),
         }
     }
-}
-
-/// Where it says what an alarm means, and what to do.
-pub(crate) fn section(name: &str) -> String {
-    format!("docs/operations/alarms.md#{name}")
 }
 
 fn described(server_id: u32, alarm: &AlarmView, style: Style) -> String {

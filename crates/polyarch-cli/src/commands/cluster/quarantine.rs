@@ -5,6 +5,7 @@ use polyarch_client::{Dot, ForkMember, ForkSide, NodeAddress, Origin, PauseCause
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use crate::advice::quarantine_remedy;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::json::{PausedObject, RetriedObject};
@@ -72,7 +73,7 @@ async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
             true => output.json(&PausedObject::from(paused))?,
             false => {
                 output.line(format_args!("{}  {}", paused.origin, described(paused)))?;
-                output.line(format_args!("  to do  {}", to_do(paused)))?;
+                output.line(format_args!("  to do  {}", quarantine_remedy(paused)))?;
             }
         }
     }
@@ -134,24 +135,6 @@ fn described_sides(members: &[ForkMember]) -> String {
     if sides.is_empty() { String::new() } else { format!(" ({})", sides.join(", ")) }
 }
 
-/// What helps.
-pub(crate) fn to_do(paused: &PausedView) -> String {
-    match &paused.cause {
-        PauseCause::Fork { .. } => {
-            "one GTID has two payloads: a disk was copied together with a running process. `polyarch fork \
-            show` says where the histories part; find out which is right, and have the members that hold the \
-            other go over to it with `polyarch fork keep`"
-                .to_owned()
-        }
-        PauseCause::Poison { .. } => {
-            "if another version of polyarch wrote it, upgrade this node; else raise the limit that is \
-            named, or see to the disk of the member that sent it. Then `polyarch quarantine retry`"
-                .to_owned()
-        }
-        PauseCause::Waits { on } => format!("see to {on}; this one goes on with it"),
-    }
-}
-
 fn moment(unix_ms: u64) -> String {
     let at = OffsetDateTime::from_unix_timestamp(i64::try_from(unix_ms / 1_000).unwrap_or(i64::MAX));
     at.ok().and_then(|at| at.format(&Rfc3339).ok()).unwrap_or_else(|| format!("{unix_ms} ms"))
@@ -188,9 +171,9 @@ mod tests {
              since 2025-12-05T16:00:00Z, 7 write sets missing"
         );
         let waits = paused(PauseCause::Waits { on: Origin::new(1, 7) });
-        assert_eq!(to_do(&waits), "see to 1-00000007; this one goes on with it");
+        assert_eq!(quarantine_remedy(&waits), "see to 1-00000007; this one goes on with it");
         let poison = paused(PauseCause::Poison { dot: Dot::new(O, 42), reason: "malformed".to_owned() });
         assert!(described(&poison).contains("3-9f2c01ab:42 cannot be read here: malformed"));
-        assert!(to_do(&poison).contains("polyarch quarantine retry"));
+        assert!(quarantine_remedy(&poison).contains("polyarch quarantine retry"));
     }
 }

@@ -8,6 +8,7 @@ use polyarch_client::{
     NodeAddress, PeerView, RegainedView, StatusView, of_all_buckets,
 };
 
+use crate::advice::quarantine_remedy;
 use crate::commands::cluster::quarantine;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
@@ -174,7 +175,7 @@ impl Answer {
 fn print_condition(condition: &ConditionView, output: &mut Output) -> Result<(), Failure> {
     for paused in &condition.paused {
         output.line(format_args!("  STOPPED {}  {}", paused.origin, quarantine::described(paused)))?;
-        output.line(format_args!("          to do: {}", quarantine::to_do(paused)))?;
+        output.line(format_args!("          to do: {}", quarantine_remedy(paused)))?;
     }
     if let Some(snapshot) = &condition.snapshot {
         let doing = if snapshot.is_joining { "is being joined" } else { "is on its way" };

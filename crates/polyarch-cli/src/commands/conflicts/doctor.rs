@@ -8,9 +8,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use clap::Args;
-use polyarch_client::{ConflictCause, ConflictRateView, HotKey, KeyspaceKind};
+use polyarch_client::{ConflictCause, ConflictRateView, HotKey};
 
-use crate::commands::cluster::alarms::section;
+use crate::advice::{conflict_remedies, section};
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::fan_out::RollCall;
@@ -21,9 +21,6 @@ use crate::terminal::{Output, escaped, note};
 const ALARM: &str = "conflict-rate";
 /// Keys that are named of a keyspace.
 const HOT_KEYS_SHOWN: usize = 3;
-/// The remedy for writers that can be neither sent to one node nor merged.
-const CERTIFICATION: &str = "Where one of two such writes has to be refused, they need certification, which no keyspace \
-                             offers: docs/conflicts.md#have-fewer.";
 
 /// Say which keyspaces have conflicts, why, and what to do about it
 #[derive(Debug, Args)]
@@ -128,69 +125,16 @@ fn described(server_id: u32, rate: &ConflictRateView) -> String {
         lines.push(format!("  hot keys      {}", shown.join(", ")));
     }
     lines.push(format!("  likely cause  {cause}"));
-    lines.extend(to_do(rate).iter().map(|remedy| format!("  to do         {remedy}")));
+    lines.extend(conflict_remedies(rate).iter().map(|remedy| format!("  to do         {remedy}")));
     lines.join("\n") + "\n"
-}
-
-/// What ends the conflicts of a keyspace: what its likely cause calls for, then what else there is.
-pub(crate) fn to_do(rate: &ConflictRateView) -> Vec<String> {
-    let keyspace = &rate.keyspace;
-    let one_node = |writes: &str| {
-        format!(
-            "Send {writes} to one node, and to others only while it is gone: `--node ADDRESS` on the command line, \
-             `Client::builder(..).prefer(..)` in programs."
-        )
-    };
-    let rule = |field: &str| {
-        format!(
-            "Choose a merge rule: `polyarch merge set {keyspace} '{field}=RULE'` with those that `polyarch merge list \
-             {keyspace}` shows, which it replaces. docs/merge-rules.md says which rule is for what."
-        )
-    };
-    let any_rule = || (rate.kind == KeyspaceKind::Doc).then(|| rule("/FIELD"));
-    let of_a_key = || one_node("all writes of one key (or of the whole keyspace: a single master)");
-    match &rate.cause {
-        ConflictCause::HotKey(HotKey { key, .. }) => {
-            let of_it = one_node(&format!("all writes of `{}`", escaped(key)));
-            [Some(of_it), any_rule(), Some(CERTIFICATION.to_owned())].into_iter().flatten().collect()
-        }
-        ConflictCause::SkewedClock { ahead, behind, .. } => {
-            let clock = format!(
-                "Set the clocks of members {ahead} and {behind}, and see to their time synchronisation: \
-                 docs/operations.md#a-clock-is-wrong."
-            );
-            [Some(clock), Some(of_a_key()), any_rule()].into_iter().flatten().collect()
-        }
-        ConflictCause::WithoutContext { .. }
-        | ConflictCause::StaleContext { .. }
-        | ConflictCause::WithoutOrStaleContext { .. } => vec![with_context(rate.kind)],
-        ConflictCause::MissingRule { field } => vec![rule(pasted(field.as_str())), of_a_key()],
-        ConflictCause::Unclear => {
-            [Some(of_a_key()), any_rule(), Some(CERTIFICATION.to_owned())].into_iter().flatten().collect()
-        }
-    }
-}
-
-/// A field's name for a command that people paste. Clients choose those names: one that would end the quotes around it,
-/// or is not what it looks like, is left to whoever types the command.
-fn pasted(field: &str) -> &str {
-    let is_plain = escaped(field.as_bytes()) == field && !field.contains('\'');
-    if is_plain { field } else { "/FIELD" }
-}
-
-fn with_context(kind: KeyspaceKind) -> String {
-    let how = match kind {
-        KeyspaceKind::Doc => "`Client::update` in programs does both",
-        _ => "`put --context` on the command line, `put_with` and `Record::shown` in programs",
-    };
-    format!("Read the key right before it is written, and write with the context of that read: {how}.")
 }
 
 #[cfg(test)]
 mod tests {
-    use polyarch_client::WriteCounts;
+    use polyarch_client::{KeyspaceKind, WriteCounts};
 
     use super::*;
+    use crate::advice::CERTIFICATION;
 
     fn rate(keyspace: &str, kind: KeyspaceKind, conflicts: u64, cause: ConflictCause) -> ConflictRateView {
         ConflictRateView {
@@ -248,7 +192,7 @@ mod tests {
 
     #[test]
     fn each_cause_has_its_remedy_first() {
-        let first = |kind, cause| to_do(&rate("k", kind, 40, cause)).swap_remove(0);
+        let first = |kind, cause| conflict_remedies(&rate("k", kind, 40, cause)).swap_remove(0);
         let hot = ConflictCause::HotKey(HotKey { key: "cart".into(), conflicts: 30 });
         assert!(first(KeyspaceKind::Lww, hot).starts_with("Send all writes of `cart` to one node"));
         let clock = ConflictCause::SkewedClock { ahead: 3, behind: 1, ahead_ms: 700, conflicts: 40 };
@@ -256,6 +200,9 @@ mod tests {
         let blind = ConflictCause::WithoutContext { conflicts: 40 };
         assert!(first(KeyspaceKind::Mv, blind).contains("put --context"));
         assert!(first(KeyspaceKind::Lww, ConflictCause::Unclear).starts_with("Send all writes of one key"));
-        assert_eq!(to_do(&rate("k", KeyspaceKind::Lww, 40, ConflictCause::Unclear)).last().unwrap(), CERTIFICATION);
+        assert_eq!(
+            conflict_remedies(&rate("k", KeyspaceKind::Lww, 40, ConflictCause::Unclear)).last().unwrap(),
+            CERTIFICATION
+        );
     }
 }
