@@ -3,7 +3,7 @@
 use polyarch_client::{Claim, ConflictValue, ConflictView, Settler};
 use serde::Serialize;
 
-use super::{Key, Value};
+use super::record::{Key, Value};
 
 /// A line: values of one field that were written concurrently.
 #[derive(Debug, Serialize)]

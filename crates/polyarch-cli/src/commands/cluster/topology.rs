@@ -1,13 +1,11 @@
 //! `polyarch topology`: who has links to whom.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use clap::{Args, Subcommand, ValueEnum};
 use polyarch_client::{Edge, MemberStatus, StatusView, Topology};
 
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
-use crate::json::{TopologyObject, WrittenObject};
+use crate::json::{Shape, TopologyObject, WrittenObject};
 use crate::terminal::Output;
 
 /// Show and choose who has links to whom.
@@ -113,7 +111,7 @@ impl TopologyCommand {
                 let mut output = Output::stdout();
                 match json {
                     true => output.json(&TopologyObject::of(&status, &shape))?,
-                    false => shape.draw(&status, &mut output)?,
+                    false => draw(&shape, &status, &mut output)?,
                 }
                 output.flush()
             }),
@@ -121,71 +119,37 @@ impl TopologyCommand {
     }
 }
 
-/// The cluster's links, as one node sees them.
-pub(crate) struct Shape {
-    /// Those that were not removed, in order.
-    pub(crate) members: BTreeMap<u32, ShapeMember>,
-    pub(crate) up: BTreeSet<Edge>,
-    pub(crate) planned: BTreeSet<Edge>,
+fn draw(shape: &Shape, status: &StatusView, output: &mut Output) -> Result<(), Failure> {
+    let (members, up) = (shape.members.len(), shape.up.len());
+    let missing = shape.planned.difference(&shape.up).count();
+    let beside = shape.up.difference(&shape.planned).count();
+    output.line(format_args!(
+        "{}, as node {} sees it: {members} members, {up} links up, {missing} planned and not up, {beside} beside the plan",
+        status.topology, status.server_id
+    ))?;
+    if status.status == Some(MemberStatus::Removed) {
+        output.line("this member was removed: it has no links, and does not see those of the others")?;
+    }
+    let width = shape.members.keys().map(|id| id.to_string().len()).max().unwrap_or(1);
+    let heads: Vec<String> = shape.members.keys().map(|id| format!("{id:>width$}")).collect();
+    output.line(format_args!("\n  {:>width$}  {}", "", heads.join(" ")))?;
+    for (id, member) in &shape.members {
+        let cells: Vec<String> =
+            shape.members.keys().map(|other| format!("{:>width$}", cell(shape, *id, *other))).collect();
+        let status = member.status.map_or("no member yet", MemberStatus::as_str);
+        let reached = if member.reachable { "" } else { ", not reached" };
+        output.line(format_args!("  {id:>width$}  {}   {} ({status}{reached})", cells.join(" "), member.name))?;
+    }
+    output.line("\n  # link, o planned and not up, + up beside the plan")
 }
 
-pub(crate) struct ShapeMember {
-    pub(crate) name: String,
-    pub(crate) status: Option<MemberStatus>,
-    pub(crate) reachable: bool,
-}
-
-impl Shape {
-    fn of(status: &StatusView) -> Self {
-        let me = status.server_id;
-        let own = ShapeMember { name: status.name.clone(), status: status.status, reachable: true };
-        let others = status.peers.iter().filter(|peer| peer.status != MemberStatus::Removed).map(|peer| {
-            let (name, reachable) = (peer.name.clone(), peer.reachable);
-            (peer.server_id, ShapeMember { name, status: Some(peer.status), reachable })
-        });
-        let members: BTreeMap<u32, ShapeMember> = [(me, own)].into_iter().chain(others).collect();
-        let own_links = status.peers.iter().filter(|peer| peer.linked).map(|peer| Edge::new(me, peer.server_id));
-        let links = |of: u32| status.peers.iter().find(|peer| peer.server_id == of).map(|peer| &peer.links[..]);
-        let names = |one: u32, two: u32| links(one).is_some_and(|links| links.contains(&two));
-        let between = status.peers.iter().flat_map(|peer| peer.links.iter().map(|other| (peer.server_id, *other)));
-        let between = between.filter(|(one, two)| *two != me && names(*two, *one));
-        let up = own_links.chain(between.map(|(one, two)| Edge::new(one, two))).collect();
-        let live = members.iter().filter(|(_, member)| member.reachable).map(|(id, _)| *id).collect();
-        Self { planned: status.topology.edges(&live), members, up }
-    }
-
-    fn draw(&self, status: &StatusView, output: &mut Output) -> Result<(), Failure> {
-        let (members, up) = (self.members.len(), self.up.len());
-        let missing = self.planned.difference(&self.up).count();
-        let beside = self.up.difference(&self.planned).count();
-        output.line(format_args!(
-            "{}, as node {} sees it: {members} members, {up} links up, {missing} planned and not up, {beside} beside the plan",
-            status.topology, status.server_id
-        ))?;
-        if status.status == Some(MemberStatus::Removed) {
-            output.line("this member was removed: it has no links, and does not see those of the others")?;
-        }
-        let width = self.members.keys().map(|id| id.to_string().len()).max().unwrap_or(1);
-        let heads: Vec<String> = self.members.keys().map(|id| format!("{id:>width$}")).collect();
-        output.line(format_args!("\n  {:>width$}  {}", "", heads.join(" ")))?;
-        for (id, member) in &self.members {
-            let cells: Vec<String> =
-                self.members.keys().map(|other| format!("{:>width$}", self.cell(*id, *other))).collect();
-            let status = member.status.map_or("no member yet", MemberStatus::as_str);
-            let reached = if member.reachable { "" } else { ", not reached" };
-            output.line(format_args!("  {id:>width$}  {}   {} ({status}{reached})", cells.join(" "), member.name))?;
-        }
-        output.line("\n  # link, o planned and not up, + up beside the plan")
-    }
-
-    fn cell(&self, one: u32, two: u32) -> char {
-        let edge = Edge::new(one, two);
-        match (self.up.contains(&edge), self.planned.contains(&edge)) {
-            _ if one == two => '\\',
-            (true, true) => '#',
-            (true, false) => '+',
-            (false, true) => 'o',
-            (false, false) => '.',
-        }
+fn cell(shape: &Shape, one: u32, two: u32) -> char {
+    let edge = Edge::new(one, two);
+    match (shape.up.contains(&edge), shape.planned.contains(&edge)) {
+        _ if one == two => '\\',
+        (true, true) => '#',
+        (true, false) => '+',
+        (false, true) => 'o',
+        (false, false) => '.',
     }
 }

@@ -1,0 +1,626 @@
+//! JSON objects for node status, alarms, events, conflict rates, differences, members and the topology.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use polyarch_client::{
+    AlarmView, ConditionView, ConflictRateView, DifferentView, Dot, Edge, EventView, FeedView, ForkMember, ForkSide,
+    HotKey, MemberStatus, MergeRuleView, NodeAddress, Origin, PauseCause, PausedView, RecordKey, RegainedView,
+    SiblingOutline, StatusView, WriteCounts,
+};
+use serde::Serialize;
+
+use super::gtids;
+use super::record::Key;
+use crate::advice::{conflict_remedies, quarantine_remedy, section};
+
+/// `status`; with `--all`, one for each node.
+#[derive(Debug, Serialize)]
+pub(crate) struct StatusObject<'a> {
+    /// The address of the node that answered, as it was dialled.
+    node: &'a str,
+    cluster_id: &'a str,
+    server_id: u32,
+    version: &'a str,
+    name: &'a str,
+    /// Where the member stands; null while it has not said that it is one.
+    status: Option<&'static str>,
+    topology: String,
+    /// Why the node takes no writes; null when it does.
+    writes_refused: Option<&'a str>,
+    /// The last GTID of each origin that is durably applied, in order.
+    applied: Vec<String>,
+    digest: &'a str,
+    peers: Vec<PeerObject<'a>>,
+    feeds: Vec<FeedObject>,
+    counters: CountersObject,
+    #[serde(flatten)]
+    condition: Option<ConditionObject<'a>>,
+    /// By keyspaces; not there of a node older than the question.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    conflict_rates: Option<Vec<KeyspaceCountsObject<'a>>>,
+}
+
+/// How many writes of a keyspace conflicted in the last minute.
+#[derive(Debug, Serialize)]
+struct KeyspaceCountsObject<'a> {
+    keyspace: &'a str,
+    writes: u64,
+    conflicts: u64,
+    /// Whether those are too many.
+    alarm: bool,
+}
+
+/// What `status` shows beside it; not there of a node older than the question.
+#[derive(Debug, Serialize)]
+struct ConditionObject<'a> {
+    paused: Vec<PausedObject<'a>>,
+    regained: Vec<RegainedObject>,
+    regained_write_sets: u64,
+    snapshot: Option<SnapshotObject>,
+    different: Vec<DifferentObject>,
+    salvage: Option<SalvageObject>,
+    merge_rules: Vec<MergeRuleObject<'a>>,
+}
+
+/// A merge rule that nodes may not agree by.
+#[derive(Debug, Serialize)]
+struct MergeRuleObject<'a> {
+    keyspace: &'a str,
+    rule: &'a str,
+    unlawful: bool,
+    not_applied_for: &'a [u32],
+}
+
+impl<'a> From<&'a MergeRuleView> for MergeRuleObject<'a> {
+    fn from(MergeRuleView { keyspace, rule, is_unlawful, members }: &'a MergeRuleView) -> Self {
+        Self { keyspace, rule, unlawful: *is_unlawful, not_applied_for: members }
+    }
+}
+
+/// What a repair left waiting.
+#[derive(Debug, Serialize)]
+struct SalvageObject {
+    write_sets: u64,
+    first: Vec<String>,
+}
+
+/// A snapshot on its way in.
+#[derive(Debug, Serialize)]
+struct SnapshotObject {
+    from: u32,
+    phase: &'static str,
+    records: u64,
+    bytes: u64,
+}
+
+/// A member that differs at an equal applied-set.
+#[derive(Debug, Serialize)]
+struct DifferentObject {
+    server_id: u32,
+    equal_buckets: Option<u32>,
+}
+
+/// A line of `quarantine list`: an origin whose feed the node has stopped.
+#[derive(Debug, Serialize)]
+pub(crate) struct PausedObject<'a> {
+    origin: String,
+    cause: &'static str,
+    /// Where it stopped; null when it waits for another.
+    gtid: Option<String>,
+    reason: Option<&'a str>,
+    /// The origin it waits for.
+    on: Option<String>,
+    members: Vec<ForkMemberObject>,
+    since_ms: u64,
+    applied: u64,
+    behind: u64,
+    to_do: String,
+}
+
+#[derive(Debug, Serialize)]
+struct ForkMemberObject {
+    server_id: u32,
+    side: &'static str,
+}
+
+/// An epoch of its own of which the node had lost write sets.
+#[derive(Debug, Serialize)]
+struct RegainedObject {
+    origin: String,
+    had: u64,
+    peer_has: u64,
+    from: u32,
+    applied: u64,
+    noticed_ms: u64,
+    /// Null while some of it is missing.
+    complete_ms: Option<u64>,
+}
+
+/// `quarantine retry`: `{"origins"}`.
+#[derive(Debug, Serialize)]
+pub(crate) struct RetriedObject {
+    origins: Vec<String>,
+}
+
+impl From<&[Origin]> for RetriedObject {
+    fn from(origins: &[Origin]) -> Self {
+        Self { origins: origins.iter().map(Origin::to_string).collect() }
+    }
+}
+
+impl<'a> From<&'a PausedView> for PausedObject<'a> {
+    fn from(paused: &'a PausedView) -> Self {
+        let (cause, gtid, reason, on, members): (_, _, _, _, &[ForkMember]) = match &paused.cause {
+            PauseCause::Fork { dot, members } => ("fork", Some(dot), None, None, members),
+            PauseCause::Poison { dot, reason } => ("poison", Some(dot), Some(reason.as_str()), None, &[]),
+            PauseCause::Waits { on } => ("waits", None, None, Some(on), &[]),
+        };
+        let member = |member: &ForkMember| ForkMemberObject {
+            server_id: member.server_id,
+            side: match member.side {
+                ForkSide::Other => "other",
+                ForkSide::Stopped => "stopped",
+            },
+        };
+        Self {
+            origin: paused.origin.to_string(),
+            cause,
+            gtid: gtid.map(Dot::to_string),
+            reason,
+            on: on.map(Origin::to_string),
+            members: members.iter().map(member).collect(),
+            since_ms: paused.since_ms,
+            applied: paused.applied,
+            behind: paused.behind,
+            to_do: quarantine_remedy(paused),
+        }
+    }
+}
+
+impl From<&DifferentView> for DifferentObject {
+    fn from(view: &DifferentView) -> Self {
+        Self { server_id: view.server_id, equal_buckets: view.equal_buckets }
+    }
+}
+
+impl<'a> From<&'a ConditionView> for ConditionObject<'a> {
+    fn from(condition: &'a ConditionView) -> Self {
+        let regained = |view: &RegainedView| RegainedObject {
+            origin: view.origin.to_string(),
+            had: view.had,
+            peer_has: view.peer_has,
+            from: view.from,
+            applied: view.applied,
+            noticed_ms: view.noticed_ms,
+            complete_ms: view.complete_ms,
+        };
+        Self {
+            paused: condition.paused.iter().map(PausedObject::from).collect(),
+            regained: condition.regained.iter().map(regained).collect(),
+            regained_write_sets: condition.regained_write_sets,
+            snapshot: condition.snapshot.as_ref().map(|snapshot| SnapshotObject {
+                from: snapshot.from,
+                phase: if snapshot.is_joining { "joining" } else { "fetching" },
+                records: snapshot.records,
+                bytes: snapshot.bytes,
+            }),
+            different: condition.different.iter().map(DifferentObject::from).collect(),
+            salvage: condition
+                .salvage
+                .as_ref()
+                .map(|salvage| SalvageObject { write_sets: salvage.write_sets, first: gtids(&salvage.first) }),
+            merge_rules: condition.merge_rules.iter().map(MergeRuleObject::from).collect(),
+        }
+    }
+}
+
+/// Another member, as the node sees it.
+#[derive(Debug, Serialize)]
+struct PeerObject<'a> {
+    server_id: u32,
+    name: &'a str,
+    status: &'static str,
+    addresses: &'a [String],
+    linked: bool,
+    /// Whether the topology wants a link to it.
+    planned: bool,
+    /// Whether it is reached at all, over whatever links.
+    reachable: bool,
+    /// Whom it says it has links to.
+    links: &'a [u32],
+    cut: bool,
+    behind: u64,
+    ahead: u64,
+    /// With equal applied-sets: whether the digests are equal; else null.
+    equal: Option<bool>,
+    clock_offset_ms: Option<i64>,
+}
+
+/// How one origin comes to the node.
+#[derive(Debug, Serialize)]
+struct FeedObject {
+    origin: String,
+    /// The member that feeds it; null when nobody does.
+    from: Option<u32>,
+    behind: u64,
+    /// How long ago the oldest missing write set was first heard of, in milliseconds.
+    behind_ms: u64,
+    paused: bool,
+}
+
+/// A line of `events`.
+#[derive(Debug, Serialize)]
+pub(crate) struct EventObject<'a> {
+    /// Whose it is, where all nodes are asked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    server_id: Option<u32>,
+    time_ms: u64,
+    alarm: bool,
+    text: &'a str,
+}
+
+impl<'a> EventObject<'a> {
+    pub(crate) fn of(server_id: Option<u32>, event: &'a EventView) -> Self {
+        Self { server_id, time_ms: event.time_ms, alarm: event.alarm, text: &event.text }
+    }
+}
+
+/// A line of `alarms`.
+#[derive(Debug, Serialize)]
+pub(crate) struct AlarmObject<'a> {
+    server_id: u32,
+    name: &'a str,
+    /// Null where it is not known.
+    since_ms: Option<u64>,
+    holds: bool,
+    text: &'a str,
+    /// Where it says what to do.
+    section: String,
+}
+
+impl<'a> AlarmObject<'a> {
+    pub(crate) fn of(server_id: u32, alarm: &'a AlarmView) -> Self {
+        let AlarmView { name, since_ms, text, holds } = alarm;
+        Self { server_id, name, since_ms: *since_ms, holds: *holds, text, section: section(name) }
+    }
+}
+
+/// A line of `doctor`: what one node says of a keyspace.
+#[derive(Debug, Serialize)]
+pub(crate) struct ConflictRateObject<'a> {
+    server_id: u32,
+    keyspace: &'a str,
+    kind: &'static str,
+    /// Whether there are too many.
+    alarm: bool,
+    /// In the last minute.
+    minute: CountsObject,
+    /// Since the node's process began.
+    total: CountsObject,
+    hot_keys: Vec<HotKeyObject>,
+    cause: &'static str,
+    /// What speaks for that cause.
+    evidence: String,
+    to_do: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct CountsObject {
+    writes: u64,
+    conflicts: u64,
+    benign: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct HotKeyObject {
+    #[serde(flatten)]
+    key: Key,
+    /// At least.
+    conflicts: u64,
+}
+
+impl From<WriteCounts> for CountsObject {
+    fn from(WriteCounts { writes, conflicts, benign }: WriteCounts) -> Self {
+        Self { writes, conflicts, benign }
+    }
+}
+
+impl<'a> ConflictRateObject<'a> {
+    pub(crate) fn of(server_id: u32, rate: &'a ConflictRateView) -> Self {
+        let hot = |HotKey { key, conflicts }: &HotKey| HotKeyObject { key: Key::of(key), conflicts: *conflicts };
+        Self {
+            server_id,
+            keyspace: &rate.keyspace,
+            kind: rate.kind.as_str(),
+            alarm: rate.is_alarm,
+            minute: rate.minute.into(),
+            total: rate.total.into(),
+            hot_keys: rate.hot_keys.iter().map(hot).collect(),
+            cause: rate.cause.name(),
+            evidence: rate.cause.to_string(),
+            to_do: conflict_remedies(rate),
+        }
+    }
+}
+
+/// Totals since the node's process began.
+#[derive(Debug, Serialize)]
+struct CountersObject {
+    written: u64,
+    received: u64,
+    skipped: u64,
+    returned: u64,
+    conflicts: u64,
+    syncs: u64,
+    log_bytes: u64,
+    checkpoints: u64,
+    link_bytes_sent: u64,
+    link_bytes_received: u64,
+}
+
+/// A line of `status --all` for a node that did not answer.
+#[derive(Debug, Serialize)]
+pub(crate) struct NoStatusObject<'a> {
+    pub(crate) node: &'a str,
+    pub(crate) error: &'a str,
+}
+
+impl<'a> StatusObject<'a> {
+    pub(crate) fn of(
+        node: &'a NodeAddress,
+        status: &'a StatusView,
+        condition: Option<&'a ConditionView>,
+        conflict_rates: Option<&'a [ConflictRateView]>,
+    ) -> Self {
+        let counters = &status.counters;
+        let counts = |rate: &'a ConflictRateView| KeyspaceCountsObject {
+            keyspace: &rate.keyspace,
+            writes: rate.minute.writes,
+            conflicts: rate.minute.conflicts,
+            alarm: rate.is_alarm,
+        };
+        let peer = |peer: &'a polyarch_client::PeerView| PeerObject {
+            server_id: peer.server_id,
+            name: &peer.name,
+            status: peer.status.as_str(),
+            addresses: &peer.addresses,
+            linked: peer.linked,
+            planned: peer.planned,
+            reachable: peer.reachable,
+            links: &peer.links,
+            cut: peer.cut,
+            behind: peer.behind,
+            ahead: peer.ahead,
+            equal: peer.equal,
+            clock_offset_ms: peer.clock_offset_ms,
+        };
+        let feed = |feed: &FeedView| FeedObject {
+            origin: feed.origin.to_string(),
+            from: feed.from,
+            behind: feed.behind,
+            behind_ms: feed.behind_ms,
+            paused: feed.paused,
+        };
+        Self {
+            node: node.as_str(),
+            cluster_id: &status.cluster_id,
+            server_id: status.server_id,
+            version: &status.version,
+            name: &status.name,
+            status: status.status.map(MemberStatus::as_str),
+            topology: status.topology.to_string(),
+            writes_refused: status.writes_refused.as_deref(),
+            applied: gtids(&status.applied),
+            digest: &status.digest,
+            peers: status.peers.iter().map(peer).collect(),
+            feeds: status.feeds.iter().map(feed).collect(),
+            counters: CountersObject {
+                written: counters.written,
+                received: counters.received,
+                skipped: counters.skipped,
+                returned: counters.returned,
+                conflicts: counters.conflicts,
+                syncs: counters.syncs,
+                log_bytes: counters.log_bytes,
+                checkpoints: counters.checkpoints,
+                link_bytes_sent: counters.link_bytes_sent,
+                link_bytes_received: counters.link_bytes_received,
+            },
+            condition: condition.map(ConditionObject::from),
+            conflict_rates: conflict_rates.map(|rates| rates.iter().map(counts).collect()),
+        }
+    }
+}
+
+/// A line of `diff`: `{"keyspace", "keyspace_id", "key", "here": [..], "there": [..]}`.
+#[derive(Debug, Serialize)]
+pub(crate) struct DifferenceObject<'a> {
+    keyspace: &'a str,
+    keyspace_id: String,
+    #[serde(flatten)]
+    key: Key,
+    here: Vec<OutlineObject<'a>>,
+    there: Vec<OutlineObject<'a>>,
+}
+
+/// A live value, without the value: `{"field", "gtid", "hlc", "value_hash"}`.
+#[derive(Debug, Serialize)]
+struct OutlineObject<'a> {
+    /// Empty for an opaque value.
+    field: &'a str,
+    gtid: String,
+    hlc: String,
+    /// The first 16 bytes of the value's BLAKE3, in hex.
+    value_hash: String,
+}
+
+impl<'a> DifferenceObject<'a> {
+    pub(crate) fn of(
+        keyspace: &'a str,
+        key: &RecordKey,
+        here: &'a [SiblingOutline],
+        there: &'a [SiblingOutline],
+    ) -> Self {
+        let [here, there] = [here, there].map(|side| side.iter().map(OutlineObject::from).collect());
+        Self { keyspace, keyspace_id: key.keyspace().to_string(), key: Key::of(key.key()), here, there }
+    }
+}
+
+impl<'a> From<&'a SiblingOutline> for OutlineObject<'a> {
+    fn from(sibling: &'a SiblingOutline) -> Self {
+        Self {
+            field: sibling.field.as_str(),
+            gtid: sibling.dot.to_string(),
+            hlc: sibling.hlc.to_string(),
+            value_hash: format!("{:032x}", u128::from_be_bytes(sibling.value)),
+        }
+    }
+}
+
+/// The last line of `diff`.
+#[derive(Debug, Serialize)]
+pub(crate) struct DiffObject {
+    /// The node that was asked.
+    pub(crate) here: u32,
+    /// The other.
+    pub(crate) there: u32,
+    pub(crate) equal: bool,
+    /// Of 4,096; null where all records were compared instead.
+    pub(crate) buckets_equal: Option<usize>,
+    /// How many keys were listed.
+    pub(crate) keys: u64,
+    /// Whether there are more than may be listed.
+    pub(crate) more: bool,
+    /// Keys that were written too fast to be told.
+    pub(crate) unsettled: u64,
+}
+
+/// A line of `node list`.
+#[derive(Debug, Serialize)]
+pub(crate) struct MemberObject<'a> {
+    server_id: u32,
+    name: &'a str,
+    status: Option<&'static str>,
+    /// Whether it is reached at all from the node that was asked.
+    reachable: bool,
+    /// Whether that node has a link to it; null for the node itself.
+    linked: Option<bool>,
+    addresses: &'a [String],
+}
+
+impl<'a> MemberObject<'a> {
+    /// All members that the node knows, itself among them, in order. Its own addresses it does not tell.
+    pub(crate) fn all(status: &'a StatusView, own_addresses: &'a [String]) -> Vec<Self> {
+        let own = Self {
+            server_id: status.server_id,
+            name: &status.name,
+            status: status.status.map(MemberStatus::as_str),
+            reachable: true,
+            linked: None,
+            addresses: own_addresses,
+        };
+        let peer = |peer: &'a polyarch_client::PeerView| Self {
+            server_id: peer.server_id,
+            name: &peer.name,
+            status: Some(peer.status.as_str()),
+            reachable: peer.reachable,
+            linked: Some(peer.linked),
+            addresses: &peer.addresses,
+        };
+        let mut members: Vec<Self> = status.peers.iter().map(peer).chain([own]).collect();
+        members.sort_by_key(|member| member.server_id);
+        members
+    }
+}
+
+impl std::fmt::Display for MemberObject<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let link = match (self.linked, self.reachable) {
+            (None, _) => "this node",
+            (Some(true), _) => "linked",
+            (Some(false), true) => "reached by way of others",
+            (Some(false), false) => "not reached",
+        };
+        let status = self.status.unwrap_or("no member yet");
+        write!(f, "{}\t{}\t{status}\t{link}\t{}", self.server_id, self.name, self.addresses.join(", "))
+    }
+}
+
+/// The cluster's links, as one node sees them.
+pub(crate) struct Shape {
+    /// Those that were not removed, in order.
+    pub(crate) members: BTreeMap<u32, ShapeMember>,
+    pub(crate) up: BTreeSet<Edge>,
+    pub(crate) planned: BTreeSet<Edge>,
+}
+
+pub(crate) struct ShapeMember {
+    pub(crate) name: String,
+    pub(crate) status: Option<MemberStatus>,
+    pub(crate) reachable: bool,
+}
+
+impl Shape {
+    pub(crate) fn of(status: &StatusView) -> Self {
+        let me = status.server_id;
+        let own = ShapeMember { name: status.name.clone(), status: status.status, reachable: true };
+        let others = status.peers.iter().filter(|peer| peer.status != MemberStatus::Removed).map(|peer| {
+            let (name, reachable) = (peer.name.clone(), peer.reachable);
+            (peer.server_id, ShapeMember { name, status: Some(peer.status), reachable })
+        });
+        let members: BTreeMap<u32, ShapeMember> = [(me, own)].into_iter().chain(others).collect();
+        let own_links = status.peers.iter().filter(|peer| peer.linked).map(|peer| Edge::new(me, peer.server_id));
+        let links = |of: u32| status.peers.iter().find(|peer| peer.server_id == of).map(|peer| &peer.links[..]);
+        let names = |one: u32, two: u32| links(one).is_some_and(|links| links.contains(&two));
+        let between = status.peers.iter().flat_map(|peer| peer.links.iter().map(|other| (peer.server_id, *other)));
+        let between = between.filter(|(one, two)| *two != me && names(*two, *one));
+        let up = own_links.chain(between.map(|(one, two)| Edge::new(one, two))).collect();
+        let live = members.iter().filter(|(_, member)| member.reachable).map(|(id, _)| *id).collect();
+        Self { planned: status.topology.edges(&live), members, up }
+    }
+}
+
+/// `topology show`.
+#[derive(Debug, Serialize)]
+pub(crate) struct TopologyObject<'a> {
+    topology: String,
+    members: Vec<TopologyMemberObject<'a>>,
+    links: Vec<LinkObject>,
+}
+
+#[derive(Debug, Serialize)]
+struct TopologyMemberObject<'a> {
+    server_id: u32,
+    name: &'a str,
+    status: Option<&'static str>,
+    reachable: bool,
+}
+
+/// A link that is up or planned.
+#[derive(Debug, Serialize)]
+struct LinkObject {
+    ends: [u32; 2],
+    planned: bool,
+    up: bool,
+}
+
+impl<'a> TopologyObject<'a> {
+    pub(crate) fn of(status: &StatusView, shape: &'a Shape) -> Self {
+        let member = |(server_id, member): (&u32, &'a ShapeMember)| TopologyMemberObject {
+            server_id: *server_id,
+            name: &member.name,
+            status: member.status.map(MemberStatus::as_str),
+            reachable: member.reachable,
+        };
+        let link = |edge: &Edge| LinkObject {
+            ends: edge.ends(),
+            planned: shape.planned.contains(edge),
+            up: shape.up.contains(edge),
+        };
+        Self {
+            topology: status.topology.to_string(),
+            members: shape.members.iter().map(member).collect(),
+            links: shape.up.union(&shape.planned).map(link).collect(),
+        }
+    }
+}

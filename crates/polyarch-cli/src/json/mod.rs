@@ -1,0 +1,32 @@
+//! Every object that `--json` prints, and, in `input`, the lines that `batch` and `import` read.
+//!
+//! - Keys and values are bytes. Those that are UTF-8 are printed as `"key"` and `"value"`, others in base64 as
+//!   `"key_base64"` and `"value_base64"`; the same holds for what is read.
+//! - `"context"` and `"token"` are opaque: base64, to be passed on as they are.
+//! - `"gtid"` is a write set's identity, as in `3-9f2c01ab:42`; `"hlc"` its stamp, as in `1764950400000.3`: Unix
+//!   milliseconds and a counter.
+
+mod cluster;
+mod conflict;
+mod input;
+mod maintenance;
+mod record;
+
+use polyarch_client::Dot;
+
+pub(crate) use cluster::{
+    AlarmObject, ConflictRateObject, DiffObject, DifferenceObject, EventObject, MemberObject, NoStatusObject,
+    PausedObject, RetriedObject, Shape, StatusObject, TopologyObject,
+};
+pub(crate) use conflict::ConflictObject;
+pub(crate) use input::supersede;
+pub use input::{BatchChange, ImportRecord, ImportValue};
+pub(crate) use maintenance::{
+    AbandonedObject, BackupObject, BackupReportObject, CertificateObject, ForkObject, IdentityObject, KeptObject,
+    LogEntryObject, RepairedObject, RestoredObject, VerifyObject, WriteSetObject,
+};
+pub(crate) use record::{ExplanationObject, FieldRulesObject, KeyspaceObject, RecordObject, WrittenObject};
+
+fn gtids(dots: &[Dot]) -> Vec<String> {
+    dots.iter().map(Dot::to_string).collect()
+}

@@ -1,0 +1,281 @@
+//! JSON objects for keys, values, records, keyspaces and merge rules.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use polyarch_client::{
+    ExplainedField, Explanation, FieldOutcome, FieldRule, FieldRulesView, KeyspaceView, Record, SiblingView, Written,
+};
+use serde::Serialize;
+
+/// `"key"`, or `"key_base64"` if it is not UTF-8.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub(crate) enum Key {
+    #[serde(rename = "key")]
+    Text(String),
+    #[serde(rename = "key_base64")]
+    Base64(String),
+}
+
+/// `"value"`, or `"value_base64"` if it is not UTF-8.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub(crate) enum Value {
+    #[serde(rename = "value")]
+    Text(String),
+    #[serde(rename = "value_base64")]
+    Base64(String),
+}
+
+impl Key {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        match std::str::from_utf8(bytes) {
+            Ok(text) => Self::Text(text.to_owned()),
+            Err(_) => Self::Base64(BASE64.encode(bytes)),
+        }
+    }
+}
+
+impl Value {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        match std::str::from_utf8(bytes) {
+            Ok(text) => Self::Text(text.to_owned()),
+            Err(_) => Self::Base64(BASE64.encode(bytes)),
+        }
+    }
+}
+
+/// `get` and each line of `scan`: `{"key", "siblings": [..], "context", "token"}`. A line of `export` has no token.
+#[derive(Debug, Serialize)]
+pub(crate) struct RecordObject {
+    #[serde(flatten)]
+    key: Key,
+    siblings: Vec<SiblingObject>,
+    context: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token: Option<String>,
+}
+
+/// One live value: `{"value", "gtid", "hlc", "server_id"}`.
+#[derive(Debug, Serialize)]
+struct SiblingObject {
+    #[serde(flatten)]
+    value: Value,
+    gtid: String,
+    hlc: String,
+    server_id: u32,
+}
+
+impl RecordObject {
+    /// A record as it was read; `None` for a key that is not there: no siblings, no context.
+    pub(crate) fn read(key: &[u8], record: Option<&Record>, token: &[u8]) -> Self {
+        let context = record.and_then(Record::context).map(|context| BASE64.encode(context.as_bytes()));
+        let siblings = record.map(Record::siblings).unwrap_or_default();
+        Self { context, token: Some(BASE64.encode(token)), ..Self::of(key, siblings) }
+    }
+
+    /// A record as it is kept outside of the cluster.
+    pub(crate) fn exported(key: &[u8], record: &Record) -> Self {
+        let context = record.context().map(|context| BASE64.encode(context.as_bytes()));
+        Self { context, ..Self::of(key, record.siblings()) }
+    }
+
+    fn of(key: &[u8], siblings: &[SiblingView]) -> Self {
+        let siblings = siblings.iter().map(SiblingObject::from).collect();
+        Self { key: Key::of(key), siblings, context: None, token: None }
+    }
+}
+
+impl From<&SiblingView> for SiblingObject {
+    fn from(sibling: &SiblingView) -> Self {
+        Self {
+            value: Value::of(&sibling.value),
+            gtid: sibling.dot.to_string(),
+            hlc: sibling.hlc.to_string(),
+            server_id: sibling.dot.origin.server_id,
+        }
+    }
+}
+
+/// `explain`: why a key shows what it shows.
+#[derive(Debug, Serialize)]
+pub(crate) struct ExplanationObject {
+    kind: &'static str,
+    fields: Vec<ExplainedFieldObject>,
+    token: String,
+}
+
+#[derive(Debug, Serialize)]
+struct ExplainedFieldObject {
+    path: String,
+    rule: Option<String>,
+    outcome: &'static str,
+    #[serde(flatten)]
+    value: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
+    siblings: Vec<SiblingObject>,
+}
+
+impl ExplanationObject {
+    pub(crate) fn new(explanation: &Explanation, token: &[u8]) -> Self {
+        let fields = explanation.fields.iter().map(ExplainedFieldObject::from).collect();
+        Self { kind: explanation.kind.as_str(), fields, token: BASE64.encode(token) }
+    }
+}
+
+impl From<&ExplainedField> for ExplainedFieldObject {
+    fn from(field: &ExplainedField) -> Self {
+        let (outcome, value, reason) = match &field.outcome {
+            FieldOutcome::Agreed(value) => ("agreed", Some(value), None),
+            FieldOutcome::Merged(value) => ("merged", Some(value), None),
+            FieldOutcome::Kept(value) => ("kept", Some(value), None),
+            FieldOutcome::Hidden => ("hidden", None, None),
+            FieldOutcome::NotMerged(value, reason) => ("not-merged", Some(value), Some(reason.clone())),
+        };
+        Self {
+            path: field.path.as_str().to_owned(),
+            rule: field.rule.clone(),
+            outcome,
+            value: value.map(|value| Value::of(value)),
+            reason,
+            siblings: field.siblings.iter().map(SiblingObject::from).collect(),
+        }
+    }
+}
+
+/// `merge list`: the rules of a keyspace of documents.
+#[derive(Debug, Serialize)]
+pub(crate) struct FieldRulesObject {
+    rules: Vec<FieldRuleObject>,
+    version: Option<String>,
+    hash: String,
+    not_applied: Vec<NotAppliedObject>,
+    known: Vec<String>,
+    merged: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct FieldRuleObject {
+    fields: String,
+    rule: String,
+    unlawful: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct NotAppliedObject {
+    rule: String,
+    members: Vec<u32>,
+}
+
+impl From<&FieldRule> for FieldRuleObject {
+    fn from(rule: &FieldRule) -> Self {
+        Self { fields: rule.pattern.clone(), rule: rule.rule.clone(), unlawful: rule.is_unlawful }
+    }
+}
+
+impl From<&FieldRulesView> for FieldRulesObject {
+    fn from(view: &FieldRulesView) -> Self {
+        let not_applied =
+            |(rule, members): &(String, Vec<u32>)| NotAppliedObject { rule: rule.clone(), members: members.clone() };
+        Self {
+            rules: view.rules.rules.iter().map(FieldRuleObject::from).collect(),
+            version: view.version.map(|dot| dot.to_string()),
+            hash: view.hash.clone(),
+            not_applied: view.disagreements.iter().map(not_applied).collect(),
+            known: view.known.clone(),
+            merged: view.merged,
+        }
+    }
+}
+
+/// `put`, `delete`, `batch`, `keyspace create`: `{"gtid", "hlc", "token"}`; both null when there was nothing to do.
+#[derive(Debug, Serialize)]
+pub(crate) struct WrittenObject {
+    gtid: Option<String>,
+    hlc: Option<String>,
+    token: String,
+}
+
+impl From<&Written> for WrittenObject {
+    fn from(written: &Written) -> Self {
+        Self {
+            gtid: written.dot.map(|dot| dot.to_string()),
+            hlc: written.hlc.map(|hlc| hlc.to_string()),
+            token: BASE64.encode(&written.token),
+        }
+    }
+}
+
+/// Each line of `keyspace list`: `{"name", "kind", "id", "by_name"}`.
+#[derive(Debug, Serialize)]
+pub(crate) struct KeyspaceObject<'a> {
+    name: &'a str,
+    kind: &'static str,
+    id: String,
+    /// Whether the name answers to this one; if not, an older keyspace has it, and this one is reached by its id.
+    by_name: bool,
+}
+
+impl<'a> From<&'a KeyspaceView> for KeyspaceObject<'a> {
+    fn from(view: &'a KeyspaceView) -> Self {
+        Self { name: &view.name, kind: view.kind.as_str(), id: view.id.to_string(), by_name: view.by_name }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use polyarch_client::{Dot, Hlc, Origin};
+
+    use super::*;
+    use crate::json::{ImportRecord, ImportValue};
+
+    fn sibling(value: &[u8]) -> SiblingView {
+        let dot = Dot::new(Origin::new(3, 0x9f2c_01ab), 42);
+        SiblingView { dot, hlc: Hlc::new(1_764_950_400_000, 3), value: Bytes::copy_from_slice(value) }
+    }
+
+    fn json(object: &impl Serialize) -> String {
+        serde_json::to_string(object).unwrap()
+    }
+
+    #[test]
+    fn a_record_has_its_documented_shape() {
+        let (context, token) = (Some("Y3R4".to_owned()), Some("dG9r".to_owned()));
+        let record = RecordObject { context, token, ..RecordObject::of(b"k", &[sibling(b"v"), sibling(b"\xff")]) };
+        assert_eq!(
+            json(&record),
+            r#"{"key":"k","siblings":[{"value":"v","gtid":"3-9f2c01ab:42","hlc":"1764950400000.3","server_id":3},"#
+                .to_owned()
+                + r#"{"value_base64":"/w==","gtid":"3-9f2c01ab:42","hlc":"1764950400000.3","server_id":3}],"#
+                + r#""context":"Y3R4","token":"dG9r"}"#
+        );
+    }
+
+    #[test]
+    fn a_key_that_is_not_there_has_no_siblings_and_no_context() {
+        assert_eq!(
+            json(&RecordObject::read(b"\xfe", None, b"t")),
+            r#"{"key_base64":"/g==","siblings":[],"context":null,"token":"dA=="}"#
+        );
+    }
+
+    #[test]
+    fn what_export_writes_import_reads() {
+        let context = Some(BASE64.encode([7; 32]));
+        let line = json(&RecordObject { context, ..RecordObject::of(b"\xfe", &[sibling(b"v"), sibling(b"\xff")]) });
+        let value = |value: &'static [u8]| {
+            let SiblingView { dot, hlc, .. } = sibling(value);
+            ImportValue { value: value.into(), gtid: Some(dot), hlc: Some(hlc) }
+        };
+        let context = Some(polyarch_client::SealedContext::from_bytes(vec![7; 32]));
+        let expected = ImportRecord { key: b"\xfe"[..].into(), values: vec![value(b"v"), value(b"\xff")], context };
+        assert_eq!(ImportRecord::parse(line.as_bytes()), Ok(expected));
+    }
+
+    #[test]
+    fn what_get_prints_import_reads_too() {
+        let line = json(&RecordObject { token: Some(String::new()), ..RecordObject::of(b"k", &[sibling(b"v")]) });
+        let record = ImportRecord::parse(line.as_bytes()).unwrap();
+        assert_eq!((record.values[0].value.as_ref(), record.context), (&b"v"[..], None));
+    }
+}
