@@ -9,7 +9,7 @@ use crate::failure::Failure;
 
 /// Who answered, and who did not.
 #[derive(Default)]
-pub(crate) struct RollCall {
+pub(crate) struct FanOut {
     /// By server id.
     pub(crate) answered: BTreeMap<u32, Answered>,
     /// In order of server ids.
@@ -29,23 +29,23 @@ pub(crate) struct Silent {
     pub(crate) why: String,
 }
 
-impl RollCall {
+impl FanOut {
     /// Asks the node that was picked, or else those of the profile and then all members that these know of and that
     /// have not answered yet. Fails when nobody answers.
     pub(crate) async fn of(connection: &Connection) -> Result<Self, Failure> {
-        let mut call = Self::default();
-        let mut failures = call.ask(&connection.client, connection.nodes.clone()).await;
-        if call.answered.is_empty() {
+        let mut fan_out = Self::default();
+        let mut failures = fan_out.ask(&connection.client, connection.nodes.clone()).await;
+        if fan_out.answered.is_empty() {
             return Err(failures.into_values().next().expect("a profile names a node").into());
         }
         if connection.is_picked {
-            return Ok(call);
+            return Ok(fan_out);
         }
-        let known = call.unheard().into_iter().flat_map(addresses);
+        let known = fan_out.unheard().into_iter().flat_map(addresses);
         let untried = known.filter(|node| !failures.contains_key(node)).collect();
-        failures.extend(call.ask(&connection.client, untried).await);
-        call.silent = call.unheard().into_iter().map(|member| Silent::of(member, &failures)).collect();
-        Ok(call)
+        failures.extend(fan_out.ask(&connection.client, untried).await);
+        fan_out.silent = fan_out.unheard().into_iter().map(|member| Silent::of(member, &failures)).collect();
+        Ok(fan_out)
     }
 
     /// Asks all of these at once. Gives back where nobody answered.

@@ -14,7 +14,7 @@
 //! Nobody may ever write a record again that holds such an entry, so the metadata has an index of
 //! records with absorb entries.
 //!
-//! Now and then it also takes the oldest out of the conflict ledger (`forgetting.rs`).
+//! Now and then it also takes the oldest out of the conflict ledger (`ledger/retention.rs`).
 //!
 //! Where many writes are in conflict the ledger would fill the memtable long before the records do, and have them written
 //! again and again. So its settled entries are *spilled*: a checkpoint of them alone, which leaves the position where it is
@@ -31,7 +31,7 @@ use polyarch_protocol::{Frontier, LogPosition, RecordKey};
 
 use crate::files::{Files, is_full};
 use crate::ledger::SortedRuns;
-use crate::ledger::retention::{Extent, Forgetting, Forgotten, LedgerBounds, LedgerWatch};
+use crate::ledger::retention::{Extent, LedgerBounds, LedgerWatch, Pruned, Pruning};
 use crate::marks::{CHECKPOINT, write_mark};
 use crate::memtable::published::Published;
 use crate::memtable::{Generation, newest_first};
@@ -246,10 +246,10 @@ impl<S: StateStore> Checkpointer<S> {
         self.retry_at_log_bytes = self.log_bytes + self.config.retry_log_bytes;
         let previous = Arc::clone(&self.last);
         let checkpointed = previous.frontier.heads.applied();
-        let (void, forgetting) = match &purpose {
+        let (void, pruning) = match &purpose {
             Purpose::Current(_, pins) => {
                 let settled = frozen.generation.settled().extent();
-                (pins.void(checkpointed), self.ledger.as_ref().and_then(|ledger| ledger.forgetting(settled)))
+                (pins.void(checkpointed), self.ledger.as_ref().and_then(|ledger| ledger.pruning(settled)))
             }
             Purpose::Join(_) => (checkpointed.clone(), None),
         };
@@ -262,7 +262,7 @@ impl<S: StateStore> Checkpointer<S> {
             frontier: frozen.frontier.clone(),
             previous,
             void,
-            forgetting,
+            pruning,
             runs_memory: mem::take(&mut self.runs_memory),
             running,
         })
@@ -283,7 +283,7 @@ impl<S: StateStore> Checkpointer<S> {
         let frozen = frozen.expect("a checkpoint is finished by the store that began it");
         self.published.memtable.drop_frozen();
         if let Some(ledger) = &mut self.ledger {
-            ledger.finish(done.settled, done.forgotten);
+            ledger.finish(done.settled, done.pruned);
         }
         self.retry_at_log_bytes = 0;
         match frozen.is_spill {
@@ -309,7 +309,7 @@ pub struct CheckpointJob<F, S> {
     previous: Arc<Checkpoint>,
     /// Absorb entries of these dots go.
     void: AppliedSet,
-    forgetting: Option<Forgetting>,
+    pruning: Option<Pruning>,
     runs_memory: Vec<u8>,
     running: Arc<()>,
 }
@@ -321,7 +321,7 @@ pub struct CheckpointDone {
     summary: CheckpointSummary,
     /// What it added to the ledger.
     settled: Extent,
-    forgotten: Option<Forgotten>,
+    pruned: Option<Pruned>,
     runs_memory: Vec<u8>,
     // Until the store has it back no other may begin.
     running: Arc<()>,
@@ -358,15 +358,15 @@ impl<F: Files, S: StateStore> CheckpointJob<F, S> {
         // The log is written meanwhile.
         let spare_bytes = self.check_room()? / 2;
         let mut runs = SortedRuns::of(self.generation.settled(), mem::take(&mut self.runs_memory));
-        let forget = |forgetting: &Forgetting| forgetting.run(&*self.state, &runs, spare_bytes);
-        let forgotten = self.forgetting.as_ref().map(forget).transpose()?;
-        runs.keep_since(forgotten.as_ref().map_or(0, Forgotten::kept_since_ms));
+        let prune = |pruning: &Pruning| pruning.run(&*self.state, &runs, spare_bytes);
+        let pruned = self.pruning.as_ref().map(prune).transpose()?;
+        runs.keep_since(pruned.as_ref().map_or(0, Pruned::kept_since_ms));
         let settled = self.generation.settled().extent().with_bytes(runs.weights().map(|(_, bytes)| bytes).sum());
         let batch = match self.is_spill {
             true => Batch::after(&self.previous),
             false => Batch::of(&self.generation, &self.previous, &*self.state, &self.void)?,
         };
-        let Batch { entries, absorbing, cleaned } = batch.with_settled(&runs, forgotten.as_ref());
+        let Batch { entries, absorbing, cleaned } = batch.with_settled(&runs, pruned.as_ref());
         let (checkpoint, is_spill) = (self.metadata(absorbing), self.is_spill);
         let (position, absorbing) = (checkpoint.position, checkpoint.absorbing.len());
         let summary = CheckpointSummary { position, records: entries.len(), cleaned, absorbing, is_spill };
@@ -381,7 +381,7 @@ impl<F: Files, S: StateStore> CheckpointJob<F, S> {
             checkpoint,
             summary,
             settled,
-            forgotten,
+            pruned,
             runs_memory: runs.into_memory(),
             running: self.running,
         })
@@ -453,8 +453,8 @@ impl<'a> Batch<'a> {
     }
 
     /// With what the ledger gains and loses of settled conflicts. They lie behind all records, and have nothing to absorb.
-    fn with_settled(mut self, runs: &SortedRuns, forgotten: Option<&Forgotten>) -> Self {
-        let removed = forgotten.into_iter().flat_map(|forgotten| &forgotten.removed).map(|key| (key.clone(), None));
+    fn with_settled(mut self, runs: &SortedRuns, pruned: Option<&Pruned>) -> Self {
+        let removed = pruned.into_iter().flat_map(|pruned| &pruned.removed).map(|key| (key.clone(), None));
         let added: Vec<BatchEntry<'a>> = runs.packed();
         self.entries.extend(newest_first(added.into_iter(), removed));
         self

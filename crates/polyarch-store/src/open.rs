@@ -35,7 +35,7 @@ use crate::files::{Files, is_full};
 use crate::lock::LockError;
 use crate::log::{Log, LogBoundary, LogError, Recovery, Survey};
 use crate::marks::MarkError;
-use crate::memtable::staged::Overlay;
+use crate::memtable::staged::StagedRecords;
 use crate::pins::Pins;
 use crate::state::{Checkpoint, Provenance, StateError, StateOpener, StateStore, count_digest, for_each_record};
 
@@ -433,7 +433,7 @@ pub(crate) fn would_recur(error: &StateError) -> bool {
 
 /// Applies the log's write sets, one after the other, to records and frontier.
 pub(crate) struct Replay<'a, F, S> {
-    pub(crate) overlay: Overlay<S>,
+    pub(crate) staged_records: StagedRecords<S>,
     pub(crate) checkpointer: Checkpointer<S>,
     pub(crate) frontier: Frontier,
     pub(crate) replayed: u64,
@@ -447,20 +447,20 @@ impl<F: Files, S: StateStore> Replay<'_, F, S> {
     /// Applies one write set, which ends at `end`.
     pub(crate) fn apply(&mut self, end: LogPosition, bytes: &Bytes) -> Result<(), OpenError> {
         let write_set = decode_next(&self.frontier, end, bytes)?;
-        let mut apply = |overlay: &mut Overlay<S>| self.frontier.apply(overlay, &write_set, bytes);
+        let mut apply = |staged_records: &mut StagedRecords<S>| self.frontier.apply(staged_records, &write_set, bytes);
         let applied = match self.checkpointer.last().spilled.includes(write_set.dot) {
-            true => self.overlay.without_settling(apply),
-            false => apply(&mut self.overlay),
+            true => self.staged_records.without_settling(apply),
+            false => apply(&mut self.staged_records),
         };
         let _counted_when_it_was_new = applied.map_err(OpenError::Replay)?;
         #[cfg(feature = "seeded-bugs")]
         if self.bugs.absorb_removed_at_once {
-            self.overlay.drop_void_absorb(self.frontier.heads.applied());
+            self.staged_records.drop_void_absorb(self.frontier.heads.applied());
         }
         self.replayed += 1;
         self.checkpointer.note_logged(bytes.len());
-        if self.overlay.len() >= REPLAY_GROUP {
-            self.overlay.publish();
+        if self.staged_records.len() >= REPLAY_GROUP {
+            self.staged_records.publish();
             self.checkpoint_when_due(end)?;
         }
         Ok(())

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! append ─▶ log (staged) ─ sync ─▶ log (durable) ───────────────── replay after a crash
-//! apply ──▶ overlay ───── publish ─▶ memtable ─ checkpoint ─▶ state
+//! apply ──▶ staged ────── publish ─▶ memtable ─ checkpoint ─▶ state
 //!             │                        │                        │
 //!          the replica             readers look here, then here
 //! ```
@@ -31,7 +31,7 @@ use crate::log::check_thread::{LogCheckThread, LogFinding};
 use crate::log::{Log, LogCheck, LogError, LogReader, SegmentSummary, Survey};
 use crate::marks::{self, CHECKPOINT, LOG_BEGINS, read_log_begins, read_mark, write_log_begins, write_mark};
 use crate::memtable::published::{Published, StateReader};
-use crate::memtable::staged::{Overlay, storage_error};
+use crate::memtable::staged::{StagedRecords, storage_error};
 use crate::open::{OpenError, OpenReport, Opened, Replay, begin_owed_boundary, open_state, owed_open_entries};
 use crate::pins::{Pin, Pins};
 #[cfg(feature = "seeded-bugs")]
@@ -74,7 +74,7 @@ pub struct Store<F: Files, S: StateStore> {
     data: F,
     snapshot: F,
     log: Log<F>,
-    overlay: Overlay<S>,
+    staged_records: StagedRecords<S>,
     checkpointer: Checkpointer<S>,
     pins: Pins,
     succession: Arc<dyn Succession<S>>,
@@ -158,11 +158,13 @@ impl<F: Files, S: StateStore> Store<F, S> {
         let pins = Pins::default();
         let owed = owed_open_entries(&state, &base);
         let published = Arc::new(Published::new(base.state));
-        let mut overlay = Overlay::new(Arc::clone(&published));
-        owed.into_iter().try_for_each(|(key, entry)| overlay.set_record(&key, entry)).map_err(OpenError::Replay)?;
+        let mut staged_records = StagedRecords::new(Arc::clone(&published));
+        owed.into_iter()
+            .try_for_each(|(key, entry)| staged_records.set_record(&key, entry))
+            .map_err(OpenError::Replay)?;
         let frontier = base.held.frontier.clone();
         let mut replay = Replay {
-            overlay,
+            staged_records,
             checkpointer: Checkpointer::new(config.checkpoint.clone(), published, base.held),
             frontier,
             replayed: 0,
@@ -172,16 +174,16 @@ impl<F: Files, S: StateStore> Store<F, S> {
             bugs: config.bugs,
         };
         log.replay(base.from, &mut |end, bytes| replay.apply(end, &bytes))?;
-        replay.overlay.publish();
-        replay.overlay.end_replay();
+        replay.staged_records.publish();
+        replay.staged_records.end_replay();
         let report =
             OpenReport { log: recovery, state: base.report, replayed_from: base.from, replayed: replay.replayed };
-        let Replay { overlay, checkpointer, frontier, .. } = replay;
+        let Replay { staged_records, checkpointer, frontier, .. } = replay;
         let store = Self {
             data: files.data,
             snapshot: files.snapshot,
             log,
-            overlay,
+            staged_records,
             checkpointer,
             pins,
             succession: state.succession(),
@@ -222,7 +224,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
     /// Does what [`Store::publish_staged`] would else do first, for a caller that holds readers up meanwhile: frees the
     /// records that were only read. To be called right before it.
     pub fn prepare_publication(&mut self) {
-        self.overlay.prepare();
+        self.staged_records.prepare();
     }
 
     /// Makes all that was staged visible to this node's readers without waiting for the disk: for
@@ -231,7 +233,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
     ///
     /// After [`Store::adopt`] it makes the adopted state visible.
     pub fn publish_staged(&mut self) {
-        if let Some(state) = self.overlay.publish() {
+        if let Some(state) = self.staged_records.publish() {
             self.retired = Some(RetiredState { state, succession: Arc::clone(&self.succession) });
         }
     }
@@ -271,12 +273,12 @@ impl<F: Files, S: StateStore> Store<F, S> {
 
     /// Why no checkpoint can succeed until the store is opened anew, once that is so.
     pub fn state_failure(&self) -> Option<StateError> {
-        self.overlay.published().memtable.state().failure()
+        self.staged_records.published().memtable.state().failure()
     }
 
     /// Reads what is published, on any thread.
     pub fn reader(&self) -> StateReader<S> {
-        StateReader::new(Arc::clone(self.overlay.published()))
+        StateReader::new(Arc::clone(self.staged_records.published()))
     }
 
     /// Reads the durable log, on any thread.
@@ -325,9 +327,9 @@ impl<F: Files, S: StateStore> Store<F, S> {
     /// Whether nothing is staged, and all that is visible is durable.
     fn is_all_durable(&self) -> bool {
         if seeded_bug("checkpoint-of-what-is-staged") {
-            return self.overlay.is_empty();
+            return self.staged_records.is_empty();
         }
-        self.overlay.is_empty() && self.log.staged_end() == self.log.durable_end()
+        self.staged_records.is_empty() && self.log.staged_end() == self.log.durable_end()
     }
 
     /// Lets go of what a checkpoint has written.
@@ -482,9 +484,9 @@ impl<F: Files, S: StateStore> Store<F, S> {
             self.pins.invalidate();
         }
         let joined = held.frontier.clone();
-        let published = Arc::clone(self.overlay.published());
+        let published = Arc::clone(self.staged_records.published());
         self.checkpointer = Checkpointer::new(self.checkpointer.config().clone(), published, held);
-        self.overlay.adopt(state);
+        self.staged_records.adopt(state);
         if let Err(error) = snapshot.joined() {
             tracing::warn!(%error, "a snapshot that was joined cannot be removed; the next start does");
         }
@@ -530,9 +532,9 @@ impl<F: Files, S: StateStore> Store<F, S> {
     fn staged_record(&mut self, key: &RecordKey) -> Result<Arc<Record>, StorageError> {
         #[cfg(feature = "seeded-bugs")]
         if self.bugs.reads_durable_instead_of_staged {
-            return self.overlay.published().get(key).map_err(storage_error);
+            return self.staged_records.published().get(key).map_err(storage_error);
         }
-        self.overlay.get(key).map_err(storage_error)
+        self.staged_records.get(key).map_err(storage_error)
     }
 }
 
@@ -571,15 +573,15 @@ impl AdoptError {
 
 impl<F: Files, S: StateStore> Records for Store<F, S> {
     fn record_mut(&mut self, key: &RecordKey) -> Result<&mut Record, StorageError> {
-        self.overlay.record_mut(key)
+        self.staged_records.record_mut(key)
     }
 
     fn set_record(&mut self, key: &RecordKey, record: Record) -> Result<(), StorageError> {
-        self.overlay.set_record(key, record)
+        self.staged_records.set_record(key, record)
     }
 
     fn note_contested(&mut self, key: &RecordKey) -> Result<(), StorageError> {
-        self.overlay.note_contested(key)
+        self.staged_records.note_contested(key)
     }
 
     fn ledger(&mut self) -> Option<&mut LedgerNotes> {
@@ -587,7 +589,7 @@ impl<F: Files, S: StateStore> Records for Store<F, S> {
         if self.bugs.no_ledger {
             return None;
         }
-        self.overlay.ledger()
+        self.staged_records.ledger()
     }
 }
 
@@ -599,7 +601,7 @@ impl<F: Files, S: StateStore> Storage for Store<F, S> {
     fn append(&mut self, write_set: &Bytes, before: &ChainHeads) -> Result<LogPosition, StorageError> {
         #[cfg(feature = "seeded-bugs")]
         if self.bugs.absorb_removed_at_once {
-            self.overlay.drop_void_absorb(before.applied());
+            self.staged_records.drop_void_absorb(before.applied());
         }
         if let Some(reason) = &self.held {
             return Err(StorageError::Full(reason.clone()));
@@ -630,7 +632,7 @@ impl<F: Files, S: StateStore> Storage for Store<F, S> {
         prefix: &[u8],
         limit: usize,
     ) -> Result<Vec<(RecordKey, Record)>, StorageError> {
-        let records = self.overlay.records(keyspace, prefix, limit).map_err(storage_error)?;
+        let records = self.staged_records.records(keyspace, prefix, limit).map_err(storage_error)?;
         Ok(records.into_iter().map(|(key, record)| (key, Arc::unwrap_or_clone(record))).collect())
     }
 }

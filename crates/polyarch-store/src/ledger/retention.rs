@@ -137,25 +137,25 @@ impl LedgerWatch {
 
     /// What the checkpoint of `frozen` is to do. One that nobody asked for weighs once half of the bound was added, so that
     /// this costs a write the same whatever the bound is.
-    pub(crate) fn forgetting(&self, frozen: Extent) -> Option<Forgetting> {
+    pub(crate) fn pruning(&self, frozen: Extent) -> Option<Pruning> {
         let has_grown = self.added.united(frozen).bytes > self.bounds.bytes_max / 2 && self.may_exceed(frozen);
         let weighs = self.is_due || self.kept.is_none() || has_grown;
-        let weigh = weighs.then_some(Forgetting::Weigh { bounds: self.bounds, now_ms: self.now_ms });
-        self.unfinished.clone().map(Forgetting::GoOn).or(weigh)
+        let weigh = weighs.then_some(Pruning::Weigh { bounds: self.bounds, now_ms: self.now_ms });
+        self.unfinished.clone().map(Pruning::GoOn).or(weigh)
     }
 
     /// Takes note of a checkpoint, and of what it has written.
-    pub(crate) fn finish(&mut self, written: Extent, forgotten: Option<Forgotten>) {
+    pub(crate) fn finish(&mut self, written: Extent, pruned: Option<Pruned>) {
         self.added = self.added.united(written);
-        let Some(forgotten) = forgotten else { return };
-        forgotten.tell();
-        if forgotten.kept.is_some() {
-            (self.kept, self.added) = (forgotten.kept, Extent::default());
+        let Some(pruned) = pruned else { return };
+        pruned.tell();
+        if pruned.kept.is_some() {
+            (self.kept, self.added) = (pruned.kept, Extent::default());
         }
-        self.is_due = forgotten.unfinished.is_some() && !forgotten.lacks_room();
+        self.is_due = pruned.unfinished.is_some() && !pruned.lacks_room();
         // The next one that is asked for weighs anew: the ledger grows meanwhile.
-        self.lacked_room = forgotten.lacks_room();
-        self.unfinished = forgotten.unfinished.filter(|_| self.is_due);
+        self.lacked_room = pruned.lacks_room();
+        self.unfinished = pruned.unfinished.filter(|_| self.is_due);
     }
 
     fn may_exceed(&self, in_memory: Extent) -> bool {
@@ -170,21 +170,21 @@ impl LedgerWatch {
 
 /// What a checkpoint is to do to the ledger.
 #[derive(Debug)]
-pub(crate) enum Forgetting {
+pub(crate) enum Pruning {
     /// Find out what is to go, and begin to remove it.
     Weigh { bounds: LedgerBounds, now_ms: u64 },
     /// Go on where the last one ended.
     GoOn(Sweep),
 }
 
-impl Forgetting {
+impl Pruning {
     /// Finds what goes, of a state and of the runs that are written to it. `spare_bytes`: what the disk has for it.
     pub(crate) fn run(
         &self,
         state: &impl StateStore,
         runs: &SortedRuns,
         spare_bytes: u64,
-    ) -> Result<Forgotten, StateError> {
+    ) -> Result<Pruned, StateError> {
         let (bounds, now_ms) = match self {
             Self::Weigh { bounds, now_ms } => (bounds, *now_ms),
             Self::GoOn(sweep) => return sweep.run(state, spare_bytes),
@@ -194,13 +194,13 @@ impl Forgetting {
         let before_ms = bounds.kept_since_ms(&bytes_at_ms, now_ms).unwrap_or_default();
         let kept = bytes_at_ms.split_off(&before_ms).into_iter();
         let kept = kept.map(|(at_ms, bytes)| Extent { bytes, oldest_ms: at_ms, newest_ms: at_ms });
-        let mut forgotten = match bytes_at_ms.is_empty() {
-            true => Forgotten::default(),
+        let mut pruned = match bytes_at_ms.is_empty() {
+            true => Pruned::default(),
             false => Sweep { before_ms, range: ScanRange::settled(), ledger_bytes, heaviest_bytes }
                 .run(state, spare_bytes)?,
         };
-        forgotten.kept = Some(kept.fold(Extent::default(), Extent::united));
-        Ok(forgotten)
+        pruned.kept = Some(kept.fold(Extent::default(), Extent::united));
+        Ok(pruned)
     }
 }
 
@@ -253,8 +253,8 @@ pub(crate) struct Sweep {
 
 impl Sweep {
     /// To remove something a state may write anew what lies before and behind it in its leaf. The disk must have room for that.
-    fn run(&self, state: &impl StateStore, spare_bytes: u64) -> Result<Forgotten, StateError> {
-        let mut forgotten = Forgotten { before_ms: Some(self.before_ms), ..Forgotten::default() };
+    fn run(&self, state: &impl StateStore, spare_bytes: u64) -> Result<Pruned, StateError> {
+        let mut pruned = Pruned { before_ms: Some(self.before_ms), ..Pruned::default() };
         let two_leaves_bytes = 2 * state.leaf_len() as u64 * self.heaviest_bytes;
         let (mut written_bytes, mut passed_bytes, mut key_bytes) = (two_leaves_bytes, 0, 0);
         state.weigh(&self.range, &mut |key, bytes| {
@@ -265,19 +265,19 @@ impl Sweep {
             key_bytes += key.memory_bytes();
             written_bytes += key.as_bytes().len() as u64 + mem::take(&mut passed_bytes).min(two_leaves_bytes);
             if written_bytes.min(self.ledger_bytes) > spare_bytes || key_bytes > REMOVED_BYTES_MAX {
-                forgotten.unfinished = Some(Self { range: ScanRange::settled().from(key), ..*self });
+                pruned.unfinished = Some(Self { range: ScanRange::settled().from(key), ..*self });
                 return ControlFlow::Break(());
             }
-            forgotten.removed.push(key);
+            pruned.removed.push(key);
             ControlFlow::Continue(())
         })?;
-        Ok(forgotten)
+        Ok(pruned)
     }
 }
 
 /// What goes with one checkpoint.
 #[derive(Debug, Default)]
-pub(crate) struct Forgotten {
+pub(crate) struct Pruned {
     /// Of its generation, all that was settled before this time.
     before_ms: Option<u64>,
     /// Of the state, what lies under these keys, which are in order.
@@ -287,7 +287,7 @@ pub(crate) struct Forgotten {
     unfinished: Option<Sweep>,
 }
 
-impl Forgotten {
+impl Pruned {
     /// Tells the operator, once the checkpoint is written.
     fn tell(&self) {
         let Some(before_unix_ms) = self.before_ms else { return };
@@ -321,10 +321,10 @@ mod tests {
         let mut watch = LedgerWatch::new(LedgerBounds { bytes_max: 1, age_max: Duration::MAX }, 0);
         let sweep = Sweep { before_ms: 1, range: ScanRange::settled(), ledger_bytes: 9, heaviest_bytes: 9 };
         let nothing = Extent::default();
-        watch.finish(nothing, Some(Forgotten { kept: Some(nothing), unfinished: Some(sweep), ..Forgotten::default() }));
-        assert!(!watch.review(nothing, DUE_EVERY_MS - 1) && watch.forgetting(nothing).is_none());
+        watch.finish(nothing, Some(Pruned { kept: Some(nothing), unfinished: Some(sweep), ..Pruned::default() }));
+        assert!(!watch.review(nothing, DUE_EVERY_MS - 1) && watch.pruning(nothing).is_none());
         assert!(watch.review(nothing, DUE_EVERY_MS));
-        assert!(matches!(watch.forgetting(nothing), Some(Forgetting::Weigh { .. })));
+        assert!(matches!(watch.pruning(nothing), Some(Pruning::Weigh { .. })));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use crate::memtable::{Changed, Entry, newest_first};
 use crate::state::{ScanBudget, ScanRange, StateError, StateStore};
 
 /// Records changed since the last publication, over those that are published.
-pub(crate) struct Overlay<S> {
+pub(crate) struct StagedRecords<S> {
     published: Arc<Published<S>>,
     records: IndexMap<RecordKey, Held, BuildKeyHasher>,
     /// The index of the one that was changed last: it is mostly the one that is then noted as contested, without a look-up.
@@ -52,7 +52,7 @@ const READ_MAX: usize = 4_096;
 /// Room for records that stays from one publication to the next.
 const ROOM_KEPT: usize = 4_096;
 
-impl<S: StateStore> Overlay<S> {
+impl<S: StateStore> StagedRecords<S> {
     pub(crate) fn new(published: Arc<Published<S>>) -> Self {
         let is_torn = !published.memtable.state().is_atomic();
         Self {
@@ -203,7 +203,7 @@ fn below<S: StateStore>(
     }
 }
 
-impl<S: StateStore> Overlay<S> {
+impl<S: StateStore> StagedRecords<S> {
     fn held_mut(&mut self, key: &RecordKey) -> Result<&mut Record, StorageError> {
         let place = self.records.entry(key.clone());
         self.changed_last = place.index();
@@ -225,7 +225,7 @@ impl<S: StateStore> Overlay<S> {
     }
 }
 
-impl<S: StateStore> Records for Overlay<S> {
+impl<S: StateStore> Records for StagedRecords<S> {
     fn record_mut(&mut self, key: &RecordKey) -> Result<&mut Record, StorageError> {
         if self.is_torn {
             self.held_mut(key)?;
@@ -272,8 +272,8 @@ mod tests {
         RecordKey::new(KEYSPACE, &number.to_be_bytes())
     }
 
-    fn change(overlay: &mut Overlay<MemoryState>, number: u32) {
-        let record = overlay.record_mut(&key(number)).unwrap();
+    fn change(staged_records: &mut StagedRecords<MemoryState>, number: u32) {
+        let record = staged_records.record_mut(&key(number)).unwrap();
         let dot = Dot::new(Origin::new(1, 1), u64::from(number) + 2);
         let put = FieldChange { path: &FieldPath::opaque(), supersedes: &[], put: Some(&Bytes::from_static(b"v")) };
         let _ = record.apply(dot, Hlc::new(1, 0), &put, &AppliedSet::new());
@@ -287,28 +287,28 @@ mod tests {
     #[test]
     fn the_ledger_says_what_is_in_conflict_at_the_publication_whoever_asked_before() {
         let published = Arc::new(Published::new(Arc::new(MemoryState::default())));
-        let mut overlay = Overlay::new(Arc::clone(&published));
-        let hold = |overlay: &mut Overlay<MemoryState>, number, values: u64| {
+        let mut staged_records = StagedRecords::new(Arc::clone(&published));
+        let hold = |staged_records: &mut StagedRecords<MemoryState>, number, values: u64| {
             let value = |seq: u64| Sibling {
                 dot: Dot::new(Origin::new(1, 1), seq),
                 hlc: Hlc::new(1, 0),
                 value: seq.to_string().into(),
             };
-            let record = overlay.record_mut(&key(number)).unwrap();
+            let record = staged_records.record_mut(&key(number)).unwrap();
             *record = Record::default();
             record.add_siblings(&FieldPath::opaque(), (0..values).map(value));
-            overlay.note_contested(&key(number)).unwrap();
+            staged_records.note_contested(&key(number)).unwrap();
         };
         let of = |entries: Vec<Entry>| entries.into_iter().map(|(key, _)| key).collect::<Vec<_>>();
         let open = |numbers: [u32; 2]| numbers.map(|number| open_key(&key(number)));
-        [1, 2].into_iter().for_each(|number| hold(&mut overlay, number, 2));
-        assert_eq!(of(overlay.records(KeyspaceId::OPEN, b"", usize::MAX).unwrap()), open([1, 2]));
-        hold(&mut overlay, 1, 1);
-        hold(&mut overlay, 3, 2);
-        hold(&mut overlay, 3, 1);
-        overlay.publish();
-        hold(&mut overlay, 4, 2);
-        overlay.publish();
+        [1, 2].into_iter().for_each(|number| hold(&mut staged_records, number, 2));
+        assert_eq!(of(staged_records.records(KeyspaceId::OPEN, b"", usize::MAX).unwrap()), open([1, 2]));
+        hold(&mut staged_records, 1, 1);
+        hold(&mut staged_records, 3, 2);
+        hold(&mut staged_records, 3, 1);
+        staged_records.publish();
+        hold(&mut staged_records, 4, 2);
+        staged_records.publish();
         assert!(!published.get(&open_key(&key(4))).unwrap().is_empty());
         assert_eq!(
             of(published.scan(&ScanRange::prefix(KeyspaceId::OPEN, b""), ScanBudget::UNLIMITED).unwrap().records),
@@ -320,26 +320,26 @@ mod tests {
     #[test]
     fn whatever_is_read_in_between_all_that_is_staged_is_published() {
         let published = Arc::new(Published::new(Arc::new(MemoryState::default())));
-        let mut overlay = Overlay::new(Arc::clone(&published));
+        let mut staged_records = StagedRecords::new(Arc::clone(&published));
         let all = 3 * READ_MAX as u32;
         for number in 0..all {
             // Each has been read before.
-            assert!(overlay.get(&key(number)).unwrap().is_empty());
+            assert!(staged_records.get(&key(number)).unwrap().is_empty());
             if number.is_multiple_of(1_000) {
-                change(&mut overlay, number);
+                change(&mut staged_records, number);
             }
-            assert!(overlay.records.len() - overlay.len() <= READ_MAX);
+            assert!(staged_records.records.len() - staged_records.len() <= READ_MAX);
         }
         let staged: Vec<u32> = (0..all).step_by(1_000).collect();
-        assert_eq!(numbers(overlay.records(KEYSPACE, b"", usize::MAX).unwrap()), staged);
+        assert_eq!(numbers(staged_records.records(KEYSPACE, b"", usize::MAX).unwrap()), staged);
         // Those that come after somebody asked for a range are in the next.
-        change(&mut overlay, all + 1);
-        overlay.set_record(&key(0), Record::default()).unwrap();
+        change(&mut staged_records, all + 1);
+        staged_records.set_record(&key(0), Record::default()).unwrap();
         let staged = [&staged[1..], &[all + 1]].concat();
-        assert_eq!(numbers(overlay.records(KEYSPACE, b"", usize::MAX).unwrap()), staged);
-        assert_eq!(overlay.len(), staged.len() + 1);
-        overlay.publish();
-        assert!(overlay.is_empty() && overlay.records.is_empty());
+        assert_eq!(numbers(staged_records.records(KEYSPACE, b"", usize::MAX).unwrap()), staged);
+        assert_eq!(staged_records.len(), staged.len() + 1);
+        staged_records.publish();
+        assert!(staged_records.is_empty() && staged_records.records.is_empty());
         assert_eq!(
             numbers(published.scan(&ScanRange::prefix(KEYSPACE, b""), ScanBudget::UNLIMITED).unwrap().records),
             staged

@@ -12,7 +12,7 @@ use polyarch_client::{AlarmView, FeedView, MemberStatus, PeerView, StatusView};
 use crate::advice::section;
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
-use crate::fan_out::{RollCall, should_run};
+use crate::fan_out::{FanOut, should_run};
 use crate::json::AlarmObject;
 use crate::terminal::{Output, has_colours, moment, note};
 
@@ -48,9 +48,9 @@ pub(crate) struct Alarms {
 impl Alarms {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
-            let call = RollCall::of(connection).await?;
-            let mut alarms = found(&call);
-            for (server_id, answered) in &call.answered {
+            let fan_out = FanOut::of(connection).await?;
+            let mut alarms = found(&fan_out);
+            for (server_id, answered) in &fan_out.answered {
                 match answered.client.alarms().await? {
                     Some(told) => alarms.extend(told.into_iter().map(|alarm| (*server_id, alarm))),
                     None => note(&format!(
@@ -60,11 +60,11 @@ impl Alarms {
                 }
             }
             alarms.sort_by_key(|(server_id, alarm)| (!alarm.holds, *server_id));
-            self.print(&call, &alarms)
+            self.print(&fan_out, &alarms)
         })
     }
 
-    fn print(&self, call: &RollCall, alarms: &[(u32, AlarmView)]) -> Result<(), Failure> {
+    fn print(&self, fan_out: &FanOut, alarms: &[(u32, AlarmView)]) -> Result<(), Failure> {
         let style = match has_colours(&io::stdout()) {
             true => Style::new().bold().fg_color(Some(AnsiColor::Red.into())),
             false => Style::new(),
@@ -78,7 +78,7 @@ impl Alarms {
         }
         let holding = alarms.iter().filter(|(_, alarm)| alarm.holds).count();
         if holding == 0 && !self.json {
-            let asked: Vec<String> = call.answered.keys().map(u32::to_string).collect();
+            let asked: Vec<String> = fan_out.answered.keys().map(u32::to_string).collect();
             output.line(format_args!("no alarm holds; asked: {}", asked.join(", ")))?;
         }
         output.flush()?;
@@ -101,12 +101,12 @@ fn described(server_id: u32, alarm: &AlarmView, style: Style) -> String {
 }
 
 /// What no node says of itself.
-fn found(call: &RollCall) -> Vec<(u32, AlarmView)> {
-    let silent = call.silent.iter().map(|silent| {
+fn found(fan_out: &FanOut) -> Vec<(u32, AlarmView)> {
+    let silent = fan_out.silent.iter().map(|silent| {
         let text = format!("this member does not answer: {}", silent.why);
         (silent.server_id, alarm(NO_ANSWER, text))
     });
-    let statuses: Vec<&StatusView> = call.answered.values().map(|answered| &answered.status).collect();
+    let statuses: Vec<&StatusView> = fan_out.answered.values().map(|answered| &answered.status).collect();
     silent.chain(compared(&statuses)).collect()
 }
 

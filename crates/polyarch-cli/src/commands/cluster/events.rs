@@ -5,7 +5,7 @@ use polyarch_client::{Client, EventView};
 
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
-use crate::fan_out::RollCall;
+use crate::fan_out::FanOut;
 use crate::json::EventObject;
 use crate::terminal::{Output, moment};
 
@@ -45,14 +45,14 @@ impl Events {
     }
 
     async fn of_all(&self, connection: &Connection) -> Result<(), Failure> {
-        let call = RollCall::of(connection).await?;
+        let fan_out = FanOut::of(connection).await?;
         let mut events = Vec::new();
-        for (server_id, answered) in &call.answered {
+        for (server_id, answered) in &fan_out.answered {
             events.extend(self.ask(&answered.client, Some(*server_id)).await?);
         }
         events.sort_by_key(|(_, event)| event.time_ms);
         self.print(&events)?;
-        match call.silent.first() {
+        match fan_out.silent.first() {
             None => Ok(()),
             Some(silent) => {
                 let message = format!("the events of member {} are not among them: {}", silent.server_id, silent.why);

@@ -13,7 +13,7 @@ use polyarch_client::{ConflictCause, ConflictRateView, HotKey};
 use crate::advice::{conflict_remedies, section};
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
-use crate::fan_out::RollCall;
+use crate::fan_out::FanOut;
 use crate::json::ConflictRateObject;
 use crate::terminal::{Output, escaped, note};
 
@@ -48,9 +48,9 @@ pub(crate) struct Doctor {
 impl Doctor {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
-            let call = RollCall::of(connection).await?;
+            let fan_out = FanOut::of(connection).await?;
             let mut rates = Vec::new();
-            for (server_id, answered) in &call.answered {
+            for (server_id, answered) in &fan_out.answered {
                 match answered.client.conflict_rates().await? {
                     Some(told) => rates.extend(told.into_iter().map(|rate| (*server_id, rate))),
                     None => note(&format!(
@@ -59,7 +59,7 @@ impl Doctor {
                     )),
                 }
             }
-            for silent in &call.silent {
+            for silent in &fan_out.silent {
                 note(&format!("member {} does not answer: {}", silent.server_id, silent.why));
             }
             rates.retain(|(_, rate)| rate.total.conflicts > 0);

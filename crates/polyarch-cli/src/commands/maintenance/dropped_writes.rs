@@ -13,13 +13,13 @@ use crate::json::WriteSetObject;
 use crate::terminal::write_json;
 
 /// A file that is being written, JSON lines, its owner's only. It has its name once it is whole.
-pub(crate) struct LeftOutFile {
+pub(crate) struct DroppedWritesFile {
     path: PathBuf,
     unfinished: PathBuf,
     file: BufWriter<File>,
 }
 
-impl LeftOutFile {
+impl DroppedWritesFile {
     /// Begins one where there is no file. What an earlier one left that was cut short is written over.
     pub(crate) fn create(path: &Path) -> Result<Self, Failure> {
         if path.exists() {
@@ -41,7 +41,7 @@ impl LeftOutFile {
     }
 }
 
-impl LeftOut for LeftOutFile {
+impl LeftOut for DroppedWritesFile {
     fn take(&mut self, write_set: &WriteSet) -> io::Result<()> {
         write_json(&mut self.file, &WriteSetObject::from(write_set))
     }

@@ -13,7 +13,7 @@ use polyarch_crdt::AppliedSet;
 use polyarch_node::{NodeConfig, RepairDataError, repair, resume_repair};
 use polyarch_store::{Parting, RepairError, RepairReport, chain_heads};
 
-use super::dropped_writes::LeftOutFile;
+use super::dropped_writes::DroppedWritesFile;
 use super::repair::nothing_changed;
 use crate::commands::cluster::diff::{Pair, Peer};
 use crate::commands::cluster::quarantine::parse_origin;
@@ -220,7 +220,7 @@ impl Keep {
         }
         let kept = applied_by(&connection.client).await?;
         let common = self.common(&config, &connection.client).await?;
-        let (mut left_out, origin) = (LeftOutFile::create(&self.left_out)?, self.origin);
+        let (mut left_out, origin) = (DroppedWritesFile::create(&self.left_out)?, self.origin);
         let ((repaired, left_out), signal) = stoppable("repair", move |is_stopped| {
             let parting = Parting { origin, common, kept: &kept, left_out: &mut left_out };
             (repair(&config, Some(parting), |_| !is_stopped.load(Ordering::Relaxed)), left_out)

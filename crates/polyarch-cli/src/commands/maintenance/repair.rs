@@ -9,7 +9,7 @@ use polyarch_node::{NodeConfig, RepairDataError, abandon_salvage, repair, survey
 use polyarch_store::{Problem, RepairError, RepairReport};
 use tokio::runtime::Builder;
 
-use crate::commands::maintenance::dropped_writes::LeftOutFile;
+use crate::commands::maintenance::dropped_writes::DroppedWritesFile;
 use crate::failure::Failure;
 use crate::json::{AbandonedObject, RepairedObject};
 use crate::signals::{StopSignal, stoppable};
@@ -114,7 +114,7 @@ impl Repair {
     }
 
     fn give_up_waiting(&self, config: &NodeConfig, file: &Path) -> Result<(), Failure> {
-        let mut left_out = LeftOutFile::create(file)?;
+        let mut left_out = DroppedWritesFile::create(file)?;
         let given = abandon_salvage(config, &mut left_out);
         match given {
             Ok(Some(count)) if self.json => {

@@ -93,8 +93,8 @@ pub fn make_repair<P: RepairParts>(
     let nothing = AppliedSet::default();
     let applied = kept.as_ref().map_or(&nothing, |held| held.frontier.heads.applied());
     let mut sorting = Sorting::new(applied, parting);
-    let making = Making { parts, log };
-    report.log = making.salvage(&mut sorting, goes_on)?;
+    let rebuild = Rebuild { parts, log };
+    report.log = rebuild.salvage(&mut sorting, goes_on)?;
     report.left_out = sorting.left_out;
     if let (Some(state), Some(parting)) = (&only_here, &sorting.parting) {
         let origins = sorting.only_in(state, parting);
@@ -107,7 +107,7 @@ pub fn make_repair<P: RepairParts>(
     }
     report.waiting = sorting.writer.map_or(Ok(0), SalvageWriter::finish)?;
     if let Some(held) = &kept {
-        making.log_behind(held.position, &held.frontier.heads)?;
+        rebuild.log_behind(held.position, &held.frontier.heads)?;
     }
     Ok(Repaired { kept: kept.map(|held| held.position), report })
 }
@@ -167,12 +167,12 @@ pub fn write_marks(data: &impl Files, kept: Option<LogPosition>) -> Result<(), (
 }
 
 /// What is made before anything is changed.
-struct Making<'a, P> {
+struct Rebuild<'a, P> {
     parts: &'a P,
     log: &'a LogConfig,
 }
 
-impl<P: RepairParts> Making<'_, P> {
+impl<P: RepairParts> Rebuild<'_, P> {
     /// Takes the whole frames of the log, and of an earlier salvage, whose damage is not counted.
     fn salvage(
         &self,
@@ -226,7 +226,7 @@ impl<'a, 'p, F: Files> Sorting<'a, 'p, F> {
         Self { applied, parting, lost, found: BTreeMap::new(), writer: None, left_out: 0 }
     }
 
-    fn take(&mut self, bytes: &[u8], making: &Making<'_, impl RepairParts<Files = F>>) -> Result<(), RepairError> {
+    fn take(&mut self, bytes: &[u8], rebuild: &Rebuild<'_, impl RepairParts<Files = F>>) -> Result<(), RepairError> {
         let dot = WriteSet::peek_dot(bytes).ok();
         // A number below the first is nobody's, and stands for no other.
         if let Some(dot) = dot.filter(|dot| dot.seq > 0) {
@@ -236,16 +236,16 @@ impl<'a, 'p, F: Files> Sorting<'a, 'p, F> {
         if dot.is_some_and(|dot| self.applied.includes(dot)) || self.leave_out(bytes)? {
             return Ok(());
         }
-        Ok(self.writer(making)?.push(bytes)?)
+        Ok(self.writer(rebuild)?.push(bytes)?)
     }
 
     fn writer(
         &mut self,
-        making: &Making<'_, impl RepairParts<Files = F>>,
+        rebuild: &Rebuild<'_, impl RepairParts<Files = F>>,
     ) -> Result<&mut SalvageWriter<F>, RepairError> {
         Ok(match &mut self.writer {
             Some(writer) => writer,
-            none => none.insert(SalvageWriter::begin(making.parts.make(RepairPart::Salvage)?, making.log.clone())?),
+            none => none.insert(SalvageWriter::begin(rebuild.parts.make(RepairPart::Salvage)?, rebuild.log.clone())?),
         })
     }
 

@@ -15,7 +15,7 @@ use crate::files::Files;
 use crate::ledger::read_all_runs;
 use crate::log::{Inspected, LogError, LogInspection, check_begins};
 use crate::memtable::published::Published;
-use crate::memtable::staged::Overlay;
+use crate::memtable::staged::StagedRecords;
 use crate::state::{
     Checkpoint, Provenance, ScanBudget, ScanRange, StateOpener, StateStore, count_digest, for_each_record, paged,
 };
@@ -84,7 +84,7 @@ impl<S: StateStore> Base<S> {
 /// The log, frame by frame, applied to whatever it can be applied to.
 pub(super) struct Walk<S> {
     /// State and the log behind its position.
-    upon_state: Option<Replica<Overlay<S>>>,
+    upon_state: Option<Replica<StagedRecords<S>>>,
     /// The whole log, from nothing. Its records, and therefore its digest, have fingerprints instead of values.
     upon_nothing: Option<Replica<Memory>>,
     held: Option<Checkpoint>,
@@ -124,7 +124,7 @@ impl<S: StateStore> Walk<S> {
         let held = base.as_ref().map(|base| base.held.clone());
         let met_state = base.as_ref().is_none_or(|base| base.is_empty);
         let upon_state = base.map(|base| Replica {
-            records: Overlay::new(Arc::new(Published::new(base.state))),
+            records: StagedRecords::new(Arc::new(Published::new(base.state))),
             frontier: base.held.frontier,
         });
         Self { upon_state, upon_nothing: None, held, heads: None, met_state, is_segment_empty: true }
@@ -324,7 +324,11 @@ impl<S: StateStore> Walk<S> {
     }
 }
 
-fn compare_replicas<S: StateStore>(whole: &Replica<Memory>, upon_state: &Replica<Overlay<S>>, findings: &mut Findings) {
+fn compare_replicas<S: StateStore>(
+    whole: &Replica<Memory>,
+    upon_state: &Replica<StagedRecords<S>>,
+    findings: &mut Findings,
+) {
     let applied = whole.frontier.heads.applied();
     if whole.frontier.heads != upon_state.frontier.heads {
         findings.add("state", difference(&whole.frontier.heads, &upon_state.frontier.heads));

@@ -36,7 +36,7 @@ use crate::files::{Directory, Files, LogFile};
 use crate::log::LogReader;
 use crate::memtable::Entry;
 use crate::memtable::published::{Published, StateReader};
-use crate::memtable::staged::Overlay;
+use crate::memtable::staged::StagedRecords;
 use crate::pins::Pin;
 use crate::snapshot::{SnapshotError, SnapshotReceiver, SnapshotRecordReader};
 use crate::state::{Checkpoint, Provenance, ScanBudget, ScanRange, StateError, StateStore, Succession, panic_message};
@@ -472,7 +472,7 @@ impl Sides<'_> {
 
 /// Applies logs to a state that is being made.
 struct Replay<S> {
-    overlay: Overlay<S>,
+    staged_records: StagedRecords<S>,
     checkpointer: Checkpointer<S>,
     frontier: Frontier,
     /// Bytes of write sets since records were published.
@@ -484,7 +484,7 @@ impl<S: StateStore> Replay<S> {
         let published = Arc::new(Published::new(state));
         let frontier = held.frontier.clone();
         let checkpointer = Checkpointer::new(config, Arc::clone(&published), held);
-        Self { overlay: Overlay::new(published), checkpointer, frontier, bytes: 0 }
+        Self { staged_records: StagedRecords::new(published), checkpointer, frontier, bytes: 0 }
     }
 
     fn apply_all(&mut self, write_sets: &[Bytes]) -> Result<(), JoinError> {
@@ -502,10 +502,10 @@ impl<S: StateStore> Replay<S> {
             return Err(JoinError::Gap { dot, applied });
         }
         let write_set = WriteSet::decode(bytes)?;
-        let _counted_when_it_was_new = self.frontier.apply(&mut self.overlay, &write_set, bytes)?;
+        let _counted_when_it_was_new = self.frontier.apply(&mut self.staged_records, &write_set, bytes)?;
         self.checkpointer.note_logged(bytes.len());
         self.bytes += bytes.len();
-        if self.overlay.len() >= REPLAY_RECORDS || self.bytes >= REPLAY_BYTES {
+        if self.staged_records.len() >= REPLAY_RECORDS || self.bytes >= REPLAY_BYTES {
             self.publish();
             if self.checkpointer.is_due() {
                 let position = self.checkpointer.last().position;
@@ -516,7 +516,7 @@ impl<S: StateStore> Replay<S> {
     }
 
     fn publish(&mut self) {
-        self.overlay.publish();
+        self.staged_records.publish();
         self.bytes = 0;
     }
 
