@@ -1,4 +1,4 @@
-//! Asking every member, not only one that answers.
+//! Fan-out requests: a status request to every member of the cluster.
 
 use std::collections::BTreeMap;
 

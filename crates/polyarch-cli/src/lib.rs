@@ -8,15 +8,15 @@
 //!
 //! - `arguments`: the whole command line, and which command each part of it goes to.
 //! - `bench`: measuring a cluster.
-//! - `commands`: one file for each family of commands.
+//! - `commands`: the commands, in one folder per subject.
 //! - `demo`: the play for first-time visitors.
-//! - `local_cluster`: real node processes on this machine, for the demo and the benchmark.
-//! - `ports`: where the nodes of such a cluster listen.
+//! - `local_cluster`: real node processes on this machine, and their ports, for the demo and the benchmark.
 //! - `connection`: from profile and flags to a client.
-//! - `roll_call`: asking every member, not only one that answers.
+//! - `fan_out`: a status request to every member of the cluster.
 //! - `waiting`: for what nodes are about to come to.
 //! - `signals`: those that end a command in order.
 //! - `json`: every object that `--json` prints, and the lines that `batch` and `import` read.
+//! - `advice`: advice for operators that appears in both the text and the JSON output.
 //! - `failure`: the one place where an error becomes an exit status and a line on stderr.
 //! - `terminal`: standard output, lines of input, colours.
 //! - `logging`: what a node logs, and how.

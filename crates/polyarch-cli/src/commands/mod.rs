@@ -1,4 +1,4 @@
-//! One file for each family of commands.
+//! The commands, in one folder per subject.
 
 pub(crate) mod certs;
 pub(crate) mod cluster;

@@ -1,4 +1,4 @@
-//! `polyarch init`, `join` and `serve`: a node's life.
+//! `polyarch init`, `join` and `serve`: initialize a data directory and run a node.
 
 use std::future::Future;
 use std::io::{self, Write};

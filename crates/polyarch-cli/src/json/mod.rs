@@ -1,4 +1,4 @@
-//! Every object that `--json` prints, and, in `input`, the lines that `batch` and `import` read.
+//! The objects that `--json` prints, and the input lines of `batch` and `import`.
 //!
 //! - Keys and values are bytes. Those that are UTF-8 are printed as `"key"` and `"value"`, others in base64 as
 //!   `"key_base64"` and `"value_base64"`; the same holds for what is read.

@@ -1,4 +1,4 @@
-//! Ports for clusters on this machine, which neither other such clusters nor clients take meanwhile.
+//! Port reservation for local clusters, so that other local clusters and clients do not use the same ports.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};

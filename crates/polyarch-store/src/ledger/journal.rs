@@ -1,5 +1,5 @@
-//! Parts on their way to a state, in the order in which they came: those of a generation of the memtable, or of a batch of
-//! a join.
+//! The journal: ledger parts of one memtable generation or one snapshot merge batch, in arrival order, until they are
+//! written to the state store.
 
 use std::array;
 use std::cmp::Reverse;

@@ -1,4 +1,4 @@
-//! How the conflict ledger's entries of settled conflicts are kept: as in a log-structured merge tree (O'Neil et al. 1996).
+//! Storage of the conflict ledger's resolved entries, as a log-structured merge tree (O'Neil et al. 1996).
 //!
 //! Where two sites write the same keys nearly each write makes one, and hardly any is ever read. So whoever writes does
 //! as little as can be: what a write settled, its *parts*, is appended to the memtable's *journal* (`journal.rs`). A

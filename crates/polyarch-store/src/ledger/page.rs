@@ -1,4 +1,4 @@
-//! Entries in order, out of journals, SSTables and loose runs.
+//! Ordered scans of ledger entries across journals, SSTables and loose runs.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! What of the conflict ledger may go: the oldest of what is too much, and what is too old.
+//! Retention of the conflict ledger: pruning of the oldest entries by size and by age.
 //!
 //! Checkpoints do it. One *weighs* what is settled, by runs and blocks, without reading their entries, and so finds the
 //! time before which all is to go. Then it *sweeps*: it removes those with its batch, as far as memory and disk have

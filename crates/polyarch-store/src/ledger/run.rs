@@ -1,4 +1,4 @@
-//! A run: what one record settled within one window, some KiB of it.
+//! The run format: a few KiB of the conflicts that were resolved in one record within one time window.
 //!
 //! ```text
 //! key     as that of an entry, up to the newest stamp in the run | the oldest stamp (8) | XXH3 of the run (8)

@@ -1,4 +1,4 @@
-//! A journal as runs, in the order that they have in a state.
+//! Conversion of a journal into runs, sorted in the key order of the state store.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! An SSTable (Chang et al. 2006): many runs of one checkpoint, in order, packed into blocks. The state is its index.
+//! The SSTable format (Chang et al. 2006): sorted runs of one checkpoint, packed into blocks and indexed by the state
+//! store.
 //!
 //! ```text
 //! key of a block   00 00 | SSTable | as the key of its last run, up to the newest stamp | its number (8) | its newest stamp (8)

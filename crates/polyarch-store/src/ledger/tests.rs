@@ -1,3 +1,5 @@
+//! Tests of the conflict ledger's storage.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,3 +1,5 @@
+//! The background thread that checks the older segments of the log.
+
 use std::io;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};

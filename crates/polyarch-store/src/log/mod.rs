@@ -1,4 +1,4 @@
-//! The log: write sets in local apply order, the truth, and what peers are sent.
+//! The write-ahead log: write sets in local apply order. It is the source of truth, and replication reads from it.
 //!
 //! One appender, [`Log`], *stages* frames in memory and makes all of them *durable* with one write
 //! and one `fdatasync` ([`Log::sync`]). Any number of [`LogReader`]s see the durable part. The

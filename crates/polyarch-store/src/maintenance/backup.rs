@@ -1,4 +1,4 @@
-//! A backup: a snapshot of a node that is kept, in a directory of its own.
+//! Backups: a snapshot of a node, stored in its own directory.
 //!
 //! | file | what |
 //! |---|---|

@@ -1,6 +1,6 @@
-//! Write sets that wait for their place.
+//! The salvage: recovered write sets that are queued until their dependencies are applied.
 //!
-//! A [repair](crate::maintenance::repair()) takes whatever is whole out of a damaged log. What the records do not have
+//! A [repair](crate::repair()) takes whatever is whole out of a damaged log. What the records do not have
 //! of it is kept here until all that it follows on is applied, which peers may have to bring first. It is
 //! a log of its own, in the directory `salvage`, whose segments' heads say nothing: its order means no
 //! more than that what comes first is worth trying first.

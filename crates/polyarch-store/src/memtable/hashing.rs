@@ -1,4 +1,4 @@
-//! How tables of records find them.
+//! Key hashing for the in-memory record tables.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 

@@ -1,10 +1,10 @@
-//! Durable records that the state does not hold yet.
+//! The memtable: durable records that are not yet in the state store.
 //!
 //! Records are published into the *active* generation. A checkpoint freezes it, writes it to the
 //! state and drops it, while a new one fills. A key is looked up in the active generation, then in
 //! the frozen one, and only then in the state, which has whatever was dropped here. A reader gets
 //! a record that nobody changes, so it holds no lock while it works on one. `arena.rs` holds the records, and
-//! `table.rs` finds them. The ledger's entries of settled conflicts lie beside them, in a journal (`settled/`).
+//! `table.rs` finds them. The ledger's entries of settled conflicts lie beside them, in a journal (`ledger/`).
 //!
 //! The state below lies behind the same lock, for when a snapshot is joined all three change places
 //! with another state at one moment. A look-up that goes on to the state takes the one of that moment.

@@ -1,4 +1,4 @@
-//! What readers see: the memtable over the state.
+//! The records that are visible to readers: the memtable layered over the state store.
 
 use std::sync::Arc;
 

@@ -1,3 +1,5 @@
+//! Staged records: changes that are not yet visible to readers.
+
 use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! `polyarch alarms`: what is wrong now, on all members.
+//! `polyarch alarms`: list the current alarms of all members.
 //!
 //! Most of it the nodes say themselves. What is found here is what no node can know alone: that it does not answer, or
 //! that one is there which it does not reach.

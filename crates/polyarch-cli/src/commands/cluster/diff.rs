@@ -1,4 +1,4 @@
-//! `polyarch diff`: whether two nodes hold the same, and which keys they hold differently.
+//! `polyarch diff`: compare the data of two nodes and list the keys that differ.
 //!
 //! At an equal applied-set the digests say in which buckets to look. The records of those are then read from both, in
 //! order of keys, while writes go on. What seems to differ is looked at again before it is listed: first here, then there

@@ -1,4 +1,4 @@
-//! `polyarch events`: what nodes have told their operators.
+//! `polyarch events`: show the event logs of nodes.
 
 use clap::Args;
 use polyarch_client::{Client, EventView};

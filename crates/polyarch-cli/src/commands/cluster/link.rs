@@ -1,4 +1,4 @@
-//! `polyarch link`: take the link between two members down, and let it come up again.
+//! `polyarch link`: disable and re-enable the link between two members.
 
 use clap::{Args, Subcommand};
 use polyarch_client::NodeAddress;

@@ -1,4 +1,4 @@
-//! `polyarch node`: the members of the cluster.
+//! `polyarch node`: list and change the members of the cluster.
 
 use std::io::{self, Write};
 use std::time::Duration;

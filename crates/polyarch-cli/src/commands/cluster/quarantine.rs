@@ -1,4 +1,4 @@
-//! `polyarch quarantine`: feeds that a node has stopped, and how they go on.
+//! `polyarch quarantine`: list and resume a node's quarantined feeds.
 
 use clap::{Args, Subcommand};
 use polyarch_client::{Dot, ForkMember, ForkSide, NodeAddress, Origin, PauseCause, PausedView};

@@ -1,4 +1,4 @@
-//! `polyarch status`: how nodes are, and whether they are equal.
+//! `polyarch status`: show the status of nodes and whether they have converged.
 
 use std::collections::{BTreeMap, BTreeSet};
 

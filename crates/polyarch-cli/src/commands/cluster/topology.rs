@@ -1,4 +1,4 @@
-//! `polyarch topology`: who has links to whom.
+//! `polyarch topology`: show and set the replication topology.
 
 use clap::{Args, Subcommand, ValueEnum};
 use polyarch_client::{Edge, MemberStatus, StatusView, Topology};

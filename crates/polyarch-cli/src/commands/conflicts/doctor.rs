@@ -1,4 +1,4 @@
-//! `polyarch doctor`: which keyspaces have conflicts, why, and what to do about it.
+//! `polyarch doctor`: report the keyspaces that have conflicts, with likely causes and remedies.
 //!
 //! Each node counts all writes that it applies, so members say about the same of a keyspace, and the one that counted
 //! the most conflicts speaks for all. Only what a client gave with a write is known at one node alone, the one that

@@ -1,4 +1,4 @@
-//! `polyarch batch`: changes of several keys that become visible together.
+//! `polyarch batch`: change several keys atomically.
 
 use std::ffi::OsString;
 

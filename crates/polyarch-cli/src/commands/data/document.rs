@@ -1,4 +1,4 @@
-//! `polyarch patch`, `explain`, `add`, `remove` and `increment`: what is done to documents, sets and counters.
+//! `polyarch patch`, `explain`, `add`, `remove` and `increment`: operations on documents, sets and counters.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;

@@ -1,4 +1,4 @@
-//! `polyarch merge`: the rules by which documents' fields are merged.
+//! `polyarch merge`: list and set the merge rules of document fields.
 
 use clap::Subcommand;
 use polyarch_client::{FieldRule, FieldRules};

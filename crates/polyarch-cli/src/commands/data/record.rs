@@ -1,4 +1,4 @@
-//! `polyarch get`, `put`, `delete` and `scan`: records one by one, and in order.
+//! `polyarch get`, `put`, `delete` and `scan`: single-key operations and range scans.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};

@@ -1,4 +1,4 @@
-//! `polyarch import` and `export`: whole keyspaces as JSON lines.
+//! `polyarch import` and `export`: transfer entire keyspaces as JSON lines.
 
 use std::collections::HashSet;
 use std::ffi::OsString;

@@ -1,4 +1,4 @@
-//! `polyarch backup`: all that a node has, into a directory, while it serves.
+//! `polyarch backup`: back up a running node to a directory.
 
 use std::path::{Path, PathBuf};
 

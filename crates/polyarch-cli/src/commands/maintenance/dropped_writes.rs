@@ -1,4 +1,4 @@
-//! A file of write sets that a node goes on without, for a person to look at.
+//! The file in which discarded write sets are saved for an operator to inspect.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};

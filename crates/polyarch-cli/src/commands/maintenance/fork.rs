@@ -1,4 +1,4 @@
-//! `polyarch fork`: two histories of one origin, and how one of them is given up.
+//! `polyarch fork`: show where an origin's history diverged, and choose the branch to keep.
 //!
 //! Each origin's write sets form a hash chain, so two nodes hold the same history up to a write set if and
 //! only if its hash is the same on both. Where they part is found by halving.

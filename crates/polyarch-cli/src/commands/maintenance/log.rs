@@ -1,4 +1,4 @@
-//! `polyarch log`: look into the log of a node that is not running.
+//! `polyarch log`: inspect the log of a stopped node.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `polyarch repair`: a damaged data directory opens again, with all that is whole in it.
+//! `polyarch repair`: repair a damaged data directory, keeping all intact data.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;

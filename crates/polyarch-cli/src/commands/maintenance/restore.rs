@@ -1,4 +1,4 @@
-//! `polyarch restore`: a backup becomes a node's data directory.
+//! `polyarch restore`: create a node's data directory from a backup.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;

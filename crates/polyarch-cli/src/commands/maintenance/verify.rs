@@ -1,4 +1,4 @@
-//! `polyarch verify`: check a data directory that no node has open, or a backup.
+//! `polyarch verify`: check a backup, or the data directory of a stopped node.
 
 use std::fs;
 use std::io;

@@ -1,4 +1,4 @@
-//! Making a data directory one that opens again, with all that is whole in it.
+//! Repair of a damaged data directory, keeping all intact data.
 //!
 //! A node does not start over a log that is damaged, or a state that is lost and cannot be rebuilt. What
 //! other members have it can get from them. What only it has is in its state, if that is whole, and in the

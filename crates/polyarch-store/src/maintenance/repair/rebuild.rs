@@ -1,4 +1,5 @@
-//! What a repair makes out of what is whole, before anything is changed: on any disk, over any state.
+//! The first phase of a repair: building new files from the intact data, before anything is changed. It works with any
+//! file system and state backend.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,4 @@
-//! Hashes that stand in for values, so that replaying a whole log does not keep its values in memory.
+//! Hashes that replace values during verification, so that replaying the entire log does not keep its values in memory.
 
 use bytes::Bytes;
 use polyarch_crdt::{Field, Record, Sibling};

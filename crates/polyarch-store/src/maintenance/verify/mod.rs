@@ -1,5 +1,4 @@
-//! Checking a data directory that no process has open, without changing anything in it: it need not
-//! be writable.
+//! Offline verification of a data directory. It changes nothing, so the directory can be read-only.
 //!
 //! The parts of a store say the same thing several times, and [`verify`] compares all of it: the
 //! frames of the log with their checksums and links; each origin's write sets with their sequence

@@ -1,3 +1,5 @@
+//! A temporary copy of the state store, which verification opens instead of the original.
+
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};

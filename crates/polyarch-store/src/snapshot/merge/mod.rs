@@ -1,4 +1,4 @@
-//! Joining a snapshot: one step beside a running store, without the network.
+//! Merging of a received snapshot with the local records, concurrently with the running store and without the network.
 //!
 //! 1. The store's own records, as its readers see them while it goes on, and the snapshot's are
 //!    merged, both in order of keys, into a new state: each record under C, what was applied here when

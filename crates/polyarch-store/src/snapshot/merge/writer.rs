@@ -1,4 +1,4 @@
-//! What a join makes of both sides' records, on its way into the new state.
+//! Batched writing of merged records to the new state store.
 //!
 //! A thread writes one batch while the next is made: each takes about half of the time.
 

@@ -1,4 +1,4 @@
-//! `polyarch review`: what waits for a person, one conflict after the other.
+//! `polyarch review`: resolve the conflicts that need manual review, one at a time.
 //!
 //! Each is claimed while it is shown, so that two people do not decide the same, and read anew before that: what is
 //! written while somebody thinks stays, and is the next review's. Answers are lines, so they can also be piped in.

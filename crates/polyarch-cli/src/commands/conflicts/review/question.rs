@@ -1,4 +1,4 @@
-//! What a person is asked at a time: all that an answer may replace.
+//! One prompt of a review, with all the values that the operator's decision can replace.
 
 use std::collections::{BTreeMap, BTreeSet};
 

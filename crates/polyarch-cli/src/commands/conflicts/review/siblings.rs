@@ -1,4 +1,4 @@
-//! The values of a conflict beside each other, field by field, with who wrote each and when.
+//! A field-by-field comparison of a conflict's values, with the writer and time of each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
