@@ -47,7 +47,7 @@ struct Line {
 }
 
 #[derive(Debug)]
-pub(crate) struct EventLedger {
+pub(crate) struct EventLog {
     recent: VecDeque<Line>,
     path: PathBuf,
     /// None once it could not be written.
@@ -56,7 +56,7 @@ pub(crate) struct EventLedger {
     alarm_count: Arc<AtomicU64>,
 }
 
-impl EventLedger {
+impl EventLog {
     /// Reads what was noted in this directory before.
     pub(crate) fn open(data_dir: &Path) -> Self {
         let path = data_dir.join("events.jsonl");
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn events_outlive_a_restart_and_a_line_that_was_cut_short() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let mut ledger = EventLedger::open(directory.path());
+        let mut ledger = EventLog::open(directory.path());
         ledger.tell(&linked(2));
         ledger.tell(&Event::StorageFailed { reason: "no space".to_owned() });
         let told = ledger.last(10);
@@ -219,11 +219,11 @@ mod tests {
         let mut file =
             OpenOptions::new().append(true).open(directory.path().join("events.jsonl")).expect("it is there");
         file.write_all(b"\xff{\"time_ms\":17").expect("it is written");
-        let mut ledger = EventLedger::open(directory.path());
+        let mut ledger = EventLog::open(directory.path());
         assert_eq!(ledger.last(10), told);
         assert_eq!(ledger.last(1), told[1..]);
         ledger.tell(&linked(3));
-        let ledger = EventLedger::open(directory.path());
+        let ledger = EventLog::open(directory.path());
         assert_eq!(ledger.last(10).len(), 3, "what came behind it is read");
         assert_eq!([told[0].alarm, told[1].alarm], [false, true]);
     }
@@ -233,14 +233,14 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let line = r#"{"time_ms":17,"alarm":true,"text":"the disk is full"}"#;
         std::fs::write(directory.path().join("events.jsonl"), line).expect("it is written");
-        let told = EventLedger::open(directory.path()).last(10);
+        let told = EventLog::open(directory.path()).last(10);
         assert_eq!(told, [EventView { time_ms: 17, alarm: true, text: "the disk is full".to_owned() }]);
     }
 
     #[test]
     fn an_alarm_has_the_time_at_which_it_was_told_and_is_none_once_it_is_over() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let mut ledger = EventLedger::open(directory.path());
+        let mut ledger = EventLog::open(directory.path());
         let off = |server_id, offset_ms| Event::ClockOffset { server_id, offset_ms };
         ledger.tell(&off(2, 700));
         let told_ms = ledger.last(1)[0].time_ms;
@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn an_alarm_of_a_moment_is_shown_for_a_day() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let mut ledger = EventLedger::open(directory.path());
+        let mut ledger = EventLog::open(directory.path());
         let (origin, text) = (Origin::new(1, 7), || "so".to_owned());
         let moments = [
             Event::Refused { server_id: 2, reason: text() },
@@ -274,7 +274,7 @@ mod tests {
     #[test]
     fn the_same_event_is_noted_once_a_minute_and_memory_and_disk_are_bounded() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let mut ledger = EventLedger::open(directory.path());
+        let mut ledger = EventLog::open(directory.path());
         for _ in 0..5 {
             ledger.tell(&Event::StorageFailed { reason: "no space".to_owned() });
             ledger.tell(&linked(2));

@@ -1,12 +1,13 @@
 //! A Polyarch server: the replica, the store and the transport wired together.
 //!
 //! - `driver`: the one thread that owns the replica and the log; group commit happens here.
-//! - `links`: one task set for each link to another member.
-//! - `service`: one task for each stream of a client.
-//! - `reads`: responses to client reads, which do not go through the driver.
-//! - `snapshots`: both sides of a snapshot: the donor's walk, and what comes in.
-//! - `view`: what those tasks may see: what is durable.
-//! - `metrics`: what Prometheus scrapes, and whether the node lives and takes writes.
+//! - `service`: client requests, from QUIC or from this process.
+//! - `peers`: the links to other members, with their feeds and snapshots.
+//! - `channels`: the messages between the driver and those tasks.
+//! - `view`: the published state that reads see.
+//! - `metrics`: the Prometheus and health endpoints.
+//! - `lifecycle`: init, join, restore and repair.
+//! - `config`: the configuration file.
 //!
 //! ```no_run
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
@@ -22,7 +23,9 @@ mod buckets;
 mod channels;
 mod config;
 mod driver;
+mod error;
 mod events;
+mod latency;
 mod lifecycle;
 mod metrics;
 mod node;
@@ -35,10 +38,11 @@ pub use config::{
     CompressionConfig, ConfigError, ConflictsConfig, DurabilityConfig, GossipConfig, LimitsConfig, LogRetention,
     MetricsConfig, NodeConfig, Roles, RuntimeConfig, StorageConfig,
 };
-pub use lifecycle::init::{Founded, NodeIdentity, init, join};
+pub use error::StartError;
+pub use lifecycle::init::{Founded, NodeIdentity, init, join, restore_is_unfinished};
 pub use lifecycle::repair::{RepairDataError, abandon_salvage, repair, resume_repair, survey};
-pub use lifecycle::restore::{RestoreError, RestoreSource, Restored, restore, restore_is_unfinished};
-pub use node::{Node, NodeBuilder, StartError};
+pub use lifecycle::restore::{RestoreError, RestoreSource, Restored, restore};
+pub use node::{Node, NodeBuilder};
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, RegisterError};
 pub use polyarch_store::state::StateBackend;
 pub use polyarch_transport::CongestionControl;

@@ -1,4 +1,4 @@
-//! The way of answers from the driver to the streams of clients.
+//! The path of responses from the driver to client connections.
 
 use std::collections::HashMap;
 use std::mem;

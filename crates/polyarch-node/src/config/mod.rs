@@ -1,13 +1,13 @@
-//! A node's configuration file: this node's own matters and addresses to find the others, in TOML.
+//! A node's configuration file, in TOML: its own settings and the addresses of other members.
 //!
 //! What concerns the cluster (members, keyspaces, keys) is not here: it is replicated.
 
+pub(crate) mod derived;
 pub(crate) mod settings;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::{Durability, FeedTimings, Limits, LinkTimings, Timings, one_line};
@@ -15,7 +15,6 @@ use polyarch_store::state::StateBackend;
 use serde::Deserialize;
 
 use crate::config::settings::NodeSettings;
-use crate::driver::retention::Retention;
 
 /// A node's configuration. Paths are relative to the file that holds it.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
@@ -534,19 +533,6 @@ impl NodeConfig {
         }
     }
 
-    /// What of the log is kept.
-    pub(crate) fn retention(&self) -> Retention {
-        let storage = &self.storage;
-        let bound = |value: u64, unit: u64| (value > 0).then(|| value.saturating_mul(unit));
-        match storage.log_retention {
-            LogRetention::All => Retention::All,
-            LogRetention::Members => Retention::Members {
-                bytes_max: bound(storage.log_mib_max, 1 << 20),
-                age_max: bound(storage.log_hours_max, 3_600).map(Duration::from_secs),
-            },
-        }
-    }
-
     pub(crate) fn problem(&self) -> Option<(&'static str, String)> {
         let (storage, limits, gossip) = (&self.storage, &self.limits, &self.gossip);
         let out_of = |key, value: u64, min: u64, max: u64| {
@@ -680,7 +666,6 @@ mod tests {
         assert_eq!(config.durability(), Durability::Sync);
         assert_eq!(config.replica_limits(), Limits::default());
         assert_eq!(config.timings(), Timings::default());
-        assert_eq!(config.retention(), Retention::Members { bytes_max: Some(4 << 30), age_max: None });
         assert_eq!(config.advertised(), ["127.0.0.1:7401"]);
         assert_eq!(config.roles.admin, ["admin"]);
     }
@@ -693,16 +678,6 @@ mod tests {
         assert!(error.contains("did you mean `peers`?"), "{error}");
         let error = parse("\"pe\\ners\" = []").unwrap_err().to_string();
         assert!(error.starts_with(r"node.toml: unknown setting `pe\ners`"), "{error}");
-    }
-
-    #[test]
-    fn the_log_is_kept_whole_or_within_bounds() {
-        let of = |settings: &str| parse(&format!("[storage]\n{settings}")).unwrap().retention();
-        let bounds = "log_mib_max = 3\nlog_hours_max = 2";
-        let two_hours = Some(Duration::from_secs(7_200));
-        assert_eq!(of(bounds), Retention::Members { bytes_max: Some(3 << 20), age_max: two_hours });
-        assert_eq!(of("log_mib_max = 0"), Retention::Members { bytes_max: None, age_max: None });
-        assert_eq!(of(&format!("log_retention = 'all'\n{bounds}")), Retention::All);
     }
 
     #[test]

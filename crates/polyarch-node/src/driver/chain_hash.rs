@@ -1,4 +1,4 @@
-//! The hash of a chain up to any write set that the log still has.
+//! Looks up an origin's chain hash at a write set in the log.
 
 use polyarch_crdt::Dot;
 use polyarch_protocol::{ChainHash, ChainHead, LogReadError, LogSource, WriteSet};

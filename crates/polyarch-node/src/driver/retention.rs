@@ -1,11 +1,108 @@
-//! How much of the log is kept: what members still lack, within bounds.
+//! Log retention: segments are kept while a member is missing them, within limits of size and age.
 //!
 //! **Architecture Invariant:** this decides only how far the log may go. That two checkpoints are
 //! past what goes is the store's to see to, whatever is decided here.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant, SystemTime};
 
-use polyarch_protocol::LogPosition;
+use polyarch_protocol::{ChainHeads, Event, Input, LogPosition, LogSource};
+use polyarch_store::log::LogError;
+use tracing::info;
+
+use super::committer::Committer;
+use crate::config::{LogRetention, StorageConfig};
+
+/// How often it is looked at whether log may go.
+const REMOVE_LOG_EVERY: Duration = Duration::from_secs(1);
+
+/// Removes log segments as the policy allows, and reports the members that then need a snapshot.
+pub(super) struct LogPruner {
+    policy: Retention,
+    /// When the log was last checked.
+    reviewed: Instant,
+    /// Members that the log no longer reaches back to: reported once, until they have caught up.
+    left_behind: BTreeSet<u32>,
+}
+
+impl LogPruner {
+    pub(super) fn new(policy: Retention) -> Self {
+        Self { policy, reviewed: Instant::now(), left_behind: BTreeSet::new() }
+    }
+
+    pub(super) fn tick(&mut self, committer: &mut Committer) {
+        if self.reviewed.elapsed() >= REMOVE_LOG_EVERY {
+            self.reviewed = Instant::now();
+            self.remove_log(committer);
+        }
+    }
+
+    /// The alarms of reported members that have not caught up since.
+    pub(super) fn alarms(&self, committer: &Committer) -> impl Iterator<Item = Event> {
+        let left_behind =
+            behind_the_log(committer).into_iter().filter(|server_id| self.left_behind.contains(server_id));
+        left_behind.map(|server_id| Event::LeftBehind { server_id })
+    }
+
+    /// Removes the log segments that the operator wants to be rid of.
+    fn remove_log(&mut self, committer: &mut Committer) {
+        let Some(floor) = self.log_floor(committer) else { return };
+        match committer.replica.storage_mut().remove_log_before(floor) {
+            Ok(removed) if removed.is_empty() => {}
+            Ok(removed) => {
+                info!(?removed, "removed log segments");
+                self.tell_left_behind(committer);
+            }
+            // Tried again with the next tick.
+            Err(LogError::Full { .. }) => {}
+            // The log takes nothing more after that.
+            Err(error) => committer.handle(Input::StorageFailed(error.to_string())),
+        }
+    }
+
+    /// Up to where the log may go, if anywhere.
+    fn log_floor(&self, committer: &Committer) -> Option<LogPosition> {
+        if self.policy == Retention::All || committer.failed {
+            return None;
+        }
+        let everyone_has = |heads: &ChainHeads| committer.replica.all_members_have(heads.applied());
+        let store = committer.replica.storage();
+        // A log that begins with what some member lacks has no such mark.
+        let members_have =
+            store.log_reader().last_mark(&everyone_has).map_or_else(LogPosition::default, |m| m.position);
+        let now = SystemTime::now();
+        let age = |number: u64| now.duration_since(store.segment_modified(number).ok()?).ok();
+        let segments: Vec<Segment> = store
+            .segments()
+            .iter()
+            .map(|segment| Segment {
+                end: segment.end,
+                age: self.policy.asks_for_age().then(|| age(segment.number)).flatten(),
+            })
+            .collect();
+        self.policy.floor(members_have, &segments)
+    }
+
+    /// Says of each of those members that it was left behind, once.
+    fn tell_left_behind(&mut self, committer: &mut Committer) {
+        let lacking = behind_the_log(committer);
+        for server_id in lacking.difference(&self.left_behind) {
+            committer.events.tell(&Event::LeftBehind { server_id: *server_id });
+        }
+        self.left_behind = lacking;
+    }
+}
+
+/// Members that are not known to have what the log no longer has.
+fn behind_the_log(committer: &Committer) -> BTreeSet<u32> {
+    let Some(begins) = committer.replica.storage().segments().into_iter().next().map(|first| first.heads) else {
+        return BTreeSet::new();
+    };
+    let has = |server_id: u32| {
+        committer.replica.applied_of(server_id).is_some_and(|applied| applied.includes_all(begins.applied()))
+    };
+    committer.replica.catalog().present().into_iter().filter(|id| !has(*id)).collect()
+}
 
 /// What of the log is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +128,17 @@ pub(crate) struct Segment {
 }
 
 impl Retention {
+    pub(crate) fn of(storage: &StorageConfig) -> Self {
+        let bound = |value: u64, unit: u64| (value > 0).then(|| value.saturating_mul(unit));
+        match storage.log_retention {
+            LogRetention::All => Self::All,
+            LogRetention::Members => Self::Members {
+                bytes_max: bound(storage.log_mib_max, 1 << 20),
+                age_max: bound(storage.log_hours_max, 3_600).map(Duration::from_secs),
+            },
+        }
+    }
+
     /// Whether ages play a part.
     pub(crate) fn asks_for_age(&self) -> bool {
         matches!(self, Self::Members { age_max: Some(_), .. })
@@ -64,6 +172,16 @@ mod tests {
 
     fn hours(hours: u64) -> Duration {
         Duration::from_secs(3_600 * hours)
+    }
+
+    #[test]
+    fn the_log_is_kept_whole_or_within_bounds() {
+        let of = |settings: &str| Retention::of(&toml::from_str(settings).unwrap());
+        let bounds = "log_mib_max = 3\nlog_hours_max = 2";
+        assert_eq!(of(""), Retention::Members { bytes_max: Some(4 << 30), age_max: None });
+        assert_eq!(of(bounds), Retention::Members { bytes_max: Some(3 << 20), age_max: Some(hours(2)) });
+        assert_eq!(of("log_mib_max = 0"), Retention::Members { bytes_max: None, age_max: None });
+        assert_eq!(of(&format!("log_retention = 'all'\n{bounds}")), Retention::All);
     }
 
     fn end(segment: u64) -> LogPosition {

@@ -1,4 +1,4 @@
-//! Bringing what a repair found to its place, a part at a time, beside everything else.
+//! Applies the write sets that a repair recovered, in parts, while the node serves.
 //!
 //! The salvage is gone through from front to back; what is due is applied, and the first of each origin
 //! that is not is remembered. When one of those may be due the next pass begins. Passes read all of it, so
@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Origin};
 use polyarch_protocol::condition::SalvageView;
-use polyarch_protocol::{Event, LogPosition, WriteSet};
+use polyarch_protocol::{Event, Input, LogPosition, WriteSet};
 use polyarch_store::Salvage;
 use tracing::{info, warn};
 
-use crate::events::EventLedger;
+use super::committer::Committer;
+use crate::events::EventLog;
 
 /// Bytes of write sets that are handed over at once: what a sync takes at most.
 const BYTES_AT_ONCE: usize = 1 << 20;
@@ -27,6 +28,85 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 const STUCK_AFTER: Duration = Duration::from_secs(10);
 /// Origins that a view names at most.
 const NAMED_MAX: usize = 16;
+
+/// The driver's part that applies what a repair recovered.
+#[derive(Default)]
+pub(super) struct SalvageReplay {
+    pending: Option<Salvaging>,
+    /// The alarm that the salvage cannot be read, if so.
+    alarm: Option<Event>,
+}
+
+impl SalvageReplay {
+    /// From what a repair left, or the reason why that cannot be read.
+    pub(super) fn new(committer: &mut Committer, salvage: Result<Option<Salvage>, String>) -> Self {
+        let mut replay = Self::default();
+        match salvage {
+            Ok(salvage) => {
+                committer.replica.set_salvage_waits(salvage.is_some());
+                replay.pending = salvage.map(Salvaging::new);
+            }
+            Err(reason) => replay.give_up_salvage(committer, reason),
+        }
+        replay
+    }
+
+    /// Whether a pass is under way and can continue immediately.
+    pub(super) fn is_due(&self, committer: &Committer) -> bool {
+        Self::may_go_on_with_salvage(committer) && self.pending.as_ref().is_some_and(Salvaging::is_in_a_pass)
+    }
+
+    pub(super) fn view(&self) -> Option<SalvageView> {
+        self.pending.as_ref().map(Salvaging::view)
+    }
+
+    pub(super) fn alarms(&self) -> impl Iterator<Item = Event> {
+        self.pending.as_ref().and_then(Salvaging::stuck).into_iter().chain(self.alarm.clone())
+    }
+
+    /// It is removed only when all of it is durably in the log.
+    fn may_go_on_with_salvage(committer: &Committer) -> bool {
+        !committer.failed && !committer.replica.is_full() && !committer.is_staged()
+    }
+
+    /// Hands the next of it over, if some of it may be due; says whether it did.
+    pub(super) fn go_on_with_salvage(&mut self, committer: &mut Committer) -> bool {
+        if !Self::may_go_on_with_salvage(committer) {
+            return false;
+        }
+        let Some(mut salvaging) = self.pending.take() else { return false };
+        let mut is_handed_over = false;
+        match salvaging.next(committer.replica.frontier().heads.applied()) {
+            Pass::Nothing => {}
+            Pass::WriteSets(write_sets) => {
+                committer.handle(Input::Salvaged(write_sets.clone()));
+                salvaging.note_left(&write_sets, committer.replica.frontier().heads.applied());
+                is_handed_over = true;
+            }
+            Pass::Done => {
+                committer.replica.set_salvage_waits(false);
+                salvaging.remove(&mut committer.events);
+                return false;
+            }
+            // It still waits, and may be all there is of it.
+            Pass::Unreadable(reason) => {
+                self.give_up_salvage(committer, reason);
+                return false;
+            }
+        }
+        if !salvaging.is_in_a_pass() {
+            salvaging.tell_if_stuck(committer.replica.has_all_that_is_known(), &mut committer.events);
+        }
+        self.pending = Some(salvaging);
+        is_handed_over
+    }
+
+    fn give_up_salvage(&mut self, committer: &mut Committer, reason: String) {
+        let alarm = Event::SalvageUnreadable { reason };
+        committer.events.tell(&alarm);
+        self.alarm = Some(alarm);
+    }
+}
 
 /// A salvage on its way to its place.
 pub(crate) struct Salvaging {
@@ -133,7 +213,7 @@ impl Salvaging {
     }
 
     /// Says that what waits has nothing to wait for, once until somebody is there again who has more.
-    pub(crate) fn tell_if_stuck(&mut self, has_all_that_is_known: bool, events: &mut EventLedger) {
+    pub(crate) fn tell_if_stuck(&mut self, has_all_that_is_known: bool, events: &mut EventLog) {
         if !has_all_that_is_known {
             (self.level_since, self.is_told) = (None, false);
             return;
@@ -157,7 +237,7 @@ impl Salvaging {
     }
 
     /// All of it is applied, durably.
-    pub(crate) fn remove(self, events: &mut EventLedger) {
+    pub(crate) fn remove(self, events: &mut EventLog) {
         if let Err(error) = self.salvage.remove() {
             warn!(%error, "the write sets that a repair had found are applied and cannot be removed; the next start does");
         }

@@ -1,4 +1,4 @@
-//! How a data directory comes to belong to a cluster: founding one, or joining one.
+//! Initializes a data directory as the first node of a cluster or as a new member.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,10 +17,13 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::config::NodeConfig;
-use crate::node::{StartError, now, replica_config, store_config};
+use crate::config::derived::{now, replica_config, store_config};
+use crate::error::StartError;
 use crate::{random_u64, random_u128};
 
 pub(crate) const IDENTITY_FILE: &str = "identity.toml";
+/// `identity.toml` of a directory that is not restored yet.
+pub(crate) const RESTORING_FILE: &str = "restoring.toml";
 const IDENTITY_FORMAT: u32 = 1;
 /// How long one address may take to answer who it is.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
@@ -182,9 +185,7 @@ pub(crate) fn identified(config: &NodeConfig) -> Result<(Credentials, NodeIdenti
     let directory = config.data_dir.clone();
     let Some(identity) = NodeIdentity::read(&directory)? else {
         return Err(match directory.join("log").exists() {
-            _ if crate::lifecycle::restore::restore_is_unfinished(&directory)? => {
-                StartError::RestoreUnfinished { directory }
-            }
+            _ if restore_is_unfinished(&directory)? => StartError::RestoreUnfinished { directory },
             true => StartError::IdentityMissing { directory },
             false => StartError::NotFounded { directory },
         });
@@ -208,7 +209,7 @@ pub(crate) fn check_vacant(directory: &Path) -> Result<(), StartError> {
         let owner = format!("server {} of cluster {}", identity.server_id, identity.cluster);
         return Err(StartError::NotVacant { directory: directory.to_owned(), holds: owner });
     }
-    if crate::lifecycle::restore::restore_is_unfinished(directory)? {
+    if restore_is_unfinished(directory)? {
         return Err(StartError::RestoreUnfinished { directory: directory.to_owned() });
     }
     let is_empty = std::fs::read_dir(directory).map_or(true, |mut entries| entries.next().is_none());
@@ -216,6 +217,17 @@ pub(crate) fn check_vacant(directory: &Path) -> Result<(), StartError> {
         true => Ok(()),
         false => Err(StartError::NotVacant { directory: directory.to_owned(), holds: "other files".to_owned() }),
     }
+}
+
+/// Whether a restore into this directory was begun and did not end.
+///
+/// # Errors
+/// When `identity.toml` is there and cannot be understood.
+pub fn restore_is_unfinished(directory: &Path) -> Result<bool, StartError> {
+    let is_there = |name: &str| directory.join(name).exists();
+    // The second is that of a crash within writing the first.
+    let is_begun = is_there(RESTORING_FILE) || is_there(&format!("{RESTORING_FILE}.tmp"));
+    Ok(is_begun && NodeIdentity::read(directory)?.is_none())
 }
 
 pub(crate) fn create_directory(directory: &Path) -> Result<(), StartError> {

@@ -1,4 +1,4 @@
-//! Offline work on a damaged data directory, for the node that it belongs to.
+//! Offline repair of a node's data directory.
 
 use std::io;
 
@@ -11,8 +11,9 @@ use polyarch_store::{
 };
 
 use crate::config::NodeConfig;
+use crate::config::derived::store_config;
+use crate::error::StartError;
 use crate::lifecycle::init::identified;
-use crate::node::{StartError, store_config};
 
 /// Bytes of write sets that are read at once.
 const BYTES_AT_ONCE: usize = 1 << 20;

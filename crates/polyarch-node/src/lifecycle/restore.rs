@@ -1,4 +1,4 @@
-//! From a backup to a data directory: what a node that lost its disk, or a whole cluster, begins from.
+//! Restores a backup into a data directory.
 //!
 //! `restoring.toml` is written before anything else, and is `identity.toml` as it will be: to give it
 //! that name is the last step. So a directory that a crash left half restored is known as one, by the
@@ -16,11 +16,12 @@ use polyarch_store::{
 };
 
 use crate::config::NodeConfig;
-use crate::lifecycle::init::{IDENTITY_FILE, NodeIdentity, check_vacant, create_directory, credentials, identity};
-use crate::node::{StartError, store_config};
-
-/// `identity.toml` of a directory that is not restored yet.
-pub(crate) const RESTORING_FILE: &str = "restoring.toml";
+use crate::config::derived::store_config;
+use crate::error::StartError;
+use crate::lifecycle::init::{
+    IDENTITY_FILE, NodeIdentity, RESTORING_FILE, check_vacant, create_directory, credentials, identity,
+    restore_is_unfinished,
+};
 
 /// What [`restore`] did.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -149,17 +150,6 @@ pub fn restore(
     build(config, &source.backup, &mut goes_on)?;
     commit(directory)?;
     Ok(Restored { identity, manifest })
-}
-
-/// Whether a restore into this directory was begun and did not end.
-///
-/// # Errors
-/// When `identity.toml` is there and cannot be understood.
-pub fn restore_is_unfinished(directory: &Path) -> Result<bool, StartError> {
-    let is_there = |name: &str| directory.join(name).exists();
-    // The second is that of a crash within writing the first.
-    let is_begun = is_there(RESTORING_FILE) || is_there(&format!("{RESTORING_FILE}.tmp"));
-    Ok(is_begun && NodeIdentity::read(directory)?.is_none())
 }
 
 /// Checks the backup, and whose it is.

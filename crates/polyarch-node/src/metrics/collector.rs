@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use super::families::Measured;
 use crate::channels::answers::Answer;
-use crate::driver::{ToDriver, ToDriverSender};
+use crate::channels::{ToDriver, ToDriverSender};
 use crate::service::Service;
 
 /// How long what was collected counts: so many scrapes cost the driver one question.

@@ -7,8 +7,8 @@ use polyarch_protocol::client::{AlarmView, PeerView, StatusView};
 use polyarch_protocol::condition::ConditionView;
 use polyarch_protocol::conflict_rate::ConflictRateView;
 
-use super::latency::Latencies;
 use super::text::Exposition;
+use crate::latency::Latencies;
 
 /// What is known of a node at one moment.
 pub(super) struct Measured<'a> {

@@ -11,7 +11,6 @@
 
 mod collector;
 mod families;
-mod latency;
 mod text;
 
 use std::collections::VecDeque;
@@ -33,10 +32,9 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::node::StartError;
+use crate::error::StartError;
 
 pub(crate) use collector::Collector;
-pub(crate) use latency::Latencies;
 
 /// Connections at a time. One more ends the oldest that has not asked for anything: else they would hold up a health
 /// check, for which a node is killed.

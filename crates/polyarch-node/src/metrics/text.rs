@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Write as _};
 
-use super::latency::Histogram;
+use crate::latency::Histogram;
 
 /// What an answer in this format says of itself.
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";

@@ -11,7 +11,7 @@ use polyarch_transport::{Connection, FrameReader, StreamError};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::driver::ToDriverSender;
+use crate::channels::ToDriverSender;
 use crate::peers::links::{too_large, unreadable};
 
 /// Passes the groups of a link's newest feed to the replica, and reports progress within a slow group.

@@ -1,4 +1,4 @@
-//! Links to other members: who is dialled, and what flows on a link once it is up.
+//! Links to other members: dialling, the control stream, and the sending end of feeds.
 //!
 //! A link is one QUIC connection. The dialler opens its control stream; each side opens a stream
 //! of its own for the feed it serves, a new one for each subscription.
@@ -9,11 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use polyarch_protocol::catalog::Member;
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::{FeedGroup, PeerMessage, PeerVersion};
-use polyarch_protocol::{Feed, FeedStep, Input, LinkId, REMOVED_DIAL_INTERVAL_MS};
+use polyarch_protocol::{FeedStep, Input, LinkId, REMOVED_DIAL_INTERVAL_MS};
 use polyarch_transport::{
     Alpn, CloseCode, Connection, Endpoint, Expect, FrameError, FrameReader, FrameWriter, StreamError, first_success,
 };
@@ -22,7 +21,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
-use crate::driver::{ToDriver, ToDriverSender};
+use crate::channels::link::{Control, LinkHandle, NewestFeed, Targets};
+use crate::channels::{ToDriver, ToDriverSender};
 use crate::peers::dial_log::DialLog;
 use crate::peers::feed_reader::FeedReader;
 use crate::peers::snapshots::{Donor, give_up};
@@ -47,66 +47,6 @@ const COMPRESSED_BYTES_MIN: usize = 1 << 10;
 const LAST_MESSAGES_MAX: Duration = Duration::from_millis(500);
 /// How long a peer may take to open the control stream, on a LAN.
 const CONTROL_OPEN_MAX: Duration = Duration::from_secs(5);
-
-/// What goes out on a link's control stream, in order.
-#[derive(Debug)]
-pub(crate) enum Control {
-    Message(PeerMessage),
-    /// Close the link once the peer has what went before.
-    Close(String),
-}
-
-/// The feed to serve next; a newer one takes its place.
-#[derive(Debug, Default)]
-pub(crate) struct NewestFeed {
-    feed: Mutex<Option<Feed>>,
-    put: Notify,
-}
-
-impl NewestFeed {
-    pub(crate) fn put(&self, feed: Feed) {
-        *self.feed.lock() = Some(feed);
-        self.put.notify_one();
-    }
-
-    async fn take(&self) -> Feed {
-        loop {
-            if let Some(feed) = self.feed.lock().take() {
-                return feed;
-            }
-            self.put.notified().await;
-        }
-    }
-}
-
-/// The driver's end of a link.
-#[derive(Debug)]
-pub(crate) struct LinkHandle {
-    pub(crate) control: mpsc::Sender<Control>,
-    pub(crate) feeds: Arc<NewestFeed>,
-    /// More of what the feed serves is durable.
-    pub(crate) more: Arc<Notify>,
-    /// The link is closed, once the peer has what was said, or after a moment.
-    pub(crate) closing: Arc<Notify>,
-    pub(crate) groups: Arc<Semaphore>,
-    pub(crate) connection: Connection,
-}
-
-/// Whom to dial, as the driver last said.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Targets {
-    pub(crate) dial: Vec<Member>,
-    /// Members whose link an operator took down.
-    pub(crate) cut: BTreeSet<u32>,
-    /// Whom links lead to already.
-    pub(crate) seen: BTreeSet<u32>,
-    /// Whether the configured addresses are dialled also beside links that are up.
-    pub(crate) wants_seeds: bool,
-    /// Whether this node was removed from the cluster.
-    pub(crate) is_removed: bool,
-    /// The members that were.
-    pub(crate) removed: BTreeSet<u32>,
-}
 
 /// How dials are spaced.
 #[derive(Debug, Clone)]

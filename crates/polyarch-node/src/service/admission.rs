@@ -1,4 +1,4 @@
-//! How much of a node one client may take up, with what it sends and with what it does not read.
+//! Admission control: limits on the memory that one client's requests and responses can use.
 //!
 //! A frame takes memory as its bytes come in, before anybody has looked at it. A client that begins long requests on many
 //! streams of many connections, and ends none, would fill a node without being allowed anything. So each request has to

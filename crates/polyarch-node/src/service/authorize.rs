@@ -1,4 +1,4 @@
-//! The one place that says who may do what.
+//! Authorization of requests by role.
 
 use std::fmt;
 

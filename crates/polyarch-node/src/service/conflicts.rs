@@ -1,4 +1,4 @@
-//! What a node tells of its conflict ledger.
+//! Reads of the conflict ledger.
 //!
 //! Open conflicts are read off the records themselves: the ledger only says which. What was settled is in the ledger. A
 //! value that an entry names without having it may be in another entry of its key, or in the log.
@@ -21,7 +21,7 @@ use polyarch_protocol::{Change, KeyspaceId, LedgerScope, LogSource, RecordKey, R
 use polyarch_store::state::{ScanBudget, ScanRange, paged};
 
 use crate::Reader;
-use crate::node::now;
+use crate::config::derived::now;
 use crate::service::Service;
 use crate::service::reads::RECORD_BYTES_MAX;
 

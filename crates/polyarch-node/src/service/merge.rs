@@ -1,4 +1,4 @@
-//! Merge rules at work: what a node shows of fields that were written concurrently.
+//! Applies merge rules to fields that were written concurrently.
 //!
 //! The rules that ship run where they are asked. A rule of the program's own runs on a thread beside, for it may panic or
 //! never end. A panic leaves that field's siblings, on every node alike. One that does not end is withdrawn: this member
@@ -20,7 +20,7 @@ use polyarch_protocol::{Event, Input, KeyspaceId};
 use serde_json::Value;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-use crate::driver::{ToDriver, ToDriverSender};
+use crate::channels::{ToDriver, ToDriverSender};
 
 /// How long a rule may take for one field.
 const MERGE_MAX: Duration = Duration::from_millis(250);

@@ -28,9 +28,9 @@ use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
 use crate::channels::answers::Answer;
+use crate::channels::{ToDriver, ToDriverSender};
 use crate::config::Roles;
-use crate::driver::{ToDriver, ToDriverSender};
-use crate::metrics::Latencies;
+use crate::latency::Latencies;
 use crate::peers::snapshots::{Donor, give_up};
 use crate::service::admission::{Client, Clients, RequestReader, Room, hand_over};
 use crate::service::authorize::Verb;

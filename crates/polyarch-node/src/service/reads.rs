@@ -21,7 +21,7 @@ use polyarch_store::state::{ScanBudget, ScanRange};
 
 use crate::buckets;
 use crate::service::Service;
-use crate::service::render::{self, Shower, VIEW_BYTES};
+use crate::service::render::{self, Renderer, VIEW_BYTES};
 use crate::view::Published;
 
 /// Records of one page of a scan at most.
@@ -103,7 +103,7 @@ impl Service {
             self.contested_reads.fetch_add(1, Ordering::Relaxed);
         }
         let found = Found { catalog, ..*found };
-        Ok(Response::Record { record: self.shower(&found).record(&record_key, &record), token })
+        Ok(Response::Record { record: self.renderer(&found).record(&record_key, &record), token })
     }
 
     /// All elements of a set, as far as they fit an answer.
@@ -137,7 +137,7 @@ impl Service {
         // Each value may be there twice: as a sibling, and as what is shown.
         check_fits(2 * bytes_of(&record))?;
         let found = Found { catalog, ..*found };
-        let fields = self.shower(&found).explained(&record);
+        let fields = self.renderer(&found).explained(&record);
         Ok(Response::Explained(Box::new(Explanation { kind: found.kind, fields, token })))
     }
 
@@ -172,7 +172,7 @@ impl Service {
         let read = self.view.records.scan(&range, ScanBudget::new(limit, PAGE_BYTES));
         let read = read.map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let token = self.view.published().token;
-        let shower = self.shower(&found);
+        let renderer = self.renderer(&found);
         let (mut page, mut bytes, mut last) = (Vec::new(), 0, None);
         let mut has_more = read.is_full();
         for (record_key, record) in read.records {
@@ -186,7 +186,7 @@ impl Service {
             // Of a set each element is an entry under the set's key.
             let (key, shown) = match split_element(record_key.key()).filter(|_| is_set) {
                 Some((set, element)) => (set.into(), render::set([(element, &*record)])),
-                None => (record_key.key_bytes(), shower.record(&record_key, &record)),
+                None => (record_key.key_bytes(), renderer.record(&record_key, &record)),
             };
             if !shown.siblings.is_empty() {
                 bytes += record_key.key().len() + len;
@@ -204,9 +204,9 @@ impl Service {
         Ok(Found { keyspace, kind, catalog })
     }
 
-    fn shower<'a>(&'a self, found: &'a Found) -> Shower<'a> {
+    fn renderer<'a>(&'a self, found: &'a Found) -> Renderer<'a> {
         let Found { keyspace, kind, catalog } = found;
-        Shower { catalog, merging: &self.merging, cluster_id: self.cluster_id, keyspace: *keyspace, kind: *kind }
+        Renderer { catalog, merging: &self.merging, cluster_id: self.cluster_id, keyspace: *keyspace, kind: *kind }
     }
 }
 

@@ -1,4 +1,4 @@
-//! What each kind of keyspace shows of its records.
+//! Renders records as responses, for each kind of keyspace.
 
 use bytes::Bytes;
 use polyarch_crdt::merge::Merged;
@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::service::merge::Merging;
 
 /// What is looked at to show a record.
-pub(crate) struct Shower<'a> {
+pub(crate) struct Renderer<'a> {
     pub(crate) catalog: &'a Catalog,
     pub(crate) merging: &'a Merging,
     pub(crate) cluster_id: ClusterId,
@@ -21,7 +21,7 @@ pub(crate) struct Shower<'a> {
     pub(crate) kind: KeyspaceKind,
 }
 
-impl Shower<'_> {
+impl Renderer<'_> {
     /// What the keyspace shows of a record, with a context that names all of its siblings. An element of a set is shown
     /// by the set.
     pub(crate) fn record(&self, record_key: &RecordKey, record: &Record) -> RecordView {

@@ -1,4 +1,4 @@
-//! Whether merge rules may be given to a keyspace: the law is checked with values of it too.
+//! Checks that merge rules converge, also on values from the keyspace.
 
 use polyarch_crdt::document::value_of;
 use polyarch_crdt::merge::{PathPattern, PatternError};

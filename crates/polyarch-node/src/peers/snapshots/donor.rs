@@ -1,4 +1,4 @@
-//! The donor's side of snapshots: one stream for each, on a link or on an operator's connection.
+//! Sends snapshots to members and backups to clients, each on a stream of its own.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,14 +7,14 @@ use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{
     LinkId, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart, SnapshotSource, SnapshotStep, compress_part,
 };
-use polyarch_store::{DonorRecords, Pin};
+use polyarch_store::DonorRecords;
 use polyarch_transport::{Alpn, CloseCode, FrameWriter};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::walks::{Walk, Walks};
-use crate::driver::{ToDriver, ToDriverSender};
+use crate::channels::{Pinned, ToDriver, ToDriverSender};
 use crate::view::View;
 use crate::{CompressionConfig, LogReader, random_u128};
 
@@ -26,11 +26,6 @@ const PARTS_AHEAD: usize = 4;
 const STALL_MAX: Duration = Duration::from_secs(30);
 /// The same for a member. Its reads are visible here only as flow-control credit, which comes once per MiB.
 const MEMBER_STALL_MAX: Duration = Duration::from_secs(600);
-
-/// What a walk begins from, and keeps.
-pub(crate) struct Pinned {
-    pub(crate) pin: Pin,
-}
 
 /// Serves snapshots.
 pub(crate) struct Donor {

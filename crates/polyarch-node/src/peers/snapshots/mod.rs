@@ -1,8 +1,8 @@
-//! Both sides of a snapshot: the donor's walk, and what comes in.
+//! Snapshot transfers: the donor and the receiver.
 
 mod donor;
 mod receiver;
 mod walks;
 
-pub(crate) use donor::{Donor, Pinned, give_up};
-pub(crate) use receiver::{Fetch, FetchError, Incoming, SnapshotProgress};
+pub(crate) use donor::{Donor, give_up};
+pub(crate) use receiver::{Fetch, SnapshotProgress};

@@ -1,4 +1,4 @@
-//! The receiver's side: what comes in goes into files, until it is whole.
+//! Receives a snapshot into a file.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,19 +7,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::{ClusterId, PeerVersion};
-use polyarch_protocol::{Input, SnapshotFetch, SnapshotPart, SnapshotRequest, decompress_part};
+use polyarch_protocol::{SnapshotFetch, SnapshotPart, SnapshotRequest, decompress_part};
 use polyarch_store::files::{Directory, Files};
 use polyarch_transport::Connection;
 use tokio::sync::mpsc;
 use tracing::warn;
 
+use crate::channels::{FetchError, Incoming};
+
 /// Frames that are read before they are on their way to the disk.
 const FRAMES_AHEAD: usize = 8;
 /// How long a donor may send no byte, on a LAN.
 const SILENT_MAX: Duration = Duration::from_secs(30);
-
-/// A snapshot on its way in.
-pub(crate) type Incoming = polyarch_store::SnapshotReceiver<Directory>;
 
 /// How far a fetch is, for whoever asks.
 #[derive(Debug, Default)]
@@ -38,29 +37,6 @@ pub(crate) struct Fetch {
     /// What stays free on the disk, for the log and the checkpoints.
     pub(crate) floor_bytes: u64,
     pub(crate) progress: Arc<SnapshotProgress>,
-}
-
-/// Why a fetch ended without a complete snapshot.
-#[derive(Debug)]
-pub(crate) enum FetchError {
-    /// The stream broke after more of the snapshot was stored.
-    Interrupted(String),
-    Failed(String),
-}
-
-impl From<String> for FetchError {
-    fn from(reason: String) -> Self {
-        Self::Failed(reason)
-    }
-}
-
-impl From<FetchError> for Input {
-    fn from(error: FetchError) -> Self {
-        match error {
-            FetchError::Interrupted(reason) => Self::SnapshotInterrupted(reason),
-            FetchError::Failed(reason) => Self::SnapshotFailed(reason),
-        }
-    }
 }
 
 impl Fetch {

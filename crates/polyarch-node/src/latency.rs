@@ -1,4 +1,4 @@
-//! How long clients' requests and the log's syncs took, counted in buckets.
+//! Histograms of the latency of requests and log syncs.
 //!
 //! Each pays for it, scraped or not: two looks at the clock, and two additions that wait for nobody.
 
@@ -53,13 +53,13 @@ impl Histogram {
     }
 
     /// Each bucket's bound in seconds, as Prometheus writes it, with how many are in this bucket alone.
-    pub(super) fn buckets(&self) -> impl Iterator<Item = (String, u64)> {
+    pub(crate) fn buckets(&self) -> impl Iterator<Item = (String, u64)> {
         let bounds = BOUNDS.into_iter().map(|bound| bound.as_secs_f64().to_string()).chain(["+Inf".to_owned()]);
         bounds.zip(self.counts.iter().map(|count| count.load(Ordering::Relaxed)))
     }
 
     /// All times together.
-    pub(super) fn sum(&self) -> Duration {
+    pub(crate) fn sum(&self) -> Duration {
         Duration::from_nanos(self.nanos.load(Ordering::Relaxed))
     }
 }

@@ -1,0 +1,153 @@
+//! Checkpoints: when one begins, its thread, and what follows from its result.
+
+use std::sync::mpsc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use polyarch_protocol::{Event, Input};
+use polyarch_store::{CheckpointDone, CheckpointError};
+use tracing::{debug, error, info, warn};
+
+use super::committer::Committer;
+use crate::channels::ToDriver;
+
+/// How long after a checkpoint that failed for lack of room, and between two that may let log go while there is none.
+const NO_ROOM_RETRY: Duration = Duration::from_secs(1);
+
+/// The driver's checkpoints. One runs at a time.
+pub(super) struct Checkpoints {
+    /// Whether the retention policy lets a checkpoint free log segments.
+    may_free_log: bool,
+    running: Option<Checkpointing>,
+    /// The disk had no room for the last one, or for more log: no other begins before then.
+    not_before: Option<Instant>,
+    count: u64,
+    /// The alarm that the state has failed, as of the last tick.
+    state_alarm: Option<Event>,
+}
+
+/// A checkpoint that runs.
+struct Checkpointing {
+    thread: JoinHandle<()>,
+    result: mpsc::Receiver<Result<CheckpointDone, CheckpointError>>,
+}
+
+impl Checkpoints {
+    pub(super) fn new(may_free_log: bool) -> Self {
+        Self { may_free_log, running: None, not_before: None, count: 0, state_alarm: None }
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// The number of completed checkpoints, without spills of the ledger.
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
+    pub(super) fn alarm(&self) -> Option<Event> {
+        self.state_alarm.clone()
+    }
+
+    /// Handles the result of the running checkpoint, if it is ready.
+    pub(super) fn poll(&mut self, committer: &mut Committer) {
+        if let Some(result) = self.running.as_ref().and_then(|running| running.result.try_recv().ok()) {
+            // Its thread ends by itself.
+            self.running = None;
+            self.finish_checkpoint(committer, result);
+        }
+    }
+
+    /// Waits for the running checkpoint, whose thread must not outlive the store's lock on the directory.
+    pub(super) fn stop(self) {
+        if self.running.is_some_and(|running| running.thread.join().is_err()) {
+            error!("the checkpoint's thread panicked; the log has what it held");
+        }
+    }
+
+    /// Begins a checkpoint if one is due. A merged snapshot that `awaits_adoption` has to be installed first.
+    pub(super) fn begin_checkpoint(&mut self, committer: &mut Committer, awaits_adoption: bool) {
+        let is_full = !committer.failed && committer.replica.storage().is_memtable_full();
+        if is_full && let Some(running) = self.running.take() {
+            warn!("memory holds all it may of what is not in the state; writes wait for the running checkpoint");
+            // It sends one in any case: it never panics.
+            if let Ok(result) = running.result.recv() {
+                self.finish_checkpoint(committer, result);
+            }
+        }
+        if is_full && committer.is_staged() {
+            committer.sync();
+        }
+        let too_soon = self.not_before.is_some_and(|after| Instant::now() < after);
+        if self.running.is_some() || committer.failed || too_soon || committer.is_staged() || awaits_adoption {
+            return;
+        }
+        let lacks_room = committer.replica.is_full();
+        let (store, frontier) = committer.replica.storage_and_frontier();
+        // Log may go that lies before the checkpoint before last: where room is lacking none waits for more writes.
+        let job = match lacks_room && self.may_free_log && store.checkpoint_may_free_log() {
+            true => store.begin_checkpoint_now(frontier),
+            false => store.begin_checkpoint(frontier),
+        };
+        let Some(job) = job else { return };
+        if lacks_room {
+            self.not_before = Some(Instant::now() + NO_ROOM_RETRY);
+        }
+        let inbox = committer.inbox.clone();
+        let (sender, result) = mpsc::channel();
+        let run = move || {
+            // The driver may have stopped; the log has all that the checkpoint held.
+            let _ = sender.send(job.run());
+            let _ = inbox.send(ToDriver::Checkpointed);
+        };
+        match std::thread::Builder::new().name("checkpoint".to_owned()).spawn(run) {
+            Ok(thread) => self.running = Some(Checkpointing { thread, result }),
+            Err(cause) => self.finish_checkpoint(committer, Err(CheckpointError::Abandoned(cause.to_string()))),
+        }
+    }
+
+    fn finish_checkpoint(&mut self, committer: &mut Committer, result: Result<CheckpointDone, CheckpointError>) {
+        match result {
+            Ok(done) => {
+                let summary = committer.replica.storage_mut().finish_checkpoint(done);
+                self.not_before = None;
+                if summary.is_spill {
+                    return debug!(records = summary.records, "the conflict ledger was spilled");
+                }
+                self.count += 1;
+                info!(position = %summary.position, records = summary.records, "checkpoint");
+            }
+            Err(error) => {
+                // Told once and not each second.
+                if !error.is_full() || self.not_before.is_none() {
+                    error!(%error, "a checkpoint failed; the log has what it held, and it is tried again");
+                }
+                self.follow_failed_checkpoint(committer, &error);
+            }
+        }
+    }
+
+    fn follow_failed_checkpoint(&mut self, committer: &mut Committer, error: &CheckpointError) {
+        let reason = format!("memory holds all it may of what no checkpoint could write: {error}");
+        let is_memory_full = committer.replica.storage().is_memtable_full();
+        if error.is_full() {
+            self.not_before = Some(Instant::now() + NO_ROOM_RETRY);
+            if is_memory_full {
+                committer.replica.storage_mut().hold_until_checkpoint(reason);
+            }
+        } else if is_memory_full {
+            committer.handle(Input::StorageFailed(reason));
+        }
+    }
+
+    /// Tells once that the state has failed: a reader may have met that, as well as a checkpoint.
+    pub(super) fn watch_state(&mut self, committer: &mut Committer) {
+        let alarm =
+            committer.replica.storage().state_failure().map(|error| Event::StateFailed { reason: error.to_string() });
+        if let (None, Some(alarm)) = (&self.state_alarm, &alarm) {
+            committer.events.tell(alarm);
+        }
+        self.state_alarm = alarm;
+    }
+}

@@ -1,0 +1,97 @@
+//! The replica with its clock, and the steps that make its writes durable and visible.
+
+use std::sync::Arc;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+use polyarch_protocol::{Durability, Input, Now, Replica, Storage};
+use polyarch_store::DiskStore;
+
+use crate::channels::ToDriverSender;
+use crate::events::EventLog;
+use crate::latency::Latencies;
+use crate::view::{Published, View};
+
+/// What all parts of the driver work on.
+pub(crate) struct Committer {
+    pub(super) replica: Replica<DiskStore>,
+    pub(super) view: Arc<View>,
+    pub(super) events: EventLog,
+    /// The driver's own inbox, for the results of background work.
+    pub(super) inbox: ToDriverSender,
+    pub(super) durability: Durability,
+    latencies: Arc<Latencies>,
+    /// When the log was last synced.
+    pub(super) synced: Instant,
+    /// A write or sync failed: nothing is staged, synced or published any more.
+    pub(super) failed: bool,
+    /// The origin of the replica's monotonic clock.
+    pub(super) started: Instant,
+}
+
+impl Committer {
+    pub(crate) fn new(
+        replica: Replica<DiskStore>,
+        view: Arc<View>,
+        events: EventLog,
+        inbox: ToDriverSender,
+        durability: Durability,
+        latencies: Arc<Latencies>,
+    ) -> Self {
+        let (synced, started) = (Instant::now(), Instant::now());
+        Self { replica, view, events, inbox, durability, latencies, synced, failed: false, started }
+    }
+
+    pub(super) fn handle(&mut self, input: Input) {
+        self.handle_all([input]);
+    }
+
+    pub(super) fn handle_all(&mut self, inputs: impl IntoIterator<Item = Input>) {
+        let now = self.now();
+        inputs.into_iter().for_each(|input| self.replica.handle(input, now));
+        self.failed |= self.replica.has_failed();
+    }
+
+    pub(super) fn now(&self) -> Now {
+        let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Now { wall_ms: wall.as_millis() as u64, mono_ms: self.started.elapsed().as_millis() as u64 }
+    }
+
+    pub(super) fn is_staged(&self) -> bool {
+        self.replica.storage().staged_end() > self.replica.storage().durable_end()
+    }
+
+    pub(super) fn sync(&mut self) -> bool {
+        self.synced = Instant::now();
+        let synced = self.replica.storage_mut().sync_log();
+        self.latencies.syncs.note(self.synced.elapsed());
+        match synced {
+            Ok(end) => {
+                self.handle(Input::Durable(end));
+                true
+            }
+            Err(error) => {
+                self.failed = true;
+                self.handle(Input::StorageFailed(error.to_string()));
+                false
+            }
+        }
+    }
+
+    pub(super) fn publish(&mut self) {
+        let (view, replica) = (self.view.clone(), &mut self.replica);
+        replica.storage_mut().prepare_publication();
+        view.advance(|| {
+            replica.storage_mut().publish_staged();
+            let applied = match self.durability {
+                Durability::Sync => replica.durable_applied(),
+                Durability::Interval => replica.frontier().heads.applied(),
+            };
+            Published::new(applied.clone(), replica.catalog().clone(), replica.storage().staged_end())
+        });
+    }
+
+    pub(super) fn fail(&mut self, reason: String) {
+        self.failed = true;
+        self.handle(Input::StorageFailed(reason));
+    }
+}

@@ -1,0 +1,88 @@
+//! The driver's end of the links: it performs the replica's outputs on them, and publishes whom to dial.
+
+use std::collections::HashMap;
+
+use polyarch_protocol::catalog::MemberStatus;
+use polyarch_protocol::{LinkId, Replica};
+use polyarch_store::DiskStore;
+use polyarch_transport::CloseCode;
+use tokio::sync::watch;
+
+use crate::channels::link::{Control, LinkHandle, Targets};
+
+/// The open links.
+pub(super) struct LinkTable {
+    handles: HashMap<LinkId, LinkHandle>,
+    /// Bytes sent and received on links that are gone.
+    closed_bytes: (u64, u64),
+    targets: watch::Sender<Targets>,
+}
+
+impl LinkTable {
+    pub(super) fn new(targets: watch::Sender<Targets>) -> Self {
+        Self { handles: HashMap::new(), closed_bytes: (0, 0), targets }
+    }
+
+    pub(super) fn get(&self, link: LinkId) -> Option<&LinkHandle> {
+        self.handles.get(&link)
+    }
+
+    pub(super) fn insert(&mut self, link: LinkId, handle: LinkHandle) {
+        self.handles.insert(link, handle);
+    }
+
+    pub(super) fn remove(&mut self, link: LinkId) {
+        self.closed_bytes = self.handles.remove(&link).iter().fold(self.closed_bytes, add_bytes);
+    }
+
+    /// Bytes sent and received on all links since the start.
+    pub(super) fn bytes(&self) -> (u64, u64) {
+        self.handles.values().fold(self.closed_bytes, add_bytes)
+    }
+
+    /// Calls `action` unless the link is gone.
+    pub(super) fn with(&self, link: LinkId, action: impl FnOnce(&LinkHandle)) {
+        if let Some(handle) = self.get(link) {
+            action(handle);
+        }
+    }
+
+    pub(super) fn send(&self, link: LinkId, control: Control) {
+        if let Some(handle) = self.get(link).filter(|handle| handle.control.try_send(control).is_err()) {
+            handle.connection.close(CloseCode::NONE, "it does not read its messages");
+        }
+    }
+
+    /// Closes a link after its queued messages. A peer that does not read them is not waited for.
+    pub(super) fn close(&self, link: LinkId, reason: String) {
+        self.with(link, |handle| {
+            let _ = handle.control.try_send(Control::Close(reason));
+            handle.closing.notify_one();
+        });
+    }
+
+    pub(super) fn note_round_trips(&self, replica: &mut Replica<DiskStore>) {
+        for (link, handle) in &self.handles {
+            replica.set_round_trip(*link, handle.connection.round_trip().as_millis() as u64);
+        }
+    }
+
+    pub(super) fn signal_targets(&self, replica: &Replica<DiskStore>) {
+        let dial: Vec<_> = replica.members_to_dial().cloned().collect();
+        let cut = replica.cut().clone();
+        let (seen, wants_seeds) = (replica.in_sight(), replica.wants_seeds());
+        let removed = replica.catalog().members().filter(|member| member.status == MemberStatus::Removed);
+        let (removed, is_removed) = (removed.map(|member| member.server_id).collect(), replica.is_removed());
+        let targets = Targets { dial, cut, seen, wants_seeds, is_removed, removed };
+        self.targets.send_if_modified(|known| {
+            let changed = *known != targets;
+            *known = targets;
+            changed
+        });
+    }
+}
+
+fn add_bytes((sent, received): (u64, u64), link: &LinkHandle) -> (u64, u64) {
+    let stats = link.connection.stats();
+    (sent + stats.bytes_sent, received + stats.bytes_received)
+}

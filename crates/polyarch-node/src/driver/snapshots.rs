@@ -1,0 +1,253 @@
+//! The driver's side of snapshots: pins for those that it sends, and the fetch and merge of one that it receives.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use polyarch_protocol::condition::SnapshotView;
+use polyarch_protocol::peer::ClusterId;
+use polyarch_protocol::{Durability, Input};
+use polyarch_store::JoinError;
+use polyarch_store::files::{Directory, Files};
+use polyarch_store::state::DiskState;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tracing::{error, warn};
+
+use super::committer::Committer;
+use crate::channels::link::LinkHandle;
+use crate::channels::{FetchError, Incoming, Pinned, ToDriver};
+use crate::peers::snapshots::{Fetch, SnapshotProgress};
+
+/// How often, and how often again, the removal of a state that was replaced is tried while somebody reads it.
+const RETIRED_TRIES: u32 = 600;
+const RETIRED_RETRY: Duration = Duration::from_millis(100);
+
+type Joined = polyarch_store::Joined<Directory, DiskState>;
+
+/// The snapshots of the driver.
+pub(super) struct Snapshots {
+    runtime: Handle,
+    cluster_id: ClusterId,
+    /// What fetches and joins leave free on the disk.
+    floor_bytes: u64,
+    progress: Arc<SnapshotProgress>,
+    /// Walks that are to begin once nothing is staged.
+    pins: Vec<oneshot::Sender<Pinned>>,
+    joining: Joining,
+}
+
+/// Where the join of a snapshot is.
+#[derive(Default)]
+enum Joining {
+    /// There is none.
+    #[default]
+    No,
+    /// The snapshot is whole in its file.
+    Due(Box<Incoming>),
+    /// It runs on a thread of its own.
+    Running(JoinThread),
+    /// It is to be adopted.
+    Done(Box<Joined>),
+}
+
+/// A join that runs.
+struct JoinThread {
+    thread: JoinHandle<()>,
+    result: mpsc::Receiver<Result<Joined, JoinError>>,
+    stop: Arc<AtomicBool>,
+}
+
+impl Snapshots {
+    pub(super) fn new(runtime: Handle, cluster_id: ClusterId, floor_bytes: u64) -> Self {
+        Self { runtime, cluster_id, floor_bytes, progress: Arc::default(), pins: Vec::new(), joining: Joining::No }
+    }
+
+    pub(super) fn request_pin(&mut self, pinned: oneshot::Sender<Pinned>) {
+        self.pins.push(pinned);
+    }
+
+    pub(super) fn fetched(&mut self, committer: &mut Committer, result: Result<Box<Incoming>, FetchError>) {
+        match result {
+            Ok(snapshot) => self.joining = Joining::Due(snapshot),
+            Err(error) => committer.handle(error.into()),
+        }
+    }
+
+    /// Whether a merged state is waiting to be installed.
+    pub(super) fn awaits_adoption(&self) -> bool {
+        matches!(self.joining, Joining::Done(_))
+    }
+
+    /// Stops a running merge, and waits for its thread.
+    pub(super) fn stop(self) {
+        let Joining::Running(JoinThread { thread, stop, .. }) = self.joining else { return };
+        stop.store(true, Ordering::Relaxed);
+        if thread.join().is_err() {
+            error!("the join's thread panicked; the snapshot is whole in its files and is joined at the next start");
+        }
+    }
+
+    /// An earlier process may have fetched a snapshot whole and not come to join it.
+    pub(super) fn find_snapshot(&mut self, committer: &mut Committer) {
+        let (store, frontier) = committer.replica.storage_and_frontier();
+        match store.pending_snapshot(frontier) {
+            Ok(Some(snapshot)) if snapshot.is_whole() => {
+                committer.handle(Input::SnapshotHeld(snapshot.begun().donor));
+                self.joining = Joining::Due(Box::new(snapshot));
+            }
+            // One that is not is taken up when its donor is asked again.
+            Ok(_) => {}
+            Err(error) => warn!(%error, "a snapshot that was fetched before cannot be read; another is fetched"),
+        }
+    }
+
+    pub(super) fn fetch_snapshot(&mut self, committer: &mut Committer, link: Option<&LinkHandle>) {
+        let from = committer.replica.fetches_snapshot_from();
+        let (Some(handle), Some(donor)) = (link, from) else {
+            return committer.handle(Input::SnapshotFailed("its link is gone".to_owned()));
+        };
+        let fetch = Fetch {
+            connection: handle.connection.clone(),
+            donor,
+            cluster_id: self.cluster_id,
+            files: committer.replica.storage().snapshot_files().clone(),
+            floor_bytes: self.floor_bytes,
+            progress: self.progress.clone(),
+        };
+        let driver = committer.inbox.clone();
+        self.runtime.spawn(async move {
+            // A driver that has stopped finds the file at the next start.
+            let _ = driver.send(ToDriver::SnapshotFetched(fetch.run().await.map(Box::new)));
+        });
+    }
+
+    pub(super) fn snapshot_view(&self, committer: &Committer) -> Option<SnapshotView> {
+        let progress = &self.progress;
+        Some(SnapshotView {
+            from: committer.replica.fetches_snapshot_from()?,
+            is_joining: !matches!(self.joining, Joining::No),
+            records: progress.records.load(Ordering::Relaxed),
+            bytes: progress.bytes.load(Ordering::Relaxed),
+        })
+    }
+
+    /// Does what waits for a moment at which nothing is staged.
+    pub(super) fn go_on_with_snapshots(&mut self, committer: &mut Committer, is_checkpointing: bool) {
+        let is_wanted = !self.pins.is_empty() || matches!(self.joining, Joining::Due(_) | Joining::Done(_));
+        if !is_wanted || committer.failed {
+            // Whoever waits for a pin hears that there is none.
+            return self.pins.clear();
+        }
+        if committer.is_staged() && !committer.sync() {
+            return;
+        }
+        let (store, frontier) = committer.replica.storage_and_frontier();
+        for sender in std::mem::take(&mut self.pins) {
+            match store.pin(frontier) {
+                // The walk may have been given up.
+                Some(pin) => drop(sender.send(Pinned { pin })),
+                None => self.pins.push(sender),
+            }
+        }
+        match std::mem::take(&mut self.joining) {
+            Joining::Due(snapshot) => self.begin_join(committer, *snapshot),
+            Joining::Done(joined) => self.adopt(committer, *joined, is_checkpointing),
+            other => self.joining = other,
+        }
+    }
+
+    fn begin_join(&mut self, committer: &mut Committer, snapshot: Incoming) {
+        let (store, frontier) = committer.replica.storage_and_frontier();
+        let job = match store.begin_join(snapshot, frontier) {
+            Ok(job) => job,
+            // Something is staged, or the one before is not over.
+            Err(snapshot) => {
+                self.joining = Joining::Due(Box::new(snapshot));
+                return;
+            }
+        };
+        let (sender, result) = mpsc::channel();
+        let (inbox, stop) = (committer.inbox.clone(), Arc::new(AtomicBool::new(false)));
+        let stopped = stop.clone();
+        let (files, floor_bytes) = (committer.replica.storage().snapshot_files().clone(), self.floor_bytes);
+        let has_room = move || files.free_bytes().is_none_or(|free| free >= floor_bytes);
+        let run = move || {
+            // The driver may have stopped; the snapshot stays in its file.
+            let _ = sender.send(job.run(|_| !stopped.load(Ordering::Relaxed) && has_room()));
+            let _ = inbox.send(ToDriver::Joined);
+        };
+        match std::thread::Builder::new().name("join".to_owned()).spawn(run) {
+            Ok(thread) => self.joining = Joining::Running(JoinThread { thread, result, stop }),
+            Err(cause) => committer.handle(Input::SnapshotFailed(cause.to_string())),
+        }
+    }
+
+    pub(super) fn joined(&mut self, committer: &mut Committer) {
+        let Joining::Running(running) = &self.joining else { return };
+        match running.result.try_recv() {
+            Ok(Ok(joined)) => self.joining = Joining::Done(Box::new(joined)),
+            Ok(Err(error)) => self.join_failed(committer, &error),
+            Err(_) => self.join_failed(committer, &JoinError::Abandoned("its thread panicked".to_owned())),
+        }
+    }
+
+    fn join_failed(&mut self, committer: &mut Committer, error: &JoinError) {
+        self.joining = Joining::No;
+        // To join it again would fail again.
+        let is_of_no_use =
+            error.is_of_the_snapshot() || matches!(error, JoinError::Abandoned(_) | JoinError::Storage(_));
+        if is_of_no_use
+            && let Ok(Some(snapshot)) = Incoming::open(committer.replica.storage().snapshot_files().clone())
+            && let Err(error) = snapshot.remove()
+        {
+            warn!(%error, "a snapshot that is of no use cannot be removed");
+        }
+        committer.handle(Input::SnapshotFailed(error.to_string()));
+    }
+
+    /// Takes the joined state in the place of the present one, if nothing is staged and no checkpoint runs.
+    fn adopt(&mut self, committer: &mut Committer, joined: Joined, is_checkpointing: bool) {
+        if is_checkpointing || !committer.replica.storage().may_adopt() {
+            self.joining = Joining::Done(Box::new(joined));
+            return;
+        }
+        let now = committer.now();
+        let (store, frontier) = committer.replica.storage_and_frontier();
+        let frontier = match store.adopt(joined, frontier) {
+            Ok(frontier) => frontier,
+            Err(error) if error.is_fatal() => return committer.fail(error.to_string()),
+            Err(error) => return committer.handle(Input::SnapshotFailed(error.to_string())),
+        };
+        match committer.replica.adopt(frontier, now) {
+            Ok(()) => {
+                // What had waited for what the snapshot brought is staged now.
+                let is_shown_unsynced = committer.durability == Durability::Interval;
+                if !is_shown_unsynced && committer.is_staged() && !committer.sync() {
+                    return;
+                }
+                committer.publish();
+                Self::remove_retired(committer);
+            }
+            Err(error) => committer.fail(error.to_string()),
+        }
+    }
+
+    /// Removes the state that was current before, once its last reader is gone.
+    fn remove_retired(committer: &mut Committer) {
+        let Some(mut retired) = committer.replica.storage_mut().take_retired() else { return };
+        let remove = move || {
+            for _ in 0..RETIRED_TRIES {
+                match retired.remove() {
+                    Ok(None) => return,
+                    Ok(Some(read)) => retired = read,
+                    Err(error) => return warn!(%error, "the state before cannot be removed; the next start does"),
+                }
+                std::thread::sleep(RETIRED_RETRY);
+            }
+        };
+        // Without a thread the next start removes it.
+        let _ = std::thread::Builder::new().name("retired-state".to_owned()).spawn(remove);
+    }
+}

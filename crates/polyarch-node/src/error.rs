@@ -1,0 +1,121 @@
+//! The errors of starting a node and of preparing its data directory.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use polyarch_protocol::StorageError;
+use polyarch_store::OpenError;
+use polyarch_store::log::LogError;
+use polyarch_transport::{BindError, CredentialsError};
+
+/// Why a node does not start. Nothing was lost.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// The certificate cannot be used.
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+    /// The certificate is a client's.
+    #[error("{identity} is no node's certificate; make one with `polyarch certs node`")]
+    NotANode {
+        /// What the certificate states.
+        identity: String,
+    },
+    /// The data directory was neither founded nor joined.
+    #[error("{directory} belongs to no cluster yet; run `polyarch init` to found one or `polyarch join` to join one")]
+    NotFounded {
+        /// The directory.
+        directory: PathBuf,
+    },
+    /// A restore into the data directory did not end.
+    #[error(
+        "{directory} holds a restore that did not end; run `polyarch restore` again, which does it anew, or remove the directory"
+    )]
+    RestoreUnfinished {
+        /// The directory.
+        directory: PathBuf,
+    },
+    /// The data directory has data and does not say whose.
+    #[error(
+        "{directory} holds a log, but identity.toml is missing beside it; put that file back from a copy, found and join write it once"
+    )]
+    IdentityMissing {
+        /// The directory.
+        directory: PathBuf,
+    },
+    /// The data directory is somebody else's.
+    #[error("{directory} holds the data of {found}, but the certificate is of {wanted}")]
+    WrongIdentity {
+        /// The directory.
+        directory: PathBuf,
+        /// Whose data it holds.
+        found: String,
+        /// Whose certificate it is.
+        wanted: String,
+    },
+    /// `init` and `join` want an empty directory.
+    #[error("{directory} already holds {holds}; use an empty directory")]
+    NotVacant {
+        /// The directory.
+        directory: PathBuf,
+        /// What is in it.
+        holds: String,
+    },
+    /// `identity.toml` cannot be read or written.
+    #[error("{path}: {problem}")]
+    Identity {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong.
+        problem: String,
+    },
+    /// `init`, though a peer belongs to a cluster.
+    #[error("the member at {address} belongs to cluster {cluster_id} already; run `polyarch join` instead")]
+    AlreadyFounded {
+        /// The peer.
+        address: String,
+        /// Its cluster.
+        cluster_id: String,
+    },
+    /// `join` without addresses.
+    #[error("`peers` is empty in the configuration: name at least one member's address to join by")]
+    NoPeers,
+    /// `join`, and nobody there.
+    #[error("no member answers ({tried})")]
+    NoMemberAnswers {
+        /// Each address with what went wrong.
+        tried: String,
+    },
+    /// `join`, and all members that answer have certificates that are not accepted here, or do not accept this node's.
+    #[error("no member can be joined: this node and they do not accept each other's certificates ({tried})")]
+    NoMemberTrusted {
+        /// Each address with what went wrong.
+        tried: String,
+    },
+    /// The data cannot be opened.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// The log cannot be written.
+    #[error(transparent)]
+    Log(#[from] LogError),
+    /// A record cannot be read.
+    #[error(transparent)]
+    Storage(StorageError),
+    /// The address cannot be listened on.
+    #[error(transparent)]
+    Bind(#[from] BindError),
+    /// The address of `[metrics]` cannot be listened on.
+    #[error("cannot listen on {address} (TCP) for metrics: {cause}")]
+    Metrics {
+        /// The address.
+        address: SocketAddr,
+        /// What the system said.
+        cause: std::io::Error,
+    },
+    /// The socket does not say where it listens.
+    #[error("cannot tell the address that is listened on: {0}")]
+    Address(std::io::Error),
+    /// The system gives no more threads.
+    #[error("cannot start a thread: {0}")]
+    Thread(std::io::Error),
+}
