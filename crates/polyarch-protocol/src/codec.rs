@@ -116,18 +116,17 @@ pub(crate) fn closed_epochs<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
 pub(crate) fn snapshot_records<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {
-    deserializer.deserialize_seq(AtMost { max: crate::replication::snapshot::PART_RECORDS_MAX, items: PhantomData })
+    deserializer.deserialize_seq(AtMost { max: wire::PART_RECORDS_MAX, items: PhantomData })
 }
 
 /// Reads the buckets whose keys are compared: no more than are compared at a time.
 pub(crate) fn compared_buckets<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u16>, D::Error> {
-    deserializer
-        .deserialize_seq(AtMost { max: crate::replication::digest_diff::BUCKETS_COMPARED_MAX, items: PhantomData })
+    deserializer.deserialize_seq(AtMost { max: wire::BUCKETS_COMPARED_MAX, items: PhantomData })
 }
 
 /// Reads the buckets that a client asks for: no more than there are.
 pub(crate) fn buckets<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u16>, D::Error> {
-    deserializer.deserialize_seq(AtMost { max: crate::model::digest::DIGEST_BUCKETS, items: PhantomData })
+    deserializer.deserialize_seq(AtMost { max: wire::DIGEST_BUCKETS, items: PhantomData })
 }
 
 /// Reads the records of a page of [`crate::api::Response::Buckets`]: no more than one has.
@@ -139,7 +138,7 @@ pub(crate) fn outlines<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deseriali
 pub(crate) fn conflict_states<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {
-    deserializer.deserialize_seq(AtMost { max: crate::api::conflict::ConflictState::ALL.len(), items: PhantomData })
+    deserializer.deserialize_seq(AtMost { max: wire::CONFLICT_STATES_MAX, items: PhantomData })
 }
 
 /// Reads how often writes conflict: no more keyspaces than are counted.

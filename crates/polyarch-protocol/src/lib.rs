@@ -39,8 +39,9 @@ pub use ledger::pending::{LedgerNotes, SettledCopy, SettledField, SettledFields}
 pub use ledger::review::Review;
 pub use ledger::{LedgerScope, OpenEntry, Settled, is_of_the_ledger, is_open_entry, open_entry, open_key};
 pub use limits::Limits;
+pub use limits::wire::{BUCKETS_COMPARED_MAX, DIGEST_BUCKETS};
 pub use model::chain::{ChainHash, ChainHead, ChainHeads};
-pub use model::digest::{DIGEST_BUCKETS, Digest, of_all_buckets};
+pub use model::digest::{Digest, of_all_buckets};
 pub use model::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix, sets_prefix, split_element};
 pub use model::write_set::{Change, Dependencies, Effect, WriteSet, WriteSetError};
 pub use replica::{
@@ -48,7 +49,7 @@ pub use replica::{
     context_scope,
 };
 pub use replication::digest_diff::{
-    BUCKETS_COMPARED_MAX, BucketKeys, BucketReader, BucketsWanted, DifferingKey, HeldBy, KeyHash, PeerDigest,
+    BucketKeys, BucketReader, BucketsWanted, DifferingKey, HeldBy, KeyHash, PeerDigest,
 };
 pub use replication::feed::{Feed, FeedStep};
 pub use replication::peer;

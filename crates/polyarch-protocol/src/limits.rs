@@ -94,4 +94,12 @@ pub mod wire {
     pub const HOT_KEYS_MAX: usize = 8;
     /// Most changes in a write set.
     pub const CHANGES_MAX: usize = u16::MAX as usize;
+    /// Most records in one part of a snapshot.
+    pub(crate) const PART_RECORDS_MAX: usize = 4_096;
+    /// Number of buckets that a digest spreads keys over.
+    pub const DIGEST_BUCKETS: usize = 4_096;
+    /// Most buckets whose keys are compared at a time.
+    pub const BUCKETS_COMPARED_MAX: usize = 16;
+    /// Most conflict states in one query: each state once.
+    pub(crate) const CONFLICT_STATES_MAX: usize = 5;
 }

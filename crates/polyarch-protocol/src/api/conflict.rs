@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::Supersede;
 use crate::api::edit::Action;
 use crate::codec;
+use crate::limits::wire;
 
 /// Which conflicts to tell.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,7 +71,8 @@ pub enum ConflictState {
 
 impl ConflictState {
     /// All of them, in order.
-    pub const ALL: [Self; 5] = [Self::Open, Self::Claimed, Self::Merged, Self::Settled, Self::Benign];
+    pub const ALL: [Self; wire::CONFLICT_STATES_MAX] =
+        [Self::Open, Self::Claimed, Self::Merged, Self::Settled, Self::Benign];
 
     /// As people read and write it.
     pub fn as_str(self) -> &'static str {

@@ -4,10 +4,8 @@ use polyarch_crdt::{FieldPath, Record, Sibling};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128};
 
+use crate::limits::wire::DIGEST_BUCKETS;
 use crate::model::keyspace::RecordKey;
-
-/// How many buckets keys are spread over.
-pub const DIGEST_BUCKETS: usize = 4_096;
 
 /// So many buckets of all there are, for people: `4,093 of 4,096 buckets`.
 pub fn of_all_buckets(count: usize) -> String {

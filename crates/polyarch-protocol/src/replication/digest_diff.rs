@@ -17,8 +17,6 @@ use crate::codec;
 use crate::model::digest::{Digest, record_hash};
 use crate::model::keyspace::RecordKey;
 
-/// Buckets whose keys are compared at a time, at most.
-pub const BUCKETS_COMPARED_MAX: usize = 16;
 /// Bytes of keys and hashes after which a node tells no more of them.
 const KEYS_BYTES_MAX: usize = 1 << 20;
 /// The room that a hash and a key's length take.
@@ -39,7 +37,7 @@ pub struct PeerDigest {
 pub struct BucketsWanted {
     /// What is applied.
     pub applied: AppliedSet,
-    /// The buckets, in order, at most [`BUCKETS_COMPARED_MAX`].
+    /// The buckets, in order, at most [`BUCKETS_COMPARED_MAX`](crate::BUCKETS_COMPARED_MAX).
     pub buckets: Vec<u16>,
 }
 

@@ -32,7 +32,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::codec::{self, CodecError, Kind};
 use crate::frontier::Frontier;
-use crate::limits::wire;
+use crate::limits::wire::{self, PART_RECORDS_MAX};
 use crate::model::chain::ChainHeads;
 use crate::model::keyspace::RecordKey;
 use crate::model::write_set::WriteSet;
@@ -310,8 +310,6 @@ pub struct SnapshotSource {
 
 /// Bytes that a part has, about.
 const PART_BYTES: usize = wire::FEED_GROUP_BYTES_MAX / 2;
-/// Records of a part at most.
-pub(crate) const PART_RECORDS_MAX: usize = 4_096;
 
 impl SnapshotSource {
     /// A walk that begins with what was durable and published at `position` of the donor's log. From

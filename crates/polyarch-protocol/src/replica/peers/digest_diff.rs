@@ -20,12 +20,10 @@ use polyarch_crdt::AppliedSet;
 
 use crate::api::event::Event;
 use crate::api::health::DifferentView;
-use crate::model::digest::DIGEST_BUCKETS;
+use crate::limits::wire::{BUCKETS_COMPARED_MAX, DIGEST_BUCKETS};
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::replica::{LinkId, Now, Output, Replica};
-use crate::replication::digest_diff::{
-    BUCKETS_COMPARED_MAX, BucketKeys, BucketsWanted, DifferingKey, HeldBy, PeerDigest, compare,
-};
+use crate::replication::digest_diff::{BucketKeys, BucketsWanted, DifferingKey, HeldBy, PeerDigest, compare};
 use crate::replication::peer::PeerMessage;
 use crate::storage::Storage;
 
