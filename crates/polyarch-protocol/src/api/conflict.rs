@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::Supersede;
 use crate::api::edit::Action;
 use crate::codec;
+pub use crate::ledger::review::Claim;
 use crate::limits::wire;
 
 /// Which conflicts to tell.
@@ -133,15 +134,6 @@ pub struct ConflictView {
     pub claims: Vec<Claim>,
     /// The write that took the place of all of them.
     pub settled_by: Option<Settler>,
-}
-
-/// Somebody is about to settle the conflicts of a key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claim {
-    /// The name in that client's certificate.
-    pub by: String,
-    /// Until when it holds, Unix milliseconds.
-    pub until_ms: u64,
 }
 
 /// A value in a conflict.

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use polyarch_crdt::{FieldPath, Record};
 use serde::{Deserialize, Serialize};
 
-use crate::api::conflict::Claim;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, Effect};
 
@@ -19,6 +18,15 @@ use crate::model::write_set::{Change, Effect};
 pub enum Review {
     /// Somebody is about to.
     Claimed(Claim),
+}
+
+/// Somebody is about to settle the conflicts of a key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    /// The name in that client's certificate.
+    pub by: String,
+    /// Until when it holds, Unix milliseconds.
+    pub until_ms: u64,
 }
 
 const VERSION: u8 = 1;

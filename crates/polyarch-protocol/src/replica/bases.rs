@@ -8,12 +8,13 @@ use polyarch_crdt::{AppliedSet, Base, Dot, Origin, seeded_bug};
 
 use super::peers::sessions::Session;
 use super::write::coordinator::system_change;
-use super::{LinkId, Now, Replica};
+use super::{Now, Replica};
 use crate::cluster::catalog::{self, BaseDefinition, Member, MemberStatus, SystemRecord};
 use crate::limits::wire;
 use crate::model::chain::ChainHead;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::WriteSet;
+use crate::replication::LinkId;
 use crate::replication::peer::PeerVersion;
 use crate::storage::Storage;
 

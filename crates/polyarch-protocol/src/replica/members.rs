@@ -9,12 +9,13 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, seeded_bug};
 
 use super::write::coordinator::system_change;
-use super::{LinkId, Now, Replica};
+use super::{Now, Replica};
 use crate::api::event::Event;
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{self, Catalog, Member, MemberChange, MemberStatus, SystemRecord};
 use crate::cluster::topology::Topology;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::replication::LinkId;
 use crate::replication::peer::PeerMessage;
 use crate::storage::{Storage, StorageError};
 

@@ -36,6 +36,7 @@ use crate::codec::CodecError;
 use crate::frontier::{ApplySummary, Frontier};
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::WriteSet;
+use crate::replication::LinkId;
 use crate::replication::digest_diff::{BucketKeys, BucketsWanted, PeerDigest};
 use crate::replication::feed::Feed;
 use crate::replication::peer::{PeerMessage, PeerVersion};
@@ -55,10 +56,6 @@ use status::Lag;
 use write::clock::ClockAhead;
 use write::coordinator::Epoch;
 pub use write::coordinator::context_scope;
-
-/// A link as its driver numbers it; numbers are not used again while a process lives.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct LinkId(pub u64);
 
 /// Names a request to whoever made it; the replica only gives it back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

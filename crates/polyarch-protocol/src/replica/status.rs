@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use polyarch_crdt::{AppliedSet, Origin};
 
-use super::{LinkId, Now, Replica, RequestTag};
+use super::{Now, Replica, RequestTag};
 use crate::api::{FeedView, PeerView, Refusal, Response};
 use crate::cluster::catalog::Member;
+use crate::replication::LinkId;
 use crate::storage::Storage;
 
 /// Something of an origin that others have and this node has not.

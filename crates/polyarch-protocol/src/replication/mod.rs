@@ -7,3 +7,7 @@ pub mod peer;
 pub(crate) mod plan;
 pub(crate) mod snapshot;
 pub(crate) mod snapshot_transfer;
+
+/// A link as its driver numbers it; numbers are not used again while a process lives.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct LinkId(pub u64);

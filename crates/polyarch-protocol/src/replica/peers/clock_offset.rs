@@ -5,7 +5,8 @@
 //! zero: delay can widen the interval, but cannot raise an alarm.
 
 use crate::api::event::Event;
-use crate::replica::{LinkId, Now, Replica};
+use crate::replica::{Now, Replica};
+use crate::replication::LinkId;
 use crate::replication::peer::{ClockReply, PeerMessage, PeerVersion};
 use crate::storage::Storage;
 

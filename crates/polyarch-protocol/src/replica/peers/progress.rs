@@ -6,7 +6,8 @@ use std::borrow::Cow;
 use polyarch_crdt::{AppliedSet, seeded_bug};
 
 use crate::cluster::progress::{MemberProgress, ProgressTaken};
-use crate::replica::{LinkId, Now, Replica};
+use crate::replica::{Now, Replica};
+use crate::replication::LinkId;
 use crate::replication::peer::PeerMessage;
 use crate::storage::Storage;
 

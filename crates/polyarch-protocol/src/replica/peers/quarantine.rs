@@ -10,7 +10,8 @@ use polyarch_crdt::{Dot, Origin};
 use crate::api::Refusal;
 use crate::api::event::Event;
 use crate::api::health::{ForkMember, ForkSide, PauseCause, PausedView};
-use crate::replica::{LinkId, Now, Replica};
+use crate::replica::{Now, Replica};
+use crate::replication::LinkId;
 use crate::storage::Storage;
 
 /// A stopped feed.

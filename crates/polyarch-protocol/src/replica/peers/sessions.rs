@@ -9,7 +9,8 @@ use polyarch_crdt::{AppliedSet, Base, Dot, Origin, seeded_bug};
 use super::clock_offset::ClockOffset;
 use crate::api::event::Event;
 use crate::model::write_set::WriteSet;
-use crate::replica::{LinkId, Now, Output, Replica};
+use crate::replica::{Now, Output, Replica};
+use crate::replication::LinkId;
 use crate::replication::causal_buffer::{Waiting, WaitingWriteSet, is_due};
 use crate::replication::feed::Feed;
 use crate::replication::peer::{

@@ -10,7 +10,8 @@ use crate::api::event::{Event, SNAPSHOT_FAILURES_TOLD};
 use crate::frontier::Frontier;
 use crate::model::keyspace::KeyspaceId;
 use crate::replica::status::missing;
-use crate::replica::{LinkId, Now, Output, Replica};
+use crate::replica::{Now, Output, Replica};
+use crate::replication::LinkId;
 use crate::replication::peer::PeerVersion;
 use crate::storage::{Storage, StorageError};
 

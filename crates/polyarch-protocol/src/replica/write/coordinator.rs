@@ -14,7 +14,6 @@ use crate::limits::wire;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::{Change, Dependencies, Effect, WriteSet, has_a_place_twice};
 use crate::replica::{Now, Replica};
-use crate::replication::peer::ClusterId;
 use crate::storage::{Storage, StorageError};
 
 /// The most that a dot takes in a write set: 5, 5 and 10 bytes.
@@ -41,13 +40,6 @@ impl Epoch {
 /// The scope a context is sealed for: it opens for no other record.
 pub fn context_scope<'a>(cluster_id: &'a [u8; 16], record_key: &'a crate::RecordKey) -> [&'a [u8]; 2] {
     [cluster_id, record_key.as_bytes()]
-}
-
-impl ClusterId {
-    /// The id's bytes, as contexts are sealed with them.
-    pub fn to_bytes(self) -> [u8; 16] {
-        self.0.to_be_bytes()
-    }
 }
 
 impl<S: Storage> Replica<S> {

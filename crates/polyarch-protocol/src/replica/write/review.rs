@@ -4,10 +4,10 @@
 use polyarch_crdt::{Dot, FieldPath, Sibling};
 
 use super::resolve::Writer;
-use crate::api::conflict::{Claim, ReviewAction, ReviewRequest};
+use crate::api::conflict::{ReviewAction, ReviewRequest};
 use crate::api::edit::{Edit, EditRequest};
 use crate::api::{Refusal, Written};
-use crate::ledger::review::Review;
+use crate::ledger::review::{Claim, Review};
 use crate::limits::wire;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, Effect};

@@ -43,7 +43,7 @@ use polyarch_crdt::{AppliedSet, Origin};
 
 use super::pace::Pace;
 use crate::cluster::link_state::Distances;
-use crate::replica::LinkId;
+use crate::replication::LinkId;
 
 /// A feed that delivers other origins may leave one standing for so many times
 /// [`FeedTimings::feed_stall_ms`] before another peer is tried.

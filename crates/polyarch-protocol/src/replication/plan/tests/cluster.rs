@@ -4,7 +4,7 @@ use polyarch_crdt::{AppliedSet, Dot, Origin};
 
 use crate::cluster::link_state::{Distances, LinkState, LinkStates, Taken};
 use crate::cluster::topology::{self, Edge, Parts, Topology};
-use crate::replica::LinkId;
+use crate::replication::LinkId;
 use crate::replication::plan::{
     FeedPlan, FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes, Pace, Peer, Sight,
 };
