@@ -13,7 +13,7 @@ pub mod compression;
 pub mod limits;
 pub mod storage;
 
-pub mod api;
+mod api;
 mod cluster;
 mod frontier;
 mod ledger;
@@ -23,7 +23,6 @@ mod replication;
 mod scan;
 mod text;
 
-pub use api as client;
 pub use api::conflict;
 pub use api::conflict_rate;
 pub use api::edit;
@@ -63,3 +62,16 @@ pub use replication::snapshot_transfer::{SnapshotFetch, compress_part, decompres
 pub use scan::{ScanBudget, ScanPage};
 pub use storage::{LogBatch, LogMark, LogPosition, LogReadError, LogSource, Records, Storage, StorageError};
 pub use text::one_line;
+
+pub mod client {
+    //! The client protocol: requests and responses.
+    //!
+    //! A client's stream carries [`ClientRequest`]s one way and [`ClientResponse`]s the other.
+    //! Responses come in the order of the requests, and a read waits for the writes before it.
+
+    pub use crate::api::{
+        AlarmView, BucketPage, BucketScan, ClientRequest, ClientResponse, CountersView, EventView, FeedView,
+        FieldRulesView, KeyspaceView, PeerView, RecordOutline, RecordView, Refusal, Request, Response, ScanRequest,
+        SiblingOutline, SiblingView, StatusView, Supersede, WriteChange, WriteRequest, Written,
+    };
+}

@@ -1,7 +1,4 @@
 //! What clients ask of a node and what it answers.
-//!
-//! A client's stream carries [`ClientRequest`]s one way and [`ClientResponse`]s the other.
-//! Answers come in the order of the requests, and a read waits for the writes before it.
 
 pub mod conflict;
 pub mod conflict_rate;
