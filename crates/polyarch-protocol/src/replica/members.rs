@@ -19,6 +19,29 @@ use crate::replication::LinkId;
 use crate::replication::peer::PeerMessage;
 use crate::storage::{Storage, StorageError};
 
+/// Time between the dials of a removed node. It dials at all because it may have been readmitted.
+pub const REMOVED_DIAL_INTERVAL_MS: u64 = 60_000;
+/// How long a node rejects writes after a member last reported its removal. It outlasts a few failed dials.
+const REMOVED_HOLD_MS: u64 = 5 * REMOVED_DIAL_INTERVAL_MS;
+
+/// What a member said of this one's removal.
+#[derive(Debug)]
+pub(super) struct ToldRemoved {
+    /// Who said it last.
+    pub(super) by: u32,
+    /// The write sets that say so.
+    because: AppliedSet,
+    /// Until when it holds, unless it is said again.
+    pub(super) until_ms: u64,
+}
+
+impl ToldRemoved {
+    /// Whether all that it goes by is applied here.
+    pub(super) fn is_known(&self, applied: &AppliedSet) -> bool {
+        !self.because.is_empty() && applied.includes_all(&self.because)
+    }
+}
+
 /// A drain of this member that is under way.
 #[derive(Debug)]
 pub(super) struct Drain {
@@ -221,6 +244,44 @@ impl<S: Storage> Replica<S> {
                 self.event(Event::TopologyLost { dot: *dot, topology: topology.clone() });
             }
         }
+    }
+
+    /// Whether this node was removed from the cluster, according to its catalog or to a member.
+    pub fn is_removed(&self) -> bool {
+        self.own_status() == Some(MemberStatus::Removed)
+    }
+
+    /// Where this member stands, as far as it was told; `None` while it has not said that it is one.
+    pub(super) fn own_status(&self) -> Option<MemberStatus> {
+        match &self.told_removed {
+            Some(_) => Some(MemberStatus::Removed),
+            None => self.catalog.member(self.config.server_id).map(|member| member.status),
+        }
+    }
+
+    pub(super) fn own_record_is(&self, status: MemberStatus) -> bool {
+        self.catalog.member(self.config.server_id).is_some_and(|member| member.status == status)
+    }
+
+    /// A member says that this server was removed. It may know more than the catalog here.
+    pub(super) fn hold_as_removed(&mut self, by: u32, because: &AppliedSet, now: Now) {
+        let until_ms = now.mono_ms.saturating_add(REMOVED_HOLD_MS);
+        let told = ToldRemoved { by, because: because.clone(), until_ms };
+        if !self.own_record_is(MemberStatus::Removed) && told.is_known(self.frontier.heads.applied()) {
+            // It was taken back since, and that member has not heard of it. It is told on the next link.
+            self.unaware.insert(by, because.clone());
+            return;
+        }
+        if self.own_status() != Some(MemberStatus::Removed) {
+            self.event(Event::ToldRemoved { by });
+        }
+        self.told_removed = Some(told);
+    }
+
+    /// Says whether salvaged write sets still wait. Until none does a drained member does not hand over: nobody else may have
+    /// them.
+    pub fn set_salvage_waits(&mut self, waits: bool) {
+        self.salvage_waits = waits;
     }
 }
 

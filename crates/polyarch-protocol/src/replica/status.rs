@@ -2,49 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use polyarch_crdt::{AppliedSet, Origin};
+use polyarch_crdt::Origin;
 
-use super::{Now, Replica, RequestTag};
-use crate::api::{FeedView, PeerView, Refusal, Response};
+use super::peers::progress::missing;
+use super::{Now, Replica};
+use crate::api::health::ConditionView;
+use crate::api::{FeedView, PeerView, StatusView};
 use crate::cluster::catalog::Member;
-use crate::replication::LinkId;
 use crate::storage::Storage;
 
-/// Something of an origin that others have and this node has not.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Lag {
-    /// The greatest that was known when this was noted.
-    seq: u64,
-    since_ms: u64,
-}
-
 impl<S: Storage> Replica<S> {
-    pub(super) fn cut_link(&mut self, tag: RequestTag, server_id: u32) {
-        if let Some(refusal) = self.unknown_member(server_id) {
-            return self.answer(tag, Err(refusal));
-        }
-        self.cut.insert(server_id);
-        self.links_due = true;
-        let links: Vec<LinkId> =
-            self.sessions.iter().filter(|(_, s)| s.server_id == server_id).map(|(link, _)| *link).collect();
-        links.into_iter().for_each(|link| self.close(link, "the link is cut by an operator"));
-        self.answer(tag, Ok(Response::Done));
-    }
-
-    pub(super) fn heal_link(&mut self, tag: RequestTag, server_id: u32) {
-        if let Some(refusal) = self.unknown_member(server_id) {
-            return self.answer(tag, Err(refusal));
-        }
-        self.cut.remove(&server_id);
-        self.links_due = true;
-        self.answer(tag, Ok(Response::Done));
-    }
-
-    fn unknown_member(&self, server_id: u32) -> Option<Refusal> {
-        let known = server_id != self.config.server_id && self.catalog.member(server_id).is_some();
-        (!known).then_some(Refusal::UnknownMember(server_id))
-    }
-
     pub(super) fn peer_views(&self) -> Vec<PeerView> {
         let me = self.config.server_id;
         let mut live = self.link_states.component(me);
@@ -81,29 +48,6 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// The greatest seq of each origin that a linked member says it has.
-    pub(super) fn known_of_others(&self) -> AppliedSet {
-        let mut known = AppliedSet::new();
-        for heartbeat in self.established().filter_map(|(_, session)| session.heartbeat.as_ref()) {
-            known.join(&heartbeat.applied);
-        }
-        known
-    }
-
-    /// Notes of which origins the member on `link`, just heard, has more, and since when. Looks at
-    /// that member only: there are as many heartbeats as members.
-    pub(super) fn note_lags(&mut self, link: LinkId, now: Now) {
-        let held = self.frontier.heads.applied();
-        let heard = || self.sessions.values().filter_map(|session| session.heartbeat.as_ref());
-        self.lags.retain(|origin, lag| {
-            held.seq(*origin) < lag.seq && heard().any(|heartbeat| held.seq(*origin) < heartbeat.applied.seq(*origin))
-        });
-        let Some(heartbeat) = self.sessions.get(&link).and_then(|session| session.heartbeat.as_ref()) else { return };
-        for dot in heartbeat.applied.since(held).iter() {
-            self.lags.entry(dot.origin).or_insert(Lag { seq: dot.seq, since_ms: now.mono_ms });
-        }
-    }
-
     pub(super) fn feed_views(&self, now: Now) -> Vec<FeedView> {
         let (known, held) = (self.known_of_others(), self.frontier.heads.applied());
         let current = self.epoch.as_ref().map(|epoch| epoch.origin);
@@ -125,10 +69,35 @@ impl<S: Storage> Replica<S> {
         };
         origins.into_iter().filter(|origin| Some(*origin) != current).map(of).collect()
     }
-}
 
-/// How many write sets of `wanted` are not in `held`.
-pub(super) fn missing(held: &AppliedSet, wanted: &AppliedSet) -> u64 {
-    let lacking = wanted.since(held);
-    lacking.iter().map(|dot| dot.seq.saturating_sub(held.seq(dot.origin))).fold(0, u64::saturating_add)
+    pub(super) fn status(&self, now: Now) -> StatusView {
+        StatusView {
+            cluster_id: self.config.cluster_id.to_string(),
+            server_id: self.config.server_id,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            writes_refused: self.writes_refused().map(|refusal| refusal.to_string()),
+            name: self.config.name.clone(),
+            status: self.own_status(),
+            topology: self.catalog.topology().clone(),
+            applied: self.durable.applied.iter().collect(),
+            digest: self.durable.digest.map_or_else(String::new, |digest| format!("{digest:032x}")),
+            peers: self.peer_views(),
+            feeds: self.feed_views(now),
+            counters: self.counters.clone(),
+        }
+    }
+
+    pub(super) fn condition(&self) -> ConditionView {
+        ConditionView {
+            paused: self.paused_views(),
+            regained: self.regained_views(),
+            regained_write_sets: self.regained_write_sets(),
+            // How far that is, the driver knows.
+            snapshot: None,
+            different: self.different_views(),
+            // And this.
+            salvage: None,
+            merge_rules: self.doubtful_rules(),
+        }
+    }
 }

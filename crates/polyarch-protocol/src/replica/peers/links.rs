@@ -3,12 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use polyarch_crdt::AppliedSet;
-
 use crate::api::event::Event;
-use crate::cluster::catalog::MemberStatus;
+use crate::api::{Refusal, Response};
+use crate::cluster::catalog::{Member, MemberStatus};
 use crate::cluster::link_state::{Distances, LinkState, Taken};
-use crate::replica::{Now, Replica};
+use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::LinkId;
 use crate::replication::peer::{PeerMessage, Twin};
 use crate::replication::plan::LinkSight;
@@ -17,10 +16,6 @@ use crate::storage::Storage;
 /// How long a node takes no writes after a member last told it that it has a twin.
 /// One that is refused dials again well within that, and is told again.
 const TOLD_HOLD_MS: u64 = 15_000;
-/// Time between the dials of a removed node. It dials at all because it may have been readmitted.
-pub const REMOVED_DIAL_INTERVAL_MS: u64 = 60_000;
-/// How long a node rejects writes after a member last reported its removal. It outlasts a few failed dials.
-const REMOVED_HOLD_MS: u64 = 5 * REMOVED_DIAL_INTERVAL_MS;
 /// Link states in one message: it has to fit a frame also where each names thousands of links.
 const LINK_STATES_AT_ONCE: usize = 64;
 /// Addresses of twins that are kept, and how long each may be: a peer says them.
@@ -30,24 +25,6 @@ const TWIN_ADDRESS_CHARS_MAX: usize = 256;
 const ELSEWHERE: &str = "an address not known here";
 /// Processes of one server that another took the place of, at most, kept to know them again.
 const DISPLACED_MAX: usize = 8;
-
-/// What a member said of this one's removal.
-#[derive(Debug)]
-pub(in crate::replica) struct ToldRemoved {
-    /// Who said it last.
-    pub(in crate::replica) by: u32,
-    /// The write sets that say so.
-    because: AppliedSet,
-    /// Until when it holds, unless it is said again.
-    until_ms: u64,
-}
-
-impl ToldRemoved {
-    /// Whether all that it goes by is applied here.
-    fn is_known(&self, applied: &AppliedSet) -> bool {
-        !self.because.is_empty() && applied.includes_all(&self.because)
-    }
-}
 
 /// What is known of processes that share a server id.
 #[derive(Debug, Default)]
@@ -223,27 +200,59 @@ impl<S: Storage> Replica<S> {
         self.twins.own = Some((addresses, now.mono_ms.saturating_add(TOLD_HOLD_MS)));
     }
 
-    /// A member says that this server was removed. It may know more than the catalog here.
-    pub(in crate::replica) fn hold_as_removed(&mut self, by: u32, because: &AppliedSet, now: Now) {
-        let until_ms = now.mono_ms.saturating_add(REMOVED_HOLD_MS);
-        let told = ToldRemoved { by, because: because.clone(), until_ms };
-        if !self.own_record_is(MemberStatus::Removed) && told.is_known(self.frontier.heads.applied()) {
-            // It was taken back since, and that member has not heard of it. It is told on the next link.
-            self.unaware.insert(by, because.clone());
-            return;
-        }
-        if self.own_status() != Some(MemberStatus::Removed) {
-            self.event(Event::ToldRemoved { by });
-        }
-        self.told_removed = Some(told);
-    }
-
-    pub(in crate::replica) fn own_record_is(&self, status: MemberStatus) -> bool {
-        self.catalog.member(self.config.server_id).is_some_and(|member| member.status == status)
-    }
-
     /// Where this server's twins were seen, if it has any.
     pub(in crate::replica) fn own_twins(&self) -> Option<&[String]> {
         self.twins.own.as_ref().map(|(addresses, _)| &addresses[..])
+    }
+
+    /// The members to keep dialling.
+    pub fn members_to_dial(&self) -> impl Iterator<Item = &Member> {
+        self.dial.iter().filter_map(|server_id| self.catalog.member(*server_id))
+    }
+
+    /// Whom links that are up lead to from here, over whomever, with this node itself.
+    pub fn in_sight(&self) -> BTreeSet<u32> {
+        self.distances.reached(self.config.server_id)
+    }
+
+    /// Whether the configured addresses are to be dialled beside the members that are: while no other member is
+    /// known, or one of them is out of sight. Nodes that join at the same time may have met each other alone; and
+    /// who leads to the members that are known may be a member of which nothing was heard yet.
+    pub fn wants_seeds(&self) -> bool {
+        let me = self.config.server_id;
+        let present = self.catalog.members().filter(|member| member.status != MemberStatus::Removed);
+        let mut others = present.map(|member| member.server_id).filter(|id| *id != me).peekable();
+        others.peek().is_none() || others.any(|id| self.distances.hops(me, id).is_none() && !self.cut.contains(&id))
+    }
+
+    /// The members whose link an operator took down.
+    pub fn cut(&self) -> &BTreeSet<u32> {
+        &self.cut
+    }
+
+    pub(in crate::replica) fn cut_link(&mut self, tag: RequestTag, server_id: u32) {
+        if let Some(refusal) = self.unknown_member(server_id) {
+            return self.answer(tag, Err(refusal));
+        }
+        self.cut.insert(server_id);
+        self.links_due = true;
+        let links: Vec<LinkId> =
+            self.sessions.iter().filter(|(_, s)| s.server_id == server_id).map(|(link, _)| *link).collect();
+        links.into_iter().for_each(|link| self.close(link, "the link is cut by an operator"));
+        self.answer(tag, Ok(Response::Done));
+    }
+
+    pub(in crate::replica) fn heal_link(&mut self, tag: RequestTag, server_id: u32) {
+        if let Some(refusal) = self.unknown_member(server_id) {
+            return self.answer(tag, Err(refusal));
+        }
+        self.cut.remove(&server_id);
+        self.links_due = true;
+        self.answer(tag, Ok(Response::Done));
+    }
+
+    fn unknown_member(&self, server_id: u32) -> Option<Refusal> {
+        let known = server_id != self.config.server_id && self.catalog.member(server_id).is_some();
+        (!known).then_some(Refusal::UnknownMember(server_id))
     }
 }

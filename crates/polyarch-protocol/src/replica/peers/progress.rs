@@ -15,6 +15,14 @@ use crate::storage::Storage;
 /// In a mesh that is so, and its floods are the greatest.
 const HEARD_INTERVALS: u64 = 12;
 
+/// Something of an origin that others have and this node has not.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::replica) struct Lag {
+    /// The greatest that was known when this was noted.
+    seq: u64,
+    pub(in crate::replica) since_ms: u64,
+}
+
 impl<S: Storage> Replica<S> {
     /// Whether every other member is known to have durably applied `applied`: what every one has
     /// may leave the log. Members count that were not removed, also those that are down.
@@ -84,4 +92,33 @@ impl<S: Storage> Replica<S> {
     fn is_heard_by_all(&self) -> bool {
         self.in_sight().into_iter().all(|server_id| server_id == self.config.server_id || self.is_linked(server_id))
     }
+
+    /// The greatest seq of each origin that a linked member says it has.
+    pub(in crate::replica) fn known_of_others(&self) -> AppliedSet {
+        let mut known = AppliedSet::new();
+        for heartbeat in self.established().filter_map(|(_, session)| session.heartbeat.as_ref()) {
+            known.join(&heartbeat.applied);
+        }
+        known
+    }
+
+    /// Notes of which origins the member on `link`, just heard, has more, and since when. Looks at
+    /// that member only: there are as many heartbeats as members.
+    pub(super) fn note_lags(&mut self, link: LinkId, now: Now) {
+        let held = self.frontier.heads.applied();
+        let heard = || self.sessions.values().filter_map(|session| session.heartbeat.as_ref());
+        self.lags.retain(|origin, lag| {
+            held.seq(*origin) < lag.seq && heard().any(|heartbeat| held.seq(*origin) < heartbeat.applied.seq(*origin))
+        });
+        let Some(heartbeat) = self.sessions.get(&link).and_then(|session| session.heartbeat.as_ref()) else { return };
+        for dot in heartbeat.applied.since(held).iter() {
+            self.lags.entry(dot.origin).or_insert(Lag { seq: dot.seq, since_ms: now.mono_ms });
+        }
+    }
+}
+
+/// How many write sets of `wanted` are not in `held`.
+pub(in crate::replica) fn missing(held: &AppliedSet, wanted: &AppliedSet) -> u64 {
+    let lacking = wanted.since(held);
+    lacking.iter().map(|dot| dot.seq.saturating_sub(held.seq(dot.origin))).fold(0, u64::saturating_add)
 }

@@ -31,12 +31,6 @@ impl<S: Storage> Replica<S> {
         self.take_waiting(now);
     }
 
-    /// Says whether some still wait. Until none does a drained member does not hand over: nobody else may have
-    /// them.
-    pub fn set_salvage_waits(&mut self, waits: bool) {
-        self.salvage_waits = waits;
-    }
-
     /// Whether there is nobody who could bring more than this node has: some member is linked and none of
     /// those that are has more, or there is no other member.
     pub fn has_all_that_is_known(&self) -> bool {

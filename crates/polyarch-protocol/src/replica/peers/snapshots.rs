@@ -5,11 +5,12 @@
 
 use polyarch_crdt::{AppliedSet, Origin};
 
+use super::progress::missing;
 use super::sessions::Session;
 use crate::api::event::{Event, SNAPSHOT_FAILURES_TOLD};
 use crate::frontier::Frontier;
 use crate::model::keyspace::KeyspaceId;
-use crate::replica::status::missing;
+use crate::replica::write::clock::recovered_clock;
 use crate::replica::{Now, Output, Replica};
 use crate::replication::LinkId;
 use crate::replication::peer::PeerVersion;
@@ -200,7 +201,7 @@ impl<S: Storage> Replica<S> {
         self.durable.position = self.storage.staged_end();
         self.durable.applied = self.frontier.heads.applied().clone();
         self.durable.digest = Some(self.frontier.digest.total());
-        self.clock = crate::replica::recovered_clock(&self.frontier, self.clock.last(), &self.config, now);
+        self.clock = recovered_clock(&self.frontier, self.clock.last(), &self.config, now);
         if let Some(epoch) = &mut self.epoch {
             gained.iter().for_each(|dot| epoch.note_applied(dot));
         }

@@ -7,9 +7,12 @@
 
 use std::collections::BTreeSet;
 
+use polyarch_crdt::{Hlc, HlcClock, seeded_bug};
+
 use crate::api::Refusal;
 use crate::api::event::Event;
-use crate::replica::Replica;
+use crate::frontier::Frontier;
+use crate::replica::{Now, Replica, ReplicaConfig};
 use crate::storage::Storage;
 
 /// This node's clock is far ahead of a majority.
@@ -61,4 +64,31 @@ impl<S: Storage> Replica<S> {
         let ClockAhead { ahead_ms, of } = self.clock_ahead.clone()?;
         Some(Refusal::ClockAhead { ahead_ms, of })
     }
+
+    /// The clock was ahead for a time, and this server has to go on from its stamps.
+    pub(in crate::replica) fn stamps_alarm(&self, now: Now) -> Option<Event> {
+        let hlc = self.frontier.greatest_stamp(self.config.server_id);
+        let ahead_ms = hlc.millis().saturating_sub(now.wall_ms);
+        (ahead_ms > self.config.timings.hlc_ahead_max_ms).then_some(Event::OwnStampsAhead { hlc, ahead_ms })
+    }
+}
+
+/// The clock of a process that goes on with what was recovered, or joined, and behind `last`. It goes
+/// on behind the greatest stamp of its own server, however far ahead that lies, so that no stamp is
+/// given out twice; those of others are merged as they would be if they came now.
+pub(in crate::replica) fn recovered_clock(
+    frontier: &Frontier,
+    last: Hlc,
+    config: &ReplicaConfig,
+    now: Now,
+) -> HlcClock {
+    let mut clock = match seeded_bug("own-stamps-forgotten") {
+        true => HlcClock::starting_after(last),
+        false => HlcClock::starting_after(last.max(frontier.greatest_stamp(config.server_id))),
+    };
+    for stamp in frontier.stamps().chain([frontier.hlc]) {
+        // One that is too far ahead was told of when it came.
+        let _ = clock.observe(stamp, now.wall_ms, config.timings.hlc_ahead_max_ms);
+    }
+    clock
 }

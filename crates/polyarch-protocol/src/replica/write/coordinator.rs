@@ -285,15 +285,24 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Follows up on a peer's write set of so many bytes: a failed storage ends all writing, one that is full
-    /// all feeds until there is room. Says whether it was not taken.
-    pub(in crate::replica) fn is_stopped_by(&mut self, result: Result<(), StorageError>, len: usize, now: Now) -> bool {
-        match result {
-            Ok(()) => return false,
-            Err(StorageError::Full(reason)) => self.fill(reason, len, now),
-            Err(StorageError::Failed(reason)) => self.fail(reason),
+    /// Why clients' writes are refused now, if they are.
+    pub fn writes_refused(&self) -> Option<Refusal> {
+        let refusing = self.own_status().filter(|status| !status.takes_writes() && !seeded_bug("drained-takes-writes"));
+        self.system_writes_refused().or(refusing.map(Refusal::MemberIs))
+    }
+
+    /// Why no write at all can be made now, if none can.
+    fn system_writes_refused(&self) -> Option<Refusal> {
+        if let Some(reason) = &self.failed {
+            return Some(Refusal::WritesStopped(reason.clone()));
         }
-        true
+        if let Some(addresses) = self.own_twins().filter(|_| !seeded_bug("twins-take-writes")) {
+            return Some(Refusal::Twin { addresses: addresses.to_vec() });
+        }
+        if let Some(full) = &self.full {
+            return Some(Refusal::DiskFull { reason: full.reason.clone() });
+        }
+        self.catalog.cluster_keys().sealing().is_none().then_some(Refusal::NotJoined).or_else(|| self.clock_refusal())
     }
 }
 

@@ -1,0 +1,94 @@
+//! The commit path: appending write sets to the log, applying them, and tracking which are durable.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use polyarch_crdt::{AppliedSet, Dot, Hlc, Observed, seeded_bug};
+
+use super::{Now, Replica};
+use crate::api::event::Event;
+use crate::frontier::ApplySummary;
+use crate::model::keyspace::KeyspaceId;
+use crate::model::write_set::WriteSet;
+use crate::storage::{LogPosition, Storage, StorageError};
+
+/// What a power cut would leave.
+#[derive(Debug, Default)]
+pub(super) struct Durable {
+    pub(super) position: LogPosition,
+    pub(super) applied: AppliedSet,
+    /// The digest of `applied`; unknown while more is staged.
+    pub(super) digest: Option<u128>,
+    /// What is staged beyond it, in order.
+    pub(super) staged: VecDeque<(LogPosition, Dot)>,
+}
+
+impl<S: Storage> Replica<S> {
+    /// Appends a write set to the log and applies it: the one way in.
+    pub(super) fn commit(
+        &mut self,
+        write_set: &WriteSet,
+        bytes: &Bytes,
+        now: Now,
+    ) -> Result<ApplySummary, StorageError> {
+        let end = self.storage.append(bytes, &self.frontier.heads)?;
+        let keeps_lone_value = || self.lone_values.take(now.mono_ms);
+        let summary = self.frontier.apply_sparing(&mut self.storage, write_set, bytes, keeps_lone_value)?;
+        self.durable.staged.push_back((end, write_set.dot));
+        self.durable.digest = None;
+        self.counters.conflicts += summary.conflicts as u64;
+        self.counters.log_bytes += bytes.len() as u64;
+        self.count_writes(write_set, &summary.contested);
+        self.note_named(&write_set.changes);
+        if let Some(key) = summary.crowded.clone() {
+            let name = self.catalog.keyspaces().find(|(id, ..)| *id == key.keyspace());
+            let name = name.map_or_else(|| key.keyspace().to_string(), |(_, definition, _)| definition.name.clone());
+            self.event(Event::ManySiblings { keyspace: name, key: String::from_utf8_lossy(key.key()).into_owned() });
+        }
+        if summary.system_changed {
+            let before = self.catalog.clone();
+            self.catalog_before.get_or_insert(before);
+            self.catalog = Arc::new(self.catalog.reloaded(&self.storage.keyspace_records(KeyspaceId::SYSTEM)?));
+        }
+        Ok(summary)
+    }
+
+    /// Commits a peer's write set, all of whose dependencies are applied.
+    pub(super) fn commit_remote(&mut self, write_set: &WriteSet, bytes: &Bytes, now: Now) -> Result<(), StorageError> {
+        let stamp = if seeded_bug("hlc-not-merged") { Hlc::default() } else { write_set.hlc };
+        match self.clock.observe(stamp, now.wall_ms, self.config.timings.hlc_ahead_max_ms) {
+            Observed::TooFarAhead { ahead_ms } if self.stamped_ahead.insert(write_set.dot.origin) => {
+                self.event(Event::StampAhead { dot: write_set.dot, hlc: write_set.hlc, ahead_ms });
+            }
+            Observed::Merged | Observed::TooFarAhead { .. } => {}
+        }
+        if write_set.dot.origin.server_id == self.config.server_id {
+            // A server's own stamps only rise, whichever process made them.
+            self.clock.rise_above(write_set.hlc);
+        }
+        let _ = self.commit(write_set, bytes, now)?;
+        self.counters.received += 1;
+        if let Some(epoch) = &mut self.epoch {
+            epoch.note_applied(write_set.dot);
+        }
+        Ok(())
+    }
+
+    pub(super) fn synced(&mut self, position: LogPosition) {
+        self.durable.position = self.durable.position.max(position);
+        let mut origins = BTreeSet::new();
+        while let Some((_, dot)) = self.durable.staged.pop_front_if(|(end, _)| *end <= position) {
+            self.gossip.at_once |= dot.seq == 1;
+            self.gossip.changed = true;
+            self.durable.applied.add(dot);
+            origins.insert(dot.origin);
+        }
+        self.wake_feeds(&origins);
+        self.follow_bases();
+        if self.durable.staged.is_empty() {
+            self.durable.digest = Some(self.frontier.digest.total());
+        }
+        self.counters.syncs += 1;
+    }
+}

@@ -1,0 +1,93 @@
+//! Storage faults: a failure stops writes until a restart, a full disk until there is space.
+
+use super::{Now, Output, Replica};
+use crate::api::Refusal;
+use crate::api::event::Event;
+use crate::replication::LinkId;
+use crate::storage::{LogPosition, Storage, StorageError};
+
+/// The storage had no room.
+#[derive(Debug)]
+pub(super) struct Full {
+    /// What it said.
+    pub(super) reason: String,
+    /// The length of the write set that it had no room for.
+    pub(super) write_set_bytes: usize,
+}
+
+impl<S: Storage> Replica<S> {
+    /// Whether a write, a sync or a read of the storage failed: nothing may be staged, synced or
+    /// published any more.
+    pub fn has_failed(&self) -> bool {
+        self.failed.is_some()
+    }
+
+    /// Whether nothing can be written for lack of room on the disk, until a tick finds some.
+    pub fn is_full(&self) -> bool {
+        self.full.is_some()
+    }
+
+    /// Follows up on a peer's write set of so many bytes: a failed storage ends all writing, one that is full
+    /// all feeds until there is room. Says whether it was not taken.
+    pub(super) fn is_stopped_by(&mut self, result: Result<(), StorageError>, len: usize, now: Now) -> bool {
+        match result {
+            Ok(()) => return false,
+            Err(StorageError::Full(reason)) => self.fill(reason, len, now),
+            Err(StorageError::Failed(reason)) => self.fail(reason),
+        }
+        true
+    }
+
+    /// Stops writing for good. Whether what was staged survives is unknown, and whoever waits for
+    /// it is told so; nothing of it may leave.
+    pub(super) fn fail(&mut self, reason: String) {
+        if self.failed.is_some() {
+            return;
+        }
+        // With "interval", what was answered of this group is not published any more either.
+        let staged_end = self.position_needed();
+        let unpublished = std::mem::take(&mut self.at_once).into_iter().map(|output| (staged_end, output));
+        let waiting: Vec<_> = unpublished.chain(std::mem::take(&mut self.outputs)).collect();
+        for (needs, output) in waiting {
+            match output {
+                output if needs <= self.durable.position => self.outputs.push_back((needs, output)),
+                Output::Answer(tag, _) => {
+                    let refusal = Refusal::StorageFailed(reason.clone());
+                    self.outputs.push_back((LogPosition::default(), Output::Answer(tag, Err(refusal))));
+                }
+                Output::Event(event) => self.outputs.push_back((LogPosition::default(), Output::Event(event))),
+                _ => {}
+            }
+        }
+        self.failed = Some(reason.clone());
+        self.dial.clear();
+        self.event(Event::StorageFailed { reason });
+        // Without sessions nothing that peers still say is heard, and nothing is said to them.
+        for link in std::mem::take(&mut self.sessions).into_keys() {
+            self.close_for_good(link);
+        }
+    }
+
+    /// Writes nothing until there is room. All else goes on: what is staged was promised its room.
+    pub(super) fn fill(&mut self, reason: String, write_set_bytes: usize, now: Now) {
+        self.event(Event::DiskFull { reason: reason.clone() });
+        self.full = Some(Full { reason, write_set_bytes });
+        self.replan(now);
+    }
+
+    pub(super) fn look_for_room(&mut self) {
+        let Some(full) = self.full.as_ref().filter(|_| self.failed.is_none()) else { return };
+        match self.storage.has_room(full.write_set_bytes, &self.frontier.heads) {
+            Ok(false) => {}
+            Ok(true) => {
+                self.full = None;
+                self.event(Event::DiskHasRoom);
+            }
+            Err(error) => self.fail(error.into_reason()),
+        }
+    }
+
+    pub(super) fn close_for_good(&mut self, link: LinkId) {
+        self.output(Output::CloseLink(link, "storage failed".to_owned()));
+    }
+}
