@@ -46,6 +46,7 @@ pub use io::{Input, Now, Output, RequestTag};
 pub use members::REMOVED_DIAL_INTERVAL_MS;
 use members::{Drain, ToldRemoved};
 use peers::digest_diff::Differences;
+use peers::heartbeats::Gossip;
 use peers::links::Twins;
 use peers::lost_writes::Amnesia;
 use peers::progress::Lag;
@@ -130,17 +131,6 @@ pub struct Replica<S> {
     outputs: VecDeque<(LogPosition, Output)>,
     /// Answers that wait for no sync, nor behind what does.
     at_once: VecDeque<Output>,
-}
-
-/// When heartbeats are due.
-#[derive(Debug, Default)]
-struct Gossip {
-    sent_ms: u64,
-    changed: bool,
-    /// Do not wait to share it: a new origin, or a link.
-    at_once: bool,
-    /// This event was a peer's heartbeat.
-    heard: bool,
 }
 
 impl<S: Storage> Replica<S> {

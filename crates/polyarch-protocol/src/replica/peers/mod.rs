@@ -2,6 +2,8 @@
 
 pub(super) mod clock_offset;
 pub(super) mod digest_diff;
+mod feeds;
+pub(super) mod heartbeats;
 pub(super) mod links;
 pub(super) mod lost_writes;
 pub(super) mod progress;
