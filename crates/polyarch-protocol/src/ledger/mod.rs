@@ -34,7 +34,7 @@ use bytes::Bytes;
 use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Origin, Outcome, Record, Sibling, SiblingRef, seeded_bug};
 
 use crate::ledger::pending::{LedgerNotes, SettledField, Values};
-use crate::ledger::recent_values::Replaced;
+use crate::ledger::recent_values::RecentValues;
 use crate::ledger::review::Review;
 use crate::model::keyspace::{
     KeyspaceId, RecordKey, append_elements_prefix, elements_prefix, elements_prefix_len, sets_prefix, split_element,
@@ -339,7 +339,7 @@ impl Noted<'_> {
     }
 
     /// Adds what it superseded, in order of dots; known is what was live here or is among the `replaced`.
-    fn add_settled<'a>(&'a self, replaced: Option<&'a Replaced>, settled: &mut Values<'a>) {
+    fn add_settled<'a>(&'a self, replaced: Option<&'a RecentValues>, settled: &mut Values<'a>) {
         let dropped = &self.outcome.dropped;
         let value = |dot: &Dot| match dropped.binary_search_by_key(dot, |sibling| sibling.dot) {
             Ok(at) => (&dropped[at]).into(),

@@ -8,7 +8,7 @@ use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, SiblingRef};
 use smallvec::SmallVec;
 
 use crate::ledger::Settled;
-use crate::ledger::recent_values::Replaced;
+use crate::ledger::recent_values::RecentValues;
 use crate::model::keyspace::RecordKey;
 
 /// Room that stays at most when what was settled has been taken.
@@ -22,7 +22,7 @@ const PREFETCHED_BYTES_MAX: usize = 512;
 pub struct LedgerNotes {
     /// What was settled since the storage emptied this.
     pub settled: SettledFields,
-    pub(crate) replaced: Replaced,
+    pub(crate) replaced: RecentValues,
 }
 
 /// The part of an [entry](crate::Settled) that is of one field. An entry is all that was noted of its record and write

@@ -28,7 +28,7 @@ const CALM_MS: u64 = 1_000;
 /// Where thousands of values a second are replaced and none in a conflict, it rests: a value would be forgotten within 60 ms,
 /// and is in the log. The first conflict ends that.
 #[derive(Debug, Default)]
-pub(crate) struct Replaced {
+pub(crate) struct RecentValues {
     newer: Half,
     older: Half,
     /// Values that were replaced without a conflict since a time, by their stamps.
@@ -67,7 +67,7 @@ struct Place {
     long: Option<u32>,
 }
 
-impl Replaced {
+impl RecentValues {
     /// Counts a change with this stamp that replaced so many values, which may begin a rest or end it.
     pub(crate) fn count(&mut self, hlc: Hlc, values: usize, is_of_a_conflict: bool) {
         let is_busy = hlc.millis().abs_diff(self.calm_since_ms) < CALM_MS;
@@ -165,7 +165,7 @@ mod tests {
     fn the_last_values_are_remembered_and_no_more_than_twice_as_many() {
         for (len, kept) in [(0, VALUES_MIN), (100, VALUES_MIN), (COPIED_BYTES_MAX + 1, VALUES_MIN), (BYTES_MIN / 4, 4)]
         {
-            let (mut replaced, key, field) = (Replaced::default(), key("k"), FieldPath::opaque());
+            let (mut replaced, key, field) = (RecentValues::default(), key("k"), FieldPath::opaque());
             for seq in 1..5 * kept {
                 replaced.remember(&key, &field, &value(seq, len));
                 let oldest = value(seq.saturating_sub(kept).max(1), len);
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn it_rests_only_while_many_changes_come_and_none_is_of_a_conflict() {
-        let (mut replaced, mut now_us) = (Replaced::default(), 0);
+        let (mut replaced, mut now_us) = (RecentValues::default(), 0);
         let mut wanted_of_last = |per_s: u64, conflict_every: u64| {
             let wanted = (1..=3 * per_s).map(|number| {
                 now_us += 1_000_000 / per_s;
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn many_new_keys_begin_no_rest() {
-        let (mut replaced, key, field) = (Replaced::default(), key("k"), FieldPath::opaque());
+        let (mut replaced, key, field) = (RecentValues::default(), key("k"), FieldPath::opaque());
         (0..3 * CALM_VALUES).for_each(|_| replaced.count(Hlc::new(5_000, 0), 0, false));
         replaced.remember(&key, &field, &value(1, 9));
         assert!(replaced.find(value(1, 9).dot, &key, &field).is_some());
@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn values_of_one_chain_are_told_apart_by_their_dots() {
-        let (mut replaced, key, field) = (Replaced::default(), key("k"), FieldPath::opaque());
+        let (mut replaced, key, field) = (RecentValues::default(), key("k"), FieldPath::opaque());
         let values = [1, 1 + CHAINS, 1 + 2 * CHAINS].map(|seq| value(seq, seq));
         values[..2].iter().for_each(|value| replaced.remember(&key, &field, value));
         let found = values.each_ref().map(|value| replaced.find(value.dot, &key, &field));
@@ -213,7 +213,7 @@ mod tests {
     #[test]
     fn values_of_one_write_set_are_told_apart_by_key_and_field() {
         let places = [("a", "/b", 1), ("a/b", "", 2), ("a", "", 3)];
-        let mut replaced = Replaced::default();
+        let mut replaced = RecentValues::default();
         places.iter().for_each(|(of, field, len)| replaced.remember(&key(of), &(*field).into(), &value(1, *len)));
         let found = |of, field: &str| replaced.find(value(1, 0).dot, &key(of), &field.into()).map(Sibling::from);
         places.iter().for_each(|(of, field, len)| assert_eq!(found(of, field), Some(value(1, *len))));

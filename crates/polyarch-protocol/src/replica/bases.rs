@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use polyarch_crdt::{AppliedSet, Base, Dot, Origin, seeded_bug};
 
-use super::peers::sessions::Session;
+use super::peers::sessions::PeerSession;
 use super::write::coordinator::system_change;
 use super::{Now, Replica};
 use crate::cluster::catalog::{self, BaseDefinition, Member, MemberStatus, SystemRecord};
@@ -97,7 +97,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// The base that a heartbeat on this link may name.
-    pub(super) fn base_for(&self, session: &Session) -> Option<Arc<Base>> {
+    pub(super) fn base_for(&self, session: &PeerSession) -> Option<Arc<Base>> {
         match seeded_bug("base-named-to-all") {
             true => self.durable.applied.base().cloned(),
             false => session.base.clone(),

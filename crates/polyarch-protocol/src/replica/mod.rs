@@ -48,10 +48,10 @@ use members::{Drain, ToldRemoved};
 use peers::digest_diff::Differences;
 use peers::heartbeats::Gossip;
 use peers::links::Twins;
-use peers::lost_writes::Amnesia;
+use peers::lost_writes::LostWrites;
 use peers::progress::Lag;
 use peers::quarantine::Pause;
-use peers::sessions::{Session, Unreadable};
+use peers::sessions::{PeerSession, Unreadable};
 use peers::snapshots::Snapshots;
 use write::clock::{ClockAhead, recovered_clock};
 use write::coordinator::Epoch;
@@ -81,7 +81,7 @@ pub struct Replica<S> {
     active_ms: u64,
     /// This process stood still: until then clocks are not compared.
     paused_until_ms: u64,
-    sessions: BTreeMap<LinkId, Session>,
+    sessions: BTreeMap<LinkId, PeerSession>,
     plan: FeedPlan,
     /// Since when which seq of an origin has been known to lack here.
     lags: BTreeMap<Origin, Lag>,
@@ -117,7 +117,7 @@ pub struct Replica<S> {
     differences: Differences,
     /// Origins whose feed is stopped.
     paused: BTreeMap<Origin, Pause>,
-    amnesia: Amnesia,
+    amnesia: LostWrites,
     cut: BTreeSet<u32>,
     gossip: Gossip,
     failed: Option<String>,
@@ -126,7 +126,7 @@ pub struct Replica<S> {
     stamped_ahead: BTreeSet<Origin>,
     counters: CountersView,
     conflict_rates: ConflictRates,
-    named: conflicts::recently_settled::Named,
+    named: conflicts::recently_settled::RecentlySettled,
     lone_values: conflicts::quota::Quota,
     outputs: VecDeque<(LogPosition, Output)>,
     /// Answers that wait for no sync, nor behind what does.
@@ -189,7 +189,7 @@ impl<S: Storage> Replica<S> {
             unfit_base: None,
             differences: Differences::default(),
             paused: BTreeMap::new(),
-            amnesia: Amnesia::default(),
+            amnesia: LostWrites::default(),
             cut: BTreeSet::new(),
             gossip: Gossip::default(),
             failed: None,
@@ -197,7 +197,7 @@ impl<S: Storage> Replica<S> {
             stamped_ahead: BTreeSet::new(),
             counters: CountersView::default(),
             conflict_rates: ConflictRates::new(now),
-            named: conflicts::recently_settled::Named::default(),
+            named: conflicts::recently_settled::RecentlySettled::default(),
             lone_values: conflicts::quota::Quota::default(),
             outputs: VecDeque::new(),
             at_once: VecDeque::new(),
@@ -268,7 +268,7 @@ impl<S: Storage> Replica<S> {
                 self.answer(tag, result.map(Response::Written));
             }
             Input::LinkUp { link, server_id, dialed, version, address } => {
-                self.link_up(link, Session::new(server_id, dialed, version, address), now);
+                self.link_up(link, PeerSession::new(server_id, dialed, version, address), now);
             }
             Input::LinkDown(link) => self.link_down(link, now),
             Input::Message(link, message) => self.message(link, message, now),
@@ -350,7 +350,7 @@ impl<S: Storage> Replica<S> {
         if !is_settled && !applied.includes_all(&self.durable.applied) {
             return Err("durable is ahead of staged");
         }
-        if self.full.is_some() && self.sessions.values().any(Session::is_fed) {
+        if self.full.is_some() && self.sessions.values().any(PeerSession::is_fed) {
             return Err("the disk is full, and yet a peer feeds this node");
         }
         if self.epoch.as_ref().is_some_and(|epoch| epoch.origin.server_id != self.config.server_id) {

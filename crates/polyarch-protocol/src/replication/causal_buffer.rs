@@ -10,7 +10,7 @@ use crate::model::write_set::{Change, WriteSet};
 /// One queue per origin, so that an origin which has to wait holds up no other: two streams whose
 /// heads wait for what lies further back in the other stream both go on.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting {
+pub(crate) struct CausalBuffer {
     queues: BTreeMap<Origin, VecDeque<WaitingWriteSet>>,
     bytes: usize,
 }
@@ -22,7 +22,7 @@ pub(crate) struct WaitingWriteSet {
     pub(crate) since_ms: u64,
 }
 
-impl Waiting {
+impl CausalBuffer {
     /// The last seq that waits for this origin.
     pub(crate) fn last_seq(&self, origin: Origin) -> Option<u64> {
         self.queues.get(&origin)?.back().map(|last| last.write_set.dot.seq)
@@ -143,13 +143,13 @@ mod tests {
         WaitingWriteSet { bytes: write_set.encode(), write_set, since_ms: 100 }
     }
 
-    fn waiting(sent: Vec<WaitingWriteSet>) -> Waiting {
-        let mut waiting = Waiting::default();
+    fn waiting(sent: Vec<WaitingWriteSet>) -> CausalBuffer {
+        let mut waiting = CausalBuffer::default();
         sent.into_iter().for_each(|write_set| waiting.push(write_set));
         waiting
     }
 
-    fn due(waiting: &mut Waiting, last: &[(Origin, u64)]) -> Option<Dot> {
+    fn due(waiting: &mut CausalBuffer, last: &[(Origin, u64)]) -> Option<Dot> {
         waiting.pop_due(&applied(last)).map(|due| due.write_set.dot)
     }
 

@@ -9,12 +9,12 @@ const CONFLICTS_MAX: usize = 4_096;
 
 /// Hashes of conflicts, each in the slot that it says: the later takes the place of the earlier.
 #[derive(Debug, Default)]
-pub(in crate::replica) struct Named {
+pub(in crate::replica) struct RecentlySettled {
     /// Empty until there was a conflict.
     slots: Vec<u128>,
 }
 
-impl Named {
+impl RecentlySettled {
     pub(in crate::replica) fn insert(&mut self, key: &RecordKey, field: &FieldPath, dots: &[Dot]) {
         let hash = hash(key, field, dots);
         self.slots.resize(CONFLICTS_MAX, 0);

@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Origin, seeded_bug};
 
-use super::sessions::{Refused, Session};
+use super::sessions::{PeerSession, Refused};
 use crate::api::event::Event;
 use crate::model::write_set::WriteSet;
 use crate::replica::{Now, Output, Replica};
 use crate::replication::LinkId;
-use crate::replication::causal_buffer::{Waiting, WaitingWriteSet, is_due};
+use crate::replication::causal_buffer::{CausalBuffer, WaitingWriteSet, is_due};
 use crate::replication::feed::Feed;
 use crate::replication::peer::{PeerMessage, Refuse, RefuseReason, Subscribe};
-use crate::replication::plan::{Pace, Peer, Sight};
+use crate::replication::plan::{FeedPlanInput, Pace, Peer};
 use crate::storage::Storage;
 
 /// A refusal that nothing else made void is forgotten after so many
@@ -30,7 +30,7 @@ impl<S: Storage> Replica<S> {
 
     /// Wakes the feeds that serve any of these origins; the others would read the log for nothing.
     pub(in crate::replica) fn wake_feeds(&mut self, origins: &BTreeSet<Origin>) {
-        let serves = |session: &Session| origins.iter().any(|origin| session.serving.contains(origin));
+        let serves = |session: &PeerSession| origins.iter().any(|origin| session.serving.contains(origin));
         let woken = self.sessions.iter().filter(|(_, session)| serves(session));
         // What is durable needs nothing more of the log.
         self.at_once.extend(woken.map(|(link, _)| Output::FeedMore(*link)));
@@ -96,7 +96,7 @@ impl<S: Storage> Replica<S> {
                 if session.refuses(origin) { &mut awaited_elsewhere } else { &mut awaited }.push((origin, *link));
             }
         }
-        let sight = Sight {
+        let sight = FeedPlanInput {
             me: self.config.server_id,
             distances: &self.distances,
             applied,
@@ -117,8 +117,8 @@ impl<S: Storage> Replica<S> {
         };
         for link in links {
             let wanted = wishes.origins.remove(&link).unwrap_or_default();
-            let is_held = |s: &Session| self.full.is_some() && s.is_fed();
-            let is_other = |s: &Session| {
+            let is_held = |s: &PeerSession| self.full.is_some() && s.is_fed();
+            let is_other = |s: &PeerSession| {
                 wanted.iter().any(|origin| !s.subscribed.contains_key(origin))
                     || s.subscribed.keys().any(|origin| !wanted.contains(origin) && !is_over(origin))
             };
@@ -167,7 +167,7 @@ impl<S: Storage> Replica<S> {
 
     /// Begins those feeds anew that would still bring what has come in another way.
     pub(super) fn subscribe_anew_to(&mut self, gained: &AppliedSet, now: Now) {
-        let brings = |session: &Session| gained.iter().any(|dot| session.subscribed.contains_key(&dot.origin));
+        let brings = |session: &PeerSession| gained.iter().any(|dot| session.subscribed.contains_key(&dot.origin));
         let links: Vec<(LinkId, BTreeSet<Origin>)> = self
             .established()
             .filter(|(_, s)| brings(s))
@@ -183,7 +183,7 @@ impl<S: Storage> Replica<S> {
         session.subscription += 1;
         session.pace.subscribed(now.mono_ms);
         // The new stream begins at the applied-set, so whatever waited comes again.
-        session.waiting = Waiting::default();
+        session.waiting = CausalBuffer::default();
         let owed = std::mem::take(&mut session.owed);
         let subscription = session.subscription;
         let heads = |origin| (origin, self.frontier.heads.head(origin));

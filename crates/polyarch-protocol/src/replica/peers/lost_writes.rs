@@ -26,7 +26,7 @@ const QUIET_GOSSIPS: u64 = 5;
 
 /// What this server was found to have lost of its own, by epoch, since the process began.
 #[derive(Debug, Default)]
-pub(in crate::replica) struct Amnesia {
+pub(in crate::replica) struct LostWrites {
     losses: BTreeMap<Origin, Loss>,
     /// Something was found missing since all was last told to be back.
     is_open: bool,

@@ -9,7 +9,7 @@ use super::clock_offset::ClockOffset;
 use crate::api::event::Event;
 use crate::replica::{Now, Output, Replica};
 use crate::replication::LinkId;
-use crate::replication::causal_buffer::Waiting;
+use crate::replication::causal_buffer::CausalBuffer;
 use crate::replication::peer::{ClockReply, Heartbeat, Hello, PeerMessage, PeerVersion, RefuseReason, Twin};
 use crate::replication::plan::Pace;
 use crate::storage::Storage;
@@ -31,7 +31,7 @@ pub(in crate::replica) struct Unreadable {
 
 /// One link, from its handshake to its loss.
 #[derive(Debug)]
-pub(in crate::replica) struct Session {
+pub(in crate::replica) struct PeerSession {
     pub(in crate::replica) server_id: u32,
     dialed: bool,
     /// What is spoken on it.
@@ -56,7 +56,7 @@ pub(in crate::replica) struct Session {
     pub(in crate::replica) pace: Pace,
     /// Origins that this peer cannot feed us, from where we were when it said so.
     pub(in crate::replica) refused: BTreeMap<Origin, Refused>,
-    pub(in crate::replica) waiting: Waiting,
+    pub(in crate::replica) waiting: CausalBuffer,
     /// Origins that the peer's newest subscription asks of this node.
     pub(super) serving: BTreeSet<Origin>,
     /// Groups whose [`Output::GroupTaken`] is held back while too much waits.
@@ -72,7 +72,7 @@ pub(in crate::replica) struct Refused {
     pub(super) reason: RefuseReason,
 }
 
-impl Session {
+impl PeerSession {
     pub(in crate::replica) fn new(server_id: u32, dialed: bool, version: PeerVersion, address: String) -> Self {
         Self {
             server_id,
@@ -90,7 +90,7 @@ impl Session {
             outlived: AppliedSet::new(),
             pace: Pace::default(),
             refused: BTreeMap::new(),
-            waiting: Waiting::default(),
+            waiting: CausalBuffer::default(),
             serving: BTreeSet::new(),
             owed: 0,
             snapshots_sent: 0,
@@ -120,7 +120,7 @@ impl Session {
 }
 
 impl<S: Storage> Replica<S> {
-    pub(in crate::replica) fn link_up(&mut self, link: LinkId, session: Session, now: Now) {
+    pub(in crate::replica) fn link_up(&mut self, link: LinkId, session: PeerSession, now: Now) {
         // Without a hello, so that the other side does not take it for a link each time it dials.
         if self.cut.contains(&session.server_id) {
             return self.close(link, "the link is cut by an operator");
@@ -151,7 +151,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// A session has ended; the member may have another.
-    fn unlinked(&mut self, session: &Session) {
+    fn unlinked(&mut self, session: &PeerSession) {
         let server_id = session.server_id;
         if session.established.is_some() && !self.is_linked(server_id) && !self.is_removed() {
             self.event(Event::Unlinked { server_id });
@@ -293,7 +293,7 @@ impl<S: Storage> Replica<S> {
     /// that said hello later.
     fn outranks(&self, newer: LinkId, older: LinkId) -> bool {
         let (new, old) = (&self.sessions[&newer], &self.sessions[&older]);
-        let by_smaller = |session: &Session| session.dialed == (self.config.server_id < session.server_id);
+        let by_smaller = |session: &PeerSession| session.dialed == (self.config.server_id < session.server_id);
         match self.is_same_process(newer, older) {
             true => by_smaller(new) || !by_smaller(old),
             false => newer > older,
@@ -316,7 +316,7 @@ impl<S: Storage> Replica<S> {
         self.sessions.get(&link).is_some_and(|session| session.established.is_some())
     }
 
-    pub(in crate::replica) fn established(&self) -> impl Iterator<Item = (LinkId, &Session)> {
+    pub(in crate::replica) fn established(&self) -> impl Iterator<Item = (LinkId, &PeerSession)> {
         self.sessions.iter().filter(|(_, s)| s.established.is_some()).map(|(link, s)| (*link, s))
     }
 

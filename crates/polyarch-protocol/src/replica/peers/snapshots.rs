@@ -6,7 +6,7 @@
 use polyarch_crdt::{AppliedSet, Origin};
 
 use super::progress::missing;
-use super::sessions::Session;
+use super::sessions::PeerSession;
 use crate::api::event::{Event, SNAPSHOT_FAILURES_TOLD};
 use crate::frontier::Frontier;
 use crate::model::keyspace::KeyspaceId;
@@ -94,7 +94,7 @@ impl<S: Storage> Replica<S> {
         });
         let resumes = self.snapshots.last_donor.filter(|_| now.mono_ms < self.snapshots.resume_until_ms);
         let candidates = candidates.filter(|(_, session)| resumes.is_none_or(|donor| donor == session.server_id));
-        let rank = |session: &Session| {
+        let rank = |session: &PeerSession| {
             let has = session.heartbeat.as_ref().map_or(0, |heartbeat| missing(applied, &heartbeat.applied));
             let is_last = self.snapshots.last_donor == Some(session.server_id);
             let goes_on = !self.snapshots.failures.is_multiple_of(SAME_DONOR_MAX);
@@ -106,7 +106,7 @@ impl<S: Storage> Replica<S> {
     /// Whether nothing speaks for another history of an origin there than here: a join would mix the
     /// two, and nobody could tell them apart again. Which side's feed of it is stopped says nothing of
     /// who holds which, so whoever has any of it is passed over.
-    fn shares_history(&self, session: &Session) -> bool {
+    fn shares_history(&self, session: &PeerSession) -> bool {
         let (ours, Some(heard)) = (self.frontier.heads.applied(), &session.heartbeat) else { return false };
         let mut stopped = self.paused.keys().chain(&heard.paused);
         !stopped.any(|origin| ours.seq(*origin) > 0 && heard.applied.seq(*origin) > 0)

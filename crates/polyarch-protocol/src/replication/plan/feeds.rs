@@ -76,7 +76,7 @@ pub(crate) struct Peer<'a> {
 
 /// What the plan looks at.
 #[derive(Debug)]
-pub(crate) struct Sight<'a> {
+pub(crate) struct FeedPlanInput<'a> {
     /// This server.
     pub(crate) me: u32,
     /// Over the links that are up. What they do not know yet, a peer that was just linked is at no
@@ -153,7 +153,7 @@ impl FeedPlan {
     }
 
     /// Looks at the links and says what to subscribe to now.
-    pub(crate) fn update(&mut self, sight: &Sight<'_>, timings: &FeedTimings) -> Wishes {
+    pub(crate) fn update(&mut self, sight: &FeedPlanInput<'_>, timings: &FeedTimings) -> Wishes {
         let named = sight.peers.iter().flat_map(|peer| peer.applied.iter()).map(|dot| dot.origin);
         let mut origins: Vec<Origin> = named.filter(|origin| !sight.unfed.contains(origin)).collect();
         origins.sort_unstable();
@@ -171,7 +171,7 @@ impl FeedPlan {
     }
 
     /// Links whose write sets wait, directly or through other links, for a feed that is delivering or for a snapshot.
-    fn blocked_links(&self, sight: &Sight<'_>, timings: &FeedTimings) -> BTreeSet<LinkId> {
+    fn blocked_links(&self, sight: &FeedPlanInput<'_>, timings: &FeedTimings) -> BTreeSet<LinkId> {
         let mut blocked = BTreeSet::new();
         loop {
             let is_coming = |origin: Origin| {
@@ -190,7 +190,7 @@ impl FeedPlan {
     fn assign(
         &mut self,
         origin: Origin,
-        sight: &Sight<'_>,
+        sight: &FeedPlanInput<'_>,
         timings: &FeedTimings,
         blocked: &BTreeSet<LinkId>,
         wishes: &mut Wishes,
@@ -269,7 +269,7 @@ impl Assignment {
     }
 
     /// Whether a peer has had more for too long while own seq stood still.
-    fn is_stalled(&mut self, origin: Origin, delivers: bool, sight: &Sight<'_>, timings: &FeedTimings) -> bool {
+    fn is_stalled(&mut self, origin: Origin, delivers: bool, sight: &FeedPlanInput<'_>, timings: &FeedTimings) -> bool {
         let seq = sight.applied.seq(origin);
         let behind = sight.peers.iter().any(|peer| peer.applied.seq(origin) > seq);
         if seq > self.seq || !behind {
@@ -299,7 +299,7 @@ impl Before {
 }
 
 /// The peer on `link`, if it has more of the origin than this node.
-fn source<'a>(origin: Origin, link: LinkId, sight: &Sight<'a>) -> Option<Peer<'a>> {
+fn source<'a>(origin: Origin, link: LinkId, sight: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
     sight.peers.iter().find(|peer| peer.link == link && peer.applied.seq(origin) > sight.applied.seq(origin)).copied()
 }
 
@@ -307,7 +307,7 @@ fn source<'a>(origin: Origin, link: LinkId, sight: &Sight<'a>) -> Option<Peer<'a
 fn is_coming(
     origin: Origin,
     link: LinkId,
-    sight: &Sight<'_>,
+    sight: &FeedPlanInput<'_>,
     timings: &FeedTimings,
     blocked: &BTreeSet<LinkId>,
 ) -> bool {
@@ -316,7 +316,7 @@ fn is_coming(
 }
 
 /// The link that sent what waits for this origin, unless it feeds the origin already.
-fn awaited_from(origin: Origin, link: LinkId, sight: &Sight<'_>) -> Option<LinkId> {
+fn awaited_from(origin: Origin, link: LinkId, sight: &FeedPlanInput<'_>) -> Option<LinkId> {
     let mut from = sight.awaited.iter().filter(|(awaited, _)| *awaited == origin).map(|(_, from)| *from);
     let first = from.clone().next()?;
     (!from.any(|from| from == link)).then_some(first)
@@ -327,7 +327,7 @@ fn awaited_from(origin: Origin, link: LinkId, sight: &Sight<'_>) -> Option<LinkI
 ///
 /// One that is no nearer than this node itself does not count. The way from here is one link longer
 /// than that of the peer that is nearest of all, whether that has the origin or not.
-fn nearest<'a>(origin: Origin, present: Option<LinkId>, sight: &Sight<'a>) -> Option<Peer<'a>> {
+fn nearest<'a>(origin: Origin, present: Option<LinkId>, sight: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
     if origin.server_id == sight.me {
         return None;
     }
@@ -338,7 +338,7 @@ fn nearest<'a>(origin: Origin, present: Option<LinkId>, sight: &Sight<'a>) -> Op
 }
 
 /// The peer that has most of an origin.
-fn furthest<'a>(origin: Origin, sight: &Sight<'a>) -> Option<Peer<'a>> {
+fn furthest<'a>(origin: Origin, sight: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
     let has = sight.peers.iter().filter(|peer| peer.applied.seq(origin) > 0);
     has.max_by_key(|peer| (peer.applied.seq(origin), Reverse(peer.server_id))).copied()
 }
@@ -390,7 +390,7 @@ mod tests {
             })
             .collect();
         let unfed = BTreeSet::new();
-        let sight = Sight {
+        let sight = FeedPlanInput {
             me: ME,
             distances,
             applied: &own,
@@ -565,7 +565,7 @@ mod tests {
         let (applied, unfed) = (AppliedSet::new(), BTreeSet::new());
         let distances = distances(&[(1, 2), (1, 3), (1, 4)]);
         for now_ms in [0, 900] {
-            let sight = Sight {
+            let sight = FeedPlanInput {
                 me: ME,
                 distances: &distances,
                 applied: &applied,

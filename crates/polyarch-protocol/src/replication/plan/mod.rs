@@ -10,7 +10,7 @@ mod links;
 mod pace;
 
 pub use feeds::FeedTimings;
-pub(crate) use feeds::{FeedPlan, Peer, Sight};
+pub(crate) use feeds::{FeedPlan, FeedPlanInput, Peer};
 pub use links::{LinkPlan, LinkSight, LinkTimings, LinkWishes};
 pub(crate) use pace::Pace;
 

@@ -6,7 +6,7 @@ use crate::cluster::link_state::{Distances, LinkState, LinkStates, Taken};
 use crate::cluster::topology::{self, Edge, Parts, Topology};
 use crate::replication::LinkId;
 use crate::replication::plan::{
-    FeedPlan, FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes, Pace, Peer, Sight,
+    FeedPlan, FeedPlanInput, FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes, Pace, Peer,
 };
 
 /// One round: a link state, a heartbeat and what a feed brings cross one link.
@@ -367,7 +367,7 @@ impl Node {
                 pace: self.paces.get(link).copied().unwrap_or_default(),
             })
             .collect();
-        let sight = Sight {
+        let sight = FeedPlanInput {
             me: self.id,
             distances: &self.distances.1,
             applied: &self.applied,
