@@ -29,7 +29,7 @@ impl<S: Storage> Replica<S> {
             self.difference_alarms(),
             self.member_alarms(now),
             self.setting_alarms(),
-            self.conflict_alarms(),
+            self.conflicts.alarms(),
         ];
         own.into_iter().flatten().chain(several.into_iter().flatten()).collect()
     }

@@ -33,14 +33,14 @@ impl<S: Storage> Replica<S> {
         now: Now,
     ) -> Result<ApplySummary, StorageError> {
         let end = self.storage.append(bytes, &self.frontier.heads)?;
-        let keeps_lone_value = || self.lone_values.take(now.mono_ms);
+        let keeps_lone_value = || self.conflicts.keeps_lone_value(now);
         let summary = self.frontier.apply_sparing(&mut self.storage, write_set, bytes, keeps_lone_value)?;
         self.durable.staged.push_back((end, write_set.dot));
         self.durable.digest = None;
         self.counters.conflicts += summary.conflicts as u64;
         self.counters.log_bytes += bytes.len() as u64;
         self.count_writes(write_set, &summary.contested);
-        self.note_named(&write_set.changes);
+        self.conflicts.note_settled(&write_set.changes, &self.catalog);
         if let Some(key) = summary.crowded.clone() {
             let name = self.catalog.keyspaces().find(|(id, ..)| *id == key.keyspace());
             let name = name.map_or_else(|| key.keyspace().to_string(), |(_, definition, _)| definition.name.clone());

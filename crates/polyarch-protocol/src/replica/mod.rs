@@ -40,7 +40,7 @@ use crate::replication::plan::{FeedPlan, LinkPlan};
 use crate::storage::{LogPosition, Storage, StorageError};
 use commit::Durable;
 pub use config::{Durability, ReplicaConfig, Timings};
-use conflicts::rate::ConflictRates;
+use conflicts::Conflicts;
 use faults::Full;
 pub use io::{Input, Now, Output, RequestTag};
 pub use members::REMOVED_DIAL_INTERVAL_MS;
@@ -125,9 +125,7 @@ pub struct Replica<S> {
     /// Origins of which an absurd stamp was told.
     stamped_ahead: BTreeSet<Origin>,
     counters: CountersView,
-    conflict_rates: ConflictRates,
-    named: conflicts::recently_settled::RecentlySettled,
-    lone_values: conflicts::quota::Quota,
+    conflicts: Conflicts,
     outputs: VecDeque<(LogPosition, Output)>,
     /// Answers that wait for no sync, nor behind what does.
     at_once: VecDeque<Output>,
@@ -196,9 +194,7 @@ impl<S: Storage> Replica<S> {
             full: None,
             stamped_ahead: BTreeSet::new(),
             counters: CountersView::default(),
-            conflict_rates: ConflictRates::new(now),
-            named: conflicts::recently_settled::RecentlySettled::default(),
-            lone_values: conflicts::quota::Quota::default(),
+            conflicts: Conflicts::new(now),
             outputs: VecDeque::new(),
             at_once: VecDeque::new(),
         };
@@ -244,7 +240,7 @@ impl<S: Storage> Replica<S> {
                 self.answer(tag, Ok(Response::Condition(Box::new(condition))));
             }
             Input::ConflictRates(tag) => {
-                let rates = self.conflict_rate_views();
+                let rates = self.conflicts.rate_views(&self.catalog);
                 self.answer(tag, Ok(Response::ConflictRates(rates)));
             }
             Input::RetryOrigin(tag, origin) => {

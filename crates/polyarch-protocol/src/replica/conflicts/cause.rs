@@ -18,17 +18,17 @@ const COUNTED_MIN: u64 = 4;
 
 /// What is known of one write in conflict.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::replica) struct Clues<'a> {
-    pub(in crate::replica) field: &'a ContestedField,
+pub(super) struct Clues<'a> {
+    pub(super) field: &'a ContestedField,
     /// The writer's node held the other value.
-    pub(in crate::replica) fault: Option<ContextFault>,
+    pub(super) fault: Option<ContextFault>,
     /// The later value is so by a clock that is ahead.
-    pub(in crate::replica) clocks: Option<SkewedClocks>,
+    pub(super) clocks: Option<SkewedClocks>,
 }
 
 /// What is wrong with the context that a client wrote with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::replica) enum ContextFault {
+pub(super) enum ContextFault {
     /// There was none.
     Missing,
     /// It was out of date.
@@ -39,17 +39,17 @@ pub(in crate::replica) enum ContextFault {
 
 /// Two members whose clocks are further apart than they may be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::replica) struct SkewedClocks {
-    pub(in crate::replica) ahead: u32,
-    pub(in crate::replica) behind: u32,
-    pub(in crate::replica) ahead_ms: u64,
+pub(super) struct SkewedClocks {
+    pub(super) ahead: u32,
+    pub(super) behind: u32,
+    pub(super) ahead_ms: u64,
 }
 
 /// What is known of the conflicts of a keyspace in a minute.
 #[derive(Debug, Clone, Default)]
-pub(in crate::replica) struct Evidence {
-    pub(in crate::replica) conflicts: u64,
-    pub(in crate::replica) keys: HotKeys,
+pub(super) struct Evidence {
+    pub(super) conflicts: u64,
+    pub(super) keys: HotKeys,
     missing_contexts: u64,
     stale_contexts: u64,
     faulty_contexts: u64,
@@ -61,7 +61,7 @@ pub(in crate::replica) struct Evidence {
 }
 
 impl Evidence {
-    pub(in crate::replica) fn note(&mut self, clues: Clues<'_>) {
+    pub(super) fn note(&mut self, clues: Clues<'_>) {
         self.conflicts += 1;
         self.keys.note(clues.field.key.key_bytes());
         self.missing_contexts += u64::from(clues.fault == Some(ContextFault::Missing));
@@ -73,7 +73,7 @@ impl Evidence {
     }
 
     /// The likely cause, in a keyspace of this kind.
-    pub(in crate::replica) fn cause(&self, kind: KeyspaceKind) -> ConflictCause {
+    pub(super) fn cause(&self, kind: KeyspaceKind) -> ConflictCause {
         let by_clocks = || self.skewed_clock().filter(|_| kind != KeyspaceKind::Mv);
         let by_rules = || self.missing_rule().filter(|_| kind == KeyspaceKind::Doc);
         let found = self.context().or_else(by_clocks).or_else(|| self.hot_key()).or_else(by_rules);

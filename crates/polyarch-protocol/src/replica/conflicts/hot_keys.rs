@@ -12,7 +12,7 @@ const KEY_BYTES_MAX: usize = 1_024;
 /// Data Streams*, 2005): a new key takes the place of the one with the least count, and goes on from that. So whatever
 /// key has more than one in [`HOT_KEYS_MAX`] of all is among them, and it is known how much of a count may be others'.
 #[derive(Debug, Clone, Default)]
-pub(in crate::replica) struct HotKeys {
+pub(super) struct HotKeys {
     keys: Vec<Counted>,
 }
 
@@ -25,7 +25,7 @@ struct Counted {
 }
 
 impl HotKeys {
-    pub(in crate::replica) fn note(&mut self, key: Bytes) {
+    pub(super) fn note(&mut self, key: Bytes) {
         if key.len() > KEY_BYTES_MAX {
             return;
         }
@@ -42,7 +42,7 @@ impl HotKeys {
     }
 
     /// How often each was noted at least, the most often first.
-    pub(in crate::replica) fn most(&self) -> Vec<HotKey> {
+    pub(super) fn most(&self) -> Vec<HotKey> {
         let at_least = |counted: &Counted| counted.count - counted.taken_over;
         let hot = |counted: &Counted| HotKey { key: counted.key.clone(), conflicts: at_least(counted) };
         let mut keys: Vec<HotKey> = self.keys.iter().map(hot).collect();

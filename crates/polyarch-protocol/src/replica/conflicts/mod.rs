@@ -1,7 +1,60 @@
 //! Conflict tracking: rates, causes, hot keys and recently resolved siblings.
 
-pub(super) mod cause;
-pub(super) mod hot_keys;
-pub(super) mod quota;
-pub(super) mod rate;
-pub(super) mod recently_settled;
+mod cause;
+mod hot_keys;
+mod quota;
+mod rate;
+mod recently_settled;
+
+use polyarch_crdt::{Dot, FieldPath};
+
+use crate::cluster::catalog::{Catalog, KeyspaceKind};
+use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::model::write_set::Change;
+use crate::replica::Now;
+use quota::Quota;
+use rate::ConflictRates;
+use recently_settled::RecentlySettled;
+
+/// The conflict statistics and caches of a replica. None of them is persistent.
+#[derive(Debug)]
+pub(super) struct Conflicts {
+    rates: ConflictRates,
+    recently_settled: RecentlySettled,
+    lone_values: Quota,
+}
+
+impl Conflicts {
+    pub(super) fn new(now: Now) -> Self {
+        Self {
+            rates: ConflictRates::new(now),
+            recently_settled: RecentlySettled::default(),
+            lone_values: Quota::default(),
+        }
+    }
+
+    /// Records whether the client of the current write gave the context of a read.
+    pub(super) fn set_gives_context(&mut self, gives_context: bool) {
+        self.rates.gives_context = gives_context;
+    }
+
+    /// Whether the ledger may keep another singly superseded sibling. Each `true` uses up quota.
+    pub(super) fn keeps_lone_value(&mut self, now: Now) -> bool {
+        self.lone_values.take(now.mono_ms)
+    }
+
+    /// Remembers the siblings that applied changes have settled, where it is contexts that say which.
+    pub(super) fn note_settled(&mut self, changes: &[Change], catalog: &Catalog) {
+        let is_review = changes.last().is_some_and(|change| change.keyspace == KeyspaceId::REVIEWS);
+        for change in changes.iter().filter(|change| change.supersedes.len() > 1) {
+            if is_review || matches!(catalog.kind(change.keyspace), Some(KeyspaceKind::Mv | KeyspaceKind::Doc)) {
+                self.recently_settled.insert(&change.record_key(), &change.field, &change.supersedes);
+            }
+        }
+    }
+
+    /// Whether a recent write set superseded exactly these siblings.
+    pub(super) fn is_recently_settled(&self, key: &RecordKey, field: &FieldPath, dots: &[Dot]) -> bool {
+        self.recently_settled.contains(key, field, dots)
+    }
+}

@@ -9,13 +9,13 @@ const INTERVAL_MS: u64 = 4;
 
 /// A token bucket, kept as the time at which it is full again (the generic cell rate algorithm, ITU-T I.371).
 #[derive(Debug, Default)]
-pub(in crate::replica) struct Quota {
+pub(super) struct Quota {
     full_ms: u64,
 }
 
 impl Quota {
     /// Takes one, if there is one left.
-    pub(in crate::replica) fn take(&mut self, mono_ms: u64) -> bool {
+    pub(super) fn take(&mut self, mono_ms: u64) -> bool {
         let full_ms = self.full_ms.max(mono_ms) + INTERVAL_MS;
         let is_left = full_ms - mono_ms <= BURST_MAX * INTERVAL_MS;
         if is_left {

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
 
+use super::Conflicts;
 use super::cause::{Clues, ContextFault, Evidence, SkewedClocks};
 use crate::api::conflict_rate::{ConflictRateView, WriteCounts};
 use crate::api::event::Event;
@@ -30,7 +31,7 @@ const CONFLICTS_MIN: u64 = 10;
 
 /// The counts of all keyspaces.
 #[derive(Debug)]
-pub(in crate::replica) struct ConflictRates {
+pub(super) struct ConflictRates {
     /// In order of ids, at most [`CONFLICT_RATES_MAX`]: another one is counted once one of them has had no write for a
     /// minute.
     keyspaces: Vec<KeyspaceRate>,
@@ -39,7 +40,7 @@ pub(in crate::replica) struct ConflictRates {
     /// When the running minute began.
     began_ms: u64,
     /// Whether the client whose write is made gave the context of a read.
-    pub(in crate::replica) gives_context: bool,
+    pub(super) gives_context: bool,
     /// Of each other member, the origin that wrote last and what its write sets depended on. Without what a base holds, and
     /// what they named before this process began.
     writers: BTreeMap<u32, (Origin, AppliedSet)>,
@@ -68,17 +69,17 @@ struct Minute {
 impl<S: Storage> Replica<S> {
     /// Counts what a write set changed, and what of that is in conflict.
     pub(in crate::replica) fn count_writes(&mut self, write_set: &WriteSet, contested: &[ContestedField]) {
-        self.conflict_rates.count(&write_set.changes);
+        self.conflicts.rates.count(&write_set.changes);
         let server_id = write_set.dot.origin.server_id;
         if server_id != self.config.server_id && self.catalog.member(server_id).is_some() {
-            self.conflict_rates.note_dependencies(write_set);
+            self.conflicts.rates.note_dependencies(write_set);
         }
         for field in contested {
             if field.others.is_empty() {
-                self.conflict_rates.note_benign(field.key.keyspace());
+                self.conflicts.rates.note_benign(field.key.keyspace());
             } else if !self.is_merged(field) {
                 let (fault, clocks) = (self.context_fault(write_set.dot, field), self.skewed_clocks(write_set, field));
-                self.conflict_rates.note(Clues { field, fault, clocks });
+                self.conflicts.rates.note(Clues { field, fault, clocks });
             }
         }
     }
@@ -86,17 +87,8 @@ impl<S: Storage> Replica<S> {
     /// Tells of keyspaces that have too many conflicts, and of those that no longer have.
     pub(in crate::replica) fn watch_conflicts(&mut self, now: Now) {
         let (catalog, per_million_max) = (self.catalog.clone(), self.config.conflicts_per_million_max);
-        let events = self.conflict_rates.watch(now.mono_ms, per_million_max, &catalog);
+        let events = self.conflicts.rates.watch(now.mono_ms, per_million_max, &catalog);
         events.into_iter().for_each(|event| self.event(event));
-    }
-
-    /// The alarms of keyspaces with too many conflicts, while they have.
-    pub(in crate::replica) fn conflict_alarms(&self) -> Vec<Event> {
-        self.conflict_rates.keyspaces.iter().filter_map(|rate| rate.alarm.clone()).collect()
-    }
-
-    pub(in crate::replica) fn conflict_rate_views(&self) -> Vec<ConflictRateView> {
-        self.conflict_rates.keyspaces.iter().filter_map(|rate| rate.view(&self.catalog)).collect()
     }
 
     /// Whether a merge rule makes one value of those that are written to a field concurrently.
@@ -111,14 +103,14 @@ impl<S: Storage> Replica<S> {
     /// value was live there, or what replaced it would have come here first.
     fn context_fault(&self, writer: Dot, field: &ContestedField) -> Option<ContextFault> {
         if self.epoch.as_ref().is_some_and(|epoch| epoch.origin == writer.origin) {
-            let is_stale = self.conflict_rates.gives_context;
+            let is_stale = self.conflicts.rates.gives_context;
             return Some(if is_stale { ContextFault::Stale } else { ContextFault::Missing });
         }
         let session = self.established().find(|(_, session)| session.server_id == writer.origin.server_id);
         let said = session.and_then(|(_, session)| session.heartbeat.as_ref()).map(|heartbeat| &heartbeat.applied);
         let said = said.filter(|said| !said.includes(writer));
         let held = field.others.iter().any(|(_, other)| {
-            self.conflict_rates.had_applied(writer.origin, *other) || said.is_some_and(|said| said.includes(*other))
+            self.conflicts.rates.had_applied(writer.origin, *other) || said.is_some_and(|said| said.includes(*other))
         });
         // A node may leave out of a write what a context names and is gone, so one that replaces nothing may have had one.
         held.then_some(if field.replaces { ContextFault::Stale } else { ContextFault::Either })
@@ -143,8 +135,19 @@ impl<S: Storage> Replica<S> {
     }
 }
 
+impl Conflicts {
+    /// The alarms of keyspaces with too many conflicts, while they have.
+    pub(in crate::replica) fn alarms(&self) -> Vec<Event> {
+        self.rates.keyspaces.iter().filter_map(|rate| rate.alarm.clone()).collect()
+    }
+
+    pub(in crate::replica) fn rate_views(&self, catalog: &Catalog) -> Vec<ConflictRateView> {
+        self.rates.keyspaces.iter().filter_map(|rate| rate.view(catalog)).collect()
+    }
+}
+
 impl ConflictRates {
-    pub(in crate::replica) fn new(now: Now) -> Self {
+    pub(super) fn new(now: Now) -> Self {
         Self { keyspaces: Vec::new(), latest: 0, began_ms: now.mono_ms, gives_context: false, writers: BTreeMap::new() }
     }
 

@@ -9,19 +9,19 @@ const CONFLICTS_MAX: usize = 4_096;
 
 /// Hashes of conflicts, each in the slot that it says: the later takes the place of the earlier.
 #[derive(Debug, Default)]
-pub(in crate::replica) struct RecentlySettled {
+pub(super) struct RecentlySettled {
     /// Empty until there was a conflict.
     slots: Vec<u128>,
 }
 
 impl RecentlySettled {
-    pub(in crate::replica) fn insert(&mut self, key: &RecordKey, field: &FieldPath, dots: &[Dot]) {
+    pub(super) fn insert(&mut self, key: &RecordKey, field: &FieldPath, dots: &[Dot]) {
         let hash = hash(key, field, dots);
         self.slots.resize(CONFLICTS_MAX, 0);
         self.slots[hash as usize % CONFLICTS_MAX] = hash;
     }
 
-    pub(in crate::replica) fn contains(&self, key: &RecordKey, field: &FieldPath, dots: &[Dot]) -> bool {
+    pub(super) fn contains(&self, key: &RecordKey, field: &FieldPath, dots: &[Dot]) -> bool {
         let hash = hash(key, field, dots);
         self.slots.get(hash as usize % CONFLICTS_MAX) == Some(&hash)
     }

@@ -60,7 +60,7 @@ impl<S: Storage> Replica<S> {
         self.check_writable()?;
         self.check_size(&request)?;
         let gives_context = |edit: &Edit| matches!(edit.supersede, Supersede::Shown(_));
-        self.conflict_rates.gives_context = request.edits.iter().any(gives_context);
+        self.conflicts.set_gives_context(request.edits.iter().any(gives_context));
         let mut changes = Vec::with_capacity(request.edits.len());
         let (mut puts, mut documents) = (0, BTreeSet::new());
         for edit in request.edits {

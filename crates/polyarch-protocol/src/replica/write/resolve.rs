@@ -143,20 +143,10 @@ impl<S: Storage> Replica<S> {
         record: &Record,
         path: &FieldPath,
     ) -> Vec<Dot> {
-        let has_new_siblings = dots.len() > 1 && !self.named.contains(&place.record_key, path, &dots);
+        let has_new_siblings = dots.len() > 1 && !self.conflicts.is_recently_settled(&place.record_key, path, &dots);
         match (has_new_siblings || seen.has_another_shape(path)) && !seeded_bug("conflict-named-in-part") {
             true => dots,
             false => self.still_superseding(dots, record, path),
-        }
-    }
-
-    /// Remembers the siblings that applied changes have settled, where it is contexts that say which.
-    pub(in crate::replica) fn note_named(&mut self, changes: &[Change]) {
-        let is_review = changes.last().is_some_and(|change| change.keyspace == KeyspaceId::REVIEWS);
-        for change in changes.iter().filter(|change| change.supersedes.len() > 1) {
-            if is_review || matches!(self.catalog.kind(change.keyspace), Some(KeyspaceKind::Mv | KeyspaceKind::Doc)) {
-                self.named.insert(&change.record_key(), &change.field, &change.supersedes);
-            }
         }
     }
 
