@@ -19,7 +19,7 @@ impl<S: Storage> Replica<S> {
             self.storage_alarm(),
             self.twin_alarm(),
             self.removal_alarm(),
-            self.clock_alarm(),
+            self.writes.clock_alarm(),
             self.stamps_alarm(now),
             self.losses_alarm(),
             self.snapshot_alarm(),

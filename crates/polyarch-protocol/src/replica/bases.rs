@@ -180,7 +180,7 @@ impl<S: Storage> Replica<S> {
     /// So the base need not wait for members that are away.
     fn is_closed(&self, last: Dot, known: &[Cow<'_, AppliedSet>]) -> bool {
         let is_newest = self.frontier.newest_epoch(last.origin.server_id) == Some(last.origin);
-        let is_open = self.epoch.as_ref().is_some_and(|epoch| epoch.origin == last.origin);
+        let is_open = self.writes.open_origin() == Some(last.origin);
         let is_staged = self.frontier.heads.applied().seq(last.origin) > last.seq;
         let is_agreed = || known.iter().all(|applied| applied.seq(last.origin) == last.seq);
         !is_newest && !is_open && !is_staged && !self.paused.contains_key(&last.origin) && is_agreed()

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_crdt::{AppliedSet, Dot, Hlc, Observed, seeded_bug};
+use polyarch_crdt::{AppliedSet, Dot};
 
 use super::{Now, Replica};
 use crate::api::event::Event;
@@ -56,22 +56,12 @@ impl<S: Storage> Replica<S> {
 
     /// Commits a peer's write set, all of whose dependencies are applied.
     pub(super) fn commit_remote(&mut self, write_set: &WriteSet, bytes: &Bytes, now: Now) -> Result<(), StorageError> {
-        let stamp = if seeded_bug("hlc-not-merged") { Hlc::default() } else { write_set.hlc };
-        match self.clock.observe(stamp, now.wall_ms, self.config.timings.hlc_ahead_max_ms) {
-            Observed::TooFarAhead { ahead_ms } if self.stamped_ahead.insert(write_set.dot.origin) => {
-                self.event(Event::StampAhead { dot: write_set.dot, hlc: write_set.hlc, ahead_ms });
-            }
-            Observed::Merged | Observed::TooFarAhead { .. } => {}
-        }
-        if write_set.dot.origin.server_id == self.config.server_id {
-            // A server's own stamps only rise, whichever process made them.
-            self.clock.rise_above(write_set.hlc);
+        if let Some(event) = self.writes.observe(write_set, &self.config, now) {
+            self.event(event);
         }
         let _ = self.commit(write_set, bytes, now)?;
         self.counters.received += 1;
-        if let Some(epoch) = &mut self.epoch {
-            epoch.note_applied(write_set.dot);
-        }
+        self.writes.note_applied(write_set.dot);
         Ok(())
     }
 

@@ -25,7 +25,7 @@ mod write;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use polyarch_crdt::{AppliedSet, Dot, Hlc, HlcClock, Origin, seeded_bug};
+use polyarch_crdt::{AppliedSet, Dot, Origin, seeded_bug};
 
 use crate::api::edit::EditRequest;
 use crate::api::{CountersView, Response};
@@ -53,8 +53,7 @@ use peers::progress::Lag;
 use peers::quarantine::Pause;
 use peers::sessions::{PeerSession, Unreadable};
 use peers::snapshots::Snapshots;
-use write::clock::{ClockAhead, recovered_clock};
-use write::coordinator::Epoch;
+use write::WritePath;
 pub use write::coordinator::context_scope;
 
 /// One node's state machine over its storage.
@@ -65,11 +64,7 @@ pub struct Replica<S> {
     // What is staged adds up to; always at least what `durable` says.
     frontier: Frontier,
     durable: Durable,
-    clock: HlcClock,
-    /// The wall clock is far ahead of a majority of the members.
-    clock_ahead: Option<ClockAhead>,
-    epoch: Option<Epoch>,
-    epochs_drawn: u64,
+    writes: WritePath,
     catalog: Arc<Catalog>,
     /// What it was before the write sets of this event, if they changed it.
     catalog_before: Option<Arc<Catalog>>,
@@ -122,8 +117,6 @@ pub struct Replica<S> {
     gossip: Gossip,
     failed: Option<String>,
     full: Option<Full>,
-    /// Origins of which an absurd stamp was told.
-    stamped_ahead: BTreeSet<Origin>,
     counters: CountersView,
     conflicts: Conflicts,
     outputs: VecDeque<(LogPosition, Output)>,
@@ -138,7 +131,7 @@ impl<S: Storage> Replica<S> {
     /// When the system keyspace cannot be read.
     pub fn open(mut config: ReplicaConfig, mut storage: S, frontier: Frontier, now: Now) -> Result<Self, StorageError> {
         config.limits = config.limits.within_wire();
-        let clock = recovered_clock(&frontier, Hlc::default(), &config, now);
+        let writes = WritePath::new(&frontier, &config, now);
         let durable = Durable {
             position: storage.staged_end(),
             applied: frontier.heads.applied().clone(),
@@ -155,10 +148,7 @@ impl<S: Storage> Replica<S> {
             storage,
             frontier,
             durable,
-            clock,
-            clock_ahead: None,
-            epoch: None,
-            epochs_drawn: 0,
+            writes,
             catalog,
             catalog_before: None,
             handled_ms: now.mono_ms,
@@ -192,7 +182,6 @@ impl<S: Storage> Replica<S> {
             gossip: Gossip::default(),
             failed: None,
             full: None,
-            stamped_ahead: BTreeSet::new(),
             counters: CountersView::default(),
             conflicts: Conflicts::new(now),
             outputs: VecDeque::new(),
@@ -349,7 +338,7 @@ impl<S: Storage> Replica<S> {
         if self.full.is_some() && self.sessions.values().any(PeerSession::is_fed) {
             return Err("the disk is full, and yet a peer feeds this node");
         }
-        if self.epoch.as_ref().is_some_and(|epoch| epoch.origin.server_id != self.config.server_id) {
+        if self.writes.open_origin().is_some_and(|origin| origin.server_id != self.config.server_id) {
             return Err("the open epoch is not one's own");
         }
         Ok(())

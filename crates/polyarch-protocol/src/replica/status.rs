@@ -50,7 +50,7 @@ impl<S: Storage> Replica<S> {
 
     pub(super) fn feed_views(&self, now: Now) -> Vec<FeedView> {
         let (known, held) = (self.known_of_others(), self.frontier.heads.applied());
-        let current = self.epoch.as_ref().map(|epoch| epoch.origin);
+        let current = self.writes.open_origin();
         // Of the epochs of the base nobody is known to have more.
         let lacking = known.beyond(held.base());
         let origins: BTreeSet<Origin> =

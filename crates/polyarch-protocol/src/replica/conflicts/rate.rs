@@ -102,7 +102,7 @@ impl<S: Storage> Replica<S> {
     /// Another member held it if the write depends on it, or if it said that it had the value and not yet this write. The
     /// value was live there, or what replaced it would have come here first.
     fn context_fault(&self, writer: Dot, field: &ContestedField) -> Option<ContextFault> {
-        if self.epoch.as_ref().is_some_and(|epoch| epoch.origin == writer.origin) {
+        if self.writes.open_origin() == Some(writer.origin) {
             let is_stale = self.conflicts.rates.gives_context;
             return Some(if is_stale { ContextFault::Stale } else { ContextFault::Missing });
         }

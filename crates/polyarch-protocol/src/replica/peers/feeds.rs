@@ -66,7 +66,7 @@ impl<S: Storage> Replica<S> {
         exhausted.iter().for_each(|(origin, link)| self.plan.leave(*origin, *link));
         let applied = self.frontier.heads.applied();
         let mut unfed: BTreeSet<Origin> = self.paused.keys().copied().collect();
-        unfed.extend(self.epoch.as_ref().map(|epoch| epoch.origin));
+        unfed.extend(self.writes.open_origin());
         let links: Vec<LinkId> = self.established().map(|(link, _)| link).collect();
         let sights: Vec<(LinkId, u32, Pace, AppliedSet)> = self
             .established()

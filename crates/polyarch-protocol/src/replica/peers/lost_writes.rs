@@ -53,7 +53,7 @@ impl<S: Storage> Replica<S> {
         if self.own_twins().is_some() || seeded_bug("amnesia-unnoticed") {
             return;
         }
-        let (own_id, open) = (self.config.server_id, self.epoch.as_ref().map(|epoch| epoch.origin));
+        let (own_id, open) = (self.config.server_id, self.writes.open_origin());
         let applied = self.frontier.heads.applied();
         let is_lost = |dot: &polyarch_crdt::Dot| dot.origin.server_id == own_id && Some(dot.origin) != open;
         let mut epochs = Vec::new();

@@ -10,7 +10,6 @@ use super::sessions::PeerSession;
 use crate::api::event::{Event, SNAPSHOT_FAILURES_TOLD};
 use crate::frontier::Frontier;
 use crate::model::keyspace::KeyspaceId;
-use crate::replica::write::clock::recovered_clock;
 use crate::replica::{Now, Output, Replica};
 use crate::replication::LinkId;
 use crate::replication::peer::PeerVersion;
@@ -125,7 +124,7 @@ impl<S: Storage> Replica<S> {
         for heartbeat in self.established().filter_map(|(_, session)| session.heartbeat.as_ref()) {
             known.join(&heartbeat.applied.since(applied));
         }
-        let own = self.epoch.as_ref().map(|epoch| epoch.origin);
+        let own = self.writes.open_origin();
         let lacking = known.iter().map(|dot| dot.origin).filter(|o| Some(*o) != own && !self.paused.contains_key(o));
         let fed =
             |origin: Origin| self.established().any(|(_, s)| s.has_more_of(origin, applied) && !s.refuses(origin));
@@ -201,10 +200,8 @@ impl<S: Storage> Replica<S> {
         self.durable.position = self.storage.staged_end();
         self.durable.applied = self.frontier.heads.applied().clone();
         self.durable.digest = Some(self.frontier.digest.total());
-        self.clock = recovered_clock(&self.frontier, self.clock.last(), &self.config, now);
-        if let Some(epoch) = &mut self.epoch {
-            gained.iter().for_each(|dot| epoch.note_applied(dot));
-        }
+        self.writes.recover_clock(&self.frontier, &self.config, now);
+        gained.iter().for_each(|dot| self.writes.note_applied(dot));
         let before = self.catalog.clone();
         self.catalog = std::sync::Arc::new(before.reloaded(&self.storage.keyspace_records(KeyspaceId::SYSTEM)?));
         self.catalog_before.get_or_insert(before);

@@ -7,21 +7,64 @@
 
 use std::collections::BTreeSet;
 
-use polyarch_crdt::{Hlc, HlcClock, seeded_bug};
+use polyarch_crdt::{Hlc, HlcClock, Observed, seeded_bug};
 
+use super::WritePath;
 use crate::api::Refusal;
 use crate::api::event::Event;
 use crate::frontier::Frontier;
+use crate::model::write_set::WriteSet;
 use crate::replica::{Now, Replica, ReplicaConfig};
 use crate::storage::Storage;
 
 /// This node's clock is far ahead of a majority.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::replica) struct ClockAhead {
+pub(super) struct ClockAhead {
     /// Of each of these by this much at least, in milliseconds.
     ahead_ms: u64,
     /// The members, in order.
     of: Vec<u32>,
+}
+
+impl WritePath {
+    /// Merges the timestamp of a peer's write set into the clock. Returns an event for the first timestamp of an origin
+    /// that is too far ahead.
+    pub(in crate::replica) fn observe(
+        &mut self,
+        write_set: &WriteSet,
+        config: &ReplicaConfig,
+        now: Now,
+    ) -> Option<Event> {
+        let stamp = if seeded_bug("hlc-not-merged") { Hlc::default() } else { write_set.hlc };
+        let event = match self.clock.observe(stamp, now.wall_ms, config.timings.hlc_ahead_max_ms) {
+            Observed::TooFarAhead { ahead_ms } if self.stamped_ahead.insert(write_set.dot.origin) => {
+                Some(Event::StampAhead { dot: write_set.dot, hlc: write_set.hlc, ahead_ms })
+            }
+            Observed::Merged | Observed::TooFarAhead { .. } => None,
+        };
+        if write_set.dot.origin.server_id == config.server_id {
+            // A server's own stamps only rise, whichever process made them.
+            self.clock.rise_above(write_set.hlc);
+        }
+        event
+    }
+
+    /// Advances the clock to the frontier of an installed snapshot.
+    pub(in crate::replica) fn recover_clock(&mut self, frontier: &Frontier, config: &ReplicaConfig, now: Now) {
+        self.clock = recovered_clock(frontier, self.clock.last(), config, now);
+    }
+
+    /// The alarm of a clock that is far ahead, while it is.
+    pub(in crate::replica) fn clock_alarm(&self) -> Option<Event> {
+        let ClockAhead { ahead_ms, of } = self.clock_ahead.clone()?;
+        Some(Event::ClockAhead { ahead_ms, of })
+    }
+
+    /// Why this node's clock may stamp no writes, if it may not.
+    pub(super) fn clock_refusal(&self) -> Option<Refusal> {
+        let ClockAhead { ahead_ms, of } = self.clock_ahead.clone()?;
+        Some(Refusal::ClockAhead { ahead_ms, of })
+    }
 }
 
 impl<S: Storage> Replica<S> {
@@ -43,26 +86,14 @@ impl<S: Storage> Replica<S> {
             ahead_ms: behind.iter().map(|(_, ahead_ms)| *ahead_ms).min().unwrap_or(0),
             of: behind.iter().map(|(server_id, _)| *server_id).collect(),
         });
-        match (&self.clock_ahead, &ahead) {
+        match (&self.writes.clock_ahead, &ahead) {
             (None, Some(ClockAhead { ahead_ms, of })) => {
                 self.event(Event::ClockAhead { ahead_ms: *ahead_ms, of: of.clone() });
             }
             (Some(_), None) => self.event(Event::ClockRight),
             _ => {}
         }
-        self.clock_ahead = ahead;
-    }
-
-    /// The alarm of a clock that is far ahead, while it is.
-    pub(in crate::replica) fn clock_alarm(&self) -> Option<Event> {
-        let ClockAhead { ahead_ms, of } = self.clock_ahead.clone()?;
-        Some(Event::ClockAhead { ahead_ms, of })
-    }
-
-    /// Why this node's clock may stamp no writes, if it may not.
-    pub(in crate::replica) fn clock_refusal(&self) -> Option<Refusal> {
-        let ClockAhead { ahead_ms, of } = self.clock_ahead.clone()?;
-        Some(Refusal::ClockAhead { ahead_ms, of })
+        self.writes.clock_ahead = ahead;
     }
 
     /// The clock was ahead for a time, and this server has to go on from its stamps.
@@ -76,12 +107,7 @@ impl<S: Storage> Replica<S> {
 /// The clock of a process that goes on with what was recovered, or joined, and behind `last`. It goes
 /// on behind the greatest stamp of its own server, however far ahead that lies, so that no stamp is
 /// given out twice; those of others are merged as they would be if they came now.
-pub(in crate::replica) fn recovered_clock(
-    frontier: &Frontier,
-    last: Hlc,
-    config: &ReplicaConfig,
-    now: Now,
-) -> HlcClock {
+pub(super) fn recovered_clock(frontier: &Frontier, last: Hlc, config: &ReplicaConfig, now: Now) -> HlcClock {
     let mut clock = match seeded_bug("own-stamps-forgotten") {
         true => HlcClock::starting_after(last),
         false => HlcClock::starting_after(last.max(frontier.greatest_stamp(config.server_id))),

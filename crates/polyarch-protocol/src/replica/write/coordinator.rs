@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, ClusterKey, Dot, FieldPath, Hlc, Origin, SessionToken, seeded_bug};
 
+use super::Epoch;
 use super::resolve::Writer;
 use crate::api::edit::{Edit, EditRequest};
 use crate::api::event::Event;
@@ -17,25 +18,11 @@ use crate::replica::{Now, Replica};
 use crate::storage::{Storage, StorageError};
 
 /// The most that a dot takes in a write set: 5, 5 and 10 bytes.
-pub(in crate::replica) const DOT_BYTES: usize = 20;
+pub(super) const DOT_BYTES: usize = 20;
 /// The most that a change takes beside its key, value and dots: the keyspace's id and lengths.
-pub(in crate::replica) const CHANGE_BYTES: usize = 40;
+pub(super) const CHANGE_BYTES: usize = 40;
 /// The most that a write set takes beside its changes and dependencies.
 const WRITE_SET_BYTES: usize = 64;
-
-/// This process's open epoch.
-#[derive(Debug)]
-pub(in crate::replica) struct Epoch {
-    pub(in crate::replica) origin: Origin,
-    /// What was applied from others since the last own write set: the next one's dependencies.
-    unsaid: AppliedSet,
-}
-
-impl Epoch {
-    pub(in crate::replica) fn note_applied(&mut self, dot: Dot) {
-        self.unsaid.reach(dot);
-    }
-}
 
 /// The scope a context is sealed for: it opens for no other record.
 pub fn context_scope<'a>(cluster_id: &'a [u8; 16], record_key: &'a crate::RecordKey) -> [&'a [u8]; 2] {
@@ -182,7 +169,7 @@ impl<S: Storage> Replica<S> {
             CHANGE_BYTES + place + c.effect.value().map_or(0, Bytes::len) + c.supersedes.len() * DOT_BYTES
         };
         let applied = self.frontier.heads.applied();
-        let depends_on = match &self.epoch {
+        let depends_on = match &self.writes.epoch {
             Some(epoch) if applied.seq(epoch.origin) > 0 => epoch.unsaid.len(),
             _ => applied.len_beyond_base(),
         };
@@ -203,19 +190,19 @@ impl<S: Storage> Replica<S> {
         now: Now,
         changes: impl FnOnce(Dot, Hlc) -> Vec<Change>,
     ) -> Result<Written, Refusal> {
-        let origin = match &self.epoch {
+        let origin = match &self.writes.epoch {
             Some(epoch) => epoch.origin,
             None => self.open_epoch(now),
         };
         let seq = self.frontier.heads.applied().seq(origin) + 1;
-        let (dot, hlc) = (Dot::new(origin, seq), self.clock.tick(now.wall_ms));
+        let (dot, hlc) = (Dot::new(origin, seq), self.writes.clock.tick(now.wall_ms));
         let write_set = WriteSet { dot, hlc, dependencies: self.dependencies(dot), changes: changes(dot, hlc) };
         debug_assert_eq!(write_set.check(), Ok(()), "what is written here is read everywhere");
         let bytes = write_set.encode();
         match self.commit(&write_set, &bytes, now) {
             Ok(_) => self.counters.written += 1,
             Err(StorageError::Full(reason)) => {
-                self.take_back(write_set.dependencies);
+                self.writes.take_back(write_set.dependencies);
                 self.fill(reason.clone(), bytes.len(), now);
                 return Err(Refusal::DiskFull { reason });
             }
@@ -233,15 +220,8 @@ impl<S: Storage> Replica<S> {
                 self.frontier.newest_epoch(self.config.server_id).map(|o| Dot::new(o, self.frontier.heads.head(o).seq));
             return Dependencies::Whole { predecessor, applied: self.frontier.heads.applied().beyond_base() };
         }
-        let unsaid = self.epoch.as_mut().map(|epoch| std::mem::take(&mut epoch.unsaid));
+        let unsaid = self.writes.epoch.as_mut().map(|epoch| std::mem::take(&mut epoch.unsaid));
         Dependencies::Changed(unsaid.filter(|_| !seeded_bug("dependencies-left-out")).unwrap_or_default())
-    }
-
-    /// A write set of one's own was not written after all: what it was to say is said by the next.
-    fn take_back(&mut self, dependencies: Dependencies) {
-        if let (Some(epoch), Dependencies::Changed(unsaid)) = (&mut self.epoch, dependencies) {
-            epoch.unsaid = unsaid;
-        }
     }
 
     /// Draws an epoch that was never used, as far as this node, its peers or chance can tell. The
@@ -249,16 +229,16 @@ impl<S: Storage> Replica<S> {
     fn open_epoch(&mut self, now: Now) -> Origin {
         let server_id = self.config.server_id;
         if let (true, Some(used)) = (seeded_bug("epoch-reused"), self.frontier.newest_epoch(server_id)) {
-            self.epoch = Some(Epoch { origin: used, unsaid: AppliedSet::new() });
+            self.writes.epoch = Some(Epoch { origin: used, unsaid: AppliedSet::new() });
             return used;
         }
         let origin = loop {
             let mut hasher = blake3::Hasher::new();
             hasher
                 .update(&self.config.boot_id.to_le_bytes())
-                .update(&self.epochs_drawn.to_le_bytes())
+                .update(&self.writes.epochs_drawn.to_le_bytes())
                 .update(&now.wall_ms.to_le_bytes());
-            self.epochs_drawn += 1;
+            self.writes.epochs_drawn += 1;
             let [a, b, c, d, ..] = *hasher.finalize().as_bytes();
             let origin = Origin::new(server_id, u32::from_le_bytes([a, b, c, d]));
             let heartbeats = self.sessions.values().filter_map(|session| session.heartbeat.as_ref());
@@ -268,19 +248,19 @@ impl<S: Storage> Replica<S> {
             }
         };
         let predecessor = self.frontier.newest_epoch(server_id).map(|o| Dot::new(o, self.frontier.heads.head(o).seq));
-        self.epoch = Some(Epoch { origin, unsaid: AppliedSet::new() });
+        self.writes.epoch = Some(Epoch { origin, unsaid: AppliedSet::new() });
         self.event(Event::EpochOpened { origin, predecessor });
         origin
     }
 
     /// A peer has more of this process's epoch than the process: it was set back. The next write opens another.
     pub(in crate::replica) fn close_epoch_if_overtaken(&mut self, seen: &AppliedSet) {
-        let Some(origin) = self.epoch.as_ref().map(|epoch| epoch.origin) else {
+        let Some(origin) = self.writes.open_origin() else {
             return;
         };
         let (had, peer_has) = (self.frontier.heads.applied().seq(origin), seen.seq(origin));
         if peer_has > had {
-            self.epoch = None;
+            self.writes.epoch = None;
             self.event(Event::EpochClosed { origin, had, peer_has });
         }
     }
@@ -302,7 +282,12 @@ impl<S: Storage> Replica<S> {
         if let Some(full) = &self.full {
             return Some(Refusal::DiskFull { reason: full.reason.clone() });
         }
-        self.catalog.cluster_keys().sealing().is_none().then_some(Refusal::NotJoined).or_else(|| self.clock_refusal())
+        self.catalog
+            .cluster_keys()
+            .sealing()
+            .is_none()
+            .then_some(Refusal::NotJoined)
+            .or_else(|| self.writes.clock_refusal())
     }
 }
 

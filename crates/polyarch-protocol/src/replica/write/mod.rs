@@ -1,7 +1,67 @@
 //! The write path: from a client's request to a write set.
 
-pub(super) mod clock;
+mod clock;
 pub(super) mod coordinator;
-pub(super) mod resolve;
-pub(super) mod review;
+mod resolve;
+mod review;
 pub(super) mod rules;
+
+use std::collections::BTreeSet;
+
+use polyarch_crdt::{AppliedSet, Dot, Hlc, HlcClock, Origin};
+
+use crate::frontier::Frontier;
+use crate::model::write_set::Dependencies;
+use crate::replica::{Now, ReplicaConfig};
+use clock::{ClockAhead, recovered_clock};
+
+/// The state from which this node's write sets get their dots, HLC timestamps and dependencies.
+#[derive(Debug)]
+pub(super) struct WritePath {
+    clock: HlcClock,
+    /// The wall clock is far ahead of a majority of the members.
+    clock_ahead: Option<ClockAhead>,
+    epoch: Option<Epoch>,
+    epochs_drawn: u64,
+    /// Origins of which an absurd stamp was told.
+    stamped_ahead: BTreeSet<Origin>,
+}
+
+/// This process's open epoch.
+#[derive(Debug)]
+struct Epoch {
+    origin: Origin,
+    /// What was applied from others since the last own write set: the next one's dependencies.
+    unsaid: AppliedSet,
+}
+
+impl WritePath {
+    pub(super) fn new(frontier: &Frontier, config: &ReplicaConfig, now: Now) -> Self {
+        Self {
+            clock: recovered_clock(frontier, Hlc::default(), config, now),
+            clock_ahead: None,
+            epoch: None,
+            epochs_drawn: 0,
+            stamped_ahead: BTreeSet::new(),
+        }
+    }
+
+    /// The origin of this process's open epoch, if there is one.
+    pub(super) fn open_origin(&self) -> Option<Origin> {
+        self.epoch.as_ref().map(|epoch| epoch.origin)
+    }
+
+    /// Makes a write set that came from another node a dependency of the next local one.
+    pub(super) fn note_applied(&mut self, dot: Dot) {
+        if let Some(epoch) = &mut self.epoch {
+            epoch.unsaid.reach(dot);
+        }
+    }
+
+    /// A write set of one's own was not written after all: what it was to say is said by the next.
+    fn take_back(&mut self, dependencies: Dependencies) {
+        if let (Some(epoch), Dependencies::Changed(unsaid)) = (&mut self.epoch, dependencies) {
+            epoch.unsaid = unsaid;
+        }
+    }
+}

@@ -19,7 +19,7 @@ use crate::storage::Storage;
 
 /// Whose edit it is.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::replica) enum Writer {
+pub(super) enum Writer {
     /// In an `lww` keyspace its write replaces all that the node holds.
     Application,
     /// Who decides a conflict replaces what they were shown and no more, also there.
@@ -297,7 +297,7 @@ impl<S: Storage> Replica<S> {
 
     fn resolve_counter(&mut self, place: &Place, action: &Action, changes: &mut Vec<Change>) -> Result<(), Refusal> {
         let record = self.staged(place)?;
-        let origin = self.epoch.as_ref().map(|epoch| epoch.origin);
+        let origin = self.writes.open_origin();
         let writes = match action {
             Action::Increment(amount) => counter::add(&record, origin, *amount),
             Action::Put(text) => {
@@ -324,7 +324,7 @@ impl<S: Storage> Replica<S> {
         let scope = context_scope(&cluster_id, record_key);
         let opened = context.open(self.catalog.cluster_keys(), &scope, dots_max)?;
         // No node can have shown what this process has not yet written.
-        let own = self.epoch.as_ref().map(|epoch| epoch.origin);
+        let own = self.writes.open_origin();
         let unwritten =
             opened.iter().find(|dot| Some(dot.origin) == own && !self.frontier.heads.applied().includes(*dot));
         match unwritten {
