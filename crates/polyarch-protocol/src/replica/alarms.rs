@@ -49,8 +49,8 @@ impl<S: Storage> Replica<S> {
 
     /// One that knows of its removal needs nobody who says so.
     fn removal_alarm(&self) -> Option<Event> {
-        let told = self.told_removed.as_ref().filter(|_| !self.own_record_is(MemberStatus::Removed))?;
-        Some(Event::ToldRemoved { by: told.by })
+        let by = self.membership.removal_reported_by().filter(|_| !self.own_record_is(MemberStatus::Removed))?;
+        Some(Event::ToldRemoved { by })
     }
 
     fn losses_alarm(&self) -> Option<Event> {

@@ -48,7 +48,7 @@ impl<S: Storage> Replica<S> {
         }
         if summary.system_changed {
             let before = self.catalog.clone();
-            self.catalog_before.get_or_insert(before);
+            self.membership.note_catalog_change(before);
             self.catalog = Arc::new(self.catalog.reloaded(&self.storage.keyspace_records(KeyspaceId::SYSTEM)?));
         }
         Ok(summary)

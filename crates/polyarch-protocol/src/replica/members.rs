@@ -4,6 +4,7 @@
 //! of itself, its name and addresses and the steps it takes by itself, it writes too.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, seeded_bug};
@@ -26,29 +27,72 @@ const REMOVED_HOLD_MS: u64 = 5 * REMOVED_DIAL_INTERVAL_MS;
 
 /// What a member said of this one's removal.
 #[derive(Debug)]
-pub(super) struct ToldRemoved {
+struct ToldRemoved {
     /// Who said it last.
-    pub(super) by: u32,
+    by: u32,
     /// The write sets that say so.
     because: AppliedSet,
     /// Until when it holds, unless it is said again.
-    pub(super) until_ms: u64,
+    until_ms: u64,
 }
 
 impl ToldRemoved {
     /// Whether all that it goes by is applied here.
-    pub(super) fn is_known(&self, applied: &AppliedSet) -> bool {
+    fn is_known(&self, applied: &AppliedSet) -> bool {
         !self.because.is_empty() && applied.includes_all(&self.because)
     }
 }
 
 /// A drain of this member that is under way.
 #[derive(Debug)]
-pub(super) struct Drain {
+struct Drain {
     /// What it had applied when it heard of it.
     had: AppliedSet,
     /// Members that said they have all of that, with what they had applied when they first did.
     heirs: BTreeMap<u32, AppliedSet>,
+}
+
+/// This node's membership state that the catalog does not hold.
+#[derive(Debug, Default)]
+pub(super) struct Membership {
+    /// The catalog before the write sets of this event, if they changed it.
+    catalog_before: Option<Arc<Catalog>>,
+    /// A member said that this server was removed: until when that holds, unless it is said again.
+    told_removed: Option<ToldRemoved>,
+    /// Members that hold this one for removed and have not heard that it was taken back, each with the
+    /// write sets that it goes by.
+    unaware: BTreeMap<u32, AppliedSet>,
+    /// While this member is draining: what it had when it heard of that.
+    drain: Option<Drain>,
+    /// Write sets of a repair wait beside the replica.
+    salvage_waits: bool,
+}
+
+impl Membership {
+    /// Keeps the catalog that was current before this event, for [`Replica::follow_catalog`].
+    pub(super) fn note_catalog_change(&mut self, before: Arc<Catalog>) {
+        self.catalog_before.get_or_insert(before);
+    }
+
+    pub(super) fn is_draining(&self) -> bool {
+        self.drain.is_some()
+    }
+
+    /// The member that last reported this node's removal, while that report is valid.
+    pub(super) fn removal_reported_by(&self) -> Option<u32> {
+        self.told_removed.as_ref().map(|told| told.by)
+    }
+
+    /// The write sets by which a member considers this node removed, if this node was readmitted since.
+    pub(super) fn outdated_removal(&self, server_id: u32) -> Option<&AppliedSet> {
+        self.unaware.get(&server_id)
+    }
+
+    /// Drops reports of removal that are no longer valid. `is_removed`: whether this node's own record says so.
+    pub(super) fn expire(&mut self, catalog: &Catalog, applied: &AppliedSet, is_removed: bool, now: Now) {
+        self.told_removed.take_if(|told| told.until_ms <= now.mono_ms || (!is_removed && told.is_known(applied)));
+        self.unaware.retain(|server_id, _| catalog.member(*server_id).is_some());
+    }
 }
 
 impl<S: Storage> Replica<S> {
@@ -122,8 +166,8 @@ impl<S: Storage> Replica<S> {
     /// The other may have heard that it goes too, and this one not yet. So what it had applied when
     /// it said that it has all is awaited here: if it knew, then this one knows.
     fn is_handed_over(&mut self) -> bool {
-        let Some(drain) = &mut self.drain else { return false };
-        if self.salvage_waits {
+        let Some(drain) = &mut self.membership.drain else { return false };
+        if self.membership.salvage_waits {
             return false;
         }
         for (_, session) in self.sessions.iter().filter(|(_, session)| session.established.is_some()) {
@@ -169,7 +213,7 @@ impl<S: Storage> Replica<S> {
 
     /// Does what a new catalog asks for.
     pub(super) fn follow_catalog(&mut self) {
-        let Some(before) = self.catalog_before.take() else { return };
+        let Some(before) = self.membership.catalog_before.take() else { return };
         let after = self.catalog.clone();
         self.follow_own_record(&before);
         self.tell_of_catalog(&before, &after);
@@ -192,11 +236,11 @@ impl<S: Storage> Replica<S> {
         self.note_drain();
         if after == Some(MemberStatus::Removed) {
             // Who holds it for removed is right again.
-            self.unaware.clear();
+            self.membership.unaware.clear();
         }
         // Nothing but a rejoin leads there from anywhere. Who said that it was removed had not heard of it.
         if before.is_some() && after == Some(MemberStatus::Joining) {
-            self.told_removed = None;
+            self.membership.told_removed = None;
         }
     }
 
@@ -204,11 +248,8 @@ impl<S: Storage> Replica<S> {
     pub(super) fn note_drain(&mut self) {
         let status = self.catalog.member(self.config.server_id).map(|member| member.status);
         let had = || self.frontier.heads.applied().clone();
-        self.drain = (status == Some(MemberStatus::Draining)).then(|| Drain { had: had(), heirs: BTreeMap::new() });
-    }
-
-    pub(super) fn is_draining(&self) -> bool {
-        self.drain.is_some()
+        self.membership.drain =
+            (status == Some(MemberStatus::Draining)).then(|| Drain { had: had(), heirs: BTreeMap::new() });
     }
 
     /// Tells a server that is no member any more, and closes its link; says whether it has. One that
@@ -253,7 +294,7 @@ impl<S: Storage> Replica<S> {
 
     /// Where this member stands, as far as it was told; `None` while it has not said that it is one.
     pub(super) fn own_status(&self) -> Option<MemberStatus> {
-        match &self.told_removed {
+        match &self.membership.told_removed {
             Some(_) => Some(MemberStatus::Removed),
             None => self.catalog.member(self.config.server_id).map(|member| member.status),
         }
@@ -269,19 +310,19 @@ impl<S: Storage> Replica<S> {
         let told = ToldRemoved { by, because: because.clone(), until_ms };
         if !self.own_record_is(MemberStatus::Removed) && told.is_known(self.frontier.heads.applied()) {
             // It was taken back since, and that member has not heard of it. It is told on the next link.
-            self.unaware.insert(by, because.clone());
+            self.membership.unaware.insert(by, because.clone());
             return;
         }
         if self.own_status() != Some(MemberStatus::Removed) {
             self.event(Event::ToldRemoved { by });
         }
-        self.told_removed = Some(told);
+        self.membership.told_removed = Some(told);
     }
 
     /// Says whether salvaged write sets still wait. Until none does a drained member does not hand over: nobody else may have
     /// them.
     pub fn set_salvage_waits(&mut self, waits: bool) {
-        self.salvage_waits = waits;
+        self.membership.salvage_waits = waits;
     }
 }
 

@@ -43,8 +43,8 @@ pub use config::{Durability, ReplicaConfig, Timings};
 use conflicts::Conflicts;
 use faults::Full;
 pub use io::{Input, Now, Output, RequestTag};
+use members::Membership;
 pub use members::REMOVED_DIAL_INTERVAL_MS;
-use members::{Drain, ToldRemoved};
 use peers::digest_diff::Differences;
 use peers::heartbeats::Gossip;
 use peers::links::Twins;
@@ -66,8 +66,7 @@ pub struct Replica<S> {
     durable: Durable,
     writes: WritePath,
     catalog: Arc<Catalog>,
-    /// What it was before the write sets of this event, if they changed it.
-    catalog_before: Option<Arc<Catalog>>,
+    membership: Membership,
     /// When an event was handled last.
     handled_ms: u64,
     /// When the last tick was handled.
@@ -97,16 +96,7 @@ pub struct Replica<S> {
     twins: Twins,
     /// Members that sent what is not known here, until they are heard again.
     unreadable: BTreeMap<u32, Unreadable>,
-    /// A member said that this server was removed: until when that holds, unless it is said again.
-    told_removed: Option<ToldRemoved>,
-    /// Members that hold this one for removed and have not heard that it was taken back, each with the
-    /// write sets that it goes by.
-    unaware: BTreeMap<u32, AppliedSet>,
-    /// While this member is draining: what it had when it heard of that.
-    drain: Option<Drain>,
     snapshots: Snapshots,
-    /// Write sets of a repair wait beside the replica.
-    salvage_waits: bool,
     /// A base that what is applied here could not be expressed by, though it is known.
     unfit_base: Option<Dot>,
     differences: Differences,
@@ -150,7 +140,7 @@ impl<S: Storage> Replica<S> {
             durable,
             writes,
             catalog,
-            catalog_before: None,
+            membership: Membership::default(),
             handled_ms: now.mono_ms,
             ticked_ms: now.mono_ms,
             active_ms: now.mono_ms,
@@ -169,11 +159,7 @@ impl<S: Storage> Replica<S> {
             dial: BTreeSet::new(),
             twins: Twins::default(),
             unreadable: BTreeMap::new(),
-            told_removed: None,
-            unaware: BTreeMap::new(),
-            drain: None,
             snapshots: Snapshots::default(),
-            salvage_waits: false,
             unfit_base: None,
             differences: Differences::default(),
             paused: BTreeMap::new(),

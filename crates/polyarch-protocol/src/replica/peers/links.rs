@@ -124,7 +124,7 @@ impl<S: Storage> Replica<S> {
     /// star whose hub is drained, say. The topology has no such link, so it lasts for a moment only.
     fn heirs_to_dial(&self) -> Vec<u32> {
         let stays = |id: u32| self.catalog.member(id).is_some_and(|member| member.status.takes_writes());
-        if !self.is_draining() || self.established().any(|(_, session)| stays(session.server_id)) {
+        if !self.membership.is_draining() || self.established().any(|(_, session)| stays(session.server_id)) {
             return Vec::new();
         }
         self.catalog.present().into_iter().filter(|id| stays(*id) && !self.cut.contains(id)).collect()
@@ -137,11 +137,9 @@ impl<S: Storage> Replica<S> {
         }
         self.links_due = true;
         self.twins.own.take_if(|(_, until_ms)| *until_ms <= now.mono_ms);
-        let applied = self.frontier.heads.applied();
         let is_removed = self.own_record_is(MemberStatus::Removed);
-        self.told_removed.take_if(|told| told.until_ms <= now.mono_ms || (!is_removed && told.is_known(applied)));
+        self.membership.expire(&self.catalog, self.frontier.heads.applied(), is_removed, now);
         let members = self.catalog.present();
-        self.unaware.retain(|server_id, _| self.catalog.member(*server_id).is_some());
         self.unreadable.retain(|server_id, held| held.until_ms > now.mono_ms || members.contains(server_id));
         self.twins.told.retain(|_, until_ms| *until_ms > now.mono_ms);
         let linked: BTreeSet<u32> = self.established().map(|(_, session)| session.server_id).collect();

@@ -128,7 +128,8 @@ impl<S: Storage> Replica<S> {
         if self.is_unreadable(session.server_id, now) {
             return self.close(link, "it sent what this version does not know, a short while ago");
         }
-        let returned = self.unaware.get(&session.server_id).filter(|_| session.version >= PeerVersion::V2).cloned();
+        let returned =
+            self.membership.outdated_removal(session.server_id).filter(|_| session.version >= PeerVersion::V2).cloned();
         self.sessions.insert(link, session);
         if let Some(because) = returned {
             self.send(link, PeerMessage::Returned(because));

@@ -204,7 +204,7 @@ impl<S: Storage> Replica<S> {
         gained.iter().for_each(|dot| self.writes.note_applied(dot));
         let before = self.catalog.clone();
         self.catalog = std::sync::Arc::new(before.reloaded(&self.storage.keyspace_records(KeyspaceId::SYSTEM)?));
-        self.catalog_before.get_or_insert(before);
+        self.membership.note_catalog_change(before);
         self.follow_bases();
         self.event(Event::SnapshotJoined { from, origins: gained.len() });
         self.note_regained(now);

@@ -126,7 +126,7 @@ impl<S: Storage> Replica<S> {
     /// others would not hear of it, and go on refusing it.
     pub(in crate::replica) fn check_rejoinable(&self) -> Result<(), Refusal> {
         let is_alone = self.catalog.present().into_iter().all(|id| id == self.config.server_id);
-        match is_alone && self.told_removed.is_none() {
+        match is_alone && self.membership.removal_reported_by().is_none() {
             true => self.system_writes_refused().map_or(Ok(()), Err),
             false => self.check_administrable(),
         }
