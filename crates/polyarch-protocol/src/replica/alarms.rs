@@ -22,10 +22,10 @@ impl<S: Storage> Replica<S> {
             self.writes.clock_alarm(),
             self.stamps_alarm(now),
             self.losses_alarm(),
-            self.snapshot_alarm(),
+            self.peers.snapshot_alarm(),
         ];
         let several = [
-            self.pause_alarms(),
+            self.peers.pause_alarms(),
             self.difference_alarms(),
             self.member_alarms(now),
             self.setting_alarms(),
@@ -43,7 +43,7 @@ impl<S: Storage> Replica<S> {
     }
 
     fn twin_alarm(&self) -> Option<Event> {
-        let addresses = self.own_twins()?.to_vec();
+        let addresses = self.peers.own_twins()?.to_vec();
         Some(Event::Twin { server_id: self.config.server_id, addresses })
     }
 
@@ -64,11 +64,11 @@ impl<S: Storage> Replica<S> {
     /// Of members whose clock is off, and of those that send what is not known here.
     fn member_alarms(&self, now: Now) -> Vec<Event> {
         let max = self.config.timings.clock_offset_max_ms;
-        let clocks = self.established().filter_map(|(_, session)| {
+        let clocks = self.peers.established().filter_map(|(_, session)| {
             let offset_ms = session.clock.beyond(max)?;
             Some(Event::ClockOffset { server_id: session.server_id, offset_ms })
         });
-        clocks.chain(self.unreadable_alarms(now)).collect()
+        clocks.chain(self.peers.unreadable_alarms(now)).collect()
     }
 
     /// Of settings that lost against others, until somebody sets them again, and of merge rules that

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use polyarch_crdt::{AppliedSet, Base, Dot, Origin, seeded_bug};
 
-use super::peers::sessions::PeerSession;
 use super::write::coordinator::system_change;
 use super::{Now, Replica};
 use crate::cluster::catalog::{self, BaseDefinition, Member, MemberStatus, SystemRecord};
@@ -14,8 +13,6 @@ use crate::limits::wire;
 use crate::model::chain::ChainHead;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::WriteSet;
-use crate::replication::LinkId;
-use crate::replication::peer::PeerVersion;
 use crate::storage::Storage;
 
 /// The most that an epoch takes in the record of a base.
@@ -40,11 +37,8 @@ impl<S: Storage> Replica<S> {
         };
         self.frontier.heads = heads;
         self.durable.applied = durable;
-        for session in self.sessions.values_mut() {
-            let heard = session.heartbeat.as_mut().map(|heartbeat| &mut heartbeat.applied);
-            for applied in heard.into_iter().chain(&mut session.first_applied) {
-                express_by(&base, applied);
-            }
+        for applied in self.peers.applied_sets_mut() {
+            express_by(&base, applied);
         }
     }
 
@@ -77,30 +71,6 @@ impl<S: Storage> Replica<S> {
     pub(super) fn express_by_own_base(&self, applied: &mut AppliedSet) {
         if let Some(base) = self.durable.applied.base() {
             express_by(base, applied);
-        }
-    }
-
-    /// A peer says which base it expresses sets by.
-    pub(super) fn note_base_of(&mut self, link: LinkId, name: Dot) {
-        let known = self.catalog.bases().get(name).cloned();
-        if let Some(session) = self.sessions.get_mut(&link) {
-            session.base = known.or(session.base.take());
-        }
-    }
-
-    /// A peer says what it has durably applied. Whatever base is among it, the peer knows.
-    pub(super) fn note_base_of_heard(&mut self, link: LinkId, applied: &AppliedSet) {
-        let own = self.durable.applied.base().filter(|base| applied.includes(base.name())).cloned();
-        if let Some(session) = self.sessions.get_mut(&link).filter(|session| session.version >= PeerVersion::V2) {
-            session.base = own.or(session.base.take());
-        }
-    }
-
-    /// The base that a heartbeat on this link may name.
-    pub(super) fn base_for(&self, session: &PeerSession) -> Option<Arc<Base>> {
-        match seeded_bug("base-named-to-all") {
-            true => self.durable.applied.base().cloned(),
-            false => session.base.clone(),
         }
     }
 
@@ -158,6 +128,7 @@ impl<S: Storage> Replica<S> {
             && self.writes_refused().is_none()
             && self.newest_base_is_known(reachable)
             && self
+                .peers
                 .established()
                 .all(|(_, session)| session.first_applied.as_ref().is_some_and(|first| self.has(first)))
     }
@@ -183,7 +154,7 @@ impl<S: Storage> Replica<S> {
         let is_open = self.writes.open_origin() == Some(last.origin);
         let is_staged = self.frontier.heads.applied().seq(last.origin) > last.seq;
         let is_agreed = || known.iter().all(|applied| applied.seq(last.origin) == last.seq);
-        !is_newest && !is_open && !is_staged && !self.paused.contains_key(&last.origin) && is_agreed()
+        !is_newest && !is_open && !is_staged && !self.peers.is_paused(last.origin) && is_agreed()
     }
 }
 

@@ -69,8 +69,7 @@ impl<S: Storage> Replica<S> {
         self.durable.position = self.durable.position.max(position);
         let mut origins = BTreeSet::new();
         while let Some((_, dot)) = self.durable.staged.pop_front_if(|(end, _)| *end <= position) {
-            self.gossip.at_once |= dot.seq == 1;
-            self.gossip.changed = true;
+            self.peers.note_durable(dot);
             self.durable.applied.add(dot);
             origins.insert(dot.origin);
         }

@@ -60,10 +60,9 @@ impl<S: Storage> Replica<S> {
             }
         }
         self.failed = Some(reason.clone());
-        self.dial.clear();
         self.event(Event::StorageFailed { reason });
         // Without sessions nothing that peers still say is heard, and nothing is said to them.
-        for link in std::mem::take(&mut self.sessions).into_keys() {
+        for link in self.peers.shut_down() {
             self.close_for_good(link);
         }
     }

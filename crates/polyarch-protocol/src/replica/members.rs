@@ -170,7 +170,7 @@ impl<S: Storage> Replica<S> {
         if self.membership.salvage_waits {
             return false;
         }
-        for (_, session) in self.sessions.iter().filter(|(_, session)| session.established.is_some()) {
+        for (_, session) in self.peers.established() {
             if let Some(heard) = session.heartbeat.as_ref().filter(|heard| heard.applied.includes_all(&drain.had)) {
                 drain.heirs.entry(session.server_id).or_insert_with(|| heard.applied.clone());
             }
@@ -218,11 +218,8 @@ impl<S: Storage> Replica<S> {
         self.follow_own_record(&before);
         self.tell_of_catalog(&before, &after);
         self.tell_of_rules(&before, &after);
-        self.link_states.retain(&after.present());
-        self.progress.retain(&after.present());
-        self.links_due = true;
-        let links: Vec<LinkId> = self.sessions.keys().copied().collect();
-        for link in links {
+        self.peers.follow_members(&after.present());
+        for link in self.peers.links() {
             self.refuse_removed(link);
         }
     }
@@ -256,13 +253,13 @@ impl<S: Storage> Replica<S> {
     /// knows all that says so, and that it was taken back since, is heard: it may be the only one from
     /// whom this node can hear of that.
     pub(super) fn refuse_removed(&mut self, link: LinkId) -> bool {
-        let Some(server_id) = self.sessions.get(&link).map(|session| session.server_id) else { return false };
+        let Some(server_id) = self.peers.session(link).map(|session| session.server_id) else { return false };
         if !self.catalog.member(server_id).is_some_and(is_refused) {
             return false;
         }
         let Ok(held) = self.held(&catalog::member_key(server_id)) else { return true };
         let because: AppliedSet = held.into_iter().collect();
-        if self.sessions.get(&link).is_some_and(|session| session.outlived.includes_all(&because)) {
+        if self.peers.session(link).is_some_and(|session| session.outlived.includes_all(&because)) {
             return false;
         }
         self.send(link, PeerMessage::Removed(because));

@@ -22,21 +22,17 @@ mod status;
 mod ticks;
 mod write;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use polyarch_crdt::{AppliedSet, Dot, Origin, seeded_bug};
+use polyarch_crdt::{AppliedSet, Dot, seeded_bug};
 
 use crate::api::edit::EditRequest;
 use crate::api::{CountersView, Response};
 use crate::cluster::catalog::Catalog;
-use crate::cluster::link_state::{Distances, LinkStates};
-use crate::cluster::progress::Progress;
 use crate::frontier::Frontier;
 use crate::model::keyspace::KeyspaceId;
-use crate::replication::LinkId;
 use crate::replication::digest_diff::PeerDigest;
-use crate::replication::plan::{FeedPlan, LinkPlan};
 use crate::storage::{LogPosition, Storage, StorageError};
 use commit::Durable;
 pub use config::{Durability, ReplicaConfig, Timings};
@@ -45,14 +41,8 @@ use faults::Full;
 pub use io::{Input, Now, Output, RequestTag};
 use members::Membership;
 pub use members::REMOVED_DIAL_INTERVAL_MS;
-use peers::digest_diff::Differences;
-use peers::heartbeats::Gossip;
-use peers::links::Twins;
-use peers::lost_writes::LostWrites;
-use peers::progress::Lag;
-use peers::quarantine::Pause;
-use peers::sessions::{PeerSession, Unreadable};
-use peers::snapshots::Snapshots;
+use peers::Peers;
+use peers::sessions::PeerSession;
 use write::WritePath;
 pub use write::coordinator::context_scope;
 
@@ -75,36 +65,9 @@ pub struct Replica<S> {
     active_ms: u64,
     /// This process stood still: until then clocks are not compared.
     paused_until_ms: u64,
-    sessions: BTreeMap<LinkId, PeerSession>,
-    plan: FeedPlan,
-    /// Since when which seq of an origin has been known to lack here.
-    lags: BTreeMap<Origin, Lag>,
-    link_states: LinkStates,
-    link_plan: LinkPlan,
-    /// Over the links that were up when [`LinkStates::changes`] stood at `distances_of`.
-    distances: Distances,
-    distances_of: u64,
-    progress: Progress,
-    /// When this member's was told last.
-    progress_told_ms: u64,
-    /// Links are to be planned anew.
-    links_due: bool,
-    /// One's own entry had to go beyond another, and is to be sent.
-    own_outdated: bool,
-    /// Whom to keep dialling.
-    dial: BTreeSet<u32>,
-    twins: Twins,
-    /// Members that sent what is not known here, until they are heard again.
-    unreadable: BTreeMap<u32, Unreadable>,
-    snapshots: Snapshots,
+    peers: Peers,
     /// A base that what is applied here could not be expressed by, though it is known.
     unfit_base: Option<Dot>,
-    differences: Differences,
-    /// Origins whose feed is stopped.
-    paused: BTreeMap<Origin, Pause>,
-    amnesia: LostWrites,
-    cut: BTreeSet<u32>,
-    gossip: Gossip,
     failed: Option<String>,
     full: Option<Full>,
     counters: CountersView,
@@ -129,10 +92,7 @@ impl<S: Storage> Replica<S> {
             staged: VecDeque::new(),
         };
         let catalog = Arc::new(Catalog::load(&storage.keyspace_records(KeyspaceId::SYSTEM)?));
-        let mut link_states = LinkStates::new(config.server_id, config.boot_id);
-        link_states.retain(&catalog.present());
-        let mut progress = Progress::new(config.server_id, config.boot_id, &durable.applied);
-        progress.retain(&catalog.present());
+        let peers = Peers::new(&config, &catalog.present(), &durable.applied);
         let mut replica = Self {
             config,
             storage,
@@ -145,27 +105,8 @@ impl<S: Storage> Replica<S> {
             ticked_ms: now.mono_ms,
             active_ms: now.mono_ms,
             paused_until_ms: 0,
-            sessions: BTreeMap::new(),
-            plan: FeedPlan::default(),
-            lags: BTreeMap::new(),
-            link_states,
-            link_plan: LinkPlan::default(),
-            distances: Distances::default(),
-            distances_of: 0,
-            progress,
-            progress_told_ms: 0,
-            links_due: true,
-            own_outdated: false,
-            dial: BTreeSet::new(),
-            twins: Twins::default(),
-            unreadable: BTreeMap::new(),
-            snapshots: Snapshots::default(),
+            peers,
             unfit_base: None,
-            differences: Differences::default(),
-            paused: BTreeMap::new(),
-            amnesia: LostWrites::default(),
-            cut: BTreeSet::new(),
-            gossip: Gossip::default(),
             failed: None,
             full: None,
             counters: CountersView::default(),
@@ -246,8 +187,8 @@ impl<S: Storage> Replica<S> {
             Input::Unreadable(link, error) => self.unreadable(link, &error.to_string(), now),
             Input::FeedGroup { link, subscription, write_sets } => self.feed_group(link, subscription, write_sets, now),
             Input::FeedProgress(link) => self.feed_progress(link, now),
-            Input::SnapshotSent { link, begins } => self.snapshot_sent(link, begins),
-            Input::SnapshotHeld(from) => self.snapshot_held(from),
+            Input::SnapshotSent { link, begins } => self.peers.snapshot_sent(link, begins),
+            Input::SnapshotHeld(from) => self.peers.snapshot_held(from),
             Input::SnapshotFailed(reason) => self.fetch_failed(reason, now),
             Input::SnapshotInterrupted(reason) => self.fetch_interrupted(reason, now),
             Input::Salvaged(write_sets) => self.take_salvaged(&write_sets, now),
@@ -276,7 +217,7 @@ impl<S: Storage> Replica<S> {
 
     fn answer_edit(&mut self, tag: RequestTag, request: EditRequest, now: Now) {
         let result = self.edit(request, now);
-        if !seeded_bug("write-waits-for-a-peer") || self.established().next().is_some() {
+        if !seeded_bug("write-waits-for-a-peer") || self.peers.established().next().is_some() {
             self.answer(tag, result.map(Response::Written));
         }
     }
@@ -321,7 +262,7 @@ impl<S: Storage> Replica<S> {
         if !is_settled && !applied.includes_all(&self.durable.applied) {
             return Err("durable is ahead of staged");
         }
-        if self.full.is_some() && self.sessions.values().any(PeerSession::is_fed) {
+        if self.full.is_some() && self.peers.is_fed() {
             return Err("the disk is full, and yet a peer feeds this node");
         }
         if self.writes.open_origin().is_some_and(|origin| origin.server_id != self.config.server_id) {

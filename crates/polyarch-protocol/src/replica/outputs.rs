@@ -35,14 +35,15 @@ impl<S: Storage> Replica<S> {
     /// decides that. Whoever asks for it to be said need not know; what a link of an older version
     /// is not told, its end has to do without.
     pub(super) fn send(&mut self, link: LinkId, message: PeerMessage) {
-        if self.sessions.get(&link).is_some_and(|session| message.since() <= session.version) {
+        if self.peers.session(link).is_some_and(|session| message.since() <= session.version) {
             self.output(Output::Send(link, message));
         }
     }
 
     /// Says something on all links but the one that it came by.
     pub(super) fn flood(&mut self, message: &PeerMessage, from: Option<LinkId>) {
-        let links: Vec<LinkId> = self.established().map(|(link, _)| link).filter(|link| Some(*link) != from).collect();
+        let links: Vec<LinkId> =
+            self.peers.established().map(|(link, _)| link).filter(|link| Some(*link) != from).collect();
         for link in links {
             self.send(link, message.clone());
         }

@@ -14,7 +14,7 @@ use crate::storage::Storage;
 impl<S: Storage> Replica<S> {
     pub(super) fn peer_views(&self) -> Vec<PeerView> {
         let me = self.config.server_id;
-        let mut live = self.link_states.component(me);
+        let mut live = self.peers.link_states().component(me);
         let present = self.catalog.present();
         live.retain(|id| *id == me || present.contains(id));
         let planned: BTreeSet<u32> =
@@ -25,10 +25,10 @@ impl<S: Storage> Replica<S> {
 
     fn peer_view(&self, member: &Member, live: &BTreeSet<u32>, planned: &BTreeSet<u32>) -> PeerView {
         let server_id = member.server_id;
-        let session = self.established().map(|(_, s)| s).find(|s| s.server_id == server_id);
+        let session = self.peers.established().map(|(_, s)| s).find(|s| s.server_id == server_id);
         let theirs = session.and_then(|s| s.heartbeat.as_ref()).map(|h| &h.applied);
         let ours = &self.durable.applied;
-        let entry = self.link_states.entries().find(|entry| entry.server_id == server_id);
+        let entry = self.peers.link_states().entries().find(|entry| entry.server_id == server_id);
         let reachable = live.contains(&server_id);
         PeerView {
             server_id,
@@ -40,7 +40,7 @@ impl<S: Storage> Replica<S> {
             reachable,
             // What it said last is of no use once it is gone.
             links: entry.filter(|_| reachable).map(|entry| entry.linked.clone()).unwrap_or_default(),
-            cut: self.cut.contains(&server_id),
+            cut: self.cut().contains(&server_id),
             behind: theirs.map_or(0, |theirs| missing(ours, theirs)),
             ahead: theirs.map_or(0, |theirs| missing(theirs, ours)),
             equal: session.and_then(|s| s.equal).filter(|_| theirs == Some(ours)),
@@ -49,22 +49,21 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(super) fn feed_views(&self, now: Now) -> Vec<FeedView> {
-        let (known, held) = (self.known_of_others(), self.frontier.heads.applied());
+        let (known, held) = (self.peers.known_of_others(), self.frontier.heads.applied());
         let current = self.writes.open_origin();
         // Of the epochs of the base nobody is known to have more.
         let lacking = known.beyond(held.base());
         let origins: BTreeSet<Origin> =
-            lacking.iter().map(|dot| dot.origin).chain(self.paused.keys().copied()).collect();
+            lacking.iter().map(|dot| dot.origin).chain(self.peers.paused_origins()).collect();
         let of = |origin: Origin| {
             let behind = known.seq(origin).saturating_sub(held.seq(origin));
-            let lag = self.lags.get(&origin).filter(|_| behind > 0);
-            let link = self.plan.link_of(origin);
+            let lag_since_ms = self.peers.lag_since_ms(origin).filter(|_| behind > 0);
             FeedView {
                 origin,
-                from: link.and_then(|link| self.sessions.get(&link)).map(|session| session.server_id),
+                from: self.peers.feed_session(origin).map(|session| session.server_id),
                 behind,
-                behind_ms: lag.map_or(0, |lag| now.mono_ms.saturating_sub(lag.since_ms)),
-                paused: self.paused.contains_key(&origin),
+                behind_ms: lag_since_ms.map_or(0, |since_ms| now.mono_ms.saturating_sub(since_ms)),
+                paused: self.peers.is_paused(origin),
             }
         };
         origins.into_iter().filter(|origin| Some(*origin) != current).map(of).collect()

@@ -30,7 +30,7 @@ impl<S: Storage> Replica<S> {
         if self.full.is_some() || self.ticked_ms < self.active_ms + IDLE_AFTER_MS {
             return soon;
         }
-        let heartbeat = self.gossip.sent_ms + self.config.timings.gossip_interval_ms;
+        let heartbeat = self.peers.heartbeat_sent_ms() + self.config.timings.gossip_interval_ms;
         heartbeat.clamp(soon, self.ticked_ms + TICK_IDLE_MS)
     }
 }

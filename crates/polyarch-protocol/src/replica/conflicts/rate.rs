@@ -106,7 +106,7 @@ impl<S: Storage> Replica<S> {
             let is_stale = self.conflicts.rates.gives_context;
             return Some(if is_stale { ContextFault::Stale } else { ContextFault::Missing });
         }
-        let session = self.established().find(|(_, session)| session.server_id == writer.origin.server_id);
+        let session = self.peers.established().find(|(_, session)| session.server_id == writer.origin.server_id);
         let said = session.and_then(|(_, session)| session.heartbeat.as_ref()).map(|heartbeat| &heartbeat.applied);
         let said = said.filter(|said| !said.includes(writer));
         let held = field.others.iter().any(|(_, other)| {
@@ -131,7 +131,7 @@ impl<S: Storage> Replica<S> {
         if server_id == self.config.server_id {
             return Some(0);
         }
-        self.established().find(|(_, session)| session.server_id == server_id)?.1.clock.proven_ms()
+        self.peers.established().find(|(_, session)| session.server_id == server_id)?.1.clock.proven_ms()
     }
 }
 

@@ -97,7 +97,7 @@ fn difference(clock_ms: u64, now: Now) -> i64 {
 impl<S: Storage> Replica<S> {
     /// Handles the clock reading in a peer's heartbeat.
     pub(in crate::replica) fn check_clock(&mut self, link: LinkId, clock_ms: u64, now: Now) {
-        let Some(session) = self.sessions.get_mut(&link) else { return };
+        let Some(session) = self.peers.sessions.get_mut(&link) else { return };
         if session.version >= PeerVersion::V3 {
             if session.clock.take_probe(clock_ms, now) {
                 self.send(link, PeerMessage::ClockProbe(now.mono_ms));
@@ -118,7 +118,7 @@ impl<S: Storage> Replica<S> {
 
     fn update_clock(&mut self, link: LinkId, update: impl FnOnce(&mut ClockOffset)) {
         let max = self.config.timings.clock_offset_max_ms;
-        let Some(session) = self.sessions.get_mut(&link) else { return };
+        let Some(session) = self.peers.sessions.get_mut(&link) else { return };
         let was_off = session.clock.beyond(max).is_some();
         update(&mut session.clock);
         let server_id = session.server_id;

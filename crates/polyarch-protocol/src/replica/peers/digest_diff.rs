@@ -36,7 +36,7 @@ const KEYS_TOLD_MAX: usize = 8;
 
 /// All that this node knows of members that differ.
 #[derive(Debug, Default)]
-pub(in crate::replica) struct Differences {
+pub(super) struct Differences {
     members: BTreeMap<u32, Difference>,
     /// What the driver reads now.
     scanning: Option<BucketsWanted>,
@@ -97,7 +97,7 @@ impl Difference {
 impl<S: Storage> Replica<S> {
     /// The digests were found equal at an equal applied-set.
     pub(in crate::replica) fn note_equal(&mut self, server_id: u32) {
-        if self.differences.members.remove(&server_id).is_some() {
+        if self.peers.differences.members.remove(&server_id).is_some() {
             self.event(Event::DigestsEqual { server_id });
         }
     }
@@ -106,15 +106,15 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn note_different(&mut self, link: LinkId, server_id: u32, theirs: u128, now: Now) {
         let Some(ours) = self.durable.digest else { return };
         self.note_mismatch(server_id, ours, theirs);
-        if self.differences.members.entry(server_id).or_default().is_due(now) {
+        if self.peers.differences.members.entry(server_id).or_default().is_due(now) {
             self.send_digest(link, server_id);
         }
     }
 
     /// From now on a member counts as one that differs, with an alarm if it did not before.
     fn note_mismatch(&mut self, server_id: u32, ours: u128, theirs: u128) {
-        let is_known = self.differences.members.contains_key(&server_id);
-        let difference = self.differences.members.entry(server_id).or_default();
+        let is_known = self.peers.differences.members.contains_key(&server_id);
+        let difference = self.peers.differences.members.entry(server_id).or_default();
         if !is_known {
             difference.digests = (ours, theirs);
             self.event(Event::DigestMismatch { server_id, ours, theirs });
@@ -125,19 +125,19 @@ impl<S: Storage> Replica<S> {
     /// was told when they were compared.
     pub(in crate::replica) fn difference_alarms(&self) -> Vec<Event> {
         let present = self.catalog.present();
-        let members = self.differences.members.iter().filter(|(server_id, _)| present.contains(*server_id));
+        let members = self.peers.differences.members.iter().filter(|(server_id, _)| present.contains(*server_id));
         let mismatch = |(server_id, difference): (&u32, &Difference)| {
             let (ours, theirs) = difference.digests;
             Event::DigestMismatch { server_id: *server_id, ours, theirs }
         };
-        let own: Vec<u16> = self.differences.own_told.iter().copied().collect();
+        let own: Vec<u16> = self.peers.differences.own_told.iter().copied().collect();
         let altered = (!own.is_empty()).then_some(Event::RecordsAltered { buckets: own });
         members.map(mismatch).chain(altered).collect()
     }
 
     /// A link to a member is lost.
     pub(in crate::replica) fn interrupt_comparison(&mut self, server_id: u32) {
-        if let Some(difference) = self.differences.members.get_mut(&server_id) {
+        if let Some(difference) = self.peers.differences.members.get_mut(&server_id) {
             difference.interrupt();
         }
     }
@@ -150,12 +150,12 @@ impl<S: Storage> Replica<S> {
             server_id: *server_id,
             equal_buckets: difference.buckets.map(equal),
         };
-        self.differences.members.iter().map(view).collect()
+        self.peers.differences.members.iter().map(view).collect()
     }
 
     fn send_digest(&mut self, link: LinkId, server_id: u32) {
         let Some(digest) = self.durable_digest() else { return };
-        if let Some(difference) = self.differences.members.get_mut(&server_id) {
+        if let Some(difference) = self.peers.differences.members.get_mut(&server_id) {
             difference.sent = Some(digest.applied.clone());
         }
         self.send(link, PeerMessage::Digest(Box::new(digest)));
@@ -176,7 +176,7 @@ impl<S: Storage> Replica<S> {
             return self.note_equal(server_id);
         }
         self.note_mismatch(server_id, ours.digest.total(), theirs.digest.total());
-        let difference = self.differences.members.entry(server_id).or_default();
+        let difference = self.peers.differences.members.entry(server_id).or_default();
         if difference.sent.as_ref() != Some(&theirs.applied) {
             self.send_digest(link, server_id);
         }
@@ -185,7 +185,7 @@ impl<S: Storage> Replica<S> {
     }
 
     fn tell_buckets(&mut self, server_id: u32, differing: &[u16]) {
-        let Some(difference) = self.differences.members.get_mut(&server_id) else { return };
+        let Some(difference) = self.peers.differences.members.get_mut(&server_id) else { return };
         difference.buckets = Some(differing.len());
         let told_before = difference.told.len();
         difference.told.extend(differing);
@@ -199,7 +199,7 @@ impl<S: Storage> Replica<S> {
     fn begin_keys(&mut self, link: LinkId, server_id: u32, applied: &AppliedSet, differing: &[u16]) {
         let buckets = differing[..differing.len().min(BUCKETS_COMPARED_MAX)].to_vec();
         let wanted = BucketsWanted { applied: applied.clone(), buckets };
-        let Some(difference) = self.differences.members.get_mut(&server_id) else { return };
+        let Some(difference) = self.peers.differences.members.get_mut(&server_id) else { return };
         if let Some(under_way) = difference.comparing.as_ref().filter(|comparing| comparing.wanted == wanted) {
             // The other may not have been able to use what it was told.
             if let Some(ours) = under_way.ours.clone() {
@@ -214,8 +214,8 @@ impl<S: Storage> Replica<S> {
     }
 
     fn scan(&mut self, wanted: BucketsWanted) {
-        if self.differences.scanning.is_none() {
-            self.differences.scanning = Some(wanted.clone());
+        if self.peers.differences.scanning.is_none() {
+            self.peers.differences.scanning = Some(wanted.clone());
             self.output(Output::ScanBuckets(wanted));
         }
     }
@@ -223,10 +223,10 @@ impl<S: Storage> Replica<S> {
     /// What the driver read for [`Output::ScanBuckets`]; nothing, when more was applied meanwhile or
     /// a record could not be read.
     pub(in crate::replica) fn take_scanned(&mut self, ours: Option<BucketKeys>) {
-        let Some(wanted) = self.differences.scanning.take() else { return };
+        let Some(wanted) = self.peers.differences.scanning.take() else { return };
         let Some(ours) = ours else {
             // Begun again the next time.
-            for difference in self.differences.members.values_mut() {
+            for difference in self.peers.differences.members.values_mut() {
                 difference.comparing.take_if(|comparing| comparing.wanted == wanted);
             }
             return;
@@ -235,9 +235,10 @@ impl<S: Storage> Replica<S> {
         let waits = |difference: &Difference| {
             difference.comparing.as_ref().is_some_and(|comparing| comparing.is_of(&ours) && comparing.ours.is_none())
         };
-        let waiting = self.differences.members.iter().filter(|(_, difference)| waits(difference));
+        let waiting = self.peers.differences.members.iter().filter(|(_, difference)| waits(difference));
         let waiting: Vec<u32> = waiting.map(|(server_id, _)| *server_id).collect();
-        let links: Vec<(LinkId, u32)> = self.established().map(|(link, session)| (link, session.server_id)).collect();
+        let links: Vec<(LinkId, u32)> =
+            self.peers.established().map(|(link, session)| (link, session.server_id)).collect();
         for server_id in waiting {
             if let Some(link) = links.iter().find(|(_, id)| *id == server_id).map(|(link, _)| *link) {
                 self.send(link, PeerMessage::BucketKeys(Box::new(ours.clone())));
@@ -250,9 +251,9 @@ impl<S: Storage> Replica<S> {
     fn check_own(&mut self, ours: &BucketKeys) {
         let Some(digest) = self.durable_digest().filter(|digest| digest.applied == ours.applied) else { return };
         let wrong = ours.not_adding_up_to(&digest.digest);
-        let told_before = self.differences.own_told.len();
-        self.differences.own_told.extend(&wrong);
-        if self.differences.own_told.len() > told_before {
+        let told_before = self.peers.differences.own_told.len();
+        self.peers.differences.own_told.extend(&wrong);
+        if self.peers.differences.own_told.len() > told_before {
             self.event(Event::RecordsAltered { buckets: wrong });
         }
     }
@@ -260,7 +261,7 @@ impl<S: Storage> Replica<S> {
     /// A member tells its keys, and wants to know this node's: it may have forgotten what this node
     /// has told its operator already.
     pub(in crate::replica) fn take_keys(&mut self, server_id: u32, theirs: BucketKeys) {
-        let Some(difference) = self.differences.members.get_mut(&server_id) else { return };
+        let Some(difference) = self.peers.differences.members.get_mut(&server_id) else { return };
         if !difference.comparing.as_ref().is_some_and(|comparing| comparing.is_of(&theirs)) {
             if theirs.applied != self.durable.applied {
                 return;
@@ -274,7 +275,7 @@ impl<S: Storage> Replica<S> {
 
     /// Compares once both sides are known.
     fn go_on_comparing(&mut self, server_id: u32, learn: impl FnOnce(&mut Comparing)) {
-        let Some(difference) = self.differences.members.get_mut(&server_id) else { return };
+        let Some(difference) = self.peers.differences.members.get_mut(&server_id) else { return };
         let Some(comparing) = &mut difference.comparing else { return };
         learn(comparing);
         let (Some(ours), Some(theirs)) = (&comparing.ours, &comparing.theirs) else { return };

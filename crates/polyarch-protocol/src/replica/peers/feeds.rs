@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Origin, seeded_bug};
 
+use super::Peers;
 use super::sessions::{PeerSession, Refused};
 use crate::api::event::Event;
 use crate::model::write_set::WriteSet;
@@ -20,9 +21,21 @@ use crate::storage::Storage;
 /// [`FeedTimings::feed_stall_ms`](crate::FeedTimings::feed_stall_ms): the peer's disk may answer again.
 const REFUSED_STALLS: u64 = 30;
 
+impl Peers {
+    /// The session whose feed is planned to deliver an origin.
+    pub(in crate::replica) fn feed_session(&self, origin: Origin) -> Option<&PeerSession> {
+        self.feed_plan.link_of(origin).and_then(|link| self.sessions.get(&link))
+    }
+
+    /// Whether write sets may arrive on any feed.
+    pub(in crate::replica) fn is_fed(&self) -> bool {
+        self.sessions.values().any(PeerSession::is_fed)
+    }
+}
+
 impl<S: Storage> Replica<S> {
     pub(super) fn serve(&mut self, link: LinkId, subscribe: Subscribe) {
-        if let Some(session) = self.sessions.get_mut(&link) {
+        if let Some(session) = self.peers.sessions.get_mut(&link) {
             session.serving = subscribe.origins.iter().map(|(origin, _)| *origin).collect();
         }
         self.output(Output::Serve(link, Feed::new(subscribe)));
@@ -31,13 +44,13 @@ impl<S: Storage> Replica<S> {
     /// Wakes the feeds that serve any of these origins; the others would read the log for nothing.
     pub(in crate::replica) fn wake_feeds(&mut self, origins: &BTreeSet<Origin>) {
         let serves = |session: &PeerSession| origins.iter().any(|origin| session.serving.contains(origin));
-        let woken = self.sessions.iter().filter(|(_, session)| serves(session));
+        let woken = self.peers.sessions.iter().filter(|(_, session)| serves(session));
         // What is durable needs nothing more of the log.
         self.at_once.extend(woken.map(|(link, _)| Output::FeedMore(*link)));
     }
 
     pub(super) fn refused(&mut self, link: LinkId, refuse: &Refuse, now: Now) {
-        let Some(session) = self.sessions.get_mut(&link) else { return };
+        let Some(session) = self.peers.sessions.get_mut(&link) else { return };
         let server_id = session.server_id;
         let is_current = refuse.subscription == session.subscription;
         let asked = is_current.then(|| session.subscribed.remove(&refuse.origin)).flatten();
@@ -45,7 +58,7 @@ impl<S: Storage> Replica<S> {
         let Some(seq) = asked else { return };
         let refused = Refused { seq, since_ms: now.mono_ms, reason: refuse.reason };
         session.refused.insert(refuse.origin, refused);
-        self.plan.leave(refuse.origin, link);
+        self.peers.feed_plan.leave(refuse.origin, link);
         match refuse.reason {
             RefuseReason::Fork(dot) => {
                 self.pause_forked(refuse.origin, dot, server_id, now);
@@ -63,12 +76,13 @@ impl<S: Storage> Replica<S> {
         self.forget_void_refusals(now);
         self.pause_what_waits_for_paused(now);
         let exhausted = self.exhausted_feeds();
-        exhausted.iter().for_each(|(origin, link)| self.plan.leave(*origin, *link));
+        exhausted.iter().for_each(|(origin, link)| self.peers.feed_plan.leave(*origin, *link));
         let applied = self.frontier.heads.applied();
-        let mut unfed: BTreeSet<Origin> = self.paused.keys().copied().collect();
+        let mut unfed: BTreeSet<Origin> = self.peers.paused.keys().copied().collect();
         unfed.extend(self.writes.open_origin());
-        let links: Vec<LinkId> = self.established().map(|(link, _)| link).collect();
+        let links: Vec<LinkId> = self.peers.established().map(|(link, _)| link).collect();
         let sights: Vec<(LinkId, u32, Pace, AppliedSet)> = self
+            .peers
             .established()
             // Whoever has no room is fed by nobody: what comes would be lost, and is asked for again.
             .filter(|_| self.full.is_none())
@@ -90,7 +104,7 @@ impl<S: Storage> Replica<S> {
             .collect();
         let stall_ms = self.config.timings.feeds.feed_stall_ms;
         let (mut awaited, mut awaited_elsewhere) = (Vec::new(), Vec::new());
-        for (link, session) in &self.sessions {
+        for (link, session) in &self.peers.sessions {
             let Some(since) = now.mono_ms.checked_sub(session.pace.stall_ms(stall_ms)) else { continue };
             for origin in session.waiting.awaited(applied, since) {
                 if session.refuses(origin) { &mut awaited_elsewhere } else { &mut awaited }.push((origin, *link));
@@ -98,7 +112,7 @@ impl<S: Storage> Replica<S> {
         }
         let sight = FeedPlanInput {
             me: self.config.server_id,
-            distances: &self.distances,
+            distances: &self.peers.distances,
             applied,
             unfed: &unfed,
             peers: &peers,
@@ -107,7 +121,7 @@ impl<S: Storage> Replica<S> {
             in_snapshot: &self.origins_in_snapshot(),
             now_ms: now.mono_ms,
         };
-        let mut wishes = self.plan.update(&sight, &self.config.timings.feeds);
+        let mut wishes = self.peers.feed_plan.update(&sight, &self.config.timings.feeds);
         // No feed is begun anew only to leave out what has come to its end.
         let base = applied.base().cloned();
         let planned: BTreeSet<Origin> = base.iter().flat_map(|_| wishes.origins.values().flatten().copied()).collect();
@@ -122,7 +136,7 @@ impl<S: Storage> Replica<S> {
                 wanted.iter().any(|origin| !s.subscribed.contains_key(origin))
                     || s.subscribed.keys().any(|origin| !wanted.contains(origin) && !is_over(origin))
             };
-            let Some(session) = self.sessions.get_mut(&link) else { continue };
+            let Some(session) = self.peers.sessions.get_mut(&link) else { continue };
             // A change waits for the end of a group that is still arriving: a new subscription would discard it.
             // The last bytes of a replaced subscription also look like a group, so the peer must have something to send.
             let applied = self.frontier.heads.applied();
@@ -139,7 +153,7 @@ impl<S: Storage> Replica<S> {
 
     /// Whether the origin's feed is delivering, and its peer has more of the origin.
     fn is_arriving(&self, origin: Origin, now: Now) -> bool {
-        self.plan.link_of(origin).and_then(|link| self.sessions.get(&link)).is_some_and(|session| {
+        self.peers.feed_session(origin).is_some_and(|session| {
             session.has_more_of(origin, self.frontier.heads.applied())
                 && session.pace.is_delivering(self.config.timings.feeds.feed_stall_ms, now.mono_ms)
         })
@@ -151,9 +165,9 @@ impl<S: Storage> Replica<S> {
         let is_fetching = self.fetches_snapshot_from().is_some();
         // Progress voids no refusal of an origin that is arriving on another link. Each group would otherwise move the
         // origin to the refusing peer and back, which resets both feeds.
-        let refused = self.sessions.values().flat_map(|session| session.refused.keys().copied());
+        let refused = self.peers.sessions.values().flat_map(|session| session.refused.keys().copied());
         let arriving: BTreeSet<Origin> = refused.filter(|origin| self.is_arriving(*origin, now)).collect();
-        for session in self.sessions.values_mut() {
+        for session in self.peers.sessions.values_mut() {
             // A new request repeats the write sets that wait on the link, which would compete with the snapshot.
             let forget_ms = if is_fetching && !session.waiting.is_empty() { u64::MAX } else { forget_ms };
             let stands = |origin: &Origin, r: &mut Refused| {
@@ -169,6 +183,7 @@ impl<S: Storage> Replica<S> {
     pub(super) fn subscribe_anew_to(&mut self, gained: &AppliedSet, now: Now) {
         let brings = |session: &PeerSession| gained.iter().any(|dot| session.subscribed.contains_key(&dot.origin));
         let links: Vec<(LinkId, BTreeSet<Origin>)> = self
+            .peers
             .established()
             .filter(|(_, s)| brings(s))
             .map(|(link, s)| (link, s.subscribed.keys().copied().collect()))
@@ -179,7 +194,7 @@ impl<S: Storage> Replica<S> {
     }
 
     fn subscribe(&mut self, link: LinkId, wanted: BTreeSet<Origin>, now: Now) {
-        let Some(session) = self.sessions.get_mut(&link) else { return };
+        let Some(session) = self.peers.sessions.get_mut(&link) else { return };
         session.subscription += 1;
         session.pace.subscribed(now.mono_ms);
         // The new stream begins at the applied-set, so whatever waited comes again.
@@ -195,19 +210,19 @@ impl<S: Storage> Replica<S> {
 
     /// Records the transport's estimate of a link's round-trip time, from which the link's timeouts are derived.
     pub fn set_round_trip(&mut self, link: LinkId, round_trip_ms: u64) {
-        if let Some(session) = self.sessions.get_mut(&link).filter(|_| !seeded_bug("slow-feed-is-stalled")) {
+        if let Some(session) = self.peers.sessions.get_mut(&link).filter(|_| !seeded_bug("slow-feed-is-stalled")) {
             session.pace.round_trip_ms = round_trip_ms;
         }
     }
 
     pub(in crate::replica) fn feed_progress(&mut self, link: LinkId, now: Now) {
-        if let Some(session) = self.sessions.get_mut(&link).filter(|_| !seeded_bug("slow-feed-is-stalled")) {
+        if let Some(session) = self.peers.sessions.get_mut(&link).filter(|_| !seeded_bug("slow-feed-is-stalled")) {
             session.pace.received_part(now.mono_ms);
         }
     }
 
     pub(in crate::replica) fn feed_group(&mut self, link: LinkId, subscription: u64, write_sets: Vec<Bytes>, now: Now) {
-        let Some(session) = self.sessions.get_mut(&link) else { return };
+        let Some(session) = self.peers.sessions.get_mut(&link) else { return };
         let held_up_changes = session.pace.finish_frame();
         if session.established.is_some() && session.subscription == subscription {
             if !write_sets.is_empty() {
@@ -220,7 +235,7 @@ impl<S: Storage> Replica<S> {
             }
             self.take_waiting(now);
         }
-        if let Some(session) = self.sessions.get_mut(&link) {
+        if let Some(session) = self.peers.sessions.get_mut(&link) {
             session.owed += 1;
         }
         self.pay_owed_groups();
@@ -232,7 +247,7 @@ impl<S: Storage> Replica<S> {
     /// Takes one write set off a feed: skips it, applies it, or lets it wait. Says whether the rest
     /// of the group is void.
     fn take(&mut self, link: LinkId, bytes: Bytes, now: Now) -> bool {
-        let Some(session) = self.sessions.get(&link) else { return true };
+        let Some(session) = self.peers.sessions.get(&link) else { return true };
         let write_set = match WriteSet::peek_dot(&bytes) {
             Ok(dot) if self.frontier.heads.applied().includes(dot) => {
                 self.counters.skipped += 1;
@@ -241,7 +256,7 @@ impl<S: Storage> Replica<S> {
             }
             Ok(dot) if seeded_bug("drop-by-origin") && dot.origin.server_id == self.config.server_id => return false,
             // Neither read nor judged: a peer has a say only on what it was asked for.
-            Ok(dot) if !session.subscribed.contains_key(&dot.origin) || self.paused.contains_key(&dot.origin) => {
+            Ok(dot) if !session.subscribed.contains_key(&dot.origin) || self.peers.paused.contains_key(&dot.origin) => {
                 self.counters.skipped += 1;
                 return false;
             }
@@ -258,7 +273,7 @@ impl<S: Storage> Replica<S> {
             let from = session.server_id;
             self.note_losses(from, &[write_set.dot].into_iter().collect(), now);
         }
-        let Some(session) = self.sessions.get_mut(&link) else { return true };
+        let Some(session) = self.peers.sessions.get_mut(&link) else { return true };
         let applied = self.frontier.heads.applied();
         let dot = write_set.dot;
         let last = applied.seq(dot.origin).max(session.waiting.last_seq(dot.origin).unwrap_or(0));
@@ -293,8 +308,12 @@ impl<S: Storage> Replica<S> {
     pub(super) fn take_waiting(&mut self, now: Now) {
         loop {
             let applied = self.frontier.heads.applied();
-            let Some(due) =
-                self.sessions.values_mut().filter(|s| !s.waiting.is_empty()).find_map(|s| s.waiting.pop_due(applied))
+            let Some(due) = self
+                .peers
+                .sessions
+                .values_mut()
+                .filter(|s| !s.waiting.is_empty())
+                .find_map(|s| s.waiting.pop_due(applied))
             else {
                 return;
             };
@@ -312,7 +331,7 @@ impl<S: Storage> Replica<S> {
     fn pay_owed_groups(&mut self) {
         let max = self.config.limits.feed_waiting_bytes_max;
         let mut taken = Vec::new();
-        for (link, session) in &mut self.sessions {
+        for (link, session) in &mut self.peers.sessions {
             if session.waiting.bytes() <= max {
                 taken.extend(std::iter::repeat_n(*link, std::mem::take(&mut session.owed)));
             }

@@ -2,22 +2,50 @@
 
 use std::sync::Arc;
 
-use polyarch_crdt::Base;
+use polyarch_crdt::{AppliedSet, Base, Dot, seeded_bug};
 
+use super::Peers;
+use super::sessions::PeerSession;
 use crate::replica::{Now, Replica};
 use crate::replication::LinkId;
-use crate::replication::peer::Heartbeat;
+use crate::replication::peer::{Heartbeat, PeerVersion};
 use crate::storage::Storage;
 
 /// When heartbeats are due.
 #[derive(Debug, Default)]
-pub(in crate::replica) struct Gossip {
-    pub(in crate::replica) sent_ms: u64,
-    pub(in crate::replica) changed: bool,
+pub(super) struct Gossip {
+    sent_ms: u64,
+    pub(super) changed: bool,
     /// Do not wait to share it: a new origin, or a link.
-    pub(in crate::replica) at_once: bool,
+    pub(super) at_once: bool,
     /// This event was a peer's heartbeat.
-    pub(in crate::replica) heard: bool,
+    heard: bool,
+}
+
+impl Peers {
+    /// The last heartbeat of each session.
+    pub(in crate::replica) fn heartbeats(&self) -> impl Iterator<Item = &Heartbeat> {
+        self.sessions.values().filter_map(|session| session.heartbeat.as_ref())
+    }
+
+    /// The applied-sets that sessions keep from heartbeats.
+    pub(in crate::replica) fn applied_sets_mut(&mut self) -> impl Iterator<Item = &mut AppliedSet> {
+        self.sessions.values_mut().flat_map(|session| {
+            let heard = session.heartbeat.as_mut().map(|heartbeat| &mut heartbeat.applied);
+            heard.into_iter().chain(&mut session.first_applied)
+        })
+    }
+
+    /// When this node last sent heartbeats.
+    pub(in crate::replica) fn heartbeat_sent_ms(&self) -> u64 {
+        self.gossip.sent_ms
+    }
+
+    /// Schedules a heartbeat for a write set that became durable; immediately if its origin is new.
+    pub(in crate::replica) fn note_durable(&mut self, dot: Dot) {
+        self.gossip.at_once |= dot.seq == 1;
+        self.gossip.changed = true;
+    }
 }
 
 impl<S: Storage> Replica<S> {
@@ -25,13 +53,13 @@ impl<S: Storage> Replica<S> {
         self.express_by_own_base(&mut heartbeat.applied);
         self.note_base_of_heard(link, &heartbeat.applied);
         self.close_epoch_if_overtaken(&heartbeat.applied);
-        if let Some(server_id) = self.sessions.get(&link).map(|session| session.server_id) {
+        if let Some(server_id) = self.peers.sessions.get(&link).map(|session| session.server_id) {
             self.note_losses(server_id, &heartbeat.applied, now);
         }
         self.check_digest(link, &heartbeat, now);
         self.check_clock(link, heartbeat.clock_ms, now);
         self.compare_clocks();
-        let Some(session) = self.sessions.get_mut(&link) else { return };
+        let Some(session) = self.peers.sessions.get_mut(&link) else { return };
         let caught_up = session.first_applied.get_or_insert_with(|| heartbeat.applied.clone());
         let is_caught_up = self.durable.applied.includes_all(caught_up);
         let is_same = |before: &Heartbeat| before.applied == heartbeat.applied && before.paused == heartbeat.paused;
@@ -41,7 +69,7 @@ impl<S: Storage> Replica<S> {
             self.active_ms = now.mono_ms;
             self.replan(now);
         }
-        self.gossip.heard = true;
+        self.peers.gossip.heard = true;
         self.note_lags(link, now);
         self.announce_member(is_caught_up, now);
     }
@@ -49,7 +77,7 @@ impl<S: Storage> Replica<S> {
     fn check_digest(&mut self, link: LinkId, heartbeat: &Heartbeat, now: Now) {
         let comparable = heartbeat.applied == self.durable.applied;
         let digests = (self.durable.digest, heartbeat.digest);
-        let Some(session) = self.sessions.get_mut(&link) else { return };
+        let Some(session) = self.peers.sessions.get_mut(&link) else { return };
         let server_id = session.server_id;
         session.equal = match digests {
             (Some(ours), Some(theirs)) if comparable => Some(ours == theirs),
@@ -64,20 +92,20 @@ impl<S: Storage> Replica<S> {
 
     /// Sends heartbeats that are due.
     pub(in crate::replica) fn gossip(&mut self, now: Now) {
-        let waited_ms = now.mono_ms.saturating_sub(self.gossip.sent_ms);
+        let waited_ms = now.mono_ms.saturating_sub(self.peers.gossip.sent_ms);
         let timings = &self.config.timings;
-        let changed = self.gossip.changed && waited_ms >= timings.gossip_coalesce_ms;
+        let changed = self.peers.gossip.changed && waited_ms >= timings.gossip_coalesce_ms;
         // In the packet that acknowledges the peer's heartbeat anyway: so idle nodes wake together, and once.
-        let answers = self.gossip.heard && waited_ms >= timings.gossip_interval_ms / 2;
-        self.gossip.heard = false;
-        let is_due = self.gossip.at_once || changed || answers || waited_ms >= timings.gossip_interval_ms;
+        let answers = self.peers.gossip.heard && waited_ms >= timings.gossip_interval_ms / 2;
+        self.peers.gossip.heard = false;
+        let is_due = self.peers.gossip.at_once || changed || answers || waited_ms >= timings.gossip_interval_ms;
         if self.failed.is_some() || !is_due {
             return;
         }
-        self.gossip = Gossip { sent_ms: now.mono_ms, ..Default::default() };
+        self.peers.gossip = Gossip { sent_ms: now.mono_ms, ..Default::default() };
         let heartbeat = self.own_heartbeat(now);
         let links: Vec<(LinkId, Option<Arc<Base>>)> =
-            self.established().map(|(link, session)| (link, self.base_for(session))).collect();
+            self.peers.established().map(|(link, session)| (link, self.base_for(session))).collect();
         for (link, base) in links {
             self.send(link, heartbeat.clone().message(base.as_ref()));
         }
@@ -88,7 +116,31 @@ impl<S: Storage> Replica<S> {
             applied: self.durable.applied.clone(),
             digest: self.durable.digest,
             clock_ms: now.wall_ms,
-            paused: self.paused.keys().copied().collect(),
+            paused: self.peers.paused.keys().copied().collect(),
+        }
+    }
+
+    /// A peer says which base it expresses sets by.
+    pub(super) fn note_base_of(&mut self, link: LinkId, name: Dot) {
+        let known = self.catalog.bases().get(name).cloned();
+        if let Some(session) = self.peers.sessions.get_mut(&link) {
+            session.base = known.or(session.base.take());
+        }
+    }
+
+    /// A peer says what it has durably applied. Whatever base is among it, the peer knows.
+    fn note_base_of_heard(&mut self, link: LinkId, applied: &AppliedSet) {
+        let own = self.durable.applied.base().filter(|base| applied.includes(base.name())).cloned();
+        if let Some(session) = self.peers.sessions.get_mut(&link).filter(|session| session.version >= PeerVersion::V2) {
+            session.base = own.or(session.base.take());
+        }
+    }
+
+    /// The base that a heartbeat on this link may name.
+    fn base_for(&self, session: &PeerSession) -> Option<Arc<Base>> {
+        match seeded_bug("base-named-to-all") {
+            true => self.durable.applied.base().cloned(),
+            false => session.base.clone(),
         }
     }
 }

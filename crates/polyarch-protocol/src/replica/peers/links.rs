@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::Peers;
 use crate::api::event::Event;
 use crate::api::{Refusal, Response};
 use crate::cluster::catalog::{Member, MemberStatus};
-use crate::cluster::link_state::{Distances, LinkState, Taken};
+use crate::cluster::link_state::{Distances, LinkState, LinkStates, Taken};
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::LinkId;
 use crate::replication::peer::{PeerMessage, Twin};
@@ -28,7 +29,7 @@ const DISPLACED_MAX: usize = 8;
 
 /// What is known of processes that share a server id.
 #[derive(Debug, Default)]
-pub(in crate::replica) struct Twins {
+pub(super) struct Twins {
     /// Of each server that is linked, the processes whose link was closed for that of a newer one,
     /// each with the newest link at that time. One that comes back on a newer one yet, while the
     /// newer process is still there, proves that both live: a restarted process never comes back.
@@ -39,20 +40,42 @@ pub(in crate::replica) struct Twins {
     own: Option<(Vec<String>, u64)>,
 }
 
+impl Peers {
+    pub(in crate::replica) fn link_states(&self) -> &LinkStates {
+        &self.link_states
+    }
+
+    /// A newer process of a server takes the place of an older one.
+    pub(in crate::replica) fn displace(&mut self, server_id: u32, boot_id: u128) {
+        let newest = self.sessions.keys().next_back().copied();
+        let displaced = self.twins.displaced.entry(server_id).or_default();
+        displaced.retain(|(known, _)| *known != boot_id);
+        displaced.push_back((boot_id, newest));
+        if displaced.len() > DISPLACED_MAX {
+            displaced.pop_front();
+        }
+    }
+
+    /// Where this server's twins were seen, if it has any.
+    pub(in crate::replica) fn own_twins(&self) -> Option<&[String]> {
+        self.twins.own.as_ref().map(|(addresses, _)| &addresses[..])
+    }
+}
+
 impl<S: Storage> Replica<S> {
     /// Notes that sessions have come or gone.
     pub(in crate::replica) fn linked_changed(&mut self) {
-        let linked: BTreeSet<u32> = self.established().map(|(_, session)| session.server_id).collect();
-        if let Some(own) = self.link_states.set_own(&linked) {
+        let linked: BTreeSet<u32> = self.peers.established().map(|(_, session)| session.server_id).collect();
+        if let Some(own) = self.peers.link_states.set_own(&linked) {
             self.flood(&PeerMessage::LinkStates(vec![own]), None);
         }
-        self.gossip.changed = true;
-        self.links_due = true;
+        self.peers.gossip.changed = true;
+        self.peers.links_due = true;
     }
 
     /// Tells a new link all that is known of the others.
     pub(in crate::replica) fn send_link_states(&mut self, link: LinkId) {
-        let entries: Vec<LinkState> = self.link_states.entries().cloned().collect();
+        let entries: Vec<LinkState> = self.peers.link_states.entries().cloned().collect();
         for entries in entries.chunks(LINK_STATES_AT_ONCE) {
             self.send(link, PeerMessage::LinkStates(entries.to_vec()));
         }
@@ -63,16 +86,16 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn take_link_states(&mut self, from: LinkId, entries: Vec<LinkState>, now: Now) {
         let mut newer = Vec::new();
         for entry in entries {
-            match self.link_states.take(&entry) {
+            match self.peers.link_states.take(&entry) {
                 Taken::Newer => newer.push(entry),
                 Taken::Stale => {}
                 // Sent with the next tick: two living processes outrun each other without end.
                 Taken::OwnOutdated { twin, .. } => {
-                    self.own_outdated = true;
+                    self.peers.own_outdated = true;
                     if twin {
                         let unknown = || vec![self.config.addresses.join(", "), ELSEWHERE.to_owned()];
                         // A member that saw both says more.
-                        let addresses = self.own_twins().map_or_else(unknown, <[String]>::to_vec);
+                        let addresses = self.peers.own_twins().map_or_else(unknown, <[String]>::to_vec);
                         self.hold_as_twin(&addresses, now);
                     }
                 }
@@ -89,32 +112,34 @@ impl<S: Storage> Replica<S> {
 
     /// Plans links anew where something has changed, and with each tick.
     pub(in crate::replica) fn plan_links(&mut self, now: Now) {
-        if !std::mem::take(&mut self.links_due) || self.failed.is_some() {
+        if !std::mem::take(&mut self.peers.links_due) || self.failed.is_some() {
             return;
         }
-        if self.distances_of != self.link_states.changes() {
-            self.distances = Distances::of(&self.link_states);
-            self.distances_of = self.link_states.changes();
+        if self.peers.distances_of != self.peers.link_states.changes() {
+            self.peers.distances = Distances::of(&self.peers.link_states);
+            self.peers.distances_of = self.peers.link_states.changes();
             self.replan(now);
         }
         let sight = LinkSight {
             members: &self.catalog.present(),
-            cut: &self.cut,
+            cut: &self.peers.cut,
             topology: self.catalog.topology(),
-            states: &self.link_states,
+            states: &self.peers.link_states,
             now_ms: now.mono_ms,
         };
         // Link states have to cross the cluster before a link is dropped, however slow the links are.
-        let delay_ms = self.sessions.values().map(|session| session.pace.delay_ms_max()).max().unwrap_or(0);
+        let delay_ms = self.peers.sessions.values().map(|session| session.pace.delay_ms_max()).max().unwrap_or(0);
         let mut timings = self.config.timings.links.clone();
         timings.link_hold_ms = timings.link_hold_ms.max(delay_ms);
-        let wishes = self.link_plan.update(&sight, &timings);
-        self.dial = wishes.dial;
-        self.dial.extend(self.heirs_to_dial());
-        let unreadable: Vec<u32> = self.dial.iter().copied().filter(|id| self.is_unreadable(*id, now)).collect();
-        unreadable.iter().for_each(|id| _ = self.dial.remove(id));
-        let dropped = self.sessions.iter().filter(|(_, session)| wishes.drop.contains(&session.server_id));
-        let links: Vec<LinkId> = dropped.map(|(link, _)| *link).filter(|link| !self.carries_snapshot(*link)).collect();
+        let wishes = self.peers.link_plan.update(&sight, &timings);
+        self.peers.dial = wishes.dial;
+        self.peers.dial.extend(self.heirs_to_dial());
+        let unreadable: Vec<u32> =
+            self.peers.dial.iter().copied().filter(|id| self.peers.is_unreadable(*id, now)).collect();
+        unreadable.iter().for_each(|id| _ = self.peers.dial.remove(id));
+        let dropped = self.peers.sessions.iter().filter(|(_, session)| wishes.drop.contains(&session.server_id));
+        let links: Vec<LinkId> =
+            dropped.map(|(link, _)| *link).filter(|link| !self.peers.carries_snapshot(*link)).collect();
         for link in links {
             self.close(link, "the topology has no such link");
         }
@@ -124,56 +149,45 @@ impl<S: Storage> Replica<S> {
     /// star whose hub is drained, say. The topology has no such link, so it lasts for a moment only.
     fn heirs_to_dial(&self) -> Vec<u32> {
         let stays = |id: u32| self.catalog.member(id).is_some_and(|member| member.status.takes_writes());
-        if !self.membership.is_draining() || self.established().any(|(_, session)| stays(session.server_id)) {
+        if !self.membership.is_draining() || self.peers.established().any(|(_, session)| stays(session.server_id)) {
             return Vec::new();
         }
-        self.catalog.present().into_iter().filter(|id| stays(*id) && !self.cut.contains(id)).collect()
+        self.catalog.present().into_iter().filter(|id| stays(*id) && !self.peers.cut.contains(id)).collect()
     }
 
     /// What is due with each tick.
     pub(in crate::replica) fn tick_links(&mut self, now: Now) {
-        if std::mem::take(&mut self.own_outdated) {
-            self.flood(&PeerMessage::LinkStates(vec![self.link_states.own().clone()]), None);
+        if std::mem::take(&mut self.peers.own_outdated) {
+            self.flood(&PeerMessage::LinkStates(vec![self.peers.link_states.own().clone()]), None);
         }
-        self.links_due = true;
-        self.twins.own.take_if(|(_, until_ms)| *until_ms <= now.mono_ms);
+        self.peers.links_due = true;
+        self.peers.twins.own.take_if(|(_, until_ms)| *until_ms <= now.mono_ms);
         let is_removed = self.own_record_is(MemberStatus::Removed);
         self.membership.expire(&self.catalog, self.frontier.heads.applied(), is_removed, now);
         let members = self.catalog.present();
-        self.unreadable.retain(|server_id, held| held.until_ms > now.mono_ms || members.contains(server_id));
-        self.twins.told.retain(|_, until_ms| *until_ms > now.mono_ms);
-        let linked: BTreeSet<u32> = self.established().map(|(_, session)| session.server_id).collect();
-        self.twins.displaced.retain(|server_id, _| linked.contains(server_id));
-    }
-
-    /// A newer process of a server takes the place of an older one.
-    pub(in crate::replica) fn displace(&mut self, server_id: u32, boot_id: u128) {
-        let newest = self.sessions.keys().next_back().copied();
-        let displaced = self.twins.displaced.entry(server_id).or_default();
-        displaced.retain(|(known, _)| *known != boot_id);
-        displaced.push_back((boot_id, newest));
-        if displaced.len() > DISPLACED_MAX {
-            displaced.pop_front();
-        }
+        self.peers.unreadable.retain(|server_id, held| held.until_ms > now.mono_ms || members.contains(server_id));
+        self.peers.twins.told.retain(|_, until_ms| *until_ms > now.mono_ms);
+        let linked: BTreeSet<u32> = self.peers.established().map(|(_, session)| session.server_id).collect();
+        self.peers.twins.displaced.retain(|server_id, _| linked.contains(server_id));
     }
 
     /// Whether a process that says hello on `link` lost its link to another of the same server id
     /// that is still linked. If so both are told, and the one that came back is refused.
     pub(in crate::replica) fn refuse_twin(&mut self, link: LinkId, boot_id: u128, now: Now) -> bool {
-        let server_id = self.sessions[&link].server_id;
-        let Some(displaced) = self.twins.displaced.get_mut(&server_id) else { return false };
+        let server_id = self.peers.sessions[&link].server_id;
+        let Some(displaced) = self.peers.twins.displaced.get_mut(&server_id) else { return false };
         if !displaced.iter().any(|(known, newest)| *known == boot_id && Some(link) > *newest) {
             return false;
         }
         let Some((other, _)) =
-            self.established().find(|(_, s)| s.server_id == server_id && s.established != Some(boot_id))
+            self.peers.established().find(|(_, s)| s.server_id == server_id && s.established != Some(boot_id))
         else {
             // The other has gone: this one has the place to itself.
-            self.twins.displaced.remove(&server_id);
+            self.peers.twins.displaced.remove(&server_id);
             return false;
         };
-        let addresses = vec![self.sessions[&other].address.clone(), self.sessions[&link].address.clone()];
-        if self.twins.told.insert(server_id, now.mono_ms.saturating_add(TOLD_HOLD_MS)).is_none() {
+        let addresses = vec![self.peers.sessions[&other].address.clone(), self.peers.sessions[&link].address.clone()];
+        if self.peers.twins.told.insert(server_id, now.mono_ms.saturating_add(TOLD_HOLD_MS)).is_none() {
             self.event(Event::Twin { server_id, addresses: addresses.clone() });
         }
         let reason = format!("two living processes have server id {server_id}, at {}", addresses.join(" and "));
@@ -191,26 +205,21 @@ impl<S: Storage> Replica<S> {
         let shortened = |address: &String| address.chars().take(TWIN_ADDRESS_CHARS_MAX).collect();
         let addresses: Vec<String> = addresses.iter().take(TWIN_ADDRESSES_MAX).map(shortened).collect();
         // Told again once where they are is known.
-        let is_told = self.own_twins().is_some_and(|told| !told.iter().any(|address| address == ELSEWHERE));
-        if !is_told && self.own_twins() != Some(&addresses[..]) {
+        let is_told = self.peers.own_twins().is_some_and(|told| !told.iter().any(|address| address == ELSEWHERE));
+        if !is_told && self.peers.own_twins() != Some(&addresses[..]) {
             self.event(Event::Twin { server_id, addresses: addresses.clone() });
         }
-        self.twins.own = Some((addresses, now.mono_ms.saturating_add(TOLD_HOLD_MS)));
-    }
-
-    /// Where this server's twins were seen, if it has any.
-    pub(in crate::replica) fn own_twins(&self) -> Option<&[String]> {
-        self.twins.own.as_ref().map(|(addresses, _)| &addresses[..])
+        self.peers.twins.own = Some((addresses, now.mono_ms.saturating_add(TOLD_HOLD_MS)));
     }
 
     /// The members to keep dialling.
     pub fn members_to_dial(&self) -> impl Iterator<Item = &Member> {
-        self.dial.iter().filter_map(|server_id| self.catalog.member(*server_id))
+        self.peers.dial.iter().filter_map(|server_id| self.catalog.member(*server_id))
     }
 
     /// Whom links that are up lead to from here, over whomever, with this node itself.
     pub fn in_sight(&self) -> BTreeSet<u32> {
-        self.distances.reached(self.config.server_id)
+        self.peers.distances.reached(self.config.server_id)
     }
 
     /// Whether the configured addresses are to be dialled beside the members that are: while no other member is
@@ -220,22 +229,23 @@ impl<S: Storage> Replica<S> {
         let me = self.config.server_id;
         let present = self.catalog.members().filter(|member| member.status != MemberStatus::Removed);
         let mut others = present.map(|member| member.server_id).filter(|id| *id != me).peekable();
-        others.peek().is_none() || others.any(|id| self.distances.hops(me, id).is_none() && !self.cut.contains(&id))
+        others.peek().is_none()
+            || others.any(|id| self.peers.distances.hops(me, id).is_none() && !self.peers.cut.contains(&id))
     }
 
     /// The members whose link an operator took down.
     pub fn cut(&self) -> &BTreeSet<u32> {
-        &self.cut
+        &self.peers.cut
     }
 
     pub(in crate::replica) fn cut_link(&mut self, tag: RequestTag, server_id: u32) {
         if let Some(refusal) = self.unknown_member(server_id) {
             return self.answer(tag, Err(refusal));
         }
-        self.cut.insert(server_id);
-        self.links_due = true;
+        self.peers.cut.insert(server_id);
+        self.peers.links_due = true;
         let links: Vec<LinkId> =
-            self.sessions.iter().filter(|(_, s)| s.server_id == server_id).map(|(link, _)| *link).collect();
+            self.peers.sessions.iter().filter(|(_, s)| s.server_id == server_id).map(|(link, _)| *link).collect();
         links.into_iter().for_each(|link| self.close(link, "the link is cut by an operator"));
         self.answer(tag, Ok(Response::Done));
     }
@@ -244,8 +254,8 @@ impl<S: Storage> Replica<S> {
         if let Some(refusal) = self.unknown_member(server_id) {
             return self.answer(tag, Err(refusal));
         }
-        self.cut.remove(&server_id);
-        self.links_due = true;
+        self.peers.cut.remove(&server_id);
+        self.peers.links_due = true;
         self.answer(tag, Ok(Response::Done));
     }
 

@@ -26,7 +26,7 @@ const QUIET_GOSSIPS: u64 = 5;
 
 /// What this server was found to have lost of its own, by epoch, since the process began.
 #[derive(Debug, Default)]
-pub(in crate::replica) struct LostWrites {
+pub(super) struct LostWrites {
     losses: BTreeMap<Origin, Loss>,
     /// Something was found missing since all was last told to be back.
     is_open: bool,
@@ -50,7 +50,7 @@ impl<S: Storage> Replica<S> {
     /// The open epoch is no matter of this: [`Replica::close_epoch_if_overtaken`] comes first.
     pub(in crate::replica) fn note_losses(&mut self, from: u32, theirs: &AppliedSet, now: Now) {
         // A twin's write sets were never here, and of a twin more is said.
-        if self.own_twins().is_some() || seeded_bug("amnesia-unnoticed") {
+        if self.peers.own_twins().is_some() || seeded_bug("amnesia-unnoticed") {
             return;
         }
         let (own_id, open) = (self.config.server_id, self.writes.open_origin());
@@ -58,24 +58,24 @@ impl<S: Storage> Replica<S> {
         let is_lost = |dot: &polyarch_crdt::Dot| dot.origin.server_id == own_id && Some(dot.origin) != open;
         let mut epochs = Vec::new();
         for dot in theirs.since(applied).iter().filter(is_lost) {
-            let (had, has_room) = (applied.seq(dot.origin), self.amnesia.losses.len() < LOSSES_MAX);
-            match self.amnesia.losses.get_mut(&dot.origin) {
+            let (had, has_room) = (applied.seq(dot.origin), self.peers.lost_writes.losses.len() < LOSSES_MAX);
+            match self.peers.lost_writes.losses.get_mut(&dot.origin) {
                 Some(loss) if dot.seq <= loss.peer_has => continue,
                 Some(loss) => {
                     (loss.peer_has, loss.from, loss.complete_ms) = (dot.seq, from, None);
-                    self.amnesia.is_open = true;
+                    self.peers.lost_writes.is_open = true;
                     continue;
                 }
                 None if has_room => {
                     let loss = Loss { had, peer_has: dot.seq, from, noticed_ms: now.wall_ms, complete_ms: None };
-                    self.amnesia.losses.insert(dot.origin, loss);
+                    self.peers.lost_writes.losses.insert(dot.origin, loss);
                 }
                 None => continue,
             }
             epochs.push(LostEpoch { origin: dot.origin, had, peer_has: dot.seq });
         }
         if !epochs.is_empty() {
-            self.amnesia.is_open = true;
+            self.peers.lost_writes.is_open = true;
             self.event(Event::OwnWritesLost { from, epochs });
         }
     }
@@ -83,18 +83,18 @@ impl<S: Storage> Replica<S> {
     /// Looks whether what was lost is durably here again, whichever way it came: off a feed, or with
     /// a whole applied-set.
     pub(in crate::replica) fn note_regained(&mut self, now: Now) {
-        if !self.amnesia.is_open {
+        if !self.peers.lost_writes.is_open {
             return;
         }
         if !self.note_whole(now) {
-            self.amnesia.whole_since_ms = None;
+            self.peers.lost_writes.whole_since_ms = None;
             return;
         }
-        let since_ms = *self.amnesia.whole_since_ms.get_or_insert(now.mono_ms);
+        let since_ms = *self.peers.lost_writes.whole_since_ms.get_or_insert(now.mono_ms);
         let quiet_ms = self.config.timings.gossip_coalesce_ms.saturating_mul(QUIET_GOSSIPS);
         if now.mono_ms.saturating_sub(since_ms) >= quiet_ms {
-            (self.amnesia.is_open, self.amnesia.whole_since_ms) = (false, None);
-            let (write_sets, epochs) = (self.regained_write_sets(), self.amnesia.losses.len());
+            (self.peers.lost_writes.is_open, self.peers.lost_writes.whole_since_ms) = (false, None);
+            let (write_sets, epochs) = (self.regained_write_sets(), self.peers.lost_writes.losses.len());
             self.event(Event::OwnWritesRegained { write_sets, epochs: epochs as u64 });
         }
     }
@@ -103,7 +103,7 @@ impl<S: Storage> Replica<S> {
     fn note_whole(&mut self, now: Now) -> bool {
         let applied = &self.durable.applied;
         let mut is_whole = true;
-        for (origin, loss) in &mut self.amnesia.losses {
+        for (origin, loss) in &mut self.peers.lost_writes.losses {
             if applied.seq(*origin) < loss.peer_has {
                 is_whole = false;
             } else if loss.complete_ms.is_none() {
@@ -129,6 +129,6 @@ impl<S: Storage> Replica<S> {
             noticed_ms: loss.noticed_ms,
             complete_ms: loss.complete_ms,
         };
-        self.amnesia.losses.iter().map(view).collect()
+        self.peers.lost_writes.losses.iter().map(view).collect()
     }
 }

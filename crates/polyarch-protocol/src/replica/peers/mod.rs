@@ -1,13 +1,109 @@
 //! The replica's peers: sessions, links, feeds, snapshots and recovery.
 
-pub(super) mod clock_offset;
-pub(super) mod digest_diff;
+mod clock_offset;
+mod digest_diff;
 mod feeds;
-pub(super) mod heartbeats;
-pub(super) mod links;
-pub(super) mod lost_writes;
+mod heartbeats;
+mod links;
+mod lost_writes;
 pub(super) mod progress;
-pub(super) mod quarantine;
-pub(super) mod salvage;
+mod quarantine;
+mod salvage;
 pub(super) mod sessions;
-pub(super) mod snapshots;
+mod snapshots;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use polyarch_crdt::{AppliedSet, Origin};
+
+use crate::cluster::link_state::{Distances, LinkStates};
+use crate::cluster::progress::Progress;
+use crate::replica::ReplicaConfig;
+use crate::replication::LinkId;
+use crate::replication::plan::{FeedPlan, LinkPlan};
+use digest_diff::Differences;
+use heartbeats::Gossip;
+use links::Twins;
+use lost_writes::LostWrites;
+use progress::Lag;
+use quarantine::Pause;
+use sessions::{PeerSession, Unreadable};
+use snapshots::Snapshots;
+
+/// The state of a replica's links, and of what it knows about the other members.
+#[derive(Debug)]
+pub(super) struct Peers {
+    sessions: BTreeMap<LinkId, PeerSession>,
+    feed_plan: FeedPlan,
+    /// Since when which seq of an origin has been known to lack here.
+    lags: BTreeMap<Origin, Lag>,
+    link_states: LinkStates,
+    link_plan: LinkPlan,
+    /// Over the links that were up when [`LinkStates::changes`] stood at `distances_of`.
+    distances: Distances,
+    distances_of: u64,
+    progress: Progress,
+    /// When this member's was told last.
+    progress_told_ms: u64,
+    /// Links are to be planned anew.
+    links_due: bool,
+    /// One's own entry had to go beyond another, and is to be sent.
+    own_outdated: bool,
+    /// Whom to keep dialling.
+    dial: BTreeSet<u32>,
+    twins: Twins,
+    /// Members that sent what is not known here, until they are heard again.
+    unreadable: BTreeMap<u32, Unreadable>,
+    snapshots: Snapshots,
+    differences: Differences,
+    /// Origins whose feed is stopped.
+    paused: BTreeMap<Origin, Pause>,
+    lost_writes: LostWrites,
+    cut: BTreeSet<u32>,
+    gossip: Gossip,
+}
+
+impl Peers {
+    /// `members`: those that were not removed. `applied`: the durable applied-set.
+    pub(super) fn new(config: &ReplicaConfig, members: &BTreeSet<u32>, applied: &AppliedSet) -> Self {
+        let mut link_states = LinkStates::new(config.server_id, config.boot_id);
+        link_states.retain(members);
+        let mut progress = Progress::new(config.server_id, config.boot_id, applied);
+        progress.retain(members);
+        Self {
+            sessions: BTreeMap::new(),
+            feed_plan: FeedPlan::default(),
+            lags: BTreeMap::new(),
+            link_states,
+            link_plan: LinkPlan::default(),
+            distances: Distances::default(),
+            distances_of: 0,
+            progress,
+            progress_told_ms: 0,
+            links_due: true,
+            own_outdated: false,
+            dial: BTreeSet::new(),
+            twins: Twins::default(),
+            unreadable: BTreeMap::new(),
+            snapshots: Snapshots::default(),
+            differences: Differences::default(),
+            paused: BTreeMap::new(),
+            lost_writes: LostWrites::default(),
+            cut: BTreeSet::new(),
+            gossip: Gossip::default(),
+        }
+    }
+
+    /// Restricts link states and progress to these members, and schedules link planning.
+    pub(super) fn follow_members(&mut self, members: &BTreeSet<u32>) {
+        self.link_states.retain(members);
+        self.progress.retain(members);
+        self.links_due = true;
+    }
+
+    /// Stops dialling and drops all sessions. Returns their links, which the caller closes.
+    pub(super) fn shut_down(&mut self) -> Vec<LinkId> {
+        self.dial.clear();
+        std::mem::take(&mut self.sessions).into_keys().collect()
+    }
+}

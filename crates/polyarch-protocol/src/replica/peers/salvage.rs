@@ -18,7 +18,7 @@ impl<S: Storage> Replica<S> {
             }
             // One of a newer version waits for an upgrade.
             let Ok(write_set) = WriteSet::decode(bytes) else { continue };
-            let is_stopped = self.paused.contains_key(&write_set.dot.origin);
+            let is_stopped = self.peers.paused.contains_key(&write_set.dot.origin);
             let is_next = is_due(&write_set, self.frontier.heads.applied());
             if is_stopped || !is_next || self.unfit_base_of(&write_set).is_some() {
                 continue;
@@ -36,7 +36,7 @@ impl<S: Storage> Replica<S> {
     pub fn has_all_that_is_known(&self) -> bool {
         // One that knows of no member, not even itself, has yet to hear from others.
         let is_alone = self.catalog.present().iter().eq([&self.config.server_id]);
-        let mut heard = self.established().filter_map(|(_, session)| session.heartbeat.as_ref()).peekable();
+        let mut heard = self.peers.established().filter_map(|(_, session)| session.heartbeat.as_ref()).peekable();
         let applied = self.frontier.heads.applied();
         is_alone || heard.peek().is_some() && heard.all(|heartbeat| applied.includes_all(&heartbeat.applied))
     }

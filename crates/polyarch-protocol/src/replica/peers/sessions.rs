@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use polyarch_crdt::{AppliedSet, Base, Origin};
 
+use super::Peers;
 use super::clock_offset::ClockOffset;
 use crate::api::event::Event;
 use crate::replica::{Now, Output, Replica};
@@ -20,11 +21,11 @@ const UNREADABLE_HOLD_MS: u64 = 10_000;
 
 /// A member that sent what is not known here.
 #[derive(Debug)]
-pub(in crate::replica) struct Unreadable {
+pub(super) struct Unreadable {
     /// Its process, once it had said hello: of another the operator is told anew.
     boot_id: Option<u128>,
     /// Until then it is left alone.
-    pub(in crate::replica) until_ms: u64,
+    pub(super) until_ms: u64,
     /// What it sent.
     reason: String,
 }
@@ -37,12 +38,12 @@ pub(in crate::replica) struct PeerSession {
     /// What is spoken on it.
     pub(in crate::replica) version: PeerVersion,
     /// Where the other end was seen.
-    pub(in crate::replica) address: String,
+    pub(super) address: String,
     /// The peer's boot id once it said hello and was accepted.
-    pub(in crate::replica) established: Option<u128>,
+    pub(super) established: Option<u128>,
     pub(in crate::replica) heartbeat: Option<Heartbeat>,
     /// A base that the peer has too: what is said to it may name that. Only on links of version 2.
-    pub(in crate::replica) base: Option<Arc<Base>>,
+    pub(super) base: Option<Arc<Base>>,
     /// What the peer had when the link came up: with that applied, this node has caught up.
     pub(in crate::replica) first_applied: Option<AppliedSet>,
     pub(in crate::replica) clock: ClockOffset,
@@ -53,20 +54,20 @@ pub(in crate::replica) struct PeerSession {
     pub(super) subscribed: BTreeMap<Origin, u64>,
     /// Write sets that took the peer out of the cluster, and that it knows itself, with its return.
     pub(in crate::replica) outlived: AppliedSet,
-    pub(in crate::replica) pace: Pace,
+    pub(super) pace: Pace,
     /// Origins that this peer cannot feed us, from where we were when it said so.
-    pub(in crate::replica) refused: BTreeMap<Origin, Refused>,
-    pub(in crate::replica) waiting: CausalBuffer,
+    pub(super) refused: BTreeMap<Origin, Refused>,
+    pub(super) waiting: CausalBuffer,
     /// Origins that the peer's newest subscription asks of this node.
     pub(super) serving: BTreeSet<Origin>,
     /// Groups whose [`Output::GroupTaken`] is held back while too much waits.
     pub(super) owed: usize,
     /// Snapshots that this node sends on it.
-    pub(in crate::replica) snapshots_sent: u32,
+    pub(super) snapshots_sent: u32,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(in crate::replica) struct Refused {
+pub(super) struct Refused {
     pub(super) seq: u64,
     pub(super) since_ms: u64,
     pub(super) reason: RefuseReason,
@@ -119,18 +120,54 @@ impl PeerSession {
     }
 }
 
+impl Peers {
+    pub(in crate::replica) fn session(&self, link: LinkId) -> Option<&PeerSession> {
+        self.sessions.get(&link)
+    }
+
+    /// All links, established or not.
+    pub(in crate::replica) fn links(&self) -> Vec<LinkId> {
+        self.sessions.keys().copied().collect()
+    }
+
+    /// Whether links to this member are left alone for a while.
+    pub(in crate::replica) fn is_unreadable(&self, server_id: u32, now: Now) -> bool {
+        self.unreadable.get(&server_id).is_some_and(|held| now.mono_ms < held.until_ms)
+    }
+
+    /// The alarms of members that send what is not known here. When its time is up such a member is
+    /// dialled again, and does it again soon, or no more.
+    pub(in crate::replica) fn unreadable_alarms(&self, now: Now) -> impl Iterator<Item = Event> {
+        let is_recent = move |held: &Unreadable| now.mono_ms < held.until_ms.saturating_add(UNREADABLE_HOLD_MS);
+        let recent = self.unreadable.iter().filter(move |(_, held)| is_recent(held));
+        recent.map(|(server_id, held)| Event::Unreadable { server_id: *server_id, reason: held.reason.clone() })
+    }
+
+    fn is_same_process(&self, one: LinkId, other: LinkId) -> bool {
+        self.sessions[&one].established == self.sessions[&other].established
+    }
+
+    pub(in crate::replica) fn established(&self) -> impl Iterator<Item = (LinkId, &PeerSession)> {
+        self.sessions.iter().filter(|(_, s)| s.established.is_some()).map(|(link, s)| (*link, s))
+    }
+
+    pub(in crate::replica) fn is_linked(&self, server_id: u32) -> bool {
+        self.established().any(|(_, s)| s.server_id == server_id)
+    }
+}
+
 impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn link_up(&mut self, link: LinkId, session: PeerSession, now: Now) {
         // Without a hello, so that the other side does not take it for a link each time it dials.
-        if self.cut.contains(&session.server_id) {
+        if self.peers.cut.contains(&session.server_id) {
             return self.close(link, "the link is cut by an operator");
         }
-        if self.is_unreadable(session.server_id, now) {
+        if self.peers.is_unreadable(session.server_id, now) {
             return self.close(link, "it sent what this version does not know, a short while ago");
         }
         let returned =
             self.membership.outdated_removal(session.server_id).filter(|_| session.version >= PeerVersion::V2).cloned();
-        self.sessions.insert(link, session);
+        self.peers.sessions.insert(link, session);
         if let Some(because) = returned {
             self.send(link, PeerMessage::Returned(because));
         }
@@ -146,7 +183,7 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(in crate::replica) fn link_down(&mut self, link: LinkId, now: Now) {
-        let Some(session) = self.sessions.remove(&link) else { return };
+        let Some(session) = self.peers.sessions.remove(&link) else { return };
         self.unlinked(&session);
         self.replan(now);
     }
@@ -154,7 +191,7 @@ impl<S: Storage> Replica<S> {
     /// A session has ended; the member may have another.
     fn unlinked(&mut self, session: &PeerSession) {
         let server_id = session.server_id;
-        if session.established.is_some() && !self.is_linked(server_id) && !self.is_removed() {
+        if session.established.is_some() && !self.peers.is_linked(server_id) && !self.is_removed() {
             self.event(Event::Unlinked { server_id });
         }
         self.interrupt_comparison(server_id);
@@ -162,7 +199,7 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(in crate::replica) fn message(&mut self, link: LinkId, message: PeerMessage, now: Now) {
-        let Some(session) = self.sessions.get_mut(&link) else { return };
+        let Some(session) = self.peers.sessions.get_mut(&link) else { return };
         if message.since() > session.version {
             return self.unreadable(link, "a message of a later version than was agreed for the link", now);
         }
@@ -204,33 +241,21 @@ impl<S: Storage> Replica<S> {
     /// Ends a link that brought what is not known here. Its sender speaks a version that was not
     /// agreed, or has a bug; dialled again at once it would do the same again, and so without end.
     pub(in crate::replica) fn unreadable(&mut self, link: LinkId, reason: &str, now: Now) {
-        let Some(session) = self.sessions.get(&link) else { return };
+        let Some(session) = self.peers.sessions.get(&link) else { return };
         let (server_id, boot_id) = (session.server_id, session.established);
         let until_ms = now.mono_ms.saturating_add(UNREADABLE_HOLD_MS);
-        let before = self.unreadable.insert(server_id, Unreadable { boot_id, until_ms, reason: reason.to_owned() });
+        let before =
+            self.peers.unreadable.insert(server_id, Unreadable { boot_id, until_ms, reason: reason.to_owned() });
         if before.is_none_or(|before| before.boot_id != boot_id) {
             self.event(Event::Unreadable { server_id, reason: reason.to_owned() });
         }
-        self.links_due = true;
+        self.peers.links_due = true;
         self.close(link, &format!("it sends what this version does not know: {reason}"));
         self.replan(now);
     }
 
-    /// Whether links to this member are left alone for a while.
-    pub(in crate::replica) fn is_unreadable(&self, server_id: u32, now: Now) -> bool {
-        self.unreadable.get(&server_id).is_some_and(|held| now.mono_ms < held.until_ms)
-    }
-
-    /// The alarms of members that send what is not known here. When its time is up such a member is
-    /// dialled again, and does it again soon, or no more.
-    pub(in crate::replica) fn unreadable_alarms(&self, now: Now) -> impl Iterator<Item = Event> {
-        let is_recent = move |held: &Unreadable| now.mono_ms < held.until_ms.saturating_add(UNREADABLE_HOLD_MS);
-        let recent = self.unreadable.iter().filter(move |(_, held)| is_recent(held));
-        recent.map(|(server_id, held)| Event::Unreadable { server_id: *server_id, reason: held.reason.clone() })
-    }
-
     fn hello(&mut self, link: LinkId, hello: &Hello, now: Now) {
-        let Some(session) = self.sessions.get_mut(&link) else { return };
+        let Some(session) = self.peers.sessions.get_mut(&link) else { return };
         let (server_id, own_id) = (session.server_id, self.config.server_id);
         let reason = match hello.cluster_id {
             // A node about to join only wants to learn the cluster's id.
@@ -264,11 +289,14 @@ impl<S: Storage> Replica<S> {
     }
 
     fn establish(&mut self, link: LinkId, server_id: u32, boot_id: u128) {
-        if let Some(session) = self.sessions.get_mut(&link) {
+        if let Some(session) = self.peers.sessions.get_mut(&link) {
             session.established = Some(boot_id);
         }
-        let others =
-            self.sessions.iter().filter(|(id, s)| **id != link && s.server_id == server_id && s.established.is_some());
+        let others = self
+            .peers
+            .sessions
+            .iter()
+            .filter(|(id, s)| **id != link && s.server_id == server_id && s.established.is_some());
         let others: Vec<LinkId> = others.map(|(id, _)| *id).collect();
         // A removed node is turned away right after each hello.
         if others.is_empty() && !self.is_removed() {
@@ -276,15 +304,17 @@ impl<S: Storage> Replica<S> {
         }
         for other in others {
             let loser = if self.outranks(link, other) { other } else { link };
-            if let Some(displaced) = self.sessions[&loser].established.filter(|_| !self.is_same_process(link, other)) {
-                self.displace(server_id, displaced);
+            if let Some(displaced) =
+                self.peers.sessions[&loser].established.filter(|_| !self.peers.is_same_process(link, other))
+            {
+                self.peers.displace(server_id, displaced);
             }
             self.close(loser, "another link to the same member is kept");
         }
-        if self.sessions.contains_key(&link) {
+        if self.peers.sessions.contains_key(&link) {
             self.send_link_states(link);
             self.send_progress(link);
-            self.gossip.at_once = true;
+            self.peers.gossip.at_once = true;
         }
         self.linked_changed();
     }
@@ -293,20 +323,16 @@ impl<S: Storage> Replica<S> {
     /// process, which connected later, then the one that the smaller server id dialled, then the one
     /// that said hello later.
     fn outranks(&self, newer: LinkId, older: LinkId) -> bool {
-        let (new, old) = (&self.sessions[&newer], &self.sessions[&older]);
+        let (new, old) = (&self.peers.sessions[&newer], &self.peers.sessions[&older]);
         let by_smaller = |session: &PeerSession| session.dialed == (self.config.server_id < session.server_id);
-        match self.is_same_process(newer, older) {
+        match self.peers.is_same_process(newer, older) {
             true => by_smaller(new) || !by_smaller(old),
             false => newer > older,
         }
     }
 
-    fn is_same_process(&self, one: LinkId, other: LinkId) -> bool {
-        self.sessions[&one].established == self.sessions[&other].established
-    }
-
     pub(in crate::replica) fn close(&mut self, link: LinkId, reason: &str) {
-        if let Some(session) = self.sessions.remove(&link) {
+        if let Some(session) = self.peers.sessions.remove(&link) {
             self.unlinked(&session);
         }
         self.output(Output::CloseLink(link, reason.to_owned()));
@@ -314,14 +340,6 @@ impl<S: Storage> Replica<S> {
 
     /// Whether a member has said hello on this link and was accepted.
     pub fn is_established(&self, link: LinkId) -> bool {
-        self.sessions.get(&link).is_some_and(|session| session.established.is_some())
-    }
-
-    pub(in crate::replica) fn established(&self) -> impl Iterator<Item = (LinkId, &PeerSession)> {
-        self.sessions.iter().filter(|(_, s)| s.established.is_some()).map(|(link, s)| (*link, s))
-    }
-
-    pub(in crate::replica) fn is_linked(&self, server_id: u32) -> bool {
-        self.established().any(|(_, s)| s.server_id == server_id)
+        self.peers.sessions.get(&link).is_some_and(|session| session.established.is_some())
     }
 }

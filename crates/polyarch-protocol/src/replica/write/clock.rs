@@ -74,7 +74,7 @@ impl<S: Storage> Replica<S> {
         let mut members: BTreeSet<u32> = self.catalog.present();
         members.insert(self.config.server_id);
         let max = self.config.timings.hlc_ahead_max_ms;
-        let behind = self.established().filter_map(|(_, session)| {
+        let behind = self.peers.established().filter_map(|(_, session)| {
             let offset_ms = session.clock.proven_ms().filter(|_| members.contains(&session.server_id))?;
             let ahead_ms = offset_ms.checked_neg().map_or(u64::MAX, |ahead| u64::try_from(ahead).unwrap_or(0));
             (ahead_ms > max).then_some((session.server_id, ahead_ms))

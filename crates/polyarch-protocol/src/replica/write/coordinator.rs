@@ -241,8 +241,7 @@ impl<S: Storage> Replica<S> {
             self.writes.epochs_drawn += 1;
             let [a, b, c, d, ..] = *hasher.finalize().as_bytes();
             let origin = Origin::new(server_id, u32::from_le_bytes([a, b, c, d]));
-            let heartbeats = self.sessions.values().filter_map(|session| session.heartbeat.as_ref());
-            let known = heartbeats.map(|h| &h.applied).chain([self.frontier.heads.applied()]);
+            let known = self.peers.heartbeats().map(|h| &h.applied).chain([self.frontier.heads.applied()]);
             if known.map(|applied| applied.seq(origin)).all(|seq| seq == 0) {
                 break origin;
             }
@@ -276,7 +275,7 @@ impl<S: Storage> Replica<S> {
         if let Some(reason) = &self.failed {
             return Some(Refusal::WritesStopped(reason.clone()));
         }
-        if let Some(addresses) = self.own_twins().filter(|_| !seeded_bug("twins-take-writes")) {
+        if let Some(addresses) = self.peers.own_twins().filter(|_| !seeded_bug("twins-take-writes")) {
             return Some(Refusal::Twin { addresses: addresses.to_vec() });
         }
         if let Some(full) = &self.full {
