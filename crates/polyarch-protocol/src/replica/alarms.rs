@@ -16,7 +16,7 @@ impl<S: Storage> Replica<S> {
     /// not among them: nothing is left to see of it.
     pub fn alarms(&self, now: Now) -> Vec<Event> {
         let own = [
-            self.storage_alarm(),
+            self.faults.alarm(),
             self.twin_alarm(),
             self.removal_alarm(),
             self.writes.clock_alarm(),
@@ -32,14 +32,6 @@ impl<S: Storage> Replica<S> {
             self.conflicts.alarms(),
         ];
         own.into_iter().flatten().chain(several.into_iter().flatten()).collect()
-    }
-
-    fn storage_alarm(&self) -> Option<Event> {
-        match (&self.failed, &self.full) {
-            (Some(reason), _) => Some(Event::StorageFailed { reason: reason.clone() }),
-            (None, Some(full)) => Some(Event::DiskFull { reason: full.reason.clone() }),
-            (None, None) => None,
-        }
     }
 
     fn twin_alarm(&self) -> Option<Event> {

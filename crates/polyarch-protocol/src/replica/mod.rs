@@ -33,16 +33,18 @@ use crate::cluster::catalog::Catalog;
 use crate::frontier::Frontier;
 use crate::model::keyspace::KeyspaceId;
 use crate::replication::digest_diff::PeerDigest;
-use crate::storage::{LogPosition, Storage, StorageError};
+use crate::storage::{Storage, StorageError};
 use commit::Durable;
 pub use config::{Durability, ReplicaConfig, Timings};
 use conflicts::Conflicts;
-use faults::Full;
+use faults::Faults;
 pub use io::{Input, Now, Output, RequestTag};
 use members::Membership;
 pub use members::REMOVED_DIAL_INTERVAL_MS;
+use outputs::OutputQueue;
 use peers::Peers;
 use peers::sessions::PeerSession;
+use ticks::Ticks;
 use write::WritePath;
 pub use write::coordinator::context_scope;
 
@@ -57,24 +59,14 @@ pub struct Replica<S> {
     writes: WritePath,
     catalog: Arc<Catalog>,
     membership: Membership,
-    /// When an event was handled last.
-    handled_ms: u64,
-    /// When the last tick was handled.
-    ticked_ms: u64,
-    /// When something happened last that a tick may have to see to.
-    active_ms: u64,
-    /// This process stood still: until then clocks are not compared.
-    paused_until_ms: u64,
+    ticks: Ticks,
     peers: Peers,
     /// A base that what is applied here could not be expressed by, though it is known.
     unfit_base: Option<Dot>,
-    failed: Option<String>,
-    full: Option<Full>,
+    faults: Faults,
     counters: CountersView,
     conflicts: Conflicts,
-    outputs: VecDeque<(LogPosition, Output)>,
-    /// Answers that wait for no sync, nor behind what does.
-    at_once: VecDeque<Output>,
+    outputs: OutputQueue,
 }
 
 impl<S: Storage> Replica<S> {
@@ -101,18 +93,13 @@ impl<S: Storage> Replica<S> {
             writes,
             catalog,
             membership: Membership::default(),
-            handled_ms: now.mono_ms,
-            ticked_ms: now.mono_ms,
-            active_ms: now.mono_ms,
-            paused_until_ms: 0,
+            ticks: Ticks::new(now),
             peers,
             unfit_base: None,
-            failed: None,
-            full: None,
+            faults: Faults::default(),
             counters: CountersView::default(),
             conflicts: Conflicts::new(now),
-            outputs: VecDeque::new(),
-            at_once: VecDeque::new(),
+            outputs: OutputQueue::default(),
         };
         replica.note_drain();
         replica.follow_bases();
@@ -125,12 +112,12 @@ impl<S: Storage> Replica<S> {
 
     /// Takes one event. What is to be done about it comes out of [`Replica::poll_output`].
     pub fn handle(&mut self, input: Input, now: Now) {
-        self.note_pause(now);
+        self.ticks.note_pause(now);
         if input.is_activity() {
-            self.active_ms = now.mono_ms;
+            self.ticks.note_activity();
         }
         match input {
-            Input::LinkUp { link, .. } if self.failed.is_some() => self.close_for_good(link),
+            Input::LinkUp { link, .. } if self.has_failed() => self.close_for_good(link),
             Input::Found(key) => self.found(key, now),
             Input::Write(tag, request) => self.answer_edit(tag, request.into(), now),
             Input::Edit(tag, request) => self.answer_edit(tag, request, now),
@@ -196,7 +183,7 @@ impl<S: Storage> Replica<S> {
             Input::Durable(position) => self.synced(position),
             Input::StorageFailed(reason) => self.fail(reason),
             Input::Tick => {
-                self.ticked_ms = now.mono_ms;
+                self.ticks.note_tick(now);
                 self.look_for_room();
                 self.compare_clocks();
                 self.replan(now);
@@ -255,14 +242,14 @@ impl<S: Storage> Replica<S> {
     /// What must hold between events; checked after each one in debug builds.
     fn validate(&self) -> Result<(), &'static str> {
         let applied = self.frontier.heads.applied();
-        let is_settled = self.failed.is_none() && self.durable.staged.is_empty();
+        let is_settled = !self.has_failed() && self.durable.staged.is_empty();
         if is_settled && *applied != self.durable.applied {
             return Err("nothing is staged, and yet durable is not what is applied");
         }
         if !is_settled && !applied.includes_all(&self.durable.applied) {
             return Err("durable is ahead of staged");
         }
-        if self.full.is_some() && self.peers.is_fed() {
+        if self.is_full() && self.peers.is_fed() {
             return Err("the disk is full, and yet a peer feeds this node");
         }
         if self.writes.open_origin().is_some_and(|origin| origin.server_id != self.config.server_id) {

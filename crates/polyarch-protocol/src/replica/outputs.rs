@@ -1,5 +1,7 @@
 //! The output queue, which holds each output until the log position that it depends on is durable.
 
+use std::collections::VecDeque;
+
 use polyarch_crdt::seeded_bug;
 
 use super::{Durability, Output, Replica, RequestTag};
@@ -9,24 +11,63 @@ use crate::replication::LinkId;
 use crate::replication::peer::PeerMessage;
 use crate::storage::{LogPosition, Storage};
 
-impl<S: Storage> Replica<S> {
-    /// The next thing to do, of those that need no more of the log than `durable` to be synced.
-    pub fn poll_output(&mut self, durable: LogPosition) -> Option<Output> {
+/// The outputs that the driver has not polled yet.
+#[derive(Debug, Default)]
+pub(super) struct OutputQueue {
+    /// Outputs in order, each with the log position that must be durable first.
+    waiting: VecDeque<(LogPosition, Output)>,
+    /// Answers that wait for no sync, nor behind what does.
+    at_once: VecDeque<Output>,
+}
+
+impl OutputQueue {
+    fn pop(&mut self, durable: LogPosition) -> Option<Output> {
         if let Some(output) = self.at_once.pop_front() {
             return Some(output);
         }
-        match self.outputs.front() {
+        match self.waiting.front() {
             Some((needs, _)) if *needs <= durable || seeded_bug("send-before-durable") => {
-                self.outputs.pop_front().map(|(_, output)| output)
+                self.waiting.pop_front().map(|(_, output)| output)
             }
             _ => None,
         }
     }
 
+    /// Queues outputs that wait for no sync.
+    pub(super) fn extend_at_once(&mut self, outputs: impl Iterator<Item = Output>) {
+        self.at_once.extend(outputs);
+    }
+
+    /// Handles a storage failure. Of the outputs that need more than `durable`, responses become errors, events stay, and
+    /// the others are dropped.
+    pub(super) fn fail(&mut self, reason: &str, durable: LogPosition, staged_end: LogPosition) {
+        // With "interval", what was answered of this group is not published any more either.
+        let unpublished = std::mem::take(&mut self.at_once).into_iter().map(|output| (staged_end, output));
+        let waiting: Vec<_> = unpublished.chain(std::mem::take(&mut self.waiting)).collect();
+        for (needs, output) in waiting {
+            match output {
+                output if needs <= durable => self.waiting.push_back((needs, output)),
+                Output::Answer(tag, _) => {
+                    let refusal = Refusal::StorageFailed(reason.to_owned());
+                    self.waiting.push_back((LogPosition::default(), Output::Answer(tag, Err(refusal))));
+                }
+                Output::Event(event) => self.waiting.push_back((LogPosition::default(), Output::Event(event))),
+                _ => {}
+            }
+        }
+    }
+}
+
+impl<S: Storage> Replica<S> {
+    /// The next thing to do, of those that need no more of the log than `durable` to be synced.
+    pub fn poll_output(&mut self, durable: LogPosition) -> Option<Output> {
+        self.outputs.pop(durable)
+    }
+
     pub(super) fn answer(&mut self, tag: RequestTag, result: Result<Response, Refusal>) {
         let answer = Output::Answer(tag, result);
         match self.config.durability {
-            Durability::Interval => self.at_once.push_back(answer),
+            Durability::Interval => self.outputs.at_once.push_back(answer),
             Durability::Sync => self.output(answer),
         }
     }
@@ -55,7 +96,7 @@ impl<S: Storage> Replica<S> {
 
     pub(super) fn output(&mut self, output: Output) {
         if output.is_activity() {
-            self.active_ms = self.handled_ms;
+            self.ticks.note_activity();
         }
         let speaks_of_staged =
             matches!(output, Output::Answer(..) | Output::Send(_, PeerMessage::Subscribe(_) | PeerMessage::Refuse(_)));
@@ -66,14 +107,14 @@ impl<S: Storage> Replica<S> {
             _ => self.position_needed(),
         };
         match needs == LogPosition::default() && self.config.durability == Durability::Interval {
-            true => self.at_once.push_back(output),
-            false => self.outputs.push_back((needs, output)),
+            true => self.outputs.at_once.push_back(output),
+            false => self.outputs.waiting.push_back((needs, output)),
         }
     }
 
     /// Whatever leaves now may speak of all that is staged.
     pub(super) fn position_needed(&self) -> LogPosition {
-        match self.failed {
+        match self.faults.failure() {
             None => self.storage.staged_end(),
             Some(_) => LogPosition::default(),
         }

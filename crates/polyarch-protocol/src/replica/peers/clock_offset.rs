@@ -96,20 +96,20 @@ fn difference(clock_ms: u64, now: Now) -> i64 {
 
 impl<S: Storage> Replica<S> {
     /// Handles the clock reading in a peer's heartbeat.
-    pub(in crate::replica) fn check_clock(&mut self, link: LinkId, clock_ms: u64, now: Now) {
+    pub(super) fn check_clock(&mut self, link: LinkId, clock_ms: u64, now: Now) {
         let Some(session) = self.peers.sessions.get_mut(&link) else { return };
         if session.version >= PeerVersion::V3 {
             if session.clock.take_probe(clock_ms, now) {
                 self.send(link, PeerMessage::ClockProbe(now.mono_ms));
             }
-        } else if now.mono_ms >= self.paused_until_ms {
+        } else if !self.ticks.was_paused(now) {
             // An older peer answers no probes, so the heartbeat's age can only be bounded by the link's pace.
             let estimate = Estimate::new(clock_ms, session.pace.round_trip_ms / 2, session.pace.delay_ms_max(), now);
             self.update_clock(link, |clock| clock.estimate = Some(estimate));
         }
     }
 
-    pub(in crate::replica) fn take_clock_reply(&mut self, link: LinkId, reply: ClockReply, now: Now) {
+    pub(super) fn take_clock_reply(&mut self, link: LinkId, reply: ClockReply, now: Now) {
         let Some(round_trip_ms) = now.mono_ms.checked_sub(reply.probe) else { return };
         let estimate = Estimate::new(reply.clock_ms, round_trip_ms / 2, round_trip_ms, now);
         self.update_clock(link, |clock| clock.refine(estimate, now));

@@ -96,14 +96,14 @@ impl Difference {
 
 impl<S: Storage> Replica<S> {
     /// The digests were found equal at an equal applied-set.
-    pub(in crate::replica) fn note_equal(&mut self, server_id: u32) {
+    pub(super) fn note_equal(&mut self, server_id: u32) {
         if self.peers.differences.members.remove(&server_id).is_some() {
             self.event(Event::DigestsEqual { server_id });
         }
     }
 
     /// The digests were found different at an equal applied-set.
-    pub(in crate::replica) fn note_different(&mut self, link: LinkId, server_id: u32, theirs: u128, now: Now) {
+    pub(super) fn note_different(&mut self, link: LinkId, server_id: u32, theirs: u128, now: Now) {
         let Some(ours) = self.durable.digest else { return };
         self.note_mismatch(server_id, ours, theirs);
         if self.peers.differences.members.entry(server_id).or_default().is_due(now) {
@@ -136,7 +136,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// A link to a member is lost.
-    pub(in crate::replica) fn interrupt_comparison(&mut self, server_id: u32) {
+    pub(super) fn interrupt_comparison(&mut self, server_id: u32) {
         if let Some(difference) = self.peers.differences.members.get_mut(&server_id) {
             difference.interrupt();
         }
@@ -168,7 +168,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// A member tells its buckets.
-    pub(in crate::replica) fn take_digest(&mut self, link: LinkId, server_id: u32, theirs: &PeerDigest) {
+    pub(super) fn take_digest(&mut self, link: LinkId, server_id: u32, theirs: &PeerDigest) {
         // One of another applied-set says nothing: the two try again when theirs are equal.
         let Some(ours) = self.durable_digest().filter(|ours| ours.applied == theirs.applied) else { return };
         let differing: Vec<u16> = ours.digest.differing(&theirs.digest).into_iter().map(|at| at as u16).collect();
@@ -260,7 +260,7 @@ impl<S: Storage> Replica<S> {
 
     /// A member tells its keys, and wants to know this node's: it may have forgotten what this node
     /// has told its operator already.
-    pub(in crate::replica) fn take_keys(&mut self, server_id: u32, theirs: BucketKeys) {
+    pub(super) fn take_keys(&mut self, server_id: u32, theirs: BucketKeys) {
         let Some(difference) = self.peers.differences.members.get_mut(&server_id) else { return };
         if !difference.comparing.as_ref().is_some_and(|comparing| comparing.is_of(&theirs)) {
             if theirs.applied != self.durable.applied {

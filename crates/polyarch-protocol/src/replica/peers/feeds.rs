@@ -46,7 +46,7 @@ impl<S: Storage> Replica<S> {
         let serves = |session: &PeerSession| origins.iter().any(|origin| session.serving.contains(origin));
         let woken = self.peers.sessions.iter().filter(|(_, session)| serves(session));
         // What is durable needs nothing more of the log.
-        self.at_once.extend(woken.map(|(link, _)| Output::FeedMore(*link)));
+        self.outputs.extend_at_once(woken.map(|(link, _)| Output::FeedMore(*link)));
     }
 
     pub(super) fn refused(&mut self, link: LinkId, refuse: &Refuse, now: Now) {
@@ -85,7 +85,7 @@ impl<S: Storage> Replica<S> {
             .peers
             .established()
             // Whoever has no room is fed by nobody: what comes would be lost, and is asked for again.
-            .filter(|_| self.full.is_none())
+            .filter(|_| !self.is_full())
             .filter_map(|(link, session)| {
                 let heartbeat = session.heartbeat.as_ref()?;
                 let is_feedable =
@@ -131,7 +131,8 @@ impl<S: Storage> Replica<S> {
         };
         for link in links {
             let wanted = wishes.origins.remove(&link).unwrap_or_default();
-            let is_held = |s: &PeerSession| self.full.is_some() && s.is_fed();
+            let is_full = self.is_full();
+            let is_held = |s: &PeerSession| is_full && s.is_fed();
             let is_other = |s: &PeerSession| {
                 wanted.iter().any(|origin| !s.subscribed.contains_key(origin))
                     || s.subscribed.keys().any(|origin| !wanted.contains(origin) && !is_over(origin))

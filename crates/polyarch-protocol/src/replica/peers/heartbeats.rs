@@ -66,7 +66,7 @@ impl<S: Storage> Replica<S> {
         let has_changed = !session.heartbeat.as_ref().is_some_and(is_same);
         session.heartbeat = Some(heartbeat);
         if has_changed {
-            self.active_ms = now.mono_ms;
+            self.ticks.note_activity();
             self.replan(now);
         }
         self.peers.gossip.heard = true;
@@ -99,7 +99,7 @@ impl<S: Storage> Replica<S> {
         let answers = self.peers.gossip.heard && waited_ms >= timings.gossip_interval_ms / 2;
         self.peers.gossip.heard = false;
         let is_due = self.peers.gossip.at_once || changed || answers || waited_ms >= timings.gossip_interval_ms;
-        if self.failed.is_some() || !is_due {
+        if self.has_failed() || !is_due {
             return;
         }
         self.peers.gossip = Gossip { sent_ms: now.mono_ms, ..Default::default() };

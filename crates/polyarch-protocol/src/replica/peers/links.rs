@@ -46,7 +46,7 @@ impl Peers {
     }
 
     /// A newer process of a server takes the place of an older one.
-    pub(in crate::replica) fn displace(&mut self, server_id: u32, boot_id: u128) {
+    pub(super) fn displace(&mut self, server_id: u32, boot_id: u128) {
         let newest = self.sessions.keys().next_back().copied();
         let displaced = self.twins.displaced.entry(server_id).or_default();
         displaced.retain(|(known, _)| *known != boot_id);
@@ -64,7 +64,7 @@ impl Peers {
 
 impl<S: Storage> Replica<S> {
     /// Notes that sessions have come or gone.
-    pub(in crate::replica) fn linked_changed(&mut self) {
+    pub(super) fn linked_changed(&mut self) {
         let linked: BTreeSet<u32> = self.peers.established().map(|(_, session)| session.server_id).collect();
         if let Some(own) = self.peers.link_states.set_own(&linked) {
             self.flood(&PeerMessage::LinkStates(vec![own]), None);
@@ -74,7 +74,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Tells a new link all that is known of the others.
-    pub(in crate::replica) fn send_link_states(&mut self, link: LinkId) {
+    pub(super) fn send_link_states(&mut self, link: LinkId) {
         let entries: Vec<LinkState> = self.peers.link_states.entries().cloned().collect();
         for entries in entries.chunks(LINK_STATES_AT_ONCE) {
             self.send(link, PeerMessage::LinkStates(entries.to_vec()));
@@ -83,7 +83,7 @@ impl<S: Storage> Replica<S> {
 
     /// Takes what a peer says of links. What it changes is planned for with the next tick: it comes in
     /// hundreds of messages when a mesh forms.
-    pub(in crate::replica) fn take_link_states(&mut self, from: LinkId, entries: Vec<LinkState>, now: Now) {
+    pub(super) fn take_link_states(&mut self, from: LinkId, entries: Vec<LinkState>, now: Now) {
         let mut newer = Vec::new();
         for entry in entries {
             match self.peers.link_states.take(&entry) {
@@ -112,7 +112,7 @@ impl<S: Storage> Replica<S> {
 
     /// Plans links anew where something has changed, and with each tick.
     pub(in crate::replica) fn plan_links(&mut self, now: Now) {
-        if !std::mem::take(&mut self.peers.links_due) || self.failed.is_some() {
+        if !std::mem::take(&mut self.peers.links_due) || self.has_failed() {
             return;
         }
         if self.peers.distances_of != self.peers.link_states.changes() {
@@ -173,7 +173,7 @@ impl<S: Storage> Replica<S> {
 
     /// Whether a process that says hello on `link` lost its link to another of the same server id
     /// that is still linked. If so both are told, and the one that came back is refused.
-    pub(in crate::replica) fn refuse_twin(&mut self, link: LinkId, boot_id: u128, now: Now) -> bool {
+    pub(super) fn refuse_twin(&mut self, link: LinkId, boot_id: u128, now: Now) -> bool {
         let server_id = self.peers.sessions[&link].server_id;
         let Some(displaced) = self.peers.twins.displaced.get_mut(&server_id) else { return false };
         if !displaced.iter().any(|(known, newest)| *known == boot_id && Some(link) > *newest) {
@@ -200,7 +200,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Takes no writes for a while: another living process has this server id.
-    pub(in crate::replica) fn hold_as_twin(&mut self, addresses: &[String], now: Now) {
+    pub(super) fn hold_as_twin(&mut self, addresses: &[String], now: Now) {
         let server_id = self.config.server_id;
         let shortened = |address: &String| address.chars().take(TWIN_ADDRESS_CHARS_MAX).collect();
         let addresses: Vec<String> = addresses.iter().take(TWIN_ADDRESSES_MAX).map(shortened).collect();

@@ -48,7 +48,7 @@ impl<S: Storage> Replica<S> {
     /// Looks in what member `from` has for more of this server's own epochs than is here. To be told
     /// of all that a member shows or sends, before it is taken in: a feed may be ahead of heartbeats.
     /// The open epoch is no matter of this: [`Replica::close_epoch_if_overtaken`] comes first.
-    pub(in crate::replica) fn note_losses(&mut self, from: u32, theirs: &AppliedSet, now: Now) {
+    pub(super) fn note_losses(&mut self, from: u32, theirs: &AppliedSet, now: Now) {
         // A twin's write sets were never here, and of a twin more is said.
         if self.peers.own_twins().is_some() || seeded_bug("amnesia-unnoticed") {
             return;

@@ -68,14 +68,14 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Tells a new link all that is known of everybody.
-    pub(in crate::replica) fn send_progress(&mut self, link: LinkId) {
+    pub(super) fn send_progress(&mut self, link: LinkId) {
         for entries in self.peers.progress.messages() {
             self.send(link, PeerMessage::Progress(entries));
         }
     }
 
     /// Takes what a peer says of members.
-    pub(in crate::replica) fn take_progress(&mut self, from: LinkId, entries: Vec<MemberProgress>) {
+    pub(super) fn take_progress(&mut self, from: LinkId, entries: Vec<MemberProgress>) {
         let mut newer = Vec::new();
         for entry in entries {
             match self.peers.progress.take(&entry) {

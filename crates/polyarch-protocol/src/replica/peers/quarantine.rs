@@ -106,7 +106,7 @@ impl Peers {
 
 impl<S: Storage> Replica<S> {
     /// A member holds another history of an origin.
-    pub(in crate::replica) fn pause_forked(&mut self, origin: Origin, dot: Dot, server_id: u32, now: Now) {
+    pub(super) fn pause_forked(&mut self, origin: Origin, dot: Dot, server_id: u32, now: Now) {
         match self.peers.paused.get_mut(&origin) {
             Some(Pause { cause: Cause::Fork { others, .. }, .. }) => {
                 others.insert(server_id);
@@ -117,14 +117,14 @@ impl<S: Storage> Replica<S> {
     }
 
     /// A write set cannot be read here.
-    pub(in crate::replica) fn pause_poisoned(&mut self, dot: Dot, reason: String, now: Now) {
+    pub(super) fn pause_poisoned(&mut self, dot: Dot, reason: String, now: Now) {
         let cause = Cause::Poison { dot, reason };
         self.event(cause.alarm(dot.origin));
         self.peers.pause(dot.origin, cause, now);
     }
 
     /// What depends on a stopped origin would wait for ever, and use up the room that the others need.
-    pub(in crate::replica) fn pause_what_waits_for_paused(&mut self, now: Now) {
+    pub(super) fn pause_what_waits_for_paused(&mut self, now: Now) {
         self.lift_void_pauses();
         if self.peers.paused.is_empty() {
             return;
@@ -187,7 +187,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Peers that have stopped an origin and have no more of it than this node: not to be fed by them.
-    pub(in crate::replica) fn exhausted_feeds(&self) -> Vec<(Origin, LinkId)> {
+    pub(super) fn exhausted_feeds(&self) -> Vec<(Origin, LinkId)> {
         let applied = self.frontier.heads.applied();
         let of = |(link, heartbeat): (LinkId, &crate::replication::peer::Heartbeat)| -> Vec<(Origin, LinkId)> {
             let stopped = heartbeat.paused.iter().filter(|o| heartbeat.applied.seq(**o) <= applied.seq(**o));

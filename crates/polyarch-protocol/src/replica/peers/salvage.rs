@@ -13,7 +13,7 @@ use crate::storage::Storage;
 impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn take_salvaged(&mut self, write_sets: &[Bytes], now: Now) {
         for bytes in write_sets {
-            if self.full.is_some() || self.failed.is_some() {
+            if self.is_full() || self.has_failed() {
                 return;
             }
             // One of a newer version waits for an upgrade.

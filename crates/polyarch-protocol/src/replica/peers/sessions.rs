@@ -99,17 +99,17 @@ impl PeerSession {
     }
 
     /// Whether the peer was last known to have more of an origin than `applied`.
-    pub(in crate::replica) fn has_more_of(&self, origin: Origin, applied: &AppliedSet) -> bool {
+    pub(super) fn has_more_of(&self, origin: Origin, applied: &AppliedSet) -> bool {
         self.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.applied.seq(origin) > applied.seq(origin))
     }
 
     /// Whether the peer said that it does not feed an origin.
-    pub(in crate::replica) fn refuses(&self, origin: Origin) -> bool {
+    pub(super) fn refuses(&self, origin: Origin) -> bool {
         self.refused.contains_key(&origin)
     }
 
     /// Whether it said so because its log has not, or does not give, what is wanted of the origin.
-    pub(in crate::replica) fn lacks_log_of(&self, origin: Origin) -> bool {
+    pub(super) fn lacks_log_of(&self, origin: Origin) -> bool {
         let lacks = |reason| matches!(reason, RefuseReason::LogRemoved | RefuseReason::LogUnreadable);
         self.refused.get(&origin).is_some_and(|refused| lacks(refused.reason))
     }
@@ -131,7 +131,7 @@ impl Peers {
     }
 
     /// Whether links to this member are left alone for a while.
-    pub(in crate::replica) fn is_unreadable(&self, server_id: u32, now: Now) -> bool {
+    pub(super) fn is_unreadable(&self, server_id: u32, now: Now) -> bool {
         self.unreadable.get(&server_id).is_some_and(|held| now.mono_ms < held.until_ms)
     }
 
@@ -151,7 +151,7 @@ impl Peers {
         self.sessions.iter().filter(|(_, s)| s.established.is_some()).map(|(link, s)| (*link, s))
     }
 
-    pub(in crate::replica) fn is_linked(&self, server_id: u32) -> bool {
+    pub(super) fn is_linked(&self, server_id: u32) -> bool {
         self.established().any(|(_, s)| s.server_id == server_id)
     }
 }

@@ -63,7 +63,7 @@ impl Peers {
 
     /// Whether a snapshot is on its way on a link. It is then kept, planned or not: whoever fetches may
     /// lack the very record that plans it, and would lose its fetch again and again.
-    pub(in crate::replica) fn carries_snapshot(&self, link: LinkId) -> bool {
+    pub(super) fn carries_snapshot(&self, link: LinkId) -> bool {
         let is_fetching = self.snapshots.fetching.is_some_and(|(on, _)| on == link);
         is_fetching || self.sessions.get(&link).is_some_and(|session| session.snapshots_sent > 0)
     }
@@ -90,7 +90,7 @@ impl<S: Storage> Replica<S> {
     /// Asks for a snapshot once there are write sets that others have and no link has fed for a while.
     pub(in crate::replica) fn fetch_when_unfed(&mut self, now: Now) {
         // What comes in would take the room that the log and the checkpoints need.
-        let Some(donor) = self.donor(now).filter(|_| self.failed.is_none() && self.full.is_none()) else {
+        let Some(donor) = self.donor(now).filter(|_| !self.has_failed() && !self.is_full()) else {
             self.peers.snapshots.unfed_since_ms = None;
             return;
         };
@@ -143,7 +143,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// The origins that only a snapshot can bring, if one is due or being fetched.
-    pub(in crate::replica) fn origins_in_snapshot(&self) -> Vec<Origin> {
+    pub(super) fn origins_in_snapshot(&self) -> Vec<Origin> {
         let is_expected = self.peers.snapshots.fetching.is_some() || self.peers.snapshots.unfed_since_ms.is_some();
         if is_expected { self.unfed_origins() } else { Vec::new() }
     }

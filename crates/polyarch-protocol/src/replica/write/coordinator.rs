@@ -39,11 +39,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// What a client's changes become; nothing where they change nothing.
-    pub(in crate::replica) fn changes_of(
-        &mut self,
-        request: EditRequest,
-        writer: Writer,
-    ) -> Result<Vec<Change>, Refusal> {
+    pub(super) fn changes_of(&mut self, request: EditRequest, writer: Writer) -> Result<Vec<Change>, Refusal> {
         self.check_writable()?;
         self.check_size(&request)?;
         let gives_context = |edit: &Edit| matches!(edit.supersede, Supersede::Shown(_));
@@ -111,7 +107,7 @@ impl<S: Storage> Replica<S> {
         Written { dot: None, hlc: None, token: token.to_bytes().into() }
     }
 
-    pub(in crate::replica) fn check_writable(&self) -> Result<(), Refusal> {
+    pub(super) fn check_writable(&self) -> Result<(), Refusal> {
         self.writes_refused().map_or(Ok(()), Err)
     }
 
@@ -145,7 +141,7 @@ impl<S: Storage> Replica<S> {
         Ok(())
     }
 
-    pub(in crate::replica) fn check_key(&self, key: &[u8]) -> Result<(), Refusal> {
+    pub(super) fn check_key(&self, key: &[u8]) -> Result<(), Refusal> {
         let (len, max) = (key.len(), self.config.limits.key_bytes_max);
         match len {
             0 => Err(Refusal::KeyEmpty),
@@ -272,14 +268,14 @@ impl<S: Storage> Replica<S> {
 
     /// Why no write at all can be made now, if none can.
     fn system_writes_refused(&self) -> Option<Refusal> {
-        if let Some(reason) = &self.failed {
-            return Some(Refusal::WritesStopped(reason.clone()));
+        if let Some(reason) = self.faults.failure() {
+            return Some(Refusal::WritesStopped(reason.to_owned()));
         }
         if let Some(addresses) = self.peers.own_twins().filter(|_| !seeded_bug("twins-take-writes")) {
             return Some(Refusal::Twin { addresses: addresses.to_vec() });
         }
-        if let Some(full) = &self.full {
-            return Some(Refusal::DiskFull { reason: full.reason.clone() });
+        if let Some(reason) = self.faults.full_reason() {
+            return Some(Refusal::DiskFull { reason: reason.to_owned() });
         }
         self.catalog
             .cluster_keys()

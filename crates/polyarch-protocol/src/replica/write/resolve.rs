@@ -214,7 +214,7 @@ impl<S: Storage> Replica<S> {
 
     /// Refuses to let a document grow beyond what one write could delete, or put again. `changes`: those of one write, of
     /// whatever keys.
-    pub(in crate::replica) fn check_document(&mut self, key: &RecordKey, changes: &[Change]) -> Result<(), Refusal> {
+    pub(super) fn check_document(&mut self, key: &RecordKey, changes: &[Change]) -> Result<(), Refusal> {
         let record = self.storage.record(key).map_err(|error| Refusal::Unreadable(error.into_reason()))?;
         let bytes = |field: &Field| ValueBytes::of(field.siblings().iter().map(|sibling| &sibling.value));
         let live = record.fields().iter().filter(|field| !field.siblings().is_empty());
