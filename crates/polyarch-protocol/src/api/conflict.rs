@@ -1,4 +1,4 @@
-//! What clients ask of a node's conflict ledger ([`crate::Settled`]) and what it answers.
+//! Requests and responses of the conflict ledger ([`crate::Settled`]).
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Hlc};

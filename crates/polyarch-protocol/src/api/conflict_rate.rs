@@ -1,4 +1,4 @@
-//! How often writes of a keyspace conflict, and why: what a node answers to
+//! Conflict rates and their causes per keyspace: the response to
 //! [`Request::ConflictRates`](crate::api::Request::ConflictRates).
 //!
 //! A write is *in conflict* when it puts a value beside another, different one that it does not replace. Elements of

@@ -1,4 +1,4 @@
-//! What a client can do to one key, whatever kind its keyspace is of.
+//! Operations on one key, for every kind of keyspace.
 
 use bytes::Bytes;
 use polyarch_crdt::FieldPath;

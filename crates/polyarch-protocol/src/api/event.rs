@@ -1,3 +1,5 @@
+//! Events and alarms that a node reports to its operator.
+
 use polyarch_crdt::{Dot, Hlc, Origin};
 
 use crate::api::conflict_rate::ConflictCause;

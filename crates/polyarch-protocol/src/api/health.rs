@@ -1,5 +1,5 @@
-//! What a node answers to [`Request::Condition`](crate::api::Request::Condition): what is out of
-//! the ordinary on it, beside how it is ([`StatusView`](crate::api::StatusView)).
+//! A node's health: the response to [`Request::Condition`](crate::api::Request::Condition). It lists the abnormal
+//! conditions that [`StatusView`](crate::api::StatusView) does not show.
 
 use polyarch_crdt::{Dot, Origin};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! What clients ask of a node and what it answers.
+//! The client API: requests, responses, errors and events.
 
 pub mod conflict;
 pub mod conflict_rate;

@@ -1,4 +1,4 @@
-//! Bases: closed epochs, put together so that sets need not name each of them.
+//! Bases: compacted sets of closed epochs, which keep applied-sets short.
 //!
 //! Each process that writes opens an epoch, so a node restarted ten thousand times leaves ten
 //! thousand origins behind. A [`Base`] is a record of the system keyspace that adds closed epochs to

@@ -1,4 +1,4 @@
-//! What each server says of itself, cluster-wide: entries that are flooded, and the newest of each kept.
+//! Cluster-wide flooding of per-server entries, of which each node keeps the newest.
 //!
 //! [`LinkStates`](crate::LinkStates) and [`Progress`](crate::Progress) are made of this.
 //!

@@ -1,4 +1,4 @@
-//! Who is linked with whom, cluster-wide: link-state routing.
+//! Link-state routing: the cluster-wide graph of links that are up.
 //!
 //! Every node floods one entry, the list of members that it has links to ([`LinkState`]), and
 //! keeps the newest entry of every other ([`LinkStates`]). A link counts when both ends name each

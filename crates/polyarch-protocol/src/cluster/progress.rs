@@ -1,4 +1,4 @@
-//! How far each member is, cluster-wide.
+//! The replication progress of each member, flooded through the cluster.
 //!
 //! A heartbeat says how far the peer on a link is. In a ring or a star most members have no link
 //! here, and yet what leaves the log must be what *every* member has. So each member floods what it

@@ -1,4 +1,4 @@
-//! Who is to be linked with whom.
+//! Topologies: the configured links between members.
 //!
 //! A topology is a pure function from the members that can be reached to the links between them.
 //! It says nothing about data: which link feeds which origin follows from the links that are up

@@ -1,4 +1,4 @@
-//! The conflict ledger: which values were written concurrently, and what became of them.
+//! The conflict ledger: concurrently written values and their resolution.
 //!
 //! A *conflict* is two different values of one field, neither of whose writers had seen the other's. It is *open* while
 //! both are live, and then the record itself says all there is to say: the ledger notes only where to look. It is

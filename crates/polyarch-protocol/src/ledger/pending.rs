@@ -1,4 +1,4 @@
-//! What applying write sets leaves for the conflict ledger, beside the records.
+//! Pending ledger entries, collected while write sets are applied.
 
 use std::hint::black_box;
 use std::iter;

@@ -1,3 +1,5 @@
+//! A cache of recently overwritten values, for the conflict ledger.
+
 use std::iter::successors;
 use std::mem;
 

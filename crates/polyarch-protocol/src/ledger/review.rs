@@ -1,4 +1,4 @@
-//! What people say of a key's conflicts: who is about to settle them, and who did.
+//! Review records: claims on a key's conflicts, and the client that resolved them.
 //!
 //! It is replicated, in a keyspace of its own that no client reaches by name, under the record's key. What is said
 //! concurrently is all heard.

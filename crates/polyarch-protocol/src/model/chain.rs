@@ -1,3 +1,5 @@
+//! Hash chains over the write sets of each origin.
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;

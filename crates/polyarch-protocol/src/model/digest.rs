@@ -1,3 +1,5 @@
+//! Digests of a node's records, in total and per bucket.
+
 use std::fmt;
 
 use polyarch_crdt::{FieldPath, Record, Sibling};

@@ -1,3 +1,5 @@
+//! Keyspace ids and record keys.
+
 use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};

@@ -1,3 +1,5 @@
+//! Write sets, the unit of logging and replication, and their encoding.
+
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, append_encoded};
 use serde::{Deserialize, Serialize};

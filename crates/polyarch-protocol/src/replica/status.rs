@@ -1,4 +1,4 @@
-//! What an operator is shown of members, links and feeds, and may do to a link.
+//! Status and health reports of a replica, with its peers and feeds.
 
 use std::collections::BTreeSet;
 

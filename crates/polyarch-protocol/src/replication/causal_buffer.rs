@@ -1,3 +1,5 @@
+//! The causal delivery buffer, for write sets that arrive before their dependencies.
+
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Which keys two nodes hold differently, once their digests say in which buckets.
+//! Comparison of two nodes' keys in the buckets whose digests differ.
 //!
 //! Two members that have applied the same and whose digests differ tell each other their buckets
 //! ([`PeerDigest`]), then a hash of each key in the first few that differ ([`BucketKeys`]), and each

@@ -1,4 +1,4 @@
-//! What members say to each other on a link.
+//! The messages of the peer protocol.
 //!
 //! A link has one control stream each way ([`PeerMessage`]) and, each way, at most one feed: a
 //! stream of [`FeedGroup`]s that belongs to the newest [`Subscribe`] of the side that receives it.

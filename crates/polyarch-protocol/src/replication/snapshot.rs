@@ -1,4 +1,4 @@
-//! Snapshots: what a node gets whose peers no longer have the log it needs.
+//! Snapshots, for a node whose missing write sets are no longer in its peers' logs.
 //!
 //! A snapshot is *fetched whole, then joined in one local step*. The donor notes its frontier V,
 //! walks all its records in order of keys while it goes on taking writes, then sends its log from V

@@ -1,4 +1,4 @@
-//! Why writes of a keyspace conflict, as far as a node can tell.
+//! Diagnosis of the likely cause of a keyspace's conflicts.
 //!
 //! Two values of one field are in conflict where neither writer replaced the other's. Mostly neither had seen it. But a
 //! writer whose own node held it could have seen it, and did not say that it had: only the client can end that, so it is

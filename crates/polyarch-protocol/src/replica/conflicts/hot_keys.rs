@@ -1,4 +1,4 @@
-//! Which keys have the most conflicts, in bounded memory.
+//! The keys with the most conflicts, counted in bounded memory.
 
 use bytes::Bytes;
 

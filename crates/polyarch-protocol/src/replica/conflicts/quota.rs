@@ -1,4 +1,4 @@
-//! How many values the ledger keeps that are replaced alone while they have siblings.
+//! A rate limit on the singly superseded siblings that the ledger keeps.
 //!
 //! A node that catches up with a key which it has written too sees each of the other side's values so, for microseconds.
 //! To keep them all would push what really lost out of its ledger.

@@ -1,4 +1,4 @@
-//! How many writes of each keyspace are in conflict, minute by minute: too many are an alarm.
+//! Conflict rates per keyspace and minute, and the alarm for a high rate.
 //!
 //! A share says little of a few writes, so a minute with less than [`CONFLICTS_MIN`] conflicts never has too many. With
 //! 0.1 % as the limit it thus takes 10,000 writes a minute to tell of a share just above it, and 1,000 to tell of 1 %.

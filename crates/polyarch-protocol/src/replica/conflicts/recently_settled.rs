@@ -1,4 +1,4 @@
-//! The conflicts that the last write sets have named whole, so that a context which is used again settles none anew.
+//! Recently resolved conflicts, kept so that a reused context does not resolve a conflict twice.
 
 use polyarch_crdt::{Dot, FieldPath};
 

@@ -1,4 +1,4 @@
-//! Members whose digest is another at an equal applied-set: in which buckets, and of which keys.
+//! Digest mismatches at equal applied-sets: the search for the buckets and keys that differ.
 //!
 //! ```text
 //! heartbeats: equal sets, other totals   alarm

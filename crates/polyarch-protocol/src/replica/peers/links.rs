@@ -1,5 +1,4 @@
-//! The shape of the cluster as this node sees it: who is linked with whom, whom to dial, which
-//! links to drop, and whether somebody else runs under this server id.
+//! Link management: link states, dialling and dropping links, and detection of duplicate server ids.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

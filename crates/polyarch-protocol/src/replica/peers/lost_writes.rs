@@ -1,5 +1,4 @@
-//! The amnesia guard: a server that lost write sets of its own is told so, and told again once they
-//! are back.
+//! Detection of a server's lost own write sets, and of their recovery.
 //!
 //! A node that was started from an old image or backup, or with an empty directory, has less of its
 //! own earlier epochs than other members do. They are fed to it like any origin's; what is done here

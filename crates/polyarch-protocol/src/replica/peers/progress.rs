@@ -1,5 +1,4 @@
-//! How far the other members are, as far as it is known here: by the heartbeat of one that is
-//! linked, by what it flooded of any other.
+//! The replication progress of other members, from heartbeats for linked members and from flooded entries for the rest.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! Origins whose feed is stopped: why, since when, and how an operator lets them go on.
+//! Quarantined origins: causes, alarms, and retries by an operator.
 //!
 //! What is applied of such an origin stays and is fed on to others; it is only not taken any further
 //! here. Others are told by heartbeats, and go round this node.

@@ -1,4 +1,4 @@
-//! Write sets that come from this node's own disk, where a repair found them behind damage.
+//! Application of write sets that a repair recovered from this node's damaged log.
 //!
 //! They enter as a peer's do, and only when it is their turn: what lay in the damaged places has to come
 //! from peers first. Whoever has them hands them over again until they are applied.

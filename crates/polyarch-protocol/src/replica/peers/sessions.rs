@@ -1,4 +1,4 @@
-//! The peers' half: handshake, heartbeats, subscriptions, and what comes in on feeds.
+//! Peer sessions: the handshake, message dispatch, and closing of links.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! When a snapshot is fetched, from whom, and what becomes of it.
+//! Snapshot fetching: timing, choice of the donor, retries and installation.
 //!
 //! The replica decides and the driver fetches: what comes in goes into files, and the replica hears
 //! of it again when all of it is joined with what this node has ([`Replica::adopt`]).

@@ -1,4 +1,4 @@
-//! Whether this node's own wall clock can be trusted to stamp writes.
+//! The hybrid logical clock, and the check that this node's wall clock is fit to timestamp writes.
 //!
 //! A stamp decides only between writes that are truly concurrent, in `lww` keyspaces and for
 //! settings. A clock that is hours ahead would win all of those for hours, so a node that finds its

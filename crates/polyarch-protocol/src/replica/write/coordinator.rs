@@ -1,4 +1,4 @@
-//! The coordinator's half: what a client's write becomes.
+//! The write coordinator, which validates a client's write and turns it into a write set.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! What a client's change of a key becomes: which fields it writes, and which dots it supersedes there, by the kind of
-//! the keyspace and on the staged state.
+//! Translation of a client's edit into written fields and superseded dots, based on the keyspace's kind and the staged
+//! state.
 
 use std::collections::{BTreeMap, BTreeSet};
 

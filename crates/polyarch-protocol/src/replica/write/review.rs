@@ -1,5 +1,4 @@
-//! What people do about conflicts: one says that it is about to settle a key's, and who did is written by the same write
-//! set as what it did.
+//! Claiming and resolving conflicts. A resolution and its reviewer's name are in the same write set.
 
 use polyarch_crdt::{Dot, FieldPath, Sibling};
 

@@ -1,4 +1,4 @@
-//! Merge rules: those of keyspaces, and those that this member's program has.
+//! Merge rules: those that keyspaces use, and those that this member's binary provides.
 
 use polyarch_crdt::Dot;
 use polyarch_crdt::merge::PathPattern;

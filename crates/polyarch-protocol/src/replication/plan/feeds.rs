@@ -1,4 +1,4 @@
-//! The receiving side's choice: which link feeds which origin.
+//! Feed planning: the receiver's choice of a link for each origin.
 //!
 //! One rule serves every topology. An origin is best fed by the linked peer that has the fewest
 //! links between itself and the origin's server, as the graph of links says ([`Distances`]): in a

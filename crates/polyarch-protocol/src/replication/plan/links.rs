@@ -1,4 +1,4 @@
-//! Which members to dial, and which links to give up.
+//! Link planning: the members to dial and the links to drop.
 //!
 //! A topology plans links over the members that are *live*: those that can be reached from here
 //! over links that are up. That alone leaves two things to be done:

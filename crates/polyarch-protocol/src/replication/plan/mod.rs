@@ -1,5 +1,4 @@
-//! What a node plans from what it sees: which links it keeps ([`links`]), and which link feeds
-//! which origin ([`feeds`]).
+//! Planning of a node's links ([`links`]), and of the link that feeds each origin ([`feeds`]).
 //!
 //! Both are state machines without a clock that are asked again and again. All they share is the
 //! graph of links that are up ([`crate::cluster::link_state`]): the topology decides about links alone, feeds go

@@ -1,3 +1,5 @@
+//! A model cluster of nodes that plan links and feeds.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};

@@ -1,5 +1,5 @@
-//! Every pattern of links that work, up to six members: all are fed within a bounded time, and then
-//! nothing changes any more.
+//! Exhaustive tests over all graphs of up to six members: every member is fed within a bounded time, and the plans
+//! are then stable.
 
 use std::collections::BTreeSet;
 

@@ -1,3 +1,5 @@
+//! Enumeration of graphs, up to renaming of members.
+
 use std::collections::BTreeSet;
 
 use crate::cluster::topology::Edge;

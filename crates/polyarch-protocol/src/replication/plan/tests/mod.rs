@@ -1,4 +1,4 @@
-//! The plans of all nodes at once, over a network in which links work or do not.
+//! Tests of all nodes' plans together, over a network whose links can fail.
 //!
 //! [`Cluster`] is a model: no messages but link states, no write sets but numbers that rise. What
 //! decides in it is the code that decides in a replica.

@@ -1,3 +1,5 @@
+//! Scripted link failures and topology changes.
+
 use std::collections::BTreeSet;
 
 use super::Cluster;
