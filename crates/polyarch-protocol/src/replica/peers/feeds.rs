@@ -129,6 +129,7 @@ impl<S: Storage> Replica<S> {
             let is_closed = base.as_ref().is_some_and(|base| base.epoch(*origin).is_some());
             is_closed && !planned.contains(origin) && !unfed.contains(origin)
         };
+        let is_fetching = self.fetches_snapshot_from().is_some();
         for link in links {
             let wanted = wishes.origins.remove(&link).unwrap_or_default();
             let is_full = self.is_full();
@@ -141,9 +142,12 @@ impl<S: Storage> Replica<S> {
             // A change waits for the end of a group that is still arriving: a new subscription would discard it.
             // The last bytes of a replaced subscription also look like a group, so the peer must have something to send.
             let applied = self.frontier.heads.applied();
-            let may_change = !session.pace.is_receiving_group(stall_ms, now.mono_ms)
-                || !session.subscribed.keys().any(|origin| session.has_more_of(*origin, applied));
-            if wishes.stalled.contains(&link) && !seeded_bug("slow-feed-is-stalled") {
+            let is_receiving = session.pace.is_receiving_group(stall_ms, now.mono_ms)
+                && session.subscribed.keys().any(|origin| session.has_more_of(*origin, applied));
+            // A change also waits for a snapshot if it would repeat waiting write sets, which compete for the bandwidth.
+            let awaits_snapshot = is_fetching && !session.waiting.is_empty();
+            let may_change = !awaits_snapshot && !is_receiving;
+            if may_change && wishes.stalled.contains(&link) && !seeded_bug("slow-feed-is-stalled") {
                 session.pace.stalled();
             }
             if is_held(session) || (may_change && (is_other(session) || wishes.restart.contains(&link))) {
