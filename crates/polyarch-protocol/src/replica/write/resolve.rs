@@ -47,7 +47,7 @@ impl Place {
 
 impl<S: Storage> Replica<S> {
     /// Adds to `changes` what an edit becomes. Returns the document that it changes, if it does one.
-    pub(in crate::replica) fn resolve(
+    pub(super) fn resolve(
         &mut self,
         edit: Edit,
         writer: Writer,
