@@ -262,6 +262,11 @@ fn config_sync() {
 }
 
 #[test]
+fn embedded_node() {
+    assert_eq!(run("embedded_node"), "The front door is open.\nThe front door is closed.\n");
+}
+
+#[test]
 fn review_desk() {
     assert!(run("review_desk").contains("Bob reads: 2 Elm Street, 3rd floor, Flat 3\n"));
 }

@@ -47,6 +47,16 @@ pub use polyarch_crdt::merge::{Candidate, FieldMerge, RegisterError};
 pub use polyarch_store::state::StateBackend;
 pub use polyarch_transport::CongestionControl;
 pub use service::authorize::Verb;
+pub use service::local::{LocalConnection, PendingResponse};
+
+/// The requests and responses of a [`LocalConnection`]. Later versions add variants, so match with a wildcard arm.
+pub mod api {
+    pub use polyarch_protocol::catalog::KeyspaceKind;
+    pub use polyarch_protocol::client::{
+        RecordView, Refusal, Request, Response, ScanRequest, Supersede, WriteChange, WriteRequest, Written,
+    };
+    pub use polyarch_protocol::edit::{Action, Edit, EditRequest};
+}
 
 /// Reads records on any thread.
 pub(crate) type Reader = polyarch_store::StateReader<polyarch_store::state::DiskState>;

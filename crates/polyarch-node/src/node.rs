@@ -9,6 +9,7 @@ use polyarch_crdt::merge::{FieldMerge, MergeRules, RegisterError};
 use polyarch_protocol::{Replica, ReplicaConfig};
 use polyarch_store::{DiskStore, LogFinding, OpenReport, Salvage, StateReport};
 use polyarch_transport::{Alpn, CloseCode, Endpoint};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
@@ -28,6 +29,7 @@ use crate::peers::links::{DialConfig, Links};
 use crate::peers::snapshots::Donor;
 use crate::service::Service;
 use crate::service::admission::Clients;
+use crate::service::local::LocalConnection;
 use crate::service::merge::Merging;
 use crate::view::{Published, View};
 
@@ -91,8 +93,8 @@ pub struct Node {
     /// Closed once the driver has ended.
     running: watch::Receiver<()>,
     tasks: Vec<JoinHandle<()>>,
-    /// How many client streams are open.
-    streams: watch::Receiver<usize>,
+    service: Arc<Service>,
+    runtime: Handle,
 }
 
 impl Drop for Node {
@@ -178,27 +180,41 @@ impl Node {
             merging: Merging::new(rules, driver.clone()),
             view,
             driver: driver.clone(),
-            roles: config.roles.clone(),
             cluster_id,
             requests_max: config.limits.requests_max,
             stall_max: Duration::from_millis(config.limits.client_stall_ms),
-            clients: Clients::default(),
+            clients: Clients::new(config.roles.clone()),
             next_stream: AtomicU64::new(1),
             open_streams: watch::Sender::new(0),
             donor,
             latencies,
             contested_reads: AtomicU64::new(0),
         });
-        let streams = service.open_streams.subscribe();
         let monitoring = listener.map(|listener| {
             let collector = Collector::new(service.clone(), cluster.clone(), alarms);
             tokio::spawn(metrics::serve(listener, collector))
         });
         let dialling = tokio::spawn(links.clone().dial());
-        let accepting = tokio::spawn(accept(endpoint.clone(), links, service));
+        let accepting = tokio::spawn(accept(endpoint.clone(), links, service.clone()));
         let tasks = [dialling, accepting].into_iter().chain(monitoring).collect();
         info!(%address, server_id, %cluster, "serving");
-        Ok(Self { endpoint, address, server_id, driver, driver_thread: Some(driver_thread), running, tasks, streams })
+        Ok(Self {
+            endpoint,
+            address,
+            server_id,
+            driver,
+            driver_thread: Some(driver_thread),
+            running,
+            tasks,
+            service,
+            runtime: Handle::current(),
+        })
+    }
+
+    /// Opens a connection from within this process, as the client of this name. `[roles]` decides what the client may do,
+    /// and the client shares its limits with QUIC connections of the same name. It needs no certificate.
+    pub fn connect(&self, client_name: &str) -> LocalConnection {
+        LocalConnection::open(self.service.clone(), self.service.clients.of(client_name), &self.runtime)
     }
 
     /// Where the node listens.
@@ -229,7 +245,7 @@ impl Node {
             }
         }
         // What the driver answered last is still on its way out.
-        let mut streams = self.streams.clone();
+        let mut streams = self.service.open_streams.subscribe();
         let _ = tokio::time::timeout(STREAMS_END_MAX, streams.wait_for(|open| *open == 0)).await;
         self.endpoint.close(CloseCode::NONE, "the node is stopping").await;
         info!("stopped");

@@ -78,11 +78,15 @@ impl Roles {
     /// # Errors
     /// [`Refusal::Forbidden`] when it may not.
     pub fn authorize(&self, client_name: &str, request: &Request) -> Result<(), Refusal> {
-        let verb = Verb::of(request);
-        match self.of(client_name) {
-            Some(role) if verb <= role => Ok(()),
-            _ => Err(Refusal::Forbidden { name: client_name.to_owned(), verb: verb.to_string() }),
-        }
+        check_role(client_name, self.of(client_name), Verb::of(request))
+    }
+}
+
+/// Whether a client with this role may do `verb`.
+pub(super) fn check_role(client_name: &str, role: Option<Verb>, verb: Verb) -> Result<(), Refusal> {
+    match role {
+        Some(role) if verb <= role => Ok(()),
+        _ => Err(Refusal::Forbidden { name: client_name.to_owned(), verb: verb.to_string() }),
     }
 }
 

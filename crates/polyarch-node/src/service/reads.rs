@@ -11,17 +11,15 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use polyarch_crdt::{Field, Record};
 use polyarch_protocol::catalog::{Catalog, FieldRules, KeyspaceKind};
-use polyarch_protocol::client::{
-    BucketScan, ClientResponse, FieldRulesView, KeyspaceView, Refusal, Request, Response, ScanRequest,
-};
+use polyarch_protocol::client::{BucketScan, FieldRulesView, KeyspaceView, Refusal, Request, Response, ScanRequest};
 use polyarch_protocol::edit::Explanation;
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::{KeyspaceId, RecordKey, elements_prefix, sets_prefix, split_element};
 use polyarch_store::state::{ScanBudget, ScanRange};
 
 use crate::buckets;
-use crate::service::Service;
 use crate::service::render::{self, Renderer, VIEW_BYTES};
+use crate::service::{Service, blocking};
 use crate::view::Published;
 
 /// Records of one page of a scan at most.
@@ -74,23 +72,19 @@ impl Service {
         })
     }
 
-    /// Executes a range read on a blocking thread, and returns the encoded response to request `id`.
-    pub(crate) async fn read_range(self: Arc<Self>, id: u64, read: RangeRead) -> Vec<u8> {
+    /// Executes a range read on a blocking thread.
+    pub(crate) async fn read_range(self: Arc<Self>, read: RangeRead) -> Result<Response, Refusal> {
         let permit = self.view.scan_permit().await;
-        let reading = tokio::task::spawn_blocking(move || {
+        let reading = blocking(move || {
             let _permit = permit;
-            let result = match read {
+            match read {
                 RangeRead::Scan(scan) => self.scan(&scan),
                 RangeRead::Buckets(scan) => buckets::page(&self.view, &scan).map(Response::Buckets),
                 RangeRead::GetSet(keyspace, key) => self.get_set(keyspace, &key),
                 RangeRead::ExplainSet(keyspace, key) => self.explain_set(keyspace, &key),
-            };
-            ClientResponse { id, result }.encode()
+            }
         });
-        reading.await.unwrap_or_else(|error| {
-            let refusal = if error.is_cancelled() { Refusal::Stopping } else { Refusal::Unreadable(error.to_string()) };
-            ClientResponse { id, result: Err(refusal) }.encode()
-        })
+        reading.await
     }
 
     fn get(&self, found: &Found, key: &[u8]) -> Result<Response, Refusal> {

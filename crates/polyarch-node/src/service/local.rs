@@ -1,0 +1,168 @@
+//! Connections from within the node's process.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response};
+use polyarch_protocol::limits::wire;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
+
+use super::Service;
+use super::admission::Client;
+use super::pipeline::{Pipeline, Received, Transport};
+
+type Caller = oneshot::Sender<Result<Response, Refusal>>;
+
+/// A connection to a node in this process, from [`Node::connect`](crate::Node::connect).
+///
+/// Its requests have the same authorization, limits and group commit as those of a QUIC client, and take effect in the
+/// order in which they were sent. Clones share the connection, and it closes when the last one is dropped.
+///
+/// ```no_run
+/// use polyarch_node::api::{Request, Response};
+///
+/// # async fn run(node: polyarch_node::Node) -> Result<(), Box<dyn std::error::Error>> {
+/// let connection = node.connect("admin");
+/// let get = Request::Get { keyspace: "carts".into(), key: "ada".into() };
+/// if let Response::Record { record, .. } = connection.call(get).await? {
+///     println!("{} values", record.siblings.len());
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct LocalConnection {
+    client: Arc<Client>,
+    requests: mpsc::Sender<(Received, Caller)>,
+}
+
+/// The future response to a request that was sent. Dropping it does not cancel the request.
+#[derive(Debug)]
+#[must_use = "the request may be rejected"]
+pub struct PendingResponse(oneshot::Receiver<Result<Response, Refusal>>);
+
+impl LocalConnection {
+    pub(crate) fn open(service: Arc<Service>, client: Arc<Client>, runtime: &Handle) -> Self {
+        let (requests, receiver) = mpsc::channel(service.requests_max);
+        let channel = Channel { requests: receiver, callers: VecDeque::new() };
+        let pipeline = Pipeline::new(service, client.clone(), channel);
+        // The callers learn of the node's stop from their responses.
+        runtime.spawn(async move { drop(pipeline.run().await) });
+        Self { client, requests }
+    }
+
+    /// Sends a request and waits for its response.
+    ///
+    /// # Errors
+    /// The reason why the node rejected the request. After the node has stopped it is [`Refusal::Stopping`].
+    pub async fn call(&self, request: Request) -> Result<Response, Refusal> {
+        self.send(request).await.await
+    }
+
+    /// Sends a request without waiting for its response, so that several writes can share a sync. Waits while the client
+    /// has too many unanswered requests.
+    pub async fn send(&self, request: Request) -> PendingResponse {
+        self.submit(ClientRequest { id: 0, wait_ms: 0, token: None, request }).await
+    }
+
+    /// [`send`](Self::send) within a session: the request starts when the node has applied all that `token` names.
+    ///
+    /// Tokens come from responses of any node. If the node is still behind after `wait`, which counts as at most 60 s,
+    /// the response is [`Refusal::Behind`].
+    pub async fn send_after(&self, request: Request, token: Bytes, wait: Duration) -> PendingResponse {
+        let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
+        self.submit(ClientRequest { id: 0, wait_ms, token: Some(token), request }).await
+    }
+
+    async fn submit(&self, request: ClientRequest) -> PendingResponse {
+        let received = self.admit(&request.encode()).await;
+        let (caller, response) = oneshot::channel();
+        // If the node has stopped, the dropped sender reports that.
+        let _ = self.requests.send((received, caller)).await;
+        PendingResponse(response)
+    }
+
+    /// The decoder enforces the limits of the wire format, on which the replica and its peers rely.
+    async fn admit(&self, frame: &[u8]) -> Received {
+        if frame.len() > wire::FRAME_BYTES_MAX {
+            let (len, max) = (frame.len() as u64, wire::FRAME_BYTES_MAX as u64);
+            return Received::Rejected(0, Refusal::WriteTooLong { len, max });
+        }
+        let room = self.client.reserve(frame.len()).await;
+        match ClientRequest::decode(frame) {
+            Ok(request) => Received::Request(request, room),
+            Err(error) => Received::Rejected(0, Refusal::Malformed(error.to_string())),
+        }
+    }
+}
+
+impl fmt::Debug for LocalConnection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LocalConnection").field("client", &self.client.name).finish_non_exhaustive()
+    }
+}
+
+impl Future for PendingResponse {
+    type Output = Result<Response, Refusal>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        // A pipeline answers each request that it has started, so one that was dropped had no effect.
+        Pin::new(&mut self.0).poll(context).map(|result| result.unwrap_or(Err(Refusal::Stopping)))
+    }
+}
+
+/// The pipeline's end of a [`LocalConnection`].
+struct Channel {
+    requests: mpsc::Receiver<(Received, Caller)>,
+    /// One for each request that the pipeline has received and not answered, in order.
+    callers: VecDeque<Caller>,
+}
+
+impl Channel {
+    fn accept(&mut self, (received, caller): (Received, Caller)) -> Received {
+        self.callers.push_back(caller);
+        received
+    }
+}
+
+impl Transport for Channel {
+    async fn next(&mut self) -> Result<Option<Received>, String> {
+        Ok(self.requests.recv().await.map(|request| self.accept(request)))
+    }
+
+    fn try_next(&mut self) -> Result<Option<Received>, String> {
+        Ok(self.requests.try_recv().ok().map(|request| self.accept(request)))
+    }
+
+    fn queue(&mut self, response: ClientResponse) {
+        if let Some(caller) = self.callers.pop_front() {
+            // The caller may have dropped its future.
+            let _ = caller.send(response.result);
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        false
+    }
+
+    async fn flush(&mut self) -> Result<(), String> {
+        Ok(())
+    }
+
+    async fn finish(&mut self) -> Result<(), String> {
+        Ok(())
+    }
+
+    async fn delivered(&mut self) {}
+
+    fn stop_timeout(&self) -> Duration {
+        // No client can delay the last responses, and a committed write must not be reported as rejected.
+        Duration::MAX
+    }
+}

@@ -1,0 +1,426 @@
+//! The path of all client requests: authorization, the wait for a session token, ordering and group commit.
+//!
+//! Requests take effect in order, and responses leave in the same order. A read is evaluated when the writes before it
+//! are answered, and a later write that it could see waits for it ([`PendingReads`]).
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use polyarch_crdt::{AppliedSet, SessionToken};
+use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response};
+use polyarch_protocol::{Input, RequestTag};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::admission::{Client, Room};
+use super::authorize::{Verb, check_role};
+use super::pending_reads::{PendingReads, ReadScope};
+use super::reads::Read;
+use super::{Service, blocking};
+use crate::channels::ToDriver;
+use crate::channels::answers::Answer;
+
+/// The longest a request may ask the node to wait for a token.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The source of a pipeline's requests and the destination of its responses. An error is the reason to end it.
+pub(super) trait Transport {
+    /// The next request, or `None` if the client sends no more. Cancel safe.
+    async fn next(&mut self) -> Result<Option<Received>, String>;
+    /// The next request, if it has arrived already.
+    fn try_next(&mut self) -> Result<Option<Received>, String>;
+    fn queue(&mut self, response: ClientResponse);
+    /// Whether to flush before more responses are queued.
+    fn is_full(&self) -> bool;
+    /// Sends the queued responses, at the client's pace.
+    async fn flush(&mut self) -> Result<(), String>;
+    /// Ends the stream of responses.
+    async fn finish(&mut self) -> Result<(), String>;
+    /// Waits until the client has received all responses.
+    async fn delivered(&mut self);
+    /// How long a stopping node waits for that.
+    fn stop_timeout(&self) -> Duration;
+}
+
+/// A request as it comes from a transport.
+pub(super) enum Received {
+    Request(ClientRequest, Room),
+    /// The transport rejected the request with this id.
+    Rejected(u64, Refusal),
+}
+
+/// Why a pipeline ends its connection.
+pub(super) enum End {
+    /// The node stops.
+    Stopping,
+    /// What the client did, or how the connection was lost.
+    Client(String),
+}
+
+impl From<String> for End {
+    fn from(reason: String) -> Self {
+        Self::Client(reason)
+    }
+}
+
+/// The requests of one connection or stream.
+pub(super) struct Pipeline<T> {
+    service: Arc<Service>,
+    client: Arc<Client>,
+    transport: T,
+    /// This pipeline's number towards the driver.
+    number: u64,
+    answers: mpsc::UnboundedReceiver<Vec<Answer>>,
+    /// Requests that go to the driver together, before this pipeline waits for anything.
+    unsent: Vec<Input>,
+    /// Requests whose responses are not queued yet, in order.
+    pending: VecDeque<Pending>,
+    reads: PendingReads,
+    next_tag: u64,
+    /// A request that cannot start yet. No later request is received meanwhile.
+    held: Option<Held>,
+    advanced: watch::Receiver<u64>,
+}
+
+/// A request that has started.
+enum Pending {
+    /// With the driver, under this tag. A write has the time at which it started.
+    Sent { tag: u64, id: u64, written_since: Option<Instant>, _room: Room },
+    /// Evaluated once it is first.
+    Deferred { id: u64, request: Request, since: Instant, room: Room },
+    /// A response that waits for those before it.
+    Ready(ClientResponse),
+}
+
+struct Held {
+    request: ClientRequest,
+    room: Room,
+    /// The session token that it waits for, and until when. Without one, it waits for earlier reads.
+    token: Option<(SessionToken, Instant)>,
+}
+
+impl<T: Transport> Pipeline<T> {
+    pub(super) fn new(service: Arc<Service>, client: Arc<Client>, transport: T) -> Self {
+        let number = service.next_stream.fetch_add(1, Ordering::Relaxed);
+        let (sender, answers) = mpsc::unbounded_channel();
+        // A driver that has stopped answers nothing, which the pipeline then finds out.
+        let _ = service.driver.send(ToDriver::OpenClient(number, sender));
+        let advanced = service.view.advanced();
+        let (unsent, pending, reads) = Default::default();
+        Self { service, client, transport, number, answers, unsent, pending, reads, next_tag: 0, held: None, advanced }
+    }
+
+    /// Serves requests until the client sends no more or the node stops.
+    pub(super) async fn run(mut self) -> Result<(), End> {
+        self.service.open_streams.send_modify(|open| *open += 1);
+        let result = self.serve().await;
+        // What came before a bad frame is taken, however the bytes were parted on their way.
+        self.send_requests();
+        self.service.open_streams.send_modify(|open| *open -= 1);
+        let _ = self.service.driver.send(ToDriver::CloseClient(self.number));
+        result
+    }
+
+    async fn serve(&mut self) -> Result<(), End> {
+        let mut answers = Vec::new();
+        loop {
+            self.send_requests();
+            self.send_answers().await?;
+            if self.release_held() {
+                self.receive_arrived()?;
+                continue;
+            }
+            let may_read = self.may_read();
+            let token_until = self.held.as_ref().and_then(|held| Some(held.token.as_ref()?.1));
+            tokio::select! {
+                biased;
+                // Without anything pending too: so a pipeline that is idle learns that the driver has ended.
+                received = self.answers.recv_many(&mut answers, 1_024) => {
+                    if received == 0 {
+                        return self.stop().await;
+                    }
+                    self.answered(answers.drain(..).flatten());
+                }
+                request = self.transport.next(), if may_read => match request? {
+                    Some(first) => {
+                        self.receive(first);
+                        self.receive_arrived()?;
+                    }
+                    None => return self.finish().await,
+                },
+                _ = self.advanced.changed(), if token_until.is_some() => {}
+                () = sleep_until(token_until.unwrap_or_else(Instant::now)), if token_until.is_some() => {}
+            }
+        }
+    }
+
+    fn may_read(&self) -> bool {
+        self.held.is_none() && self.pending.len() < self.service.requests_max
+    }
+
+    /// Receives the requests that have arrived already, so that they share a sync.
+    fn receive_arrived(&mut self) -> Result<(), String> {
+        while self.may_read()
+            && let Some(request) = self.transport.try_next()?
+        {
+            self.receive(request);
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self, received: Received) {
+        let (request, room) = match received {
+            Received::Request(request, room) => (request, room),
+            Received::Rejected(id, refusal) => return self.reject(id, refusal),
+        };
+        if let Err(refusal) = check_role(&self.client.name, self.client.role, Verb::of(&request.request)) {
+            return self.reject(request.id, refusal);
+        }
+        match request.token.as_deref().map(SessionToken::from_bytes).transpose() {
+            Err(_) => self.reject(request.id, Refusal::Token),
+            Ok(Some(token)) if !self.has_reached(&token) => {
+                let until = Instant::now() + Duration::from_millis(u64::from(request.wait_ms)).min(WAIT_MAX);
+                self.held = Some(Held { request, room, token: Some((token, until)) });
+            }
+            Ok(_) => self.start(request, room),
+        }
+    }
+
+    fn reject(&mut self, id: u64, refusal: Refusal) {
+        self.pending.push_back(Pending::Ready(ClientResponse { id, result: Err(refusal) }));
+    }
+
+    fn has_reached(&self, token: &SessionToken) -> bool {
+        self.service.view.published().applied.includes_all(&token.seen)
+    }
+
+    /// Starts the held request if it may start, or rejects it if its token is late. Returns whether either happened.
+    fn release_held(&mut self) -> bool {
+        let Some(held) = self.held.take() else { return false };
+        match &held.token {
+            Some((token, until)) if !self.has_reached(token) => {
+                if Instant::now() < *until {
+                    self.held = Some(held);
+                } else {
+                    let missing = missing(&token.seen, &self.service.view.published().applied);
+                    self.reject(held.request.id, Refusal::Behind { missing });
+                }
+            }
+            _ => self.start(held.request, held.room),
+        }
+        self.held.is_none()
+    }
+
+    fn start(&mut self, request: ClientRequest, room: Room) {
+        let id = request.id;
+        if is_deferred(&request.request) {
+            self.reads.add(&ReadScope::of(&request.request));
+            return self.pending.push_back(Pending::Deferred {
+                id,
+                request: request.request,
+                since: Instant::now(),
+                room,
+            });
+        }
+        if self.reads.would_see(&request.request) {
+            self.held = Some(Held { request, room, token: None });
+            return;
+        }
+        let tag = self.take_tag();
+        let input = match request.request {
+            Request::Write(write) => Input::Write(tag, write),
+            Request::Edit(edit) => Input::Edit(tag, edit),
+            Request::Review(review) => Input::Review(tag, self.client.name.clone(), review),
+            Request::CreateKeyspace { name, kind } => Input::CreateKeyspace(tag, name, kind),
+            Request::RetryOrigin { origin } => Input::RetryOrigin(tag, origin),
+            Request::CutLink { server_id } => Input::CutLink(tag, server_id),
+            Request::HealLink { server_id } => Input::HealLink(tag, server_id),
+            Request::SetTopology(topology) => Input::SetTopology(tag, topology),
+            Request::ChangeMember { server_id, change } => Input::ChangeMember(tag, server_id, change),
+            _ => unreachable!("all other requests are deferred"),
+        };
+        let written_since = matches!(input, Input::Write(..) | Input::Edit(..) | Input::Review(..)).then(Instant::now);
+        self.pending.push_back(Pending::Sent { tag: tag.request, id, written_since, _room: room });
+        self.unsent.push(input);
+    }
+
+    fn take_tag(&mut self) -> RequestTag {
+        self.next_tag += 1;
+        RequestTag { connection: self.number, request: self.next_tag }
+    }
+
+    /// Hands over what came together, which then shares a sync.
+    fn send_requests(&mut self) {
+        if !self.unsent.is_empty() {
+            // A driver that has ended answers nothing, which the stream then finds out.
+            let _ = self.service.driver.send(ToDriver::Requests(std::mem::take(&mut self.unsent)));
+        }
+    }
+
+    fn answered(&mut self, answers: impl IntoIterator<Item = Answer>) {
+        let (now, mut last) = (Instant::now(), 0);
+        for (answered, result) in answers {
+            // Nearly all come in the order of their requests.
+            let mut places = (last..self.pending.len()).chain(0..last);
+            let sent = places.find(|at| matches!(self.pending[*at], Pending::Sent { tag, .. } if tag == answered));
+            if let Some(at) = sent
+                && let Pending::Sent { id, written_since, .. } = self.pending[at]
+            {
+                if let Some(since) = written_since {
+                    self.service.latencies.writes.note(now - since);
+                }
+                self.pending[at] = Pending::Ready(ClientResponse { id, result });
+                last = at;
+            }
+        }
+    }
+
+    /// Sends all responses that are due, some at a time.
+    async fn send_answers(&mut self) -> Result<(), String> {
+        while self.is_due() {
+            let client = self.client.clone();
+            let _turn = client.answering().await;
+            while self.is_due() && !self.transport.is_full() {
+                match self.pending.pop_front() {
+                    Some(Pending::Ready(response)) => self.transport.queue(response),
+                    Some(Pending::Deferred { id, request, since, room }) => {
+                        let scope = ReadScope::of(&request);
+                        let result = self.evaluate(request, since).await?;
+                        self.reads.remove(scope);
+                        self.transport.queue(ClientResponse { id, result });
+                        drop(room);
+                    }
+                    Some(Pending::Sent { .. }) | None => unreachable!("a response is due"),
+                }
+            }
+            self.transport.flush().await?;
+        }
+        Ok(())
+    }
+
+    fn is_due(&self) -> bool {
+        self.pending.front().is_some_and(|first| !matches!(first, Pending::Sent { .. }))
+    }
+
+    /// Evaluates a deferred request. Before a slow one, it sends the responses that are queued.
+    async fn evaluate(&mut self, request: Request, since: Instant) -> Result<Result<Response, Refusal>, String> {
+        if !is_record_read(&request) {
+            self.transport.flush().await?;
+            return Ok(self.report(request).await);
+        }
+        let result = match self.service.read(request) {
+            Ok(Read::Done(response)) => Ok(response),
+            Ok(Read::Range(read)) => {
+                self.transport.flush().await?;
+                self.service.clone().read_range(read).await
+            }
+            Err(refusal) => Err(refusal),
+        };
+        self.service.latencies.reads.note(since.elapsed());
+        Ok(result)
+    }
+
+    /// Evaluates a deferred request that needs the driver or a blocking thread.
+    async fn report(&mut self, request: Request) -> Result<Response, Refusal> {
+        let (service, tag) = (self.service.clone(), self.take_tag());
+        let message = match request {
+            Request::Conflicts(query) => return blocking(move || service.conflicts(&query)).await,
+            Request::ConflictValue(query) => return blocking(move || service.conflict_value(&query)).await,
+            Request::CheckMergeRule { rule, keyspace } => {
+                let check = move || service.check_merge_rule(&rule, keyspace.as_deref());
+                return blocking(check).await.map(|()| Response::Done);
+            }
+            Request::SetFieldRules { keyspace, rules } => {
+                let check = move || Ok((service.check_field_rules(&keyspace, rules)?, keyspace));
+                let (rules, keyspace) = blocking(check).await?;
+                Input::SetFieldRules(tag, keyspace, rules).into()
+            }
+            Request::Status => Input::Status(tag).into(),
+            Request::Condition => Input::Condition(tag).into(),
+            Request::Digest => Input::Digest(tag).into(),
+            Request::ConflictRates => Input::ConflictRates(tag).into(),
+            Request::ChainHash { dot } => ToDriver::ChainHash(tag, dot),
+            Request::Events { limit } => ToDriver::Events(tag, limit as usize),
+            Request::Alarms => ToDriver::Alarms(tag),
+            _ => return Err(Refusal::Malformed("this node does not serve the request".to_owned())),
+        };
+        self.service.driver.send(message).map_err(|_| Refusal::Stopping)?;
+        // All earlier requests are answered and all later writes wait, so the next answer is to this request.
+        let answer = self.answers.recv().await.and_then(|mut answers| answers.pop());
+        answer.map_or(Err(Refusal::Stopping), |(_, result)| result)
+    }
+
+    /// The client sends no more: answers what is pending, then ends the stream.
+    async fn finish(&mut self) -> Result<(), End> {
+        while !self.pending.is_empty() {
+            let Some(answers) = self.answers.recv().await else { return self.stop().await };
+            self.answered(answers);
+            self.send_answers().await?;
+        }
+        Ok(self.transport.finish().await?)
+    }
+
+    /// The driver has ended. It answered all that it took; what it did not take was not done.
+    async fn stop(&mut self) -> Result<(), End> {
+        for pending in &mut self.pending {
+            if let Pending::Sent { id, .. } = *pending {
+                *pending = Pending::Ready(ClientResponse { id, result: Err(Refusal::Stopping) });
+            }
+        }
+        if let Some(held) = self.held.take() {
+            self.reject(held.request.id, Refusal::Stopping);
+        }
+        let stop_timeout = self.transport.stop_timeout();
+        let last_answers = async {
+            if self.send_answers().await.is_ok() && self.transport.finish().await.is_ok() {
+                self.transport.delivered().await;
+            }
+        };
+        // A client that does not take them learns nothing more from this node.
+        let _ = timeout(stop_timeout, last_answers).await;
+        Err(End::Stopping)
+    }
+}
+
+/// Whether a request is evaluated when it is first, instead of going to the driver immediately. Besides reads, this
+/// holds for merge rules, which are checked against the keyspace's values.
+fn is_deferred(request: &Request) -> bool {
+    !matches!(
+        request,
+        Request::Write(_)
+            | Request::Edit(_)
+            | Request::Review(_)
+            | Request::CreateKeyspace { .. }
+            | Request::RetryOrigin { .. }
+            | Request::CutLink { .. }
+            | Request::HealLink { .. }
+            | Request::SetTopology(_)
+            | Request::ChangeMember { .. }
+    )
+}
+
+/// Whether [`Service::read`] evaluates a request.
+fn is_record_read(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::Get { .. }
+            | Request::Explain { .. }
+            | Request::GetFieldRules { .. }
+            | Request::Scan(_)
+            | Request::ScanBuckets(_)
+            | Request::ListKeyspaces
+    )
+}
+
+/// The write sets that `wanted` has and `applied` has not, in words; a few of them.
+fn missing(wanted: &AppliedSet, applied: &AppliedSet) -> String {
+    let lacking = wanted.since(applied);
+    let shown: Vec<String> = lacking.iter().take(3).map(|dot| dot.to_string()).collect();
+    let more = lacking.len().saturating_sub(shown.len());
+    match more {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}

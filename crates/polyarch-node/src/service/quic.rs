@@ -1,0 +1,184 @@
+//! The client service over QUIC: connections, framing and backups. Each stream is one pipeline.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use polyarch_protocol::SnapshotRequest;
+use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal};
+use polyarch_protocol::limits::wire;
+use polyarch_transport::{CloseCode, Connection, FrameReader, FrameWriter, StreamError};
+use tracing::warn;
+
+use super::Service;
+use super::admission::{Client, Room};
+use super::authorize::{Verb, check_role};
+use super::pipeline::{End, Pipeline, Received, Transport};
+use crate::peers::snapshots::give_up;
+
+/// Bytes of responses that are queued before they are sent.
+const FLUSH_BYTES: usize = 256 << 10;
+/// How long the last answers may take to be delivered when the node stops, in addition to a few round trips.
+const LAST_ANSWERS_MAX: Duration = Duration::from_secs(1);
+
+impl Service {
+    /// Serves a client until its connection ends.
+    pub(crate) async fn serve(self: Arc<Self>, connection: Connection) {
+        let Some(client) = connection.identity().client_name().map(|name| self.clients.of(name.as_str())) else {
+            connection.close(CloseCode::NONE, "not a client's certificate");
+            return;
+        };
+        while let Ok((writer, reader)) = connection.accept_bi().await {
+            let (service, client, connection) = (self.clone(), client.clone(), connection.clone());
+            tokio::spawn(async move {
+                let requests = RequestReader::new(reader, client.clone(), service.stall_max);
+                if let Err(end) = service.serve_stream(client.clone(), writer, requests).await {
+                    close(&connection, &client, end);
+                }
+            });
+        }
+    }
+
+    /// Serves one stream. The first frame tells one of requests from one for a backup.
+    async fn serve_stream(
+        self: Arc<Self>,
+        client: Arc<Client>,
+        writer: FrameWriter,
+        mut requests: RequestReader,
+    ) -> Result<(), End> {
+        match requests.next().await? {
+            None => Ok(()),
+            Some((frame, _)) if SnapshotRequest::is_kind(&frame) => {
+                self.back_up(&client, &frame, writer).await;
+                Ok(())
+            }
+            first => Pipeline::new(self, client, QuicStream { first, requests, writer }).run().await,
+        }
+    }
+
+    /// Sends a snapshot of this node to an administrator.
+    async fn back_up(&self, client: &Client, frame: &[u8], mut writer: FrameWriter) {
+        match check_role(&client.name, client.role, Verb::Administer) {
+            Ok(()) => self.donor.clone().serve(frame, writer, format!("client {}", client.name)).await,
+            Err(refusal) => give_up(&mut writer, refusal.to_string()).await,
+        }
+    }
+}
+
+fn close(connection: &Connection, client: &Client, end: End) {
+    let reason = match end {
+        End::Stopping => return connection.close(CloseCode::NONE, "the node is stopping"),
+        End::Client(reason) => reason,
+    };
+    // One that is open was not lost.
+    if connection.close_reason().is_none() && client.may_be_told() {
+        let (client, address) = (&client.name, connection.remote_address());
+        warn!(%client, %address, %reason, "closing a client's connection");
+    }
+    connection.close(CloseCode::NONE, &reason);
+}
+
+/// A client's stream as the transport of a pipeline.
+struct QuicStream {
+    /// The frame that was read to tell requests from a backup.
+    first: Option<(Bytes, Room)>,
+    requests: RequestReader,
+    writer: FrameWriter,
+}
+
+impl Transport for QuicStream {
+    async fn next(&mut self) -> Result<Option<Received>, String> {
+        match self.first.take() {
+            Some(first) => decode(first).map(Some),
+            None => self.requests.next().await?.map(decode).transpose(),
+        }
+    }
+
+    fn try_next(&mut self) -> Result<Option<Received>, String> {
+        self.requests.try_next().map_err(|error| error.to_string())?.map(decode).transpose()
+    }
+
+    fn queue(&mut self, response: ClientResponse) {
+        self.writer.queue(&response.encode());
+    }
+
+    fn is_full(&self) -> bool {
+        self.writer.queued_bytes() >= FLUSH_BYTES
+    }
+
+    async fn flush(&mut self) -> Result<(), String> {
+        self.writer.flush_unless_stalled(self.requests.stall_max).await.map_err(|error| match error {
+            StreamError::Stalled { stall_max } => format!("its answers were not read for {stall_max:?}"),
+            error => error.to_string(),
+        })
+    }
+
+    async fn finish(&mut self) -> Result<(), String> {
+        self.writer.finish().await.map_err(|error| error.to_string())
+    }
+
+    async fn delivered(&mut self) {
+        // An error means that the client is gone.
+        let _ = self.writer.delivered().await;
+    }
+
+    fn stop_timeout(&self) -> Duration {
+        LAST_ANSWERS_MAX + 4 * self.writer.connection().round_trip()
+    }
+}
+
+/// Decodes a request. A malformed one gets an error response if its id is readable, and otherwise ends the connection.
+fn decode((frame, room): (Bytes, Room)) -> Result<Received, String> {
+    match ClientRequest::decode(&frame) {
+        Ok(request) => Ok(Received::Request(request, room)),
+        Err(error) => {
+            let id = ClientRequest::peek_id(&frame).ok_or_else(|| error.to_string())?;
+            Ok(Received::Rejected(id, Refusal::Malformed(error.to_string())))
+        }
+    }
+}
+
+/// The requests on one stream of a client.
+struct RequestReader {
+    frames: FrameReader,
+    client: Arc<Client>,
+    /// For the request that is coming in.
+    room: Room,
+    stall_max: Duration,
+}
+
+impl RequestReader {
+    fn new(frames: FrameReader, client: Arc<Client>, stall_max: Duration) -> Self {
+        Self { frames, client, room: None, stall_max }
+    }
+
+    /// The next request, or `None` at the end of the stream. Cancel safe.
+    ///
+    /// # Errors
+    /// What the client is told: why its connection is closed.
+    async fn next(&mut self) -> Result<Option<(Bytes, Room)>, String> {
+        let announced = self.frames.announced(wire::FRAME_BYTES_MAX).await;
+        let Some(len) = announced.map_err(|error| error.to_string())? else { return Ok(None) };
+        if self.room.is_none() {
+            // What is there already takes no more memory by being answered, whatever else its client sends.
+            if let Some(request) = self.try_next().map_err(|error| error.to_string())? {
+                return Ok(Some(request));
+            }
+            self.room = self.client.reserve(len).await;
+        }
+        match self.frames.next_unless_stalled(wire::FRAME_BYTES_MAX, self.stall_max).await {
+            Ok(frame) => Ok(frame.map(|frame| (frame, self.room.take()))),
+            Err(StreamError::Stalled { stall_max }) => {
+                Err(format!("a request of {len} bytes did not go on for {stall_max:?}"))
+            }
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// A request that came with the last one.
+    fn try_next(&mut self) -> Result<Option<(Bytes, Room)>, StreamError> {
+        let Some(frame) = self.frames.try_next(wire::FRAME_BYTES_MAX)? else { return Ok(None) };
+        let room = self.client.try_reserve(frame.len());
+        Ok(Some((frame, room)))
+    }
+}
