@@ -9,6 +9,7 @@
 //! this crate once more, instrumented, and lets libFuzzer look for new ones.
 
 pub mod bounds;
+pub mod corpus;
 pub mod script;
 pub mod seeds;
 pub mod segments;
@@ -19,7 +20,7 @@ use bounds::{Cost, MemoryBound};
 /// A function of bytes, and what it may cost.
 #[derive(Debug, Clone, Copy)]
 pub struct Target {
-    /// Its name: that of the function, of its directory in `corpus/`, and on the command line.
+    /// Its name: that of the function, of its file in `corpus/`, and on the command line.
     pub name: &'static str,
     /// The function.
     pub run: fn(&[u8]),

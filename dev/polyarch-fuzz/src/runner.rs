@@ -1,6 +1,6 @@
 //! The command line: what is built, which processes run, and what is said of them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,6 +9,7 @@ use std::sync::Mutex;
 use std::thread;
 
 use clap::{Parser, Subcommand};
+use polyarch_fuzz::corpus::Corpus;
 use polyarch_fuzz::{TARGET_VARIABLE, TARGETS, Target};
 
 use crate::instrumented::{build, fuzz_directory};
@@ -55,6 +56,16 @@ enum Action {
         /// Files, each an input
         files: Vec<PathBuf>,
     },
+    /// Add an input to the corpus of a target; `minimise` never removes it
+    Keep {
+        /// The target
+        #[arg(value_parser = target_named)]
+        target: &'static Target,
+        /// The file that contains the input
+        file: PathBuf,
+        /// A name that describes the input, such as `unknown-key-of-two-lines`
+        name: String,
+    },
     /// Put into `corpus/` what was found and is worth keeping: some inputs that together reach the most
     Minimise {
         /// Only this target; may be given several times
@@ -77,6 +88,7 @@ pub(crate) fn main() -> ExitCode {
         Action::Build => build().map(|_| true),
         Action::Run { seconds, targets, jobs } => run(&chosen(targets), seconds, jobs),
         Action::Replay { target, files } => replay(target, &files),
+        Action::Keep { target, file, name } => keep(target, &file, &name),
         Action::Minimise { targets } => minimise(&chosen(targets)),
     };
     match done {
@@ -105,9 +117,25 @@ fn replay(target: &Target, files: &[PathBuf]) -> io::Result<bool> {
     Ok(true)
 }
 
+fn keep(target: &Target, file: &Path, name: &str) -> io::Result<bool> {
+    if !is_named(name) {
+        return Err(io::Error::other(format!("`{name}` is a number or a hash; use a name that describes the input")));
+    }
+    let data = fs::read(file).map_err(|error| named(file, &error))?;
+    if data.len() > target.len_max {
+        return Err(io::Error::other(format!("input is {} bytes, the limit is {}", data.len(), target.len_max)));
+    }
+    let path = Corpus::path(target.name);
+    let mut corpus = Corpus::read(&path)?;
+    corpus.insert(name, data)?;
+    corpus.write(&path)?;
+    println!("added `{name}` to {}", path.display());
+    Ok(true)
+}
+
 /// Where a target's files are.
 struct Places {
-    /// The inputs that are committed.
+    /// The committed inputs, unpacked for libFuzzer.
     corpus: PathBuf,
     /// What is found, from one run to the next.
     found: PathBuf,
@@ -120,13 +148,14 @@ impl Places {
     fn of(target: &Target) -> io::Result<Self> {
         let place = |what: &str| fuzz_directory().join(what).join(target.name);
         let places = Self {
-            corpus: Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(target.name),
+            corpus: place("corpus"),
             found: place("found"),
             seeds: place("seeds"),
             artifacts: place("artifacts"),
             log: fuzz_directory().join(format!("{}.log", target.name)),
         };
-        for directory in [&places.corpus, &places.found, &places.seeds, &places.artifacts] {
+        Corpus::read(&Corpus::path(target.name))?.unpack(&places.corpus)?;
+        for directory in [&places.found, &places.seeds, &places.artifacts] {
             fs::create_dir_all(directory).map_err(|error| named(directory, &error))?;
         }
         for (number, seed) in (target.seeds)().iter().enumerate() {
@@ -220,7 +249,7 @@ fn explain(outcome: &Outcome) -> io::Result<()> {
     lines[lines.len().saturating_sub(LINES_SHOWN)..].iter().for_each(|line| println!("    {line}"));
     for path in &outcome.artifacts {
         println!("replay it:  cargo run -p polyarch-fuzz -- replay {name} {}", path.display());
-        println!("keep it:    cp {} dev/polyarch-fuzz/corpus/{name}/WHAT-IT-SHOWS", path.display());
+        println!("keep it:    cargo run -p polyarch-fuzz -- keep {name} {} WHAT-IT-SHOWS", path.display());
     }
     Ok(())
 }
@@ -231,26 +260,31 @@ fn minimise(targets: &[&'static Target]) -> io::Result<bool> {
     let program = build()?;
     for target in targets {
         let places = Places::of(target)?;
-        let inputs = chosen_inputs(&merged(&program, target, &places)?);
-        let kept: Vec<Vec<u8>> = inputs.iter().map(fs::read).collect::<io::Result<_>>()?;
-        for entry in fs::read_dir(&places.corpus)? {
-            let path = entry?.path();
-            if !is_named(&path) {
-                fs::remove_file(path)?;
-            }
-        }
-        for (path, data) in inputs.iter().zip(&kept) {
-            let name = path.file_name().ok_or_else(|| io::Error::other("an input has a name"))?;
-            fs::write(places.corpus.join(name), data)?;
-        }
-        println!("{}: {} inputs, {} bytes", target.name, kept.len(), kept.iter().map(Vec::len).sum::<usize>());
+        let chosen = chosen_inputs(&merged(&program, target, &places)?);
+        let path = Corpus::path(target.name);
+        let corpus = minimised(&Corpus::read(&path)?, &chosen)?;
+        corpus.write(&path)?;
+        let bytes: usize = corpus.inputs().map(|(_, data)| data.len()).sum();
+        println!("{}: {} inputs, {bytes} bytes", target.name, corpus.inputs().len());
     }
     Ok(true)
 }
 
+/// A corpus of the named inputs of `old` and the `chosen` files.
+fn minimised(old: &Corpus, chosen: &[PathBuf]) -> io::Result<Corpus> {
+    let kept = old.inputs().filter(|(name, _)| is_named(name));
+    let mut inputs: BTreeMap<_, _> = kept.map(|(name, data)| (name.into(), data.to_vec())).collect();
+    for path in chosen {
+        let name = path.file_name().ok_or_else(|| io::Error::other("an input has a name"))?;
+        inputs.insert(name.to_string_lossy(), fs::read(path).map_err(|error| named(path, &error))?);
+    }
+    let mut corpus = Corpus::default();
+    inputs.into_iter().try_for_each(|(name, data)| corpus.insert(&name, data))?;
+    Ok(corpus)
+}
+
 /// Whether somebody gave an input its name: libFuzzer calls what it finds by its hash, and seeds have numbers.
-fn is_named(path: &Path) -> bool {
-    let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+fn is_named(name: &str) -> bool {
     let is_hash = name.len() == 40 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
     !is_hash && !name.bytes().all(|byte| byte.is_ascii_digit())
 }
@@ -320,8 +354,21 @@ mod tests {
 
     #[test]
     fn what_libfuzzer_found_has_no_name() {
-        assert!(is_named(Path::new("a/a-log-that-opens")) && is_named(Path::new("a/abc")));
-        assert!(!is_named(Path::new("a/0087447d153ed2413bf7dcbaaf9ea396e774b415")) && !is_named(Path::new("a/012")));
+        assert!(is_named("a-log-that-opens") && is_named("abc"));
+        assert!(!is_named("0087447d153ed2413bf7dcbaaf9ea396e774b415") && !is_named("012"));
+    }
+
+    #[test]
+    fn minimising_keeps_the_named_and_the_chosen_inputs() {
+        let mut old = Corpus::default();
+        for name in ["001", "002", "chosen", "not-chosen"] {
+            old.insert(name, name.into()).unwrap();
+        }
+        let directory = tempfile::tempdir().unwrap();
+        old.unpack(directory.path()).unwrap();
+        fs::write(directory.path().join("003"), "003").unwrap();
+        let corpus = minimised(&old, &["003", "chosen", "002"].map(|name| directory.path().join(name))).unwrap();
+        assert!(corpus.inputs().eq(["002", "003", "chosen", "not-chosen"].map(|name| (name, name.as_bytes()))));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use polyarch_store::files::simulated::SplitMix64;
 
+use crate::corpus::from_hex;
 use crate::script::WALL_MS;
 
 const FIXTURES: [&str; 8] = [
@@ -102,6 +103,5 @@ pub fn command_lines() -> Vec<Vec<u8>> {
 }
 
 fn unhex(text: &str) -> Vec<u8> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).expect("fixtures are in hex") as u8;
-    text.as_bytes().chunks_exact(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()
+    from_hex(text).expect("fixtures are in hex")
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
 
+use polyarch_fuzz::corpus::Corpus;
 use polyarch_fuzz::{TARGETS, Target};
 
 /// Corpora are committed: what they may take of the repository, all together.
@@ -11,24 +11,12 @@ const CORPUS_BYTES_MAX: u64 = 2 << 20;
 /// Inputs without which a corpus tells nothing.
 const INPUTS_MIN: usize = 20;
 
-fn corpus() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus")
-}
-
-fn inputs(target: &Target) -> Vec<PathBuf> {
-    let directory = corpus().join(target.name);
-    let entries = fs::read_dir(&directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
-    let mut inputs: Vec<_> = entries.map(|entry| entry.expect("the directory is read").path()).collect();
-    inputs.sort_unstable();
-    inputs
-}
-
 /// Runs all inputs of a target; says what the most expensive of them cost.
 fn replay(name: &str) {
     let target = Target::find(name).expect("there is such a target");
-    let files = inputs(target);
-    assert!(files.len() >= INPUTS_MIN, "{name}: {} inputs", files.len());
-    let read = files.iter().map(|path| (path.display().to_string(), fs::read(path).expect("an input is read")));
+    let corpus = Corpus::read(&Corpus::path(name)).unwrap_or_else(|error| panic!("{error}"));
+    assert!(corpus.inputs().len() >= INPUTS_MIN, "{name}: {} inputs", corpus.inputs().len());
+    let read = corpus.inputs().map(|(input, data)| (input.to_owned(), data.to_vec()));
     let seeds = (target.seeds)().into_iter().enumerate().map(|(number, seed)| (format!("seed {number}"), seed));
     let (mut share, mut time) = (0.0_f64, std::time::Duration::ZERO);
     for (input, data) in read.chain(seeds) {
@@ -75,11 +63,11 @@ replayed! {
 
 #[test]
 fn corpora_are_small_and_each_is_of_a_target() {
-    let entries = fs::read_dir(corpus()).expect("the directory is read");
-    let found: BTreeSet<_> = entries.map(|entry| entry.expect("the directory is read").file_name()).collect();
-    let expected: BTreeSet<_> = TARGETS.iter().map(|target| target.name.into()).collect();
+    let entries = fs::read_dir(Corpus::directory()).expect("the directory is read");
+    let found: BTreeSet<_> = entries.map(|entry| entry.expect("the directory is read").path()).collect();
+    let expected: BTreeSet<_> = TARGETS.iter().map(|target| Corpus::path(target.name)).collect();
     assert_eq!(found, expected);
-    let sizes = TARGETS.iter().flat_map(inputs).map(|path| fs::metadata(path).expect("an input is there").len());
+    let sizes = found.iter().map(|path| fs::metadata(path).expect("the file exists").len());
     let bytes: u64 = sizes.sum();
     assert!(bytes <= CORPUS_BYTES_MAX, "{bytes} bytes");
 }
