@@ -52,9 +52,9 @@ impl Histogram {
         self.nanos.fetch_add(took.as_nanos() as u64, Ordering::Relaxed);
     }
 
-    /// Each bucket's bound in seconds, as Prometheus writes it, with how many are in this bucket alone.
-    pub(crate) fn buckets(&self) -> impl Iterator<Item = (String, u64)> {
-        let bounds = BOUNDS.into_iter().map(|bound| bound.as_secs_f64().to_string()).chain(["+Inf".to_owned()]);
+    /// The upper bound of each bucket in seconds, with the count of that bucket alone. The last bound is infinite.
+    pub(crate) fn buckets(&self) -> impl Iterator<Item = (f64, u64)> {
+        let bounds = BOUNDS.into_iter().map(|bound| bound.as_secs_f64()).chain([f64::INFINITY]);
         bounds.zip(self.counts.iter().map(|count| count.load(Ordering::Relaxed)))
     }
 
@@ -76,16 +76,12 @@ mod tests {
             histogram.note(Duration::from_nanos(nanos));
         }
         let filled: Vec<_> = histogram.buckets().filter(|(_, count)| *count > 0).collect();
-        let expected = [("0.0001", 2), ("0.00025", 1), ("0.001", 1), ("10", 2), ("+Inf", 2)];
-        assert_eq!(filled, expected.map(|(bound, count)| (bound.to_owned(), count)));
+        assert_eq!(filled, [(0.0001, 2), (0.00025, 1), (0.001, 1), (10.0, 2), (f64::INFINITY, 2)]);
         assert_eq!(histogram.sum(), Duration::from_nanos(times.into_iter().sum()));
     }
 
     #[test]
-    fn bounds_rise_and_are_written_without_an_exponent() {
+    fn bounds_rise() {
         assert!(BOUNDS.is_sorted());
-        let bounds: Vec<_> = Histogram::default().buckets().map(|(bound, _)| bound).collect();
-        let expected = "0.0001 0.00025 0.0005 0.001 0.0025 0.005 0.01 0.025 0.05 0.1 0.25 0.5 1 2.5 5 10 +Inf";
-        assert_eq!(bounds.join(" "), expected);
     }
 }

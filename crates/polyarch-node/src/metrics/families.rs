@@ -48,14 +48,14 @@ impl Measured<'_> {
         let labels = [("version", version), ("server_id", server_id.as_str()), ("cluster", self.cluster)];
         text.gauge("polyarch_build_info", "Which node this is, and what it runs; always 1.").labelled(&labels, 1);
         text.gauge("polyarch_takes_writes", "Whether clients can write to this node. /readyz says why not.")
-            .value(u8::from(self.status.writes_refused.is_none()));
+            .value(u32::from(self.status.writes_refused.is_none()));
         text.counter("polyarch_alarms_total", "What the node told its operator that should wake someone.")
             .value(self.alarms_told);
         let mut alarms: BTreeMap<&str, usize> = BTreeMap::new();
         self.alarms.iter().for_each(|alarm| *alarms.entry(&alarm.name).or_default() += 1);
         text.gauge("polyarch_active_alarms", "Alarms that hold now.").by("alarm", alarms);
         text.histogram("polyarch_request_duration_seconds", "How long clients' reads and writes took on this node.")
-            .times_by("kind", &[("read", &self.latencies.reads), ("write", &self.latencies.writes)]);
+            .by("kind", [("read", &self.latencies.reads), ("write", &self.latencies.writes)]);
         text.gauge("polyarch_request_bytes", "Memory taken by clients' requests that are not answered yet.")
             .value(self.request_bytes);
         let doubtful = self.condition.merge_rules.iter().filter(|rule| !rule.members.is_empty());
@@ -96,7 +96,7 @@ impl Measured<'_> {
             "polyarch_log_sync_duration_seconds",
             "How long syncs of the log took, each for all that had gathered.",
         )
-        .times(&self.latencies.syncs);
+        .value(&self.latencies.syncs);
         text.counter("polyarch_log_bytes_total", "Bytes appended to the log.").value(counters.log_bytes);
         text.counter("polyarch_checkpoints_total", "Checkpoints finished.").value(counters.checkpoints);
         text.gauge(
@@ -105,7 +105,7 @@ impl Measured<'_> {
         )
         .value(self.memtable_bytes);
         text.gauge("polyarch_snapshot_in_progress", "Whether the node fetches or joins another's snapshot.")
-            .value(u8::from(self.condition.snapshot.is_some()));
+            .value(u32::from(self.condition.snapshot.is_some()));
     }
 
     fn links(&self, text: &mut Exposition) {
@@ -115,18 +115,18 @@ impl Measured<'_> {
         text.counter("polyarch_link_received_bytes_total", "Bytes received on links to members.")
             .value(counters.link_bytes_received);
         text.gauge("polyarch_member_linked", "Whether a link to the member is up.")
-            .by("member", self.members().map(|peer| (peer.server_id, u8::from(peer.linked))));
+            .by("member", self.members().map(|peer| (peer.server_id, u32::from(peer.linked))));
         text.gauge("polyarch_member_planned", "Whether the topology wants a link to the member.")
-            .by("member", self.members().map(|peer| (peer.server_id, u8::from(peer.planned))));
+            .by("member", self.members().map(|peer| (peer.server_id, u32::from(peer.planned))));
         text.gauge("polyarch_member_reachable", "Whether the member is reached, over whatever links.")
-            .by("member", self.members().map(|peer| (peer.server_id, u8::from(peer.reachable))));
+            .by("member", self.members().map(|peer| (peer.server_id, u32::from(peer.reachable))));
         let linked = || self.members().filter(|peer| peer.linked);
         text.gauge("polyarch_behind_write_sets", "Write sets that the linked member has and this node lacks.")
             .by("member", linked().map(|peer| (peer.server_id, peer.behind)));
         text.gauge("polyarch_ahead_write_sets", "Write sets that this node has and the linked member lacks.")
             .by("member", linked().map(|peer| (peer.server_id, peer.ahead)));
         text.gauge("polyarch_member_digest_equal", "Whether both hold the same, where both have applied the same.")
-            .by("member", self.members().filter_map(|peer| Some((peer.server_id, u8::from(peer.equal?)))));
+            .by("member", self.members().filter_map(|peer| Some((peer.server_id, u32::from(peer.equal?)))));
         text.gauge("polyarch_member_clock_offset_seconds", "The clock of the linked member less that of this node.")
             .by("member", self.members().filter_map(|peer| Some((peer.server_id, seconds(peer.clock_offset_ms?)))));
     }
@@ -138,7 +138,7 @@ impl Measured<'_> {
         text.gauge("polyarch_feed_behind_seconds", "For how long the oldest of those has been missing here.")
             .by("origin", feeds().map(|feed| (feed.origin, seconds(feed.behind_ms as i64))));
         text.gauge("polyarch_feed_paused", "Whether the feed of the origin is stopped.")
-            .by("origin", feeds().map(|feed| (feed.origin, u8::from(feed.paused))));
+            .by("origin", feeds().map(|feed| (feed.origin, u32::from(feed.paused))));
         text.gauge("polyarch_paused_feeds", "Origins whose feed is stopped, by a fork or by what cannot be read.")
             .value(self.condition.paused.len());
     }

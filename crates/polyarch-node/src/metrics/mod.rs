@@ -3,7 +3,7 @@
 //! - `collector`: asks the driver, once a second at most.
 //! - `families`: which metrics there are.
 //! - `latency`: how long clients' requests took.
-//! - `text`: how metrics are written down.
+//! - `text`: encoding with `prometheus-client`.
 //!
 //! It speaks HTTP without TLS and answers whoever reaches it. So whatever a stranger can take up has a bound:
 //! connections, the bytes of a request, and the time for all of it. A connection is for one request, since one that is

@@ -1,102 +1,127 @@
-//! Prometheus' text exposition format, version 0.0.4.
+//! Encoding of measured values with `prometheus-client`, in the Prometheus text format 0.0.4.
+//!
+//! The crate's OpenMetrics encoder is not used: it writes `le="1.0"` for `le="1"`, which would rename those series.
 
-use std::fmt::{Display, Write as _};
+use std::fmt::{self, Display};
+
+use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet, prometheus_text};
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::{MetricType, TypedMetric};
+use prometheus_client::registry::{Metric, Registry};
 
 use crate::latency::Histogram;
 
-/// What an answer in this format says of itself.
-pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(super) use prometheus_text::CONTENT_TYPE;
 
-/// Families of metrics, one after the other. What each is and means is written once, before its samples.
+/// The metrics of one scrape.
 #[derive(Debug, Default)]
 pub(super) struct Exposition {
-    text: String,
+    registry: Registry,
 }
 
-/// A family that was begun and has no sample yet.
-#[must_use = "a family without a sample shows nothing"]
-pub(super) struct Family<'a> {
-    text: &'a mut String,
+/// A metric family that has no samples yet. Each value `V` becomes a metric `M`.
+#[must_use = "a family is registered only with its samples"]
+pub(super) struct Family<'a, V, M> {
+    registry: &'a mut Registry,
     name: &'static str,
+    help: &'static str,
+    metric: fn(V) -> M,
 }
 
 impl Exposition {
-    /// A number that only rises while the process lives.
-    pub(super) fn counter(&mut self, name: &'static str, help: &'static str) -> Family<'_> {
-        self.family(name, "counter", help)
+    /// A counter. `name` is the name of the series and ends in `_total`.
+    pub(super) fn counter(&mut self, name: &'static str, help: &'static str) -> Family<'_, u64, ConstCounter> {
+        // The encoder appends the suffix.
+        let name = name.strip_suffix("_total").expect("a counter's name ends in `_total`");
+        Family { registry: &mut self.registry, name, help, metric: ConstCounter::new }
     }
 
-    /// A number that rises and falls.
-    pub(super) fn gauge(&mut self, name: &'static str, help: &'static str) -> Family<'_> {
-        self.family(name, "gauge", help)
+    pub(super) fn gauge<V>(&mut self, name: &'static str, help: &'static str) -> Family<'_, V, ConstGauge<V>> {
+        Family { registry: &mut self.registry, name, help, metric: ConstGauge::new }
     }
 
-    /// Times in buckets.
-    pub(super) fn histogram(&mut self, name: &'static str, help: &'static str) -> Family<'_> {
-        self.family(name, "histogram", help)
+    /// A histogram of durations, in seconds.
+    pub(super) fn histogram<'h>(
+        &mut self,
+        name: &'static str,
+        help: &'static str,
+    ) -> Family<'_, &'h Histogram, Buckets> {
+        Family { registry: &mut self.registry, name, help, metric: Buckets::of }
     }
 
     pub(super) fn into_text(self) -> String {
-        self.text
-    }
-
-    /// `help` is one line without a backslash, so nothing in it needs an escape.
-    fn family(&mut self, name: &'static str, kind: &str, help: &'static str) -> Family<'_> {
-        debug_assert!(!help.contains(['\\', '\n']), "{help}");
-        // Writing to a String does not fail.
-        let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
-        Family { text: &mut self.text, name }
+        let mut text = String::new();
+        prometheus_text::encode(&mut text, &self.registry).expect("a String accepts all text, and sizes fit in an i64");
+        text
     }
 }
 
-impl Family<'_> {
-    /// The one sample of the family.
-    pub(super) fn value(self, value: impl Display) {
+impl<V, M: Metric + TypedMetric> Family<'_, V, M> {
+    /// Registers one sample without labels.
+    pub(super) fn value(self, value: V) {
         self.labelled(&[], value);
     }
 
-    /// The one sample of the family, with what is said of it.
-    pub(super) fn labelled(mut self, labels: &[(&str, &str)], value: impl Display) {
-        self.sample("", labels, value);
+    /// Registers one sample with labels.
+    pub(super) fn labelled(self, labels: &[(&'static str, &str)], value: V) {
+        self.register([(labels.iter().map(|(label, of)| (*label, (*of).to_owned())).collect(), value)]);
     }
 
-    /// A sample for each value of a label.
-    pub(super) fn by<L: Display, V: Display>(mut self, label: &str, samples: impl IntoIterator<Item = (L, V)>) {
-        for (of, value) in samples {
-            self.sample("", &[(label, of.to_string().as_str())], value);
-        }
+    /// Registers one sample for each value of a label.
+    pub(super) fn by<L: Display>(self, label: &'static str, samples: impl IntoIterator<Item = (L, V)>) {
+        self.register(samples.into_iter().map(|(of, value)| (vec![(label, of.to_string())], value)));
     }
 
-    /// The one histogram of the family, in seconds.
-    pub(super) fn times(mut self, histogram: &Histogram) {
-        self.histogram(&[], histogram);
-    }
-
-    /// A histogram for each value of a label, in seconds.
-    pub(super) fn times_by(mut self, label: &str, histograms: &[(&str, &Histogram)]) {
-        histograms.iter().for_each(|(of, histogram)| self.histogram(&[(label, of)], histogram));
-    }
-
-    fn histogram(&mut self, labels: &[(&str, &str)], histogram: &Histogram) {
-        let mut count = 0;
-        for (bound, in_bucket) in histogram.buckets() {
-            count += in_bucket;
-            self.sample("_bucket", &[labels, &[("le", bound.as_str())]].concat(), count);
-        }
-        self.sample("_sum", labels, histogram.sum().as_secs_f64());
-        self.sample("_count", labels, count);
-    }
-
-    fn sample(&mut self, suffix: &str, labels: &[(&str, &str)], value: impl Display) {
-        let labels: Vec<String> = labels.iter().map(|(label, of)| format!("{label}=\"{}\"", escaped(of))).collect();
-        let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
-        let _ = writeln!(self.text, "{}{suffix}{labels} {value}", self.name);
+    fn register(self, samples: impl IntoIterator<Item = (Labels, V)>) {
+        let samples = samples.into_iter().map(|(labels, value)| (labels, (self.metric)(value))).collect();
+        // The registry appends a full stop.
+        self.registry.register(self.name, self.help.trim_end_matches('.'), Samples(samples));
     }
 }
 
-/// A label's value as it stands between quotes.
-fn escaped(value: &str) -> String {
-    value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+type Labels = Vec<(&'static str, String)>;
+
+/// The samples of a family. The crate's own `Family` holds only mutable metrics, in an unspecified order.
+#[derive(Debug)]
+struct Samples<M>(Vec<(Labels, M)>);
+
+impl<M: EncodeMetric + TypedMetric> EncodeMetric for Samples<M> {
+    fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
+        self.0.iter().try_for_each(|(labels, metric)| metric.encode(encoder.encode_family(labels)?))
+    }
+
+    fn metric_type(&self) -> MetricType {
+        M::TYPE
+    }
+}
+
+/// A snapshot of a [`Histogram`]. Requests do not record into the crate's own histogram, because it takes a lock.
+#[derive(Debug)]
+pub(super) struct Buckets {
+    counts: Vec<(f64, u64)>,
+    sum_seconds: f64,
+}
+
+impl Buckets {
+    fn of(histogram: &Histogram) -> Self {
+        Self { counts: histogram.buckets().collect(), sum_seconds: histogram.sum().as_secs_f64() }
+    }
+}
+
+impl TypedMetric for Buckets {
+    const TYPE: MetricType = MetricType::Histogram;
+}
+
+impl EncodeMetric for Buckets {
+    fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
+        let count = self.counts.iter().map(|(_, count)| count).sum();
+        encoder.encode_histogram::<NoLabelSet>(self.sum_seconds, count, &self.counts, None)
+    }
+
+    fn metric_type(&self) -> MetricType {
+        Self::TYPE
+    }
 }
 
 #[cfg(test)]
@@ -118,7 +143,7 @@ a_total 18446744073709551615
 # HELP b_seconds How long.
 # TYPE b_seconds gauge
 b_seconds{of=\"1\"} -0.25
-b_seconds{of=\"300\"} 7
+b_seconds{of=\"300\"} 7.0
 # HELP c Nobody.
 # TYPE c gauge
 ";
@@ -140,8 +165,8 @@ b_seconds{of=\"300\"} 7
             histogram.note(Duration::from_micros(micros));
         }
         let mut text = Exposition::default();
-        text.histogram("t_seconds", "How long.").times_by("kind", &[("read", &histogram)]);
-        text.histogram("s_seconds", "How long.").times(&histogram);
+        text.histogram("t_seconds", "How long.").by("kind", [("read", &histogram)]);
+        text.histogram("s_seconds", "How long.").value(&histogram);
         let text = text.into_text();
         for line in [
             "# TYPE t_seconds histogram",
@@ -156,5 +181,15 @@ b_seconds{of=\"300\"} 7
         ] {
             assert!(text.lines().any(|found| found == line), "{line} is not in:\n{text}");
         }
+    }
+
+    #[test]
+    fn bucket_labels_are_those_of_the_released_series() {
+        let mut text = Exposition::default();
+        text.histogram("t_seconds", "How long.").value(&Histogram::default());
+        let text = text.into_text();
+        let bounds: Vec<_> = text.lines().filter_map(|line| line.split('"').nth(1)).collect();
+        let expected = "0.0001 0.00025 0.0005 0.001 0.0025 0.005 0.01 0.025 0.05 0.1 0.25 0.5 1 2.5 5 10 +Inf";
+        assert_eq!(bounds.join(" "), expected);
     }
 }
