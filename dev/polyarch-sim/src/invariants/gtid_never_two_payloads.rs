@@ -1,7 +1,7 @@
 //! A GTID never names two payloads, whatever was lost, restored or replayed.
 //!
-//! Source: the law that a GTID names one payload (ARCHITECTURE.md, Identity); the failure is that of a primary which reuses binlog
-//! positions after a restore.
+//! Source: the law that a GTID names one payload (docs/internals/replication.md, Origins and epochs); the failure is that
+//! of a primary which reuses binlog positions after a restore.
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
