@@ -10,7 +10,7 @@ use crate::window_cap::CappedBbrFactory;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CongestionControl {
-    /// Estimates the path's bandwidth, and keeps its rate under random packet loss.
+    /// Estimates the path's bandwidth, and keeps its rate under random packet loss. Within a LAN it is Cubic.
     #[default]
     Bbr,
     /// Takes every loss for congestion, as most TCP senders do. Slow on a long path that loses packets.

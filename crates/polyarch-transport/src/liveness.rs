@@ -19,7 +19,7 @@ const LAN_SILENT_ROUND_TRIPS: u32 = 4;
 /// The timeout is not extended beyond this.
 pub(crate) const EXTENDED_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// A path whose shortest round trip is below this is a LAN, where silence means that the peer is dead.
-const LAN_ROUND_TRIP_MAX: Duration = Duration::from_millis(5);
+pub(crate) const LAN_ROUND_TRIP_MAX: Duration = Duration::from_millis(5);
 /// Timeouts of a peer are forgotten when there has been none for this long.
 const FLAP_MEMORY: Duration = Duration::from_secs(600);
 /// The watchdog checks this many times per configured timeout.

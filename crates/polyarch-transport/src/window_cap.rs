@@ -3,13 +3,17 @@
 //! BBR is meant to keep about twice the bandwidth-delay product in flight. quinn's version estimates bandwidth from
 //! single acknowledgements and never lowers the estimate, so it overflows the queue of a slow link and sends the data
 //! about twice. This wrapper measures the delivery rate over whole round trips and enforces the intended bound.
+//!
+//! On a LAN the product is a few packets and scheduling dominates the round trip, so Cubic sets the window there.
 
 use std::any::Any;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quinn::congestion::{BbrConfig, Controller, ControllerFactory};
+use quinn::congestion::{BbrConfig, Controller, ControllerFactory, CubicConfig};
 use quinn_proto::RttEstimator;
+
+use crate::liveness::LAN_ROUND_TRIP_MAX;
 
 /// The rate is the highest of this many rounds.
 const ROUNDS: usize = 10;
@@ -27,13 +31,27 @@ pub(crate) struct CappedBbrFactory;
 
 impl ControllerFactory for CappedBbrFactory {
     fn build(self: Arc<Self>, now: Instant, current_mtu: u16) -> Box<dyn Controller> {
-        Box::new(CappedBbr { bbr: Arc::new(BbrConfig::default()).build(now, current_mtu), cap: WindowCap::new(now) })
+        Box::new(CappedBbr {
+            bbr: Arc::new(BbrConfig::default()).build(now, current_mtu),
+            cap: WindowCap::new(now),
+            cubic: Arc::new(CubicConfig::default()).build(now, current_mtu),
+            is_lan: false,
+        })
     }
 }
 
 struct CappedBbr {
     bbr: Box<dyn Controller>,
     cap: WindowCap,
+    cubic: Box<dyn Controller>,
+    is_lan: bool,
+}
+
+impl CappedBbr {
+    /// A path that has been a LAN stays one, because its shortest round trip cannot grow.
+    fn active(&mut self) -> &mut dyn Controller {
+        if self.is_lan { &mut *self.cubic } else { &mut *self.bbr }
+    }
 }
 
 /// Twice the measured bandwidth-delay product.
@@ -103,32 +121,36 @@ impl WindowCap {
 
 impl Controller for CappedBbr {
     fn on_sent(&mut self, now: Instant, bytes: u64, last_packet_number: u64) {
-        self.bbr.on_sent(now, bytes, last_packet_number);
+        self.active().on_sent(now, bytes, last_packet_number);
     }
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
-        self.bbr.on_ack(now, sent, bytes, app_limited, rtt);
-        self.cap.on_ack(now, sent, bytes, app_limited);
+        self.is_lan = rtt.min() < LAN_ROUND_TRIP_MAX;
+        self.active().on_ack(now, sent, bytes, app_limited, rtt);
+        if !self.is_lan {
+            self.cap.on_ack(now, sent, bytes, app_limited);
+        }
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, app_limited: bool, largest_acked: Option<u64>) {
-        self.bbr.on_end_acks(now, in_flight, app_limited, largest_acked);
+        self.active().on_end_acks(now, in_flight, app_limited, largest_acked);
     }
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost_bytes: u64) {
-        self.bbr.on_congestion_event(now, sent, is_persistent, lost_bytes);
+        self.active().on_congestion_event(now, sent, is_persistent, lost_bytes);
     }
 
     fn on_mtu_update(&mut self, new_mtu: u16) {
         self.bbr.on_mtu_update(new_mtu);
+        self.cubic.on_mtu_update(new_mtu);
     }
 
     fn window(&self) -> u64 {
-        self.bbr.window().min(self.cap.bytes)
+        if self.is_lan { self.cubic.window() } else { self.bbr.window().min(self.cap.bytes) }
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {
-        Box::new(Self { bbr: self.bbr.clone_box(), cap: self.cap.clone() })
+        Box::new(Self { bbr: self.bbr.clone_box(), cap: self.cap.clone(), cubic: self.cubic.clone_box(), ..*self })
     }
 
     fn initial_window(&self) -> u64 {
