@@ -6,6 +6,7 @@
 //!
 //! - [`Client`] reads and writes a cluster. [`Session`] sees its own writes, whichever node answers.
 //! - [`Node`] is a server, for programs that run one within themselves. The `polyarch` binary does it with `serve`.
+//!   [`Node::connect`] sends it requests from within the process.
 //!
 //! ```no_run
 //! use polyarch::{Client, KeyspaceKind, Profile};

@@ -8,6 +8,7 @@
 
 mod alarms;
 mod code;
+mod cycles;
 mod documents;
 mod features;
 mod layers;

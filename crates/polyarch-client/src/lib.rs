@@ -39,8 +39,9 @@
 //!
 //! # Order
 //!
-//! A connected client sends calls in the order in which their futures are first polled, and a read is answered after the
-//! writes sent before it on the same connection have taken effect. A future that is dropped stops waiting. Its request is
+//! A connected client sends calls in the order in which their futures are first polled, and they take effect in that order:
+//! a read sees the writes sent before it on the same connection, and none sent after it.
+//! A future that is dropped stops waiting. Its request is
 //! taken back if it was not sent yet; a write that was sent may have been done.
 //!
 //! **Architecture Invariant:** this crate interprets no context and no value, and of a token only what it takes to join

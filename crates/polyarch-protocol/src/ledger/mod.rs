@@ -20,8 +20,8 @@
 //!
 //! Two kinds of values are noted under their own GTIDs, where they tell of no conflict and are there for entries that name
 //! them: one that comes after the write which settled its conflict, and one that is replaced or left alone of its siblings.
-//! So **a node that has shown siblings keeps their values**, within a quota (`replica/quota.rs`). What a third write had
-//! replaced before a conflict is settled is looked for among the last values that were (`replaced.rs`), and is otherwise named
+//! So **a node that has shown siblings keeps their values**, within a quota (`replica/conflicts/quota.rs`). What a third write had
+//! replaced before a conflict is settled is looked for among the last values that were (`recent_values.rs`), and is otherwise named
 //! by its GTID only. Whoever reads the ledger finds it in another entry of the record, in the log, or at another member.
 
 pub(crate) mod pending;
