@@ -44,10 +44,10 @@ async fn pipelined(connection: &LocalConnection, requests: impl IntoIterator<Ite
     read
 }
 
-/// Starts node 1 of the cluster in this process, with the `lww` keyspace `k` and the read-only client `reader`.
+/// Starts node 1 of the cluster in this process, with the `lww` keyspace `k` which every client may read.
 async fn embedded(cluster: &mut Cluster) -> Node {
     let mut config = NodeConfig::load(&cluster.node(1).config()).expect("`certs dev` wrote it");
-    config.roles.read = vec!["reader".to_owned()];
+    config.roles.read = vec!["*".to_owned()];
     polyarch_node::init(&config).await.expect("the directory is empty");
     let node = Node::start(&config).expect("it is initialized");
     let create = Request::CreateKeyspace { name: "k".into(), kind: KeyspaceKind::Lww };
@@ -101,7 +101,7 @@ async fn writes_share_syncs_although_reads_of_other_keys_lie_between_them() {
 async fn roles_and_limits_apply_in_process() {
     let mut cluster = Cluster::prepare(1);
     let node = embedded(&mut cluster).await;
-    let [admin, reader, stranger] = ["admin", "reader", "stranger"].map(|name| node.connect(name));
+    let [admin, reader, stranger] = ["admin", "reader", "Not a Name"].map(|name| node.connect(name));
     assert!(matches!(reader.call(put("a", "1")).await, Err(Refusal::Forbidden { .. })));
     assert!(matches!(stranger.call(get("a")).await, Err(Refusal::Forbidden { .. })));
     assert!(matches!(admin.call(put("a", &"x".repeat(2 << 20))).await, Err(Refusal::ValueTooLong { .. })));

@@ -8,7 +8,7 @@ use std::time::Duration;
 use polyarch_crdt::merge::{FieldMerge, MergeRules, RegisterError};
 use polyarch_protocol::{Replica, ReplicaConfig};
 use polyarch_store::{DiskStore, LogFinding, OpenReport, Salvage, StateReport};
-use polyarch_transport::{Alpn, CloseCode, Endpoint};
+use polyarch_transport::{Alpn, ClientName, CloseCode, Endpoint};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -28,7 +28,7 @@ use crate::metrics::{self, Collector};
 use crate::peers::links::{DialConfig, Links};
 use crate::peers::snapshots::Donor;
 use crate::service::Service;
-use crate::service::admission::Clients;
+use crate::service::admission::{Client, Clients};
 use crate::service::local::LocalConnection;
 use crate::service::merge::Merging;
 use crate::view::{Published, View};
@@ -212,9 +212,14 @@ impl Node {
     }
 
     /// Opens a connection from within this process, as the client of this name. `[roles]` decides what the client may do,
-    /// and the client shares its limits with QUIC connections of the same name. It needs no certificate.
+    /// and the client shares its limits with QUIC connections of the same name. It needs no certificate. A name that
+    /// no certificate could have (1 to 63 characters of `a-z0-9._-`) has no role.
     pub fn connect(&self, client_name: &str) -> LocalConnection {
-        LocalConnection::open(self.service.clone(), self.service.clients.of(client_name), &self.runtime)
+        let client = match client_name.parse::<ClientName>() {
+            Ok(_) => self.service.clients.of(client_name),
+            Err(_) => Arc::new(Client::new(client_name, None)),
+        };
+        LocalConnection::open(self.service.clone(), client, &self.runtime)
     }
 
     /// Where the node listens.

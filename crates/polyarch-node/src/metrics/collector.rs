@@ -26,7 +26,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// Makes the metrics of a node.
 pub(crate) struct Collector {
     service: Arc<Service>,
-    connection: LocalConnection,
+    /// One for each request, because a connection evaluates one report at a time and each may wait for a sync.
+    connections: [LocalConnection; 4],
     /// The cluster's name.
     cluster: String,
     /// How many were told.
@@ -54,8 +55,8 @@ impl Collector {
     pub(crate) fn new(service: Arc<Service>, cluster: String, alarms: Arc<AtomicU64>) -> Self {
         // The collector is no client of `[roles]`, and shares no limit with one.
         let client = Arc::new(Client::new("metrics", Some(Verb::Read)));
-        let connection = LocalConnection::open(service.clone(), client, &Handle::current());
-        Self { service, connection, cluster, alarms, latest: Mutex::default() }
+        let connections = [(); 4].map(|()| LocalConnection::open(service.clone(), client.clone(), &Handle::current()));
+        Self { service, connections, cluster, alarms, latest: Mutex::default() }
     }
 
     /// How the node is, or was a moment ago; `None` when the driver does not answer.
@@ -67,7 +68,7 @@ impl Collector {
         {
             return collected.clone();
         }
-        let asking = latest.asking.get_or_insert_with(|| tokio::spawn(ask(self.connection.clone())));
+        let asking = latest.asking.get_or_insert_with(|| tokio::spawn(ask(self.connections.clone())));
         let answer = timeout(ANSWER_MAX, asking).await.ok();
         if answer.is_some() {
             latest.asking = None;
@@ -104,12 +105,23 @@ struct Answers {
 }
 
 /// Requests everything that the metrics show. `None` when the node has stopped, or its storage failed at that moment.
-async fn ask(connection: LocalConnection) -> Option<Answers> {
-    let call = async |request| connection.call(request).await.ok();
-    let Response::Status(status) = call(Request::Status).await? else { return None };
-    let Response::Condition(condition) = call(Request::Condition).await? else { return None };
-    let Response::ConflictRates(conflict_rates) = call(Request::ConflictRates).await? else { return None };
-    let Response::Alarms(mut alarms) = call(Request::Alarms).await? else { return None };
+async fn ask(connections: [LocalConnection; 4]) -> Option<Answers> {
+    let [a, b, c, d] = &connections;
+    let responses = tokio::try_join!(
+        a.call(Request::Status),
+        b.call(Request::Condition),
+        c.call(Request::ConflictRates),
+        d.call(Request::Alarms),
+    );
+    let (
+        Response::Status(status),
+        Response::Condition(condition),
+        Response::ConflictRates(conflict_rates),
+        Response::Alarms(mut alarms),
+    ) = responses.ok()?
+    else {
+        return None;
+    };
     alarms.retain(|alarm| alarm.holds);
     Some(Answers { status, condition, conflict_rates, alarms })
 }

@@ -60,7 +60,8 @@ impl LocalConnection {
     /// Sends a request and waits for its response.
     ///
     /// # Errors
-    /// The reason why the node rejected the request. After the node has stopped it is [`Refusal::Stopping`].
+    /// The reason why the node rejected the request. After the node has stopped it is [`Refusal::Stopping`]. Only
+    /// [`Refusal::StorageFailed`] leaves it unknown whether a write took effect.
     pub async fn call(&self, request: Request) -> Result<Response, Refusal> {
         self.send(request).await.await
     }
@@ -128,6 +129,15 @@ impl Channel {
     fn accept(&mut self, (received, caller): (Received, Caller)) -> Received {
         self.callers.push_back(caller);
         received
+    }
+}
+
+impl Drop for Channel {
+    /// Callers remain only if the pipeline's task was cancelled. The driver may still commit their writes.
+    fn drop(&mut self) {
+        for caller in self.callers.drain(..) {
+            let _ = caller.send(Err(Refusal::StorageFailed("the node's runtime was shut down".to_owned())));
+        }
     }
 }
 

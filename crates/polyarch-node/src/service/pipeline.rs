@@ -125,6 +125,7 @@ impl<T: Transport> Pipeline<T> {
 
     async fn serve(&mut self) -> Result<(), End> {
         let mut answers = Vec::new();
+        self.receive_arrived()?;
         loop {
             self.send_requests();
             self.send_answers().await?;
@@ -306,6 +307,10 @@ impl<T: Transport> Pipeline<T> {
 
     /// Evaluates a deferred request. Before a slow one, it sends the responses that are queued.
     async fn evaluate(&mut self, request: Request, since: Instant) -> Result<Result<Response, Refusal>, String> {
+        if self.answers.is_closed() {
+            // Queued scans must not keep a stopping node's store open.
+            return Ok(Err(Refusal::Stopping));
+        }
         if !is_record_read(&request) {
             self.transport.flush().await?;
             return Ok(self.report(request).await);

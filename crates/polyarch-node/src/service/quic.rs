@@ -88,14 +88,14 @@ struct QuicStream {
 
 impl Transport for QuicStream {
     async fn next(&mut self) -> Result<Option<Received>, String> {
-        match self.first.take() {
-            Some(first) => decode(first).map(Some),
-            None => self.requests.next().await?.map(decode).transpose(),
-        }
+        self.requests.next().await?.map(decode).transpose()
     }
 
     fn try_next(&mut self) -> Result<Option<Received>, String> {
-        self.requests.try_next().map_err(|error| error.to_string())?.map(decode).transpose()
+        match self.first.take() {
+            Some(first) => decode(first).map(Some),
+            None => self.requests.try_next().map_err(|error| error.to_string())?.map(decode).transpose(),
+        }
     }
 
     fn queue(&mut self, response: ClientResponse) {
