@@ -12,7 +12,7 @@ const OBSERVED: Duration = Duration::from_secs(180);
 
 #[test]
 #[ignore = "takes three minutes; prints the idle traffic of docs/slow-links.md"]
-fn an_idle_link_stays_up_and_the_metered_settings_reduce_its_traffic() {
+fn measure_idle_traffic_with_default_and_metered_settings() {
     let runs = [(BRANCH, ""), (BRANCH, METERED), (SATELLITE, ""), (SATELLITE, METERED)];
     let [branch, metered_branch, satellite, metered_satellite] = std::thread::scope(|scope| {
         let running = runs.map(|(link, settings)| scope.spawn(move || megabytes_per_day(link, settings)));

@@ -5,7 +5,8 @@ use std::time::Instant;
 use serde_json::json;
 
 use crate::links::{BRANCH, INTERCONTINENTAL, Link, MOBILE, REORDERING_MOBILE, SATELLITE, SLOW_BRANCH};
-use crate::sites::{SMALL_SEGMENTS, Sites, Transfer, noise, records};
+use crate::sites::{ARRIVES_WITHIN, SMALL_SEGMENTS, Sites, Transfer, noise, records};
+use crate::support::eventually;
 use crate::support::writers::Rng;
 
 /// How much is transferred.
@@ -37,7 +38,7 @@ fn a_satellite_site_receives_everything() {
 
 #[test]
 #[ignore = "takes about six minutes; prints the table of docs/slow-links.md"]
-fn the_largest_transfers_arrive_on_every_link() {
+fn measure_the_largest_transfers_on_every_link() {
     // Enough to leave the start-up of the congestion controller behind.
     let fast = Sizes { records: 40_000, ..FULL };
     let runs = [
@@ -71,6 +72,11 @@ fn everything_arrives(link: Link, sizes: Sizes) {
     report("snapshot", sites.transfer(sizes.records * 1_000, Sites::start_far));
     assert_eq!(sites.events(2, "joined a snapshot"), 1);
 
+    // Node 1 keeps its log only for members that it knows of.
+    eventually("node 2 to be an active member", ARRIVES_WITHIN, || {
+        sites.cluster.status(1).filter(|status| status["peers"][0]["status"] == "active")
+    });
+    sites.converge();
     sites.cluster.node(2).stop();
     sites.at(1, &["import", "k", "-", "--replace"], &records(&mut rng, "new", sizes.records));
     report("backlog", sites.transfer(sizes.records * 1_000, |sites| sites.cluster.node(2).serve()));
