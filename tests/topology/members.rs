@@ -63,13 +63,21 @@ fn a_removed_node_logs_its_removal_once_and_stops_redialling() {
     eventually("node 2 to learn of its removal", SHAPED_WITHIN, || {
         cluster.status(2).filter(|status| status["status"] == "removed")
     });
-    let before = [1, 2].map(|id| log(&mut cluster, id).lines().count());
-    // Without the pause it would dial at least every two seconds. A dial that had begun may still be logged.
-    std::thread::sleep(Duration::from_secs(10));
-    for (id, before) in (1..).zip(before) {
-        let log = log(&mut cluster, id);
-        assert!(log.lines().count() <= before + 2, "node {id}:\n{log}");
-    }
+    // Each dial is logged, and without the pause one of the two nodes would dial at least every two seconds.
+    let (mut logs, mut quiet_since) = ([String::new(), String::new()], Instant::now());
+    eventually("both logs to stay unchanged for seven seconds", 2 * SHAPED_WITHIN, || {
+        let now = [1, 2].map(|id| log(&mut cluster, id));
+        if now != logs {
+            (logs, quiet_since) = (now, Instant::now());
+        }
+        (quiet_since.elapsed() > Duration::from_secs(7)).then_some(())
+    });
+    assert_eq!(
+        logs[1].lines().filter(|line| line.contains("WARN") && line.contains("removed")).count(),
+        1,
+        "{}",
+        logs[1]
+    );
 }
 
 #[test]

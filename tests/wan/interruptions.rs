@@ -84,7 +84,8 @@ fn an_import_into_one_node_survives_an_outage() {
 #[test]
 fn a_response_that_exceeds_the_send_window_is_not_taken_for_a_stalled_client() {
     let link = Link { kbit_per_second: 5_000, ..BRANCH };
-    let (sites, mut rng) = (Sites::start(link, 2, "[limits]\nclient_stall_ms = 2000"), Rng(1));
+    let (sites, mut rng) =
+        (Sites::start(link, 2, "[limits]\nclient_stall_ms = 2000\nwrite_set_bytes_max = 8000000"), Rng(1));
     for _ in 0..5 {
         sites.at(1, &["put", "k", "v", "-", "--nothing-seen"], noise(&mut rng, 1_000_000).as_bytes());
     }
