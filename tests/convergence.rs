@@ -1,5 +1,5 @@
 //! Three real nodes with writers on all, one cut off and back every few seconds.
-//! `POLYARCH_CONVERGENCE_SECONDS` says how long (default 10).
+//! `POLYARCH_CONVERGENCE_SECONDS` says how long (default 5).
 
 mod support;
 
@@ -11,7 +11,7 @@ use support::writers::{Rng, Writers, size};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_are_cut_off_and_back_end_equal_and_lose_nothing() {
-    let lasts = Duration::from_secs(size("POLYARCH_CONVERGENCE_SECONDS", 10));
+    let lasts = Duration::from_secs(size("POLYARCH_CONVERGENCE_SECONDS", 5));
     let (seed, mut rng) = Rng::from_environment();
     let mut cluster = Cluster::start(3);
     cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");

@@ -257,6 +257,7 @@ fn shopping_cart() {
 }
 
 #[test]
+#[ignore = "long; .ci/run runs it"]
 fn config_sync() {
     assert!(run("config_sync").ends_with("The limit is 250 everywhere.\n"));
 }

@@ -33,12 +33,13 @@ pub(crate) fn run_apart(test: &str, story: impl AsyncFnOnce()) {
     });
     let executable = std::env::current_exe().expect("a process knows its program");
     let mut again = Command::new("unshare");
-    again.args(way).arg(executable).args(["--exact", test, "--nocapture"]).env(INSIDE, "1");
+    again.args(way).arg(executable).args(["--exact", test, "--include-ignored", "--nocapture"]).env(INSIDE, "1");
     let output = again.output().expect("it was there a moment ago");
     // By way of the macros, so that it is shown with the rest of the test.
     println!("{}", String::from_utf8_lossy(&output.stdout));
     eprintln!("{}", String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "see what it says above");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "no test is named {test}");
 }
 
 fn may_mount(way: &[&str]) -> bool {

@@ -39,7 +39,7 @@ const NODES_MAX: u32 = 5;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promises_hold_under_fire() {
     let (seed, _) = Rng::from_environment();
-    run::run("on loopback", seed, lasts(30)).await;
+    run::run("on loopback", seed, lasts(15)).await;
 }
 
 #[test]

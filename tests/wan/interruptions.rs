@@ -12,6 +12,7 @@ use crate::support::eventually;
 use crate::support::writers::Rng;
 
 #[test]
+#[ignore = "long; .ci/run runs it"]
 fn a_snapshot_that_is_interrupted_near_its_end_resumes() {
     const BYTES: usize = 2_500_000;
     let mut sites = Sites::start(BRANCH, 2, SMALL_SEGMENTS);
@@ -82,6 +83,7 @@ fn an_import_into_one_node_survives_an_outage() {
 }
 
 #[test]
+#[ignore = "long; .ci/run runs it"]
 fn a_response_that_exceeds_the_send_window_is_not_taken_for_a_stalled_client() {
     let link = Link { kbit_per_second: 5_000, ..BRANCH };
     let (sites, mut rng) =
@@ -94,6 +96,7 @@ fn a_response_that_exceeds_the_send_window_is_not_taken_for_a_stalled_client() {
 }
 
 #[test]
+#[ignore = "long; .ci/run runs it"]
 fn an_explicit_timeout_is_a_total_except_for_bulk_commands() {
     let (sites, mut rng) = (Sites::start(SLOW_BRANCH, 2, ""), Rng(1));
     // Each of these needs five seconds on the link.
