@@ -129,3 +129,15 @@ async fn a_request_in_process_waits_for_its_session_token() {
     assert_eq!(values(patient.await), ["from 2"]);
     node.stop().await;
 }
+
+#[tokio::test]
+async fn a_start_that_failed_on_the_metrics_port_can_be_repeated_immediately() {
+    let mut cluster = Cluster::prepare(1);
+    let mut config = NodeConfig::load(&cluster.node(1).config()).expect("`certs dev` wrote it");
+    polyarch_node::init(&config).await.expect("the directory is empty");
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
+    config.metrics.listen = taken.local_addr().ok();
+    assert!(matches!(Node::start(&config), Err(polyarch_node::StartError::Metrics { .. })));
+    config.metrics.listen = None;
+    Node::start(&config).expect("the failed start has released its port").stop().await;
+}

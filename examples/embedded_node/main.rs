@@ -21,7 +21,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return Err("the certificates could not be written".into());
     }
     let config = NodeConfig::load(&directory.path().join("node-1.toml"))?;
-    polyarch::node::init(&config).await?;
+    if polyarch::node::NodeIdentity::read(&config.data_dir)?.is_none() {
+        polyarch::node::init(&config).await?;
+    }
     let node = Node::start(&config)?;
 
     // The name selects a role from `[roles]` in the configuration.

@@ -49,11 +49,16 @@ pub use polyarch_transport::CongestionControl;
 pub use service::authorize::Verb;
 pub use service::local::{LocalConnection, PendingResponse};
 
-/// The requests and responses of a [`LocalConnection`]. Later versions add variants, so match with a wildcard arm.
+/// The requests and responses of a [`LocalConnection`].
+///
+/// Later versions add variants, so match with a wildcard arm. The client library (`polyarch::client`) exports the other
+/// types that they contain. A counter reads as one sibling with its total in decimal, and a set as one sibling for each
+/// element.
 pub mod api {
+    pub use bytes::Bytes;
     pub use polyarch_protocol::catalog::KeyspaceKind;
     pub use polyarch_protocol::client::{
-        RecordView, Refusal, Request, Response, ScanRequest, Supersede, WriteChange, WriteRequest, Written,
+        RecordView, Refusal, Request, Response, ScanRequest, SiblingView, Supersede, WriteChange, WriteRequest, Written,
     };
     pub use polyarch_protocol::edit::{Action, Edit, EditRequest};
 }

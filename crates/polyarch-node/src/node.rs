@@ -137,10 +137,11 @@ impl Node {
             replica.catalog().clone(),
             replica.storage().durable_end(),
         );
+        // Before the endpoint, whose port a failed start would keep until the runtime has run its tasks.
+        let listener = config.metrics.listen.map(metrics::listen).transpose()?;
         let endpoint =
             Endpoint::bind_with(credentials, config.listen, transport_config(config), network.congestion_control)?;
         let address = endpoint.local_address().map_err(StartError::Address)?;
-        let listener = config.metrics.listen.map(metrics::listen).transpose()?;
 
         let view = Arc::new(View::new(records, published));
         let (driver, inbox) = mpsc::channel();
@@ -217,7 +218,7 @@ impl Node {
     pub fn connect(&self, client_name: &str) -> LocalConnection {
         let client = match client_name.parse::<ClientName>() {
             Ok(_) => self.service.clients.of(client_name),
-            Err(_) => Arc::new(Client::new(client_name, None)),
+            Err(_) => Arc::new(Client::new(&client_name.escape_debug().to_string(), None)),
         };
         LocalConnection::open(self.service.clone(), client, &self.runtime)
     }

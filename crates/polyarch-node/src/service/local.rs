@@ -75,7 +75,8 @@ impl LocalConnection {
     /// [`send`](Self::send) within a session: the request starts when the node has applied all that `token` names.
     ///
     /// Tokens come from responses of any node. If the node is still behind after `wait`, which counts as at most 60 s,
-    /// the response is [`Refusal::Behind`].
+    /// the response is [`Refusal::Behind`]. Later requests of this connection and its clones wait too, so give each session
+    /// a connection of its own.
     pub async fn send_after(&self, request: Request, token: Bytes, wait: Duration) -> PendingResponse {
         let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
         self.submit(ClientRequest { id: 0, wait_ms, token: Some(token), request }).await
