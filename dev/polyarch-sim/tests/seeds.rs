@@ -51,3 +51,9 @@ fn seeds_differ_in_what_happens_and_what_goes_wrong() {
     let kinds: BTreeSet<_> = reports.iter().flat_map(|report| report.faults.keys()).collect();
     assert!(kinds.len() > 15, "{kinds:?}");
 }
+
+/// In this run a node behind a slow link is missing the topology, and catches up over a link that is not planned.
+#[test]
+fn an_unplanned_link_stays_until_its_peer_has_caught_up() {
+    assert!(run_seed(1037, None, Sink::Nowhere).is_ok());
+}

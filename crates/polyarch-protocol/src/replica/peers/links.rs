@@ -136,7 +136,13 @@ impl<S: Storage> Replica<S> {
         let unreadable: Vec<u32> =
             self.peers.dial.iter().copied().filter(|id| self.peers.is_unreadable(*id, now)).collect();
         unreadable.iter().for_each(|id| _ = self.peers.dial.remove(id));
-        let dropped = self.peers.sessions.iter().filter(|(_, session)| wishes.drop.contains(&session.server_id));
+        // A peer that is catching up may be missing the topology itself. It would dial again and start over, and on a slow
+        // link it would never finish.
+        let dropped = self
+            .peers
+            .sessions
+            .iter()
+            .filter(|(_, session)| wishes.drop.contains(&session.server_id) && !session.serves_catch_up());
         let links: Vec<LinkId> =
             dropped.map(|(link, _)| *link).filter(|link| !self.peers.carries_snapshot(*link)).collect();
         for link in links {

@@ -46,6 +46,8 @@ pub(in crate::replica) struct PeerSession {
     pub(super) base: Option<Arc<Base>>,
     /// What the peer had when the link came up: with that applied, this node has caught up.
     pub(in crate::replica) first_applied: Option<AppliedSet>,
+    /// What this node had when the link came up.
+    own_first_applied: AppliedSet,
     pub(in crate::replica) clock: ClockOffset,
     /// With equal applied-sets: whether the digests were equal.
     pub(in crate::replica) equal: Option<bool>,
@@ -84,6 +86,7 @@ impl PeerSession {
             heartbeat: None,
             base: None,
             first_applied: None,
+            own_first_applied: AppliedSet::new(),
             clock: ClockOffset::default(),
             equal: None,
             subscription: 0,
@@ -112,6 +115,13 @@ impl PeerSession {
     pub(super) fn lacks_log_of(&self, origin: Origin) -> bool {
         let lacks = |reason| matches!(reason, RefuseReason::LogRemoved | RefuseReason::LogUnreadable);
         self.refused.get(&origin).is_some_and(|refused| lacks(refused.reason))
+    }
+
+    /// Whether the peer has subscribed to write sets that this node had when the link came up, and is still missing them.
+    pub(super) fn serves_catch_up(&self) -> bool {
+        self.heartbeat.as_ref().is_some_and(|heartbeat| {
+            self.serving.iter().any(|origin| heartbeat.applied.seq(*origin) < self.own_first_applied.seq(*origin))
+        })
     }
 
     /// Whether anything may come on its feed.
@@ -291,6 +301,7 @@ impl<S: Storage> Replica<S> {
     fn establish(&mut self, link: LinkId, server_id: u32, boot_id: u128) {
         if let Some(session) = self.peers.sessions.get_mut(&link) {
             session.established = Some(boot_id);
+            session.own_first_applied = self.durable.applied.clone();
         }
         let others = self
             .peers
