@@ -52,8 +52,10 @@ fn seeds_differ_in_what_happens_and_what_goes_wrong() {
     assert!(kinds.len() > 15, "{kinds:?}");
 }
 
-/// In this run a node behind a slow link is missing the topology, and catches up over a link that is not planned.
+/// In these runs a node behind a slow link is missing the topology, so the two ends of a link disagree about it.
 #[test]
-fn an_unplanned_link_stays_until_its_peer_has_caught_up() {
-    assert!(run_seed(1037, None, Sink::Nowhere).is_ok());
+fn an_unplanned_link_stays_until_both_ends_have_caught_up() {
+    for seed in [1037, 2123] {
+        assert!(run_seed(seed, None, Sink::Nowhere).is_ok(), "seed {seed}");
+    }
 }

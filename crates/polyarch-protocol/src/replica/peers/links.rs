@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use polyarch_crdt::Dot;
+
 use super::Peers;
 use crate::api::event::Event;
 use crate::api::{Refusal, Response};
@@ -136,13 +138,14 @@ impl<S: Storage> Replica<S> {
         let unreadable: Vec<u32> =
             self.peers.dial.iter().copied().filter(|id| self.peers.is_unreadable(*id, now)).collect();
         unreadable.iter().for_each(|id| _ = self.peers.dial.remove(id));
-        // A peer that is catching up may be missing the topology itself. It would dial again and start over, and on a slow
-        // link it would never finish.
-        let dropped = self
-            .peers
-            .sessions
-            .iter()
-            .filter(|(_, session)| wishes.drop.contains(&session.server_id) && !session.serves_catch_up());
+        // Whichever end is catching up may be missing the topology itself. The link would then be dialled again, the feeds
+        // would start over, and on a slow link they would never finish.
+        let is_missing = |dot: Dot| !self.durable.applied.includes(dot) && !self.peers.paused.contains_key(&dot.origin);
+        let dropped = self.peers.sessions.iter().filter(|(_, session)| {
+            wishes.drop.contains(&session.server_id)
+                && !session.serves_catch_up()
+                && !session.first_applied.as_ref().is_some_and(|first| first.iter().any(is_missing))
+        });
         let links: Vec<LinkId> =
             dropped.map(|(link, _)| *link).filter(|link| !self.peers.carries_snapshot(*link)).collect();
         for link in links {
