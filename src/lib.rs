@@ -1,35 +1,41 @@
-//! Polyarch is a multi-master key-value store. Every node accepts every write, at any time, also alone. Nodes exchange
-//! what they wrote until they are equal; what was written concurrently is kept, shown, and merged by the rule that a
-//! keyspace was created with.
+//! Polyarch is a multi-master key-value store. Every node accepts writes, even when it is cut off from the others, and
+//! nodes replicate until they converge. The kind of a keyspace determines whether concurrent writes are merged or kept
+//! as siblings.
 //!
-//! This crate is the front door: what an application needs to use a cluster, and to run a node of its own.
+//! This crate contains the client, the server and the `polyarch` binary. An application that only connects to a cluster
+//! should depend on `polyarch-client` instead, which compiles no storage engine.
 //!
-//! - [`Client`] reads and writes a cluster. [`Session`] sees its own writes, whichever node answers.
-//! - [`Node`] is a server, for programs that run one within themselves. The `polyarch` binary does it with `serve`.
-//!   [`Node::connect`] sends it requests from within the process.
+//! # Using a cluster
+//!
+//! A [`Client`] reads and writes a cluster. A [`Session`] also guarantees read-your-writes after a failover. The
+//! [`client`] module documents typed handles, scans, retries and errors.
 //!
 //! ```no_run
 //! use polyarch::{Client, KeyspaceKind, Profile};
 //!
 //! # async fn example() -> Result<(), polyarch::Error> {
-//! let client = Client::connect(Profile::load("certs/client.toml")?)?;
-//! client.create_keyspace("carts", KeyspaceKind::Mv).await?;
-//! client.put("carts", "ada", "2 apples").await?;
-//! for value in client.get("carts", "ada").await?.iter().flat_map(|record| record.values()) {
+//! let session = Client::connect(Profile::load("client.toml")?)?.session();
+//! session.create_keyspace("carts", KeyspaceKind::Mv).await?;
+//! let carts = session.keyspace("carts");
+//! carts.put("ada", "2 apples").await?;
+//! for value in carts.get("ada").await?.iter().flat_map(|record| record.values()) {
 //!     println!("{}", String::from_utf8_lossy(value));
 //! }
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! A node within a program, from a configuration file and a data directory that [`node::init`] or [`node::join`] has
-//! prepared:
+//! # Embedding a node
+//!
+//! A [`Node`] runs a server inside the application, as `polyarch serve` does. It needs a configuration file, and a data
+//! directory that [`node::init`] or [`node::join`] has initialized. [`Node::connect`] sends it requests without a
+//! network connection.
 //!
 //! ```no_run
 //! use polyarch::{Node, NodeConfig};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let config = NodeConfig::load("certs/node-1.toml".as_ref())?;
+//! let config = NodeConfig::load("node-1.toml".as_ref())?;
 //! let node = Node::start(&config)?;
 //! println!("listening on {}", node.address());
 //! node.stop().await;
@@ -37,14 +43,18 @@
 //! # }
 //! ```
 //!
-//! The feature `cli`, on by default, is the `polyarch` binary. A program that only uses a cluster or runs a node leaves
-//! it out.
+//! # Cargo features
+//!
+//! | feature | default | effect |
+//! |---|---|---|
+//! | `cli` | on | Builds the `polyarch` binary. The client and the node do not need it. |
+//! | `fjall` | on | Adds the fjall state store backend. The sled backend is always included. |
 
 pub use polyarch_client as client;
 pub use polyarch_node as node;
 
 pub use polyarch_client::{
-    Batch, Client, Dot, Error, Hlc, KeyspaceKind, NodeAddress, Profile, Record, Refusal, Scan, SealedContext, Session,
-    SiblingView, StatusView, Supersede, Written,
+    Batch, Client, Credentials, Documents, Dot, Error, Hlc, Keyspace, KeyspaceKind, NodeAddress, Profile, Record,
+    Refusal, Scan, ScanStream, SealedContext, Session, SiblingView, StatusView, Supersede, Written,
 };
 pub use polyarch_node::{Node, NodeConfig};

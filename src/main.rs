@@ -1,6 +1,6 @@
 //! The `polyarch` binary.
 
-// By measurement: docs/performance.md.
+// Nodes use less CPU time per write with mimalloc than with the allocators of glibc and jemalloc.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -91,7 +91,7 @@ async fn rules_show_the_same_document_on_every_node_and_write_nothing() {
         let mut shown = Vec::new();
         for client in &clients {
             let document = client.get("d", number.to_string()).await.expect("it is readable").expect("it is there");
-            shown.push(String::from_utf8(document.value().expect("it is one").to_vec()).expect("it is text"));
+            shown.push(String::from_utf8(document.single_value().expect("it is one").to_vec()).expect("it is text"));
         }
         assert!(shown.windows(2).all(|pair| pair[0] == pair[1]), "{shown:?}");
         let own = r#""own-1":true,"own-2":true,"own-3":true,"tags":[1,2,3]}"#;
@@ -203,7 +203,7 @@ async fn values_that_no_answer_has_room_for_are_told_and_come_back() {
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_MAX);
     for client in &clients {
         let shown = client.get("s", "k").await.expect("it is readable").expect("it is there");
-        assert!(shown.value().is_some_and(|shown| *shown == values[0]), "the first is back");
+        assert!(shown.single_value().is_ok_and(|shown| *shown == values[0]), "the first is back");
     }
 }
 

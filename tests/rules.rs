@@ -172,6 +172,6 @@ async fn a_client_merges_opaque_values_by_the_same_rules_and_writes_only_if_it_w
     assert_eq!(merged, r#"["apples","bread","tea"]"#);
     assert_eq!(shown().await.values().len(), 2, "nothing is written by itself");
     client.put_with("carts", "ada", merged.clone(), record.shown()).await.expect("it is writable");
-    assert_eq!(shown().await.value(), Some(&merged.into()), "the key is settled");
+    assert_eq!(shown().await.single_value(), Ok(&merged.into()), "the key is settled");
     node.stop().await;
 }

@@ -1,21 +1,21 @@
-//! Some nodes in this process, each with its own directory, certificate and port: what all examples begin with.
+//! The cluster that the examples share: nodes in this process, each with its own directory, certificate and port.
 //!
-//! An application links `polyarch` as a client and has its nodes elsewhere. Here they are started too, so that an example
-//! runs anywhere and leaves nothing behind.
+//! A real application links only the client, and its nodes run elsewhere. The examples start their own nodes in a
+//! temporary directory, so that they need no setup.
 
 use std::error::Error;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use polyarch::node::{NodeBuilder, init, join};
-use polyarch::{Client, Node, NodeAddress, NodeConfig, Profile, StatusView};
+use polyarch::{Client, Node, NodeAddress, NodeConfig, Profile, Session, StatusView};
 use polyarch_cli::ReservedPorts;
 use tempfile::TempDir;
 
-/// What went wrong, in words.
-pub(crate) type Anything = Box<dyn Error + Send + Sync>;
+/// Any error.
+pub(crate) type AnyError = Box<dyn Error + Send + Sync>;
 
-/// Nodes that know each other.
+/// A running cluster.
 pub(crate) struct Cluster {
     nodes: Vec<Node>,
     addresses: Vec<NodeAddress>,
@@ -24,12 +24,12 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Founds a cluster and lets the other nodes join it. `program` is a node as this program ships it, with its merge
-    /// rules.
-    pub(crate) async fn start(nodes: u32, program: NodeBuilder) -> Result<Self, Anything> {
+    /// Initializes a cluster on the first node and joins the other nodes to it. `program` carries the application's
+    /// merge rules.
+    pub(crate) async fn start(nodes: u32, program: NodeBuilder) -> Result<Self, AnyError> {
         let directory = tempfile::tempdir()?;
         let ports = ReservedPorts::reserve(nodes)?;
-        // As on the command line: `polyarch certs dev` writes certificates, and a configuration for each node.
+        // `polyarch certs dev` writes the certificates and a configuration for each node.
         let (count, port) = (nodes.to_string(), ports.base().to_string());
         let arguments = ["polyarch", "certs", "dev", "--quiet", "--nodes", &count, "--base-port", &port, "--dir"];
         let arguments = arguments.map(Into::into).into_iter().chain([directory.path().into()]);
@@ -51,13 +51,13 @@ impl Cluster {
         Ok(Self { nodes: started, addresses, client, _directory: directory })
     }
 
-    /// A client of one node, counted from 1: of the site where it stands.
-    pub(crate) fn at(&self, server_id: usize) -> Client {
-        self.client.only(&self.addresses[server_id - 1])
+    /// A session on one node, like that of an application at the node's site. Server ids start at 1.
+    pub(crate) fn at(&self, server_id: usize) -> Session {
+        self.client.only(&self.addresses[server_id - 1]).session()
     }
 
-    /// Cuts a node off from all others. All go on taking writes.
-    pub(crate) async fn cut_off(&self, server_id: u32) -> Result<(), Anything> {
+    /// Partitions a node from all others. Every node still accepts writes.
+    pub(crate) async fn cut_off(&self, server_id: u32) -> Result<(), AnyError> {
         for other in self.server_ids().filter(|other| *other != server_id) {
             self.client.cut_link(&self.addresses[server_id as usize - 1], other).await?;
             self.client.cut_link(&self.addresses[other as usize - 1], server_id).await?;
@@ -65,8 +65,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Brings it back, and waits until all have the same.
-    pub(crate) async fn bring_back(&self, server_id: u32) -> Result<(), Anything> {
+    /// Heals the partition, and waits until the nodes converge.
+    pub(crate) async fn bring_back(&self, server_id: u32) -> Result<(), AnyError> {
         for other in self.server_ids().filter(|other| *other != server_id) {
             self.client.heal_link(&self.addresses[server_id as usize - 1], other).await?;
             self.client.heal_link(&self.addresses[other as usize - 1], server_id).await?;
@@ -75,8 +75,8 @@ impl Cluster {
     }
 
     /// Waits until every node has applied the same writes.
-    pub(crate) async fn wait_until_equal(&self) -> Result<(), Anything> {
-        // In a ring each has two neighbours; so it has where all are linked, if they are three.
+    pub(crate) async fn wait_until_equal(&self) -> Result<(), AnyError> {
+        // Each node has two links in a ring, and also in a mesh of three.
         let neighbours = 2.min(self.nodes.len() - 1);
         let is_linked = |status: &StatusView| status.peers.iter().filter(|peer| peer.linked).count() == neighbours;
         for _ in 0..600 {
@@ -89,14 +89,14 @@ impl Cluster {
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        Err("the nodes were not equal within 30 s".into())
+        Err("the nodes did not converge within 30 s".into())
     }
 
     fn server_ids(&self) -> impl Iterator<Item = u32> {
         (1..).take(self.nodes.len())
     }
 
-    /// Stops the nodes in order.
+    /// Stops the nodes cleanly.
     pub(crate) async fn stop(self) {
         self.client.close().await;
         for node in self.nodes {

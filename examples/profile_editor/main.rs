@@ -1,7 +1,7 @@
-//! Two people edit one profile at two sites that do not hear of each other.
+//! Two users edit one typed document at two partitioned sites.
 //!
-//! Fields that only one of them changed are simply merged. Of a field that both changed all values stay until somebody
-//! decides, and `explain` says who wrote which.
+//! Changes to different fields are merged. A field that both users changed keeps both values until a later write
+//! resolves the conflict, and `explain` shows the origin of each value.
 //!
 //! ```sh
 //! cargo run --example profile_editor
@@ -10,60 +10,68 @@
 #[path = "../cluster/mod.rs"]
 mod cluster;
 
-use cluster::{Anything, Cluster};
+use cluster::{AnyError, Cluster};
 use polyarch::client::{Explanation, FieldOutcome};
-use polyarch::{Client, KeyspaceKind, Node};
+use polyarch::{KeyspaceKind, Node};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct User {
+    name: String,
+    city: String,
+    phone: String,
+    title: String,
+}
 
 #[tokio::main]
-async fn main() -> Result<(), Anything> {
+async fn main() -> Result<(), AnyError> {
     let cluster = Cluster::start(3, Node::builder()).await?;
     let (london, paris) = (cluster.at(1), cluster.at(3));
     london.create_keyspace("profiles", KeyspaceKind::Doc).await?;
-    london.put("profiles", "ada", r#"{"name": "Ada", "city": "London", "phone": "1", "title": "Countess"}"#).await?;
+    let (in_london, in_paris) = (london.documents::<User>("profiles"), paris.documents::<User>("profiles"));
+    let ada = User { name: "Ada".into(), city: "London".into(), phone: "1".into(), title: "Countess".into() };
+    in_london.put("ada", &ada).await?;
     cluster.wait_until_equal().await?;
 
-    println!("The line between London and Paris is cut. Both edit Ada's profile.");
+    println!("The link between London and Paris is cut. Both edit Ada's profile.");
     cluster.cut_off(3).await?;
-    // `update` reads, lets the application change what it likes, and sends only what that changed.
-    london
-        .update("profiles", "ada", |profile| {
-            profile["phone"] = "2".into();
-            profile["title"] = "Lady".into();
+    // `update` reads the document, applies the closure, and writes only the fields that changed.
+    in_london
+        .update("ada", |profile| {
+            profile.phone = "2".into();
+            profile.title = "Lady".into();
         })
         .await?;
-    paris
-        .update("profiles", "ada", |profile| {
-            profile["city"] = "Paris".into();
-            profile["title"] = "Mathematician".into();
+    in_paris
+        .update("ada", |profile| {
+            profile.city = "Paris".into();
+            profile.title = "Mathematician".into();
         })
         .await?;
 
     cluster.bring_back(3).await?;
-    println!("\nThe line is back. London shows:\n  {}", shown(&london).await?);
-    assert_eq!(shown(&london).await?, shown(&paris).await?);
+    let merged = in_london.get("ada").await?.expect("the profile exists");
+    println!("\nThe link is healed. Both sites read:\n  {merged:?}");
+    assert_eq!(in_paris.get("ada").await?, Some(merged));
 
-    println!("\nWhy? The phone and the city were changed by one of them each. The title was changed by both:");
+    println!("\nThe phone and the city each had one writer. The title had two:");
     let explanation = paris.explain("profiles", "ada").await?;
-    println!("{}", contested(&explanation));
-    assert_eq!(contested(&explanation).lines().count(), 3);
+    println!("{}", conflicting(&explanation));
+    assert_eq!(conflicting(&explanation).lines().count(), 3);
 
-    println!("\nSomebody decides, by writing that field. Both sites have it then, and no other value is left.");
-    london.patch("profiles", "ada", r#"{"title": "Mathematician"}"#).await?;
+    println!("\nA new write of the title resolves the conflict at both sites.");
+    in_london.patch("ada", &serde_json::json!({"title": "Mathematician"})).await?;
     cluster.wait_until_equal().await?;
-    assert_eq!(contested(&paris.explain("profiles", "ada").await?), "");
-    println!("  {}", shown(&paris).await?);
-    assert_eq!(shown(&paris).await?, r#"{"city":"Paris","name":"Ada","phone":"2","title":"Mathematician"}"#);
+    assert_eq!(conflicting(&paris.explain("profiles", "ada").await?), "");
+    let resolved = in_paris.get("ada").await?.expect("the profile exists");
+    println!("  {resolved:?}");
+    assert_eq!(resolved, User { city: "Paris".into(), phone: "2".into(), title: "Mathematician".into(), ..ada });
     cluster.stop().await;
     Ok(())
 }
 
-async fn shown(client: &Client) -> Result<String, Anything> {
-    let profile = client.get("profiles", "ada").await?.expect("it is there");
-    Ok(String::from_utf8_lossy(profile.value().expect("a document is one value")).into_owned())
-}
-
-/// The fields of which several values stay, each with who wrote it.
-fn contested(explanation: &Explanation) -> String {
+/// Describes the fields that have conflicting values, with the origin of each value.
+fn conflicting(explanation: &Explanation) -> String {
     let mut lines = Vec::new();
     for field in explanation.fields.iter().filter(|field| matches!(field.outcome, FieldOutcome::Kept(_))) {
         lines.push(format!("  {} has {} values:", field.path.as_str(), field.siblings.len()));

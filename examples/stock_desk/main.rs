@@ -1,8 +1,8 @@
-//! A warehouse and a shop count the same shelf. A rule of our own says which count to sell by, and a counter adds up
-//! what was sold.
+//! A warehouse and a shop count the same stock. A custom merge rule chooses between their counts, and a counter adds up
+//! their sales.
 //!
-//! A rule has to give the same on every node, in whatever order and groups nodes hear of the writes. Polyarch looks for a
-//! case in which it does not before it takes the rule.
+//! A merge rule must give the same result on every node, in whatever order and grouping the writes arrive. Polyarch
+//! searches for a counterexample before it accepts a rule.
 //!
 //! ```sh
 //! cargo run --example stock_desk
@@ -11,13 +11,13 @@
 #[path = "../cluster/mod.rs"]
 mod cluster;
 
-use cluster::{Anything, Cluster};
+use cluster::{AnyError, Cluster};
 use polyarch::client::{FieldRule, FieldRules};
 use polyarch::node::{Candidate, FieldMerge};
 use polyarch::{KeyspaceKind, Node};
-use serde_json::Value;
+use serde_json::{Value, json};
 
-/// Of several counts the smallest is safe to sell by. What is no count comes behind all counts.
+/// Chooses the smallest count, which prevents overselling. Values that are not counts are ignored.
 struct SafeCount;
 
 impl FieldMerge for SafeCount {
@@ -27,7 +27,7 @@ impl FieldMerge for SafeCount {
     }
 }
 
-/// The average seems fair. It is not lawful: it depends on who hears of which count first.
+/// The average does not converge: the result depends on the order in which a node receives the counts.
 fn average(_path: &str, candidates: &[Candidate]) -> Option<Value> {
     let counts: Option<Vec<f64>> = candidates.iter().map(|candidate| candidate.value.as_f64()).collect();
     let counts = counts?;
@@ -35,11 +35,11 @@ fn average(_path: &str, candidates: &[Candidate]) -> Option<Value> {
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Anything> {
-    let refused = Node::builder().merge_rule("average", average).expect_err("it is not lawful");
-    println!("The first idea is refused:\n  {refused}\n");
+async fn main() -> Result<(), AnyError> {
+    let refused = Node::builder().merge_rule("average", average).expect_err("the average does not converge");
+    println!("The rule `average` is rejected:\n  {refused}\n");
 
-    // Every member runs this program, or the rule is not applied anywhere.
+    // A rule applies only if every member has it.
     let program = Node::builder().merge_rule("safe-count", SafeCount)?;
     let cluster = Cluster::start(3, program).await?;
     let (warehouse, shop) = (cluster.at(1), cluster.at(3));
@@ -58,18 +58,17 @@ async fn main() -> Result<(), Anything> {
         warehouse.increment("sold", "lamps", 1).await?;
         shop.increment("sold", "lamps", 2).await?;
     }
-    println!("  warehouse: {} sold, shop: {} sold", warehouse.count("sold", "lamps").await?, {
-        shop.count("sold", "lamps").await?
-    });
+    for (name, site) in [("warehouse", &warehouse), ("shop", &shop)] {
+        println!("  {name}: {} sold", site.counter("sold", "lamps").await?.unwrap_or(0));
+    }
 
     cluster.bring_back(3).await?;
     for site in [&warehouse, &shop] {
-        let stock = site.get("stock", "lamps").await?.expect("it is there");
-        let stock = String::from_utf8_lossy(stock.value().expect("a document is one value")).into_owned();
-        assert_eq!(stock, r#"{"on_shelf":35,"price":25}"#, "the rule has decided, here as there");
-        assert_eq!(site.count("sold", "lamps").await?, 9, "each sale counts once");
+        let stock = site.documents::<Value>("stock").get("lamps").await?;
+        assert_eq!(stock, Some(json!({"on_shelf": 35, "price": 25})), "the rule gives the same result at both sites");
+        assert_eq!(site.counter("sold", "lamps").await?, Some(9), "each sale counts once");
     }
-    println!("The line is back: 35 to sell by, 9 sold, at both.");
+    println!("The shop is reconnected. Both sites show 35 in stock and 9 sold.");
     cluster.stop().await;
     Ok(())
 }

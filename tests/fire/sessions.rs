@@ -155,7 +155,7 @@ impl ChainReader {
             let key = key(&self.name, generation, link);
             let Ok(record) = self.at.anywhere().get("chains", &key).await else { return };
             tally.read();
-            let number = record.as_ref().and_then(Record::value).map_or(0, |value| number(value));
+            let number = record.as_ref().and_then(|record| record.single_value().ok()).map_or(0, |value| number(value));
             let least = self.seen[link].max(cause);
             if number < least {
                 let seen = self.seen;

@@ -103,5 +103,5 @@ fn an_explicit_timeout_is_a_total_except_for_bulk_commands() {
     sites.remote(&["import", "k", "-", "--replace", "--timeout", "2s"], &records(&mut rng, "r", 300));
     assert_eq!(sites.remote(&["export", "k", "--timeout", "2s"], b"").json_lines().len(), 300);
     sites.at(1, &["put", "k", "v", "-"], noise(&mut rng, 300_000).as_bytes());
-    sites.try_remote(&["get", "k", "v", "--timeout", "2s"], b"").exits(4).says("did not answer within 2s");
+    sites.try_remote(&["get", "k", "v", "--timeout", "2s"], b"").exits(4).says("did not respond within 2s");
 }

@@ -1,4 +1,4 @@
-//! What a call costs, for whoever changes the link: `cargo run --release -p polyarch-client --example overhead`.
+//! Measures the CPU cost of a call: `cargo run --release -p polyarch-client --example overhead`.
 
 #[path = "../tests/support/mod.rs"]
 mod support;
@@ -13,7 +13,7 @@ use support::{Cluster, record};
 
 fn main() {
     for tasks in [1, 16, 64, 256] {
-        // The node and the client each on a thread of its own, as on two machines.
+        // The node and the client run on separate threads, as they would on two machines.
         let runtime = |threads| {
             let mut builder = tokio::runtime::Builder::new_multi_thread();
             builder.worker_threads(threads).enable_all().build().unwrap()
@@ -62,7 +62,7 @@ fn main() {
     }
 }
 
-/// Of this thread: the client's runtime has one, so all of its work is here.
+/// The CPU time of this thread. The client's runtime has only one thread, so this covers all of its work.
 fn thread_cpu_seconds() -> f64 {
     let schedstat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     schedstat.split(' ').next().unwrap().parse::<f64>().unwrap() / 1e9

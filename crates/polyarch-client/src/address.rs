@@ -2,13 +2,13 @@ use std::fmt;
 use std::net::Ipv6Addr;
 use std::str::FromStr;
 
-/// Where a node takes clients: `HOST:PORT`, as in `127.0.0.1:7401`, `[::1]:7401` or `node-1.example:7401`.
+/// The address of a node: `HOST:PORT`, such as `127.0.0.1:7401`, `[::1]:7401` or `node-1.example:7401`.
 ///
-/// A name is resolved anew at each connect, and all its addresses are tried.
+/// A host name is resolved again for each connection attempt, and all of its addresses are tried.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeAddress(String);
 
-/// Longest DNS name (253), or any other host, and a port.
+/// The longest DNS name (253 bytes), a colon and a port.
 const ADDRESS_BYTES_MAX: usize = 260;
 
 impl NodeAddress {
@@ -45,9 +45,9 @@ impl From<std::net::SocketAddr> for NodeAddress {
     }
 }
 
-/// The text is not the address of a node.
+/// The text is not a valid [`NodeAddress`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` is not a node's address; one looks like 127.0.0.1:7401, [::1]:7401 or node-1.example:7401")]
+#[error("`{text}` is not a node address; use HOST:PORT, such as 127.0.0.1:7401, [::1]:7401 or node-1.example:7401")]
 pub struct AddressError {
     text: String,
 }
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_address_is_told_in_one_line() {
+    fn an_invalid_address_is_reported_in_one_line() {
         let error = "node\n-1:7401".parse::<NodeAddress>().unwrap_err();
         assert!(error.to_string().starts_with(r"`node\n-1:7401`"), "{error}");
     }

@@ -1,16 +1,16 @@
-//! One call: which node it goes to, and whether it is sent again when there is no answer.
+//! Node selection and retries for one call.
 //!
-//! | what happened | a read | a write |
+//! | event | read | write |
 //! |---|---|---|
-//! | no connection, or lost before the request was sent | next node | next node |
-//! | refused without effect: stopping, not joined, behind | next node | next node |
-//! | lost after the request was sent | next node | outcome unknown |
-//! | an answer that is none | protocol error | outcome unknown |
+//! | no connection, or connection lost before the request was sent | next node | next node |
+//! | rejected without effect: stopping, not joined, behind | next node | next node |
+//! | connection lost after the request was sent | next node | outcome unknown |
+//! | invalid response | protocol error | outcome unknown |
 //! | deadline before the request was sent | timed out | timed out |
-//! | deadline after it | timed out | outcome unknown |
+//! | deadline after the request was sent | timed out | outcome unknown |
 //!
-//! "Next node" lasts until the deadline, with a pause whenever all nodes had their turn. Only a session's call that found
-//! every node behind ends sooner: each of them has waited for its share of the time already.
+//! Retries continue until the deadline, with a backoff after each pass over all nodes. A session's call ends sooner if
+//! every node is behind the session, because each node has already waited for its share of the time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,17 +25,17 @@ use crate::error::{Error, Tried};
 use crate::link::{Link, Unanswered};
 use crate::nodes::{Nodes, backoff};
 
-/// A node that waits for what a session has seen gives up so long before the client does, so that its answer arrives.
-/// Of little time left it is a tenth. Two round trips are added.
+/// A node stops waiting for a session's writes this long before the client's deadline, so that its response arrives in
+/// time. The margin is at most a tenth of the remaining time, plus two round trips.
 const ANSWER_MARGIN: Duration = Duration::from_millis(100);
 
 impl Client {
-    /// Asks, and takes the answer apart with `extract`, which gives `None` for an answer to another question.
+    /// Sends a request. `extract` converts the response, and returns `None` for a response of the wrong type.
     pub(crate) async fn call<T>(&self, request: Request, extract: fn(Response) -> Option<T>) -> Result<T, Error> {
         self.call_any(request, extract).await.map(|(_, answer)| answer)
     }
 
-    /// The same, with the index of the node that answered.
+    /// Like [`call`](Self::call), and also returns the index of the node that responded.
     pub(crate) async fn call_any<T>(
         &self,
         request: Request,
@@ -71,7 +71,7 @@ impl Client {
         }
     }
 
-    /// Checks that a response answers the request, and tells the session what it shows.
+    /// Checks that a response matches the request, and adds its token to the session.
     fn accept<T>(
         &self,
         request: &ClientRequest,
@@ -89,33 +89,34 @@ impl Client {
             _ => None,
         };
         if !moves_on(&request.request, &response) {
-            return Err("its scan does not move on");
+            return Err("the scan did not advance");
         }
-        let answer = extract(response).ok_or("its answer is to another question")?;
+        let answer = extract(response).ok_or("the response does not match the request")?;
         if let (Some(seen), Some(token)) = (&self.seen, token) {
-            seen.answered(request.token.as_deref(), &token).map_err(|_| "its session token cannot be read")?;
+            seen.answered(request.token.as_deref(), &token)
+                .map_err(|_| "the session token in the response is invalid")?;
         }
         Ok(answer)
     }
 }
 
-/// The way of one call from node to node.
+/// The retry state of one call.
 struct Course<'a> {
     nodes: &'a Nodes,
     deadline: Deadline,
     is_write: bool,
-    /// How often a node was of no use to this call.
+    /// The number of failed attempts.
     setbacks: u32,
-    /// Nodes that lack what the session has seen.
+    /// Nodes that this call does not try again, such as those that are behind the session.
     behind: Vec<usize>,
-    /// Where a call goes that found the current node behind; other calls stay there.
+    /// The node that this call tries because the current node is behind. Other calls stay on the current node.
     detour: Option<(usize, Refusal)>,
 }
 
 impl Course<'_> {
     async fn link(&mut self) -> Result<(usize, Arc<Link>), Error> {
         while let Some((index, refusal)) = self.detour.take() {
-            // A silent node must not use up the time of those that come after it.
+            // An unresponsive node must not use up the time of the remaining nodes.
             let until = Instant::now() + self.share();
             match self.nodes.link_to(index, until).await {
                 Ok(link) => {
@@ -128,7 +129,7 @@ impl Course<'_> {
         self.nodes.link(&self.deadline).await
     }
 
-    /// How long a node may wait for what the session has seen: each that was not asked yet has an equal share.
+    /// How long a node may wait for the session's writes. The nodes not yet tried share the remaining time equally.
     fn wait_ms(&self, link: &Link) -> u32 {
         let share = self.share();
         let mut wait = share.saturating_sub(ANSWER_MARGIN.min(share / 10) + 2 * link.round_trip());
@@ -144,11 +145,11 @@ impl Course<'_> {
         self.deadline.at().saturating_duration_since(Instant::now()) / not_asked
     }
 
-    /// Goes on elsewhere after a refusal that says so; every other refusal is the call's end.
+    /// Moves to another node if the refusal is specific to this node. Any other refusal ends the call.
     async fn refused(&mut self, index: usize, link: &Arc<Link>, refusal: Refusal) -> Result<(), Error> {
         match refusal {
             Refusal::Behind { .. } => self.take_detour(index, refusal),
-            // This lasts: no use to come back to the same node within one call.
+            // These conditions persist, so the call does not return to this node.
             Refusal::MemberIs(_) | Refusal::Twin { .. } | Refusal::DiskFull { .. } => {
                 self.nodes.leave(index, link, false);
                 self.take_detour(index, refusal)
@@ -158,7 +159,7 @@ impl Course<'_> {
                 self.go_on(index, Error::Refused(refusal)).await
             }
             Refusal::StorageFailed(_) => {
-                // It takes no more writes until it is restarted. This one may survive, so it is not sent again.
+                // The node accepts no writes until it restarts. This write may be durable, so it is not resent.
                 self.nodes.leave(index, link, false);
                 Err(Error::Refused(refusal))
             }
@@ -166,7 +167,7 @@ impl Course<'_> {
         }
     }
 
-    /// Goes on elsewhere if the request certainly had no effect, or has none; else it is the call's end.
+    /// Moves to another node if the request is a read or was never sent. Otherwise ends the call.
     async fn setback(&mut self, index: usize, link: &Arc<Link>, unanswered: Unanswered) -> Result<(), Error> {
         let node = self.nodes.address(index).clone();
         let is_gone = !matches!(unanswered, Unanswered::TimedOutUnsent | Unanswered::TimedOutSent);
@@ -182,7 +183,7 @@ impl Course<'_> {
                 let cause = cause.to_string();
                 return Err(Error::Protocol { node, cause });
             }
-            Unanswered::TimedOutSent if self.is_write => format!("there was no answer within {after:?}"),
+            Unanswered::TimedOutSent if self.is_write => format!("no response within {after:?}"),
             Unanswered::NotSent(cause) | Unanswered::Lost(cause) | Unanswered::Garbled(cause) => cause.to_string(),
             Unanswered::TimedOutUnsent | Unanswered::TimedOutSent | Unanswered::TooLong(_) => {
                 return Err(Error::TimedOut { node, after });
@@ -191,7 +192,7 @@ impl Course<'_> {
         Err(Error::OutcomeUnknown { node, cause })
     }
 
-    /// To the next node; `last` is the call's error if time is up.
+    /// Prepares a retry on the next node. Returns `last` if the deadline has passed.
     async fn go_on(&mut self, index: usize, last: Error) -> Result<(), Error> {
         if let Some((_, refusal)) = self.detour.take() {
             return self.take_detour(index, refusal);
@@ -205,7 +206,7 @@ impl Course<'_> {
         if self.deadline.allows_retry() { Ok(()) } else { Err(last) }
     }
 
-    /// To a node that was not found behind yet. When there is none, the refusal is the call's end.
+    /// Selects a node that is not known to be behind. If there is none, the refusal ends the call.
     fn take_detour(&mut self, index: usize, refusal: Refusal) -> Result<(), Error> {
         self.behind.push(index);
         let nodes = self.nodes.len();
@@ -234,7 +235,7 @@ fn is_write(request: &Request) -> bool {
         | Request::SetTopology(_)
         | Request::ChangeMember { .. }
         | Request::Review(_) => true,
-        // A link is cut or healed once or twice alike, and always at the same node; so is a feed let go on.
+        // Cutting a link, healing it and retrying a feed are idempotent, and always go to the same node.
         Request::Get { .. }
         | Request::Explain { .. }
         | Request::GetFieldRules { .. }
@@ -257,20 +258,20 @@ fn is_write(request: &Request) -> bool {
     }
 }
 
-/// A page must end behind where it began, or a scan of it never ends.
+/// Whether a page ends after its starting point. Otherwise the scan would never finish.
 fn moves_on(request: &Request, response: &Response) -> bool {
     match (request, response) {
         (Request::Scan(scan), Response::Page { next: Some(next), .. }) => {
             scan.after.as_ref().is_none_or(|after| next > after)
         }
         (Request::ScanBuckets(scan), Response::Buckets(BucketPage { next: Some(next), .. })) => *next > scan.from,
-        // In which order a ledger lies is its node's affair.
+        // The order of the ledger is private to the node.
         (Request::Conflicts(query), Response::Conflicts(page)) => query.after.is_none() || page.next != query.after,
         _ => true,
     }
 }
 
-/// The node would close the connection on such a frame, to the harm of all other calls.
+/// The error for an oversized request. Sending it would make the node close the connection and fail all other calls.
 fn too_long(request: &Request, len: usize) -> Error {
     let refused = |len: usize, max: usize| (len as u64, max as u64);
     Error::Refused(match request {

@@ -1,5 +1,4 @@
 use std::fmt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,28 +12,30 @@ use polyarch_protocol::client::{
 use polyarch_protocol::condition::ConditionView;
 use polyarch_protocol::conflict_rate::ConflictRateView;
 use polyarch_protocol::{ChainHash, PeerDigest, Resume, SnapshotFetch, Topology};
-use polyarch_transport::{CloseCode, CongestionControl, ConnectionStats, Endpoint, TransportConfig};
+use polyarch_transport::{CloseCode, ConnectionStats, Credentials};
 
 use crate::address::NodeAddress;
 use crate::batch::{Batch, change, written};
+use crate::builder::Builder;
 use crate::deadline::Timeout;
 use crate::error::Error;
-use crate::nodes::{Dialler, Nodes};
-use crate::profile::{Profile, random_index};
+use crate::nodes::Nodes;
+use crate::profile::Profile;
 use crate::record::Record;
 use crate::scan::Scan;
 use crate::session::{Seen, Session};
 use crate::snapshot::SnapshotStream;
 
-/// Longest time a call may take; a greater timeout is taken as this.
+/// The longest timeout. Larger values are reduced to this.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The idle timeout of a client with one node. Giving up earlier would only leave the outcome of writes unknown.
-const SOLE_NODE_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// A door to a cluster. Cheap to clone; all clones share one connection, and any number of tasks may use it at once.
+/// A handle for reading and writing a cluster.
 ///
-/// A client belongs to the tokio runtime that it was made in.
+/// A client is cheap to clone. All clones share one connection, and any number of tasks can use them concurrently. A
+/// client must be used on the tokio runtime that created it.
+///
+/// A plain client does **not** guarantee read-your-writes: after a failover, the next node may not have received the
+/// client's writes yet. Use a [`Session`] for that guarantee.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) nodes: Arc<Nodes>,
@@ -43,59 +44,77 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client with the default settings. It connects at the first call, to the first of the profile's nodes that answers.
+    /// Creates a client with the default settings. The first call connects to the first reachable node of the profile.
     ///
     /// # Errors
-    /// [`Error::Profile`], [`Error::Credentials`], [`Error::Socket`]; the last also outside of a tokio runtime.
+    /// [`Error::Profile`] or [`Error::Credentials`] if the settings are invalid. [`Error::Socket`] if no UDP socket can
+    /// be opened, or if there is no tokio runtime.
     pub fn connect(profile: Profile) -> Result<Self, Error> {
         Self::builder(profile).connect()
     }
 
-    /// A client with other settings than the default.
+    /// Returns a builder for a client with non-default settings.
     pub fn builder(profile: Profile) -> Builder {
-        Builder::new(profile)
+        Builder::from_profile(profile)
     }
 
-    /// This client with a total time for each call, retries included; at most a day. Scans and other paged reads apply it
-    /// like [`with_idle_timeout`](Self::with_idle_timeout).
+    /// Creates a client from node addresses and credentials in memory, such as [`Credentials::from_pem`] returns. No file
+    /// is read. The client has the default timeout, which [`Client::with_timeout`] changes.
+    ///
+    /// # Errors
+    /// [`Error::Profile`] unless there are 1 to 64 nodes. [`Error::Socket`] as for [`Client::connect`].
+    pub fn connect_with(nodes: impl IntoIterator<Item = NodeAddress>, credentials: Credentials) -> Result<Self, Error> {
+        Self::builder_with(nodes, credentials).connect()
+    }
+
+    /// Returns a builder for a client with credentials in memory and non-default settings.
+    pub fn builder_with(nodes: impl IntoIterator<Item = NodeAddress>, credentials: Credentials) -> Builder {
+        Builder::from_credentials(nodes.into_iter().collect(), credentials)
+    }
+
+    /// Returns a clone with a total timeout for each call, retries included. The maximum is one day.
+    ///
+    /// Scans and other paged reads treat the timeout like [`with_idle_timeout`](Self::with_idle_timeout).
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout: Timeout::Total(timeout.min(TIMEOUT_MAX)), ..self.clone() }
     }
 
-    /// This client with a limit on the time without progress for each call; at most a day. A call continues while its
-    /// request is being sent or responses are arriving. Once connected, 20 round trips are added to the limit.
+    /// Returns a clone whose calls fail after this long without progress. The maximum is one day.
+    ///
+    /// A call continues while its request is being sent or responses are arriving. Once connected, 20 round trips are
+    /// added to the limit.
     #[must_use]
     pub fn with_idle_timeout(&self, timeout: Duration) -> Self {
         Self { timeout: Timeout::Idle(timeout.min(TIMEOUT_MAX)), ..self.clone() }
     }
 
-    /// A client of one node only, with a connection of its own: for what must be asked of that node and no other.
+    /// Returns a client that uses only this node, over a separate connection, and never fails over.
     ///
-    /// The address need not be one of the profile. A session goes on in it. Only for values of
-    /// [conflicts](Client::conflicts) that the node lacks does it turn to others.
+    /// The address does not have to be in the profile. If `self` is a session, the new client is part of that session.
+    /// [`Client::conflicts`] still fetches missing values from other members.
     #[must_use]
     pub fn only(&self, node: &NodeAddress) -> Self {
         Self { nodes: Arc::new(Nodes::new(self.nodes.dialler().clone(), [node.clone()], 0)), ..self.clone() }
     }
 
-    /// A new session: it sees what it wrote and what it was shown, whichever node answers.
+    /// Starts a session, which guarantees read-your-writes and monotonic reads on any node.
     pub fn session(&self) -> Session {
         Session::new(self, Arc::default())
     }
 
-    /// Goes on with the session that [`Session::token`] was taken of.
+    /// Resumes a session from its [`Session::token`], which may come from another process.
     ///
     /// # Errors
-    /// When the bytes are no session's token.
+    /// [`TokenError`] if the bytes are not a session token.
     pub fn resume(&self, token: &[u8]) -> Result<Session, TokenError> {
         Ok(Session::new(self, Arc::new(Seen::resumed(token)?)))
     }
 
-    /// The record of a key; `None` when it has no live value.
+    /// Reads the record of a key. Returns `None` if the key has no value.
     ///
     /// # Errors
-    /// [`Error::Refused`], [`Error::Unreachable`], [`Error::TimedOut`], [`Error::Protocol`].
+    /// [`Error::Refused`], [`Error::Unreachable`], [`Error::TimedOut`] or [`Error::Protocol`].
     pub async fn get(&self, keyspace: &str, key: impl AsRef<[u8]>) -> Result<Option<Record>, Error> {
         let request = Request::Get { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key.as_ref()) };
         let view = self.call(request, |response| match response {
@@ -105,16 +124,18 @@ impl Client {
         view.await.map(Record::of)
     }
 
-    /// Puts a value in place of all siblings that the node holds.
+    /// Writes a value that replaces all siblings on the node. In a `set` keyspace, adds the value as an element.
     ///
     /// # Errors
-    /// [`Error::Refused`], [`Error::Unreachable`] and [`Error::TimedOut`], after which nothing was written, and
-    /// [`Error::OutcomeUnknown`].
+    /// After [`Error::Unreachable`] and [`Error::TimedOut`], nothing was written. The same holds for [`Error::Refused`]
+    /// unless [`Error::is_outcome_unknown`] is true. After [`Error::OutcomeUnknown`], the write may have been applied.
     pub async fn put(&self, keyspace: &str, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<Written, Error> {
         self.put_with(keyspace, key, value, Supersede::Held).await
     }
 
-    /// Puts a value in place of what is named: what a read showed ([`Record::shown`]), nothing, or all.
+    /// Writes a value that replaces the siblings selected by `supersede`.
+    ///
+    /// Pass [`Record::shown`] to replace exactly the values that a read returned, and keep concurrent writes.
     ///
     /// # Errors
     /// As [`Client::put`].
@@ -129,7 +150,7 @@ impl Client {
         self.write(WriteRequest { changes: vec![change] }).await
     }
 
-    /// Deletes all siblings that the node holds. Of a key that is not there it writes nothing.
+    /// Deletes all siblings on the node. If the key does not exist, nothing is written and [`Written::dot`] is `None`.
     ///
     /// # Errors
     /// As [`Client::put`].
@@ -137,7 +158,7 @@ impl Client {
         self.delete_with(keyspace, key, Supersede::Held).await
     }
 
-    /// Deletes what is named; concurrent writes stay.
+    /// Deletes the siblings selected by `supersede`. Concurrent writes are kept.
     ///
     /// # Errors
     /// As [`Client::put`].
@@ -151,26 +172,26 @@ impl Client {
         self.write(WriteRequest { changes: vec![change] }).await
     }
 
-    /// Begins a batch: changes of several keys that become visible together.
+    /// Starts a batch: changes to several keys that become visible atomically.
     pub fn batch(&self) -> Batch {
         Batch::new(self.clone())
     }
 
-    /// The keys that begin with `prefix`, in order; an empty prefix means all.
+    /// Starts a scan of the keys that begin with `prefix`, in key order. An empty prefix selects all keys.
     pub fn scan(&self, keyspace: &str, prefix: impl AsRef<[u8]>) -> Scan {
         Scan::new(self.clone(), keyspace, prefix.as_ref())
     }
 
-    /// Defines a keyspace. The other nodes hear of it as of any write.
+    /// Creates a keyspace. The definition replicates to the other nodes like any write.
     ///
     /// # Errors
-    /// As [`Client::put`].
+    /// As [`Client::put`]. [`Refusal::KeyspaceExists`] if the name is in use.
     pub async fn create_keyspace(&self, name: &str, kind: KeyspaceKind) -> Result<Written, Error> {
         let name = name.to_owned();
         self.call(Request::CreateKeyspace { name, kind }, written).await
     }
 
-    /// The keyspaces that the node knows.
+    /// Lists the keyspaces on the current node.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -182,7 +203,7 @@ impl Client {
         keyspaces.await
     }
 
-    /// How the node is that this client talks to.
+    /// Returns the status of the current node.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -190,7 +211,7 @@ impl Client {
         self.status_with_node().await.map(|(_, status)| status)
     }
 
-    /// The same, with the address of that node as the client knows it.
+    /// Returns the address and the status of the current node.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -203,7 +224,8 @@ impl Client {
         Ok((self.nodes.address(node).clone(), status))
     }
 
-    /// How one node is. Opens a connection for it; to ask often, keep an [`only`](Client::only) client.
+    /// Returns the status of a specific node, over a new connection. For repeated calls, keep an [`only`](Client::only)
+    /// client instead.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -211,7 +233,7 @@ impl Client {
         self.only(node).status().await
     }
 
-    /// What is out of the ordinary on the node that this client talks to; `None` of a node older than the question.
+    /// Returns the health details of the current node, or `None` if the node's version does not support the request.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -223,7 +245,7 @@ impl Client {
         if_understood(condition.await)
     }
 
-    /// What is wrong on the node that this client talks to; `None` of a node older than the question.
+    /// Returns the active alarms of the current node, or `None` if the node's version does not support the request.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -235,8 +257,8 @@ impl Client {
         if_understood(alarms.await)
     }
 
-    /// How often writes conflict on the node that this client talks to, by keyspaces, and why; `None` of a node older than
-    /// the question.
+    /// Returns the conflict rate and causes of each keyspace on the current node, or `None` if the node's version does
+    /// not support the request.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -248,11 +270,13 @@ impl Client {
         if_understood(rates.await)
     }
 
-    /// Lets the stopped feed of an origin at `node` go on from where it stood, with `None` all of them; what waited for
-    /// it goes on with it. Says which do. A feed whose cause is still there stops again.
+    /// Resumes the quarantined feed of `origin` on `node`, or all quarantined feeds if `origin` is `None`. Returns the
+    /// resumed origins.
+    ///
+    /// Write sets that depend on the feed resume with it. If the cause persists, the feed is quarantined again.
     ///
     /// # Errors
-    /// As [`Client::get`], and when the feed is not stopped. To ask again does no harm.
+    /// As [`Client::get`]. [`Refusal::NotPaused`] if the feed is not quarantined. The call is safe to repeat.
     pub async fn retry_origin(&self, node: &NodeAddress, origin: Option<Origin>) -> Result<Vec<Origin>, Error> {
         let retried = |response| match response {
             Response::Retried(origins) => Some(origins),
@@ -261,16 +285,17 @@ impl Client {
         self.only(node).call(Request::RetryOrigin { origin }, retried).await
     }
 
-    /// Takes the link of `node` to the member `server_id` down, until it is healed or the node restarts. The other side
-    /// may still dial; cut both for a full cut.
+    /// Disconnects `node` from the member `server_id` until the link is healed or the node restarts.
+    ///
+    /// The other member can still dial. Cut the link at both ends for a full partition.
     ///
     /// # Errors
-    /// As [`Client::get`]: to ask again does no harm.
+    /// As [`Client::get`]. The call is safe to repeat.
     pub async fn cut_link(&self, node: &NodeAddress, server_id: u32) -> Result<(), Error> {
         self.only(node).call(Request::CutLink { server_id }, done).await
     }
 
-    /// Lets the link of `node` to the member `server_id` come up again.
+    /// Allows `node` to reconnect to the member `server_id` after [`Client::cut_link`].
     ///
     /// # Errors
     /// As [`Client::cut_link`].
@@ -278,24 +303,24 @@ impl Client {
         self.only(node).call(Request::HealLink { server_id }, done).await
     }
 
-    /// Says who should have links to whom, for the whole cluster; every member follows once it has heard of it.
+    /// Sets the replication topology of the cluster. Each member applies it when it receives the change.
     ///
     /// # Errors
-    /// As [`Client::put`], and when the members cannot be linked so.
+    /// As [`Client::put`]. [`Refusal::Topology`] if the topology is invalid for the current members.
     pub async fn set_topology(&self, topology: &Topology) -> Result<Written, Error> {
         self.call(Request::SetTopology(topology.clone()), written).await
     }
 
-    /// Drains, removes or takes back a member. This says no more than that the cluster was told; [`Client::status`]
-    /// shows where the member stands.
+    /// Drains, removes or readmits a member. The call returns once the change is written. [`Client::status`] shows the
+    /// progress.
     ///
     /// # Errors
-    /// As [`Client::put`], and when the member's status does not allow it.
+    /// As [`Client::put`]. [`Refusal::MemberChange`] if the member's status does not allow the change.
     pub async fn change_member(&self, server_id: u32, change: MemberChange) -> Result<Written, Error> {
         self.call(Request::ChangeMember { server_id, change }, written).await
     }
 
-    /// The last events that a node told its operator, newest last.
+    /// Returns the last `limit` entries of the current node's event log, oldest first.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -307,7 +332,8 @@ impl Client {
         self.call(Request::Events { limit }, events).await
     }
 
-    /// The node's digest, bucket by bucket, and of what it is. Nodes that have applied the same have the same.
+    /// Returns the current node's digest for each bucket, with the applied-set that it covers. Nodes with equal
+    /// applied-sets have equal digests.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -319,9 +345,10 @@ impl Client {
         self.call(Request::Digest, digest).await
     }
 
-    /// A page of what the node holds in some buckets of the digest, of all keyspaces, without the values. The node reads
-    /// all records for that, and looks at [`BucketScan::limit`] of them for each page. In a session no page is older
-    /// than what the session has seen.
+    /// Returns one page of the records in the given digest buckets, from all keyspaces and without values.
+    ///
+    /// A complete listing reads all records on the node, [`BucketScan::limit`] for each page. In a session, each page
+    /// includes the writes that the session has seen.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -333,9 +360,10 @@ impl Client {
         self.call(Request::ScanBuckets(scan), page).await
     }
 
-    /// The hash of an origin's chain up to one of its write sets, as the node's log has it; `None` when the node has not
-    /// applied that write set, or its log no longer has it. Two nodes that answer alike hold the same history up to
-    /// there. The node may read a segment of its log for it. Needs the role `admin`.
+    /// Returns the hash of an origin's history up to the write set `dot`. Requires the role `admin`.
+    ///
+    /// Two nodes that return the same hash have the same history up to `dot`. Returns `None` if the node has not
+    /// applied the write set, or if its log no longer contains it. The node may have to read a log segment.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -347,16 +375,16 @@ impl Client {
         self.call(Request::ChainHash { dot }, hash).await
     }
 
-    /// All that a node has, while it goes on serving: its records, and the write sets that come meanwhile. For a backup;
-    /// with `resume` it goes on with an earlier one, if the node still holds what that needs, and else begins anew. Needs
-    /// the role `admin`.
+    /// Streams a snapshot of a running node, for a backup: its records, and the write sets that arrive during the
+    /// transfer. Requires the role `admin`.
     ///
-    /// The frames are of the format that nodes send each other (`SnapshotPart` of polyarch-protocol); the first says
-    /// whether it goes on.
+    /// With `resume`, the node continues an earlier transfer if it still has the required data, and otherwise starts
+    /// over. The first frame shows which. Frames are encoded like those between nodes (`SnapshotPart` of
+    /// polyarch-protocol).
     ///
     /// # Errors
-    /// [`Error::Unreachable`], [`Error::TimedOut`]; [`Error::SnapshotGivenUp`] when the node refuses, and
-    /// [`Error::Protocol`] when it is older than snapshots.
+    /// [`Error::Unreachable`] or [`Error::TimedOut`]. [`Error::SnapshotGivenUp`] if the node rejects the request.
+    /// [`Error::SnapshotBrokeOff`] if the connection is lost, or if the node's version does not support snapshots.
     pub async fn snapshot_of(&self, node: &NodeAddress, resume: Option<Resume>) -> Result<SnapshotStream, Error> {
         SnapshotStream::open(&self.only(node), SnapshotFetch { resume, ..SnapshotFetch::default() }).await
     }
@@ -375,25 +403,27 @@ impl Client {
         SnapshotStream::open(&self.only(node), SnapshotFetch { resume: Some(resume), log_held }).await
     }
 
-    /// The name of the cluster that this client's certificate is for.
+    /// The name of the cluster in this client's certificate.
     pub fn cluster(&self) -> &str {
         self.nodes.dialler().endpoint().identity().cluster().as_str()
     }
 
-    /// SHA-256 fingerprint of the certificate of the authority that this client and its nodes trust, 64 hex digits.
+    /// The SHA-256 fingerprint of the trusted CA certificate, as 64 hexadecimal digits.
     pub fn authority_sha256(&self) -> &str {
         self.nodes.dialler().endpoint().authority_sha256()
     }
 
-    /// Figures of the connection that calls go over, since it was opened; `None` while there is none.
+    /// Statistics of the current connection since it was opened, or `None` if the client is not connected.
     pub fn connection_stats(&self) -> Option<ConnectionStats> {
         self.nodes.current_link().map(|(_, link)| link.stats())
     }
 
-    /// Ends all connections, of clones and sessions too, and lets the nodes know. Without it they find out when the last
-    /// clone is dropped, or, if the process ends at once, by their idle time-out. What was sent and is unanswered is lost.
+    /// Closes all connections, including those of clones and sessions, and notifies the nodes. Requests in flight fail.
+    ///
+    /// Without this call, the connections close when the last clone is dropped. If the process exits first, the nodes
+    /// close them after their idle timeout.
     pub async fn close(&self) {
-        self.nodes.dialler().endpoint().close(CloseCode::NONE, "the client is done").await;
+        self.nodes.dialler().endpoint().close(CloseCode::NONE, "the client closed the connection").await;
     }
 
     pub(crate) fn within(self, seen: Arc<Seen>) -> Self {
@@ -411,85 +441,7 @@ impl fmt::Debug for Client {
     }
 }
 
-/// Settings of a [`Client`] beyond its profile. From [`Client::builder`].
-#[derive(Debug, Clone)]
-#[must_use = "nothing is opened before `connect`"]
-pub struct Builder {
-    profile: Profile,
-    preferred: usize,
-    congestion: CongestionControl,
-    in_flight_max: u32,
-    transport: TransportConfig,
-    sole_node_timeout: Duration,
-}
-
-impl Builder {
-    fn new(profile: Profile) -> Self {
-        Self {
-            profile,
-            preferred: 0,
-            congestion: CongestionControl::default(),
-            in_flight_max: 1_024,
-            sole_node_timeout: SOLE_NODE_TIMEOUT,
-            transport: TransportConfig {
-                // A node that died silently must be abandoned early enough for the call to try another.
-                idle_timeout_ms: 3_000,
-                keep_alive_interval_ms: 750,
-                bi_streams_max: 0,
-                uni_streams_max: 0,
-                // A client on a machine of its own does not deserve half a second at its end.
-                close_timeout_ms: 500,
-                ..TransportConfig::default()
-            },
-        }
-    }
-
-    /// Which of the profile's nodes is tried first, counted from 0 and beyond the last from 0 again; the others follow in
-    /// the profile's order. Default 0.
-    pub fn prefer(mut self, index: usize) -> Self {
-        self.preferred = index;
-        self
-    }
-
-    /// Tries a random node first, so that many clients spread over nodes that are equally near.
-    pub fn spread(self) -> Self {
-        self.prefer(random_index())
-    }
-
-    /// The congestion controller for what this client sends. Default: BBR.
-    pub fn congestion_control(mut self, congestion: CongestionControl) -> Self {
-        self.congestion = congestion;
-        self
-    }
-
-    /// How many requests may be unanswered at once on a connection, at least 1; further calls wait. Default 1,024. A
-    /// request of more than 64 KiB counts as one for each 64 KiB, so this also bounds memory: 64 MiB with the default.
-    pub fn in_flight_max(mut self, requests: u32) -> Self {
-        self.in_flight_max = requests.max(1);
-        self
-    }
-
-    /// How connections behave. The default gives a silent node up after 3 s, or after 20 s if the client has no other
-    /// node; later on a long path.
-    pub fn transport(mut self, transport: TransportConfig) -> Self {
-        (self.transport, self.sole_node_timeout) = (transport, Duration::ZERO);
-        self
-    }
-
-    /// The client. It connects at the first call.
-    ///
-    /// # Errors
-    /// As [`Client::connect`].
-    pub fn connect(self) -> Result<Client, Error> {
-        self.profile.check(Path::new("profile"))?;
-        let endpoint = Endpoint::client_with(self.profile.load_credentials()?, self.transport, self.congestion)?;
-        let timeout = self.profile.timeout();
-        let dialler = Dialler::new(endpoint, self.in_flight_max, self.sole_node_timeout);
-        Ok(Client { nodes: Arc::new(Nodes::new(dialler, self.profile.nodes, self.preferred)), timeout, seen: None })
-    }
-}
-
-/// The answer to a question that a node may be too old for; `None` of such a one.
+/// Maps the refusal of a node that does not support the request to `None`.
 fn if_understood<T>(answer: Result<T, Error>) -> Result<Option<T>, Error> {
     match answer {
         Ok(answer) => Ok(Some(answer)),
@@ -498,7 +450,7 @@ fn if_understood<T>(answer: Result<T, Error>) -> Result<Option<T>, Error> {
     }
 }
 
-// It has the shape of all extractors.
+// All extractors take the response by value.
 #[allow(clippy::needless_pass_by_value)]
 fn done(response: Response) -> Option<()> {
     matches!(response, Response::Done).then_some(())

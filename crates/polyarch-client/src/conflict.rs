@@ -1,4 +1,4 @@
-//! Conflicts as a node's ledger has them: what was written concurrently, what became of it, and how it is settled.
+//! Reading the conflict ledger, resolving conflicts and restoring superseded values.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -17,14 +17,15 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::value_search::ValueSearch;
 
-/// Conflicts asked for in one page.
+/// The number of conflicts requested for each page.
 const PAGE_CONFLICTS: u32 = 1_000;
 
 impl Client {
-    /// Some of the conflicts that the node knows: the newest of all, or a page of its ledger. Nodes that have applied the
-    /// same list the same ones; of those that were settled each keeps the newest, as far as its ledger has room. What its
-    /// answer leaves out of their values is asked for one by one, and what it does not have is asked of the other members,
-    /// also by an [`only`](Client::only) client. A value that is then missing no member has that answered in time.
+    /// Lists conflicts on the current node: the newest ones, or one page of the ledger.
+    ///
+    /// Nodes with equal applied-sets list the same conflicts, except that each node prunes old resolved conflicts by
+    /// its own retention limits. Values that the node does not have are fetched from the other members, even by an
+    /// [`only`](Client::only) client. A value remains missing if no member that responds in time has it.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -41,9 +42,9 @@ impl Client {
         Ok(page)
     }
 
-    /// All conflicts of one key, in whatever state: first those whose values are live, then those that were settled,
-    /// each time the newest first. It may be as much as the node's ledger holds. Values are looked for as by
-    /// [`Client::conflicts`].
+    /// Lists all conflicts of one key: the unresolved ones, then the resolved ones, each group newest first.
+    ///
+    /// The result is limited only by the size of the node's ledger. Values are fetched as in [`Client::conflicts`].
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -57,31 +58,24 @@ impl Client {
         Ok(conflicts)
     }
 
-    /// Claims the conflicts of a key, takes the claim back, or settles them by a write that is noted with this client's
-    /// name.
+    /// Claims the conflicts of a key, releases a claim, or resolves the conflicts. The ledger records this client's
+    /// name with a resolving write.
     ///
     /// # Errors
-    /// As [`Client::put`]; [`Refusal::Claimed`](crate::Refusal::Claimed) when somebody else is about to settle them.
+    /// As [`Client::put`]. [`Refusal::Claimed`](crate::Refusal::Claimed) if another client has claimed the conflicts.
     pub async fn review(&self, request: ReviewRequest) -> Result<Written, Error> {
         self.call(Request::Review(request), written).await
     }
 
-    /// Brings a value back that lost in a conflict: it is written anew, in place of what a fresh read shows. `dot` is
-    /// the GTID of the write that put it first.
+    /// Restores a value that lost a conflict. The value is written again and replaces the result of a fresh read. `dot`
+    /// is the GTID of the original write.
     ///
-    /// Of a document only the fields are changed in which that write was in conflict; `field`, a JSON Pointer, names
-    /// one of them.
-    ///
-    /// ```no_run
-    /// # async fn example(client: polyarch_client::Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// client.restore("settings", "rate-limit", None, "3-9f2c01ab:42".parse()?).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
+    /// In a document, only the fields in which that write conflicted are changed. `field`, a JSON Pointer, selects one
+    /// of them.
     ///
     /// # Errors
-    /// As [`Client::get`] and [`Client::review`]; [`Error::ValueNotKnown`] when the node knows of no such value
-    /// in a conflict of the key, or no member that answers has it.
+    /// As [`Client::get`] and [`Client::review`]. [`Error::ValueNotKnown`] if the write is in no conflict of the key,
+    /// or if no reachable member has its value.
     pub async fn restore(
         &self,
         keyspace: &str,
@@ -109,7 +103,7 @@ impl Client {
         self.review(ReviewRequest { keyspace, key, action: ReviewAction::Resolve { action, supersede } }).await
     }
 
-    /// The newest of the whole ledger, of which each answer has the newest of a part.
+    /// Finds the newest conflicts of the whole ledger. Each response contains the newest of one part.
     async fn newest_conflicts(
         &self,
         mut query: ConflictQuery,
@@ -118,11 +112,11 @@ impl Client {
         let (mut newest, mut told_since) = (ConflictPage::default(), Hlc::default());
         loop {
             let mut page = self.conflict_page(query.clone()).await?;
-            // The stamps of values that are left out say when it was, unless somebody settled it later.
+            // An unresolved conflict is ordered by the timestamps of its values, so all of them are needed.
             for conflict in page.conflicts.iter_mut().filter(|conflict| conflict.state < ConflictState::Settled) {
                 search.complete(conflict).await?;
             }
-            // Nothing is told that is older than what was left out, or the list had gaps.
+            // Conflicts older than an omitted one are dropped, or the list would have gaps.
             if let Some(oldest) = page.conflicts.last().filter(|_| page.has_more) {
                 told_since = told_since.max(oldest.latest());
             }
@@ -140,7 +134,7 @@ impl Client {
         }
     }
 
-    /// All conflicts of one key in the ledger's order, without the values that the node's answers leave out.
+    /// Lists all conflicts of one key in ledger order, without fetching the values that the responses omit.
     async fn conflicts_in_pages(&self, keyspace: &str, key: &[u8]) -> Result<Vec<ConflictView>, Error> {
         let mut query = ConflictQuery {
             keyspace: Some(keyspace.to_owned()),
@@ -171,7 +165,7 @@ impl Client {
     }
 }
 
-/// Of conflicts, those in which a write's value is, with that value alone; with `only`, of that field.
+/// Selects the conflicts that involve the write `dot`, each reduced to that write's value. `only` selects one field.
 fn written_by(dot: Dot, only: Option<&str>, conflicts: Vec<ConflictView>) -> impl Iterator<Item = ConflictView> {
     let of_field =
         conflicts.into_iter().filter(move |conflict| only.is_none_or(|only| conflict.field.as_str() == only));

@@ -1,4 +1,4 @@
-//! When a call gives up: after a total time, or after a time without progress.
+//! Call deadlines: a total time, or a time without progress.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::profile::Profile;
 /// The default timeout where waiting longer would not help: for nodes whose ports are closed, and for a node that is
 /// behind a session.
 pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest time between two checks for progress. A call that is answered sooner is never checked.
+/// The longest time between two checks for progress. A call that completes sooner is never checked.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// How often a call may lose its connection after making progress. Each retry repeats the whole transfer.
@@ -50,7 +50,7 @@ impl Timeout {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sample {
     pub(crate) frames: StreamFrames,
-    /// An upper estimate of the frames that carry this request and the unanswered ones before it.
+    /// An upper estimate of the frames that carry this request and the pending requests before it.
     pub(crate) request_frames: u64,
     /// The delay that the path may add.
     pub(crate) delay_max: Duration,
@@ -79,12 +79,12 @@ impl Deadline {
         self.restarts <= RESTARTS_MAX && Instant::now() < self.at()
     }
 
-    /// When the call gives up unless it makes progress.
+    /// When the call times out unless it makes progress.
     pub(crate) fn at(&self) -> Instant {
         self.since + self.timeout.duration() + self.delay_max
     }
 
-    /// When the call gives up if no node's port is open.
+    /// When the call times out if no node's port is open.
     pub(crate) fn at_if_all_closed(&self) -> Instant {
         match self.timeout {
             Timeout::Default => self.since + SHORT_TIMEOUT,
@@ -117,8 +117,8 @@ impl Deadline {
 
 /// Decides whether traffic on a link is progress for one call.
 ///
-/// Responses arrive in order, so any received data is. Sent data counts only as far as it can belong to this request
-/// or an earlier one: otherwise later calls would keep this one waiting for a node that answers nothing.
+/// Responses arrive in order, so any received data is progress. Sent data counts only as far as it can belong to this
+/// request or an earlier one. Otherwise later calls would keep this call waiting for an unresponsive node.
 #[derive(Debug)]
 struct ProgressMeter {
     last: StreamFrames,

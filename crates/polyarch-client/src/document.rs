@@ -1,4 +1,4 @@
-//! Documents, sets and counters: keyspaces in which concurrent writes meet field by field, or not at all.
+//! Operations on documents, sets and counters.
 
 use bytes::Bytes;
 use polyarch_crdt::FieldPath;
@@ -14,23 +14,15 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::record::Record;
 
-/// Of documents (`doc` keyspaces).
+/// Operations on documents (`doc` keyspaces). [`Client::documents`] provides a typed interface.
 impl Client {
-    /// Changes a document as `change` does, and sends only what that changed. What others change at the same time stays,
-    /// so nothing need be tried again; where both changed the same field, the keyspace's rule decides. `None` when
-    /// nothing was changed.
+    /// Reads a document, applies `change`, and writes only the fields that changed. Returns `None` if no field changed.
     ///
-    /// `change` is given `null` where there is no document yet.
-    ///
-    /// ```no_run
-    /// # async fn example(client: polyarch_client::Client) -> Result<(), polyarch_client::Error> {
-    /// client.update("profiles", "ada", |profile| profile["city"] = "London".into()).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
+    /// `change` receives `null` if the document does not exist. Concurrent changes to other fields are kept, so the
+    /// call needs no retry loop. The keyspace's merge rules apply to concurrent changes of the same field.
     ///
     /// # Errors
-    /// As [`Client::get`] and [`Client::put`]; [`Refusal::Document`] when the result is nested too deeply.
+    /// As [`Client::get`] and [`Client::put`]. [`Refusal::Document`] if the result is nested too deeply.
     pub async fn update(
         &self,
         keyspace: &str,
@@ -38,22 +30,31 @@ impl Client {
         change: impl FnOnce(&mut Value),
     ) -> Result<Option<Written>, Error> {
         let record = self.get(keyspace, key.as_ref()).await?;
-        let before = record.as_ref().and_then(Record::value).map_or(Ok(Value::Null), |text| document::parse(text));
-        let refused = |error: document::DocumentError| Error::Refused(Refusal::Document(error.to_string()));
-        let before = before.map_err(refused)?;
+        let text = record.as_ref().and_then(|record| record.single_value().ok());
+        let before = text.map_or(Ok(Value::Null), |text| document::parse(text)).map_err(|error| invalid(&error))?;
         let mut after = before.clone();
         change(&mut after);
-        let edits = document::difference(&before, &after).map_err(refused)?;
+        let shown = record.map_or(Supersede::Nothing, |record| record.shown());
+        self.write_difference(keyspace, key.as_ref(), &before, &after, shown).await
+    }
+
+    /// Writes the fields in which `after` differs from `before`. Returns `None` if there are none.
+    pub(crate) async fn write_difference(
+        &self,
+        keyspace: &str,
+        key: &[u8],
+        before: &Value,
+        after: &Value,
+        supersede: Supersede,
+    ) -> Result<Option<Written>, Error> {
+        let edits = document::difference(before, after).map_err(|error| invalid(&error))?;
         match edits.is_empty() {
             true => Ok(None),
-            false => {
-                let shown = record.map_or(Supersede::Nothing, |record| record.shown());
-                self.edit(keyspace, key.as_ref(), Action::SetFields(edits), shown).await.map(Some)
-            }
+            false => self.edit(keyspace, key, Action::SetFields(edits), supersede).await.map(Some),
         }
     }
 
-    /// Applies a JSON merge patch to a document (RFC 7396): members are set one by one, `null` removes one.
+    /// Applies a JSON merge patch (RFC 7396) to a document: each member sets a field, and `null` removes a field.
     ///
     /// # Errors
     /// As [`Client::put`].
@@ -66,8 +67,8 @@ impl Client {
         self.edit(keyspace, key.as_ref(), Action::Patch(patch.into()), Supersede::Held).await
     }
 
-    /// Gives one field of a document a value in place of all that the node holds of it; `None` removes it. `path` is a
-    /// JSON Pointer, as in `/address/city`.
+    /// Sets one field of a document and replaces all of its siblings on the node. `None` removes the field. `path` is a
+    /// JSON Pointer, such as `/address/city`.
     ///
     /// # Errors
     /// As [`Client::put`].
@@ -82,8 +83,8 @@ impl Client {
         self.edit(keyspace, key.as_ref(), Action::SetFields(vec![edit]), Supersede::Held).await
     }
 
-    /// Why a key shows what it shows: who wrote each field and when, what was written concurrently, and which rule
-    /// decided. Of any kind of keyspace but `set`.
+    /// Explains the current value of a key: the writer and timestamp of each field, its concurrent values, and the
+    /// merge rule that was applied.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -96,7 +97,7 @@ impl Client {
         self.call(Request::Explain { keyspace, key }, explained).await
     }
 
-    /// The merge rules of a keyspace of documents.
+    /// Returns the merge rules of a `doc` keyspace.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -108,28 +109,31 @@ impl Client {
         self.call(Request::GetFieldRules { keyspace: keyspace.to_owned() }, rules).await
     }
 
-    /// Gives a keyspace of documents these merge rules, in place of all that it has. The node looks first for a case in
-    /// which one breaks the law, also with values of the keyspace. Needs the role `admin`.
+    /// Replaces all merge rules of a `doc` keyspace. Requires the role `admin`.
+    ///
+    /// The node first checks each rule for convergence, using generated values and values from the keyspace.
     ///
     /// # Errors
-    /// As [`Client::put`]; [`Refusal::FieldRules`] with the case that was found.
+    /// As [`Client::put`]. [`Refusal::FieldRules`] if a rule is invalid, and [`Refusal::Unlawful`] with a
+    /// counterexample if a rule does not converge.
     pub async fn set_field_rules(&self, keyspace: &str, rules: FieldRules) -> Result<Written, Error> {
         self.call(Request::SetFieldRules { keyspace: keyspace.to_owned(), rules }, written).await
     }
 
-    /// Looks for a case in which a merge rule breaks the law, also with values of a keyspace.
+    /// Checks a merge rule for convergence, using generated values and, optionally, values from a keyspace.
     ///
     /// # Errors
-    /// As [`Client::get`]; [`Refusal::FieldRules`] with the case that was found.
+    /// As [`Client::get`]. [`Refusal::Unlawful`] with a counterexample if the rule does not converge.
     pub async fn check_merge_rule(&self, rule: &str, keyspace: Option<&str>) -> Result<(), Error> {
         let done = |response| matches!(response, Response::Done).then_some(());
         self.call(Request::CheckMergeRule { rule: rule.to_owned(), keyspace: keyspace.map(str::to_owned) }, done).await
     }
 }
 
-/// Of sets and counters.
+/// Operations on sets and counters.
 impl Client {
-    /// Adds elements to a set. They stay if another client removes them at the same time. [`Client::get`] shows all.
+    /// Adds elements to a set. An add wins over a concurrent remove. [`Client::get`] returns one value for each
+    /// element.
     ///
     /// # Errors
     /// As [`Client::put`].
@@ -157,23 +161,43 @@ impl Client {
         self.edit(keyspace, key.as_ref(), Action::Remove(elements), Supersede::Held).await
     }
 
-    /// Adds to a counter; a negative amount takes away. Increments at any number of nodes all count, once. To delete a
-    /// counter sets it to nothing; increments that the node had not seen stay.
+    /// Adds `amount`, which may be negative, to a counter. Each increment counts exactly once, whichever node accepts
+    /// it.
+    ///
+    /// Deleting a counter resets it. Increments that the deleting node had not yet received are kept.
     ///
     /// # Errors
-    /// As [`Client::put`]. After [`Error::OutcomeUnknown`] it is not known whether it counts.
+    /// As [`Client::put`]. After [`Error::OutcomeUnknown`], the increment may have been applied, and a retry may count
+    /// twice.
     pub async fn increment(&self, keyspace: &str, key: impl AsRef<[u8]>, amount: i64) -> Result<Written, Error> {
         self.edit(keyspace, key.as_ref(), Action::Increment(amount), Supersede::Held).await
     }
 
-    /// The value of a counter; 0 where nobody has added anything.
+    /// Reads a counter. Returns `None` if the key does not exist.
+    ///
+    /// # Errors
+    /// As [`Client::get`]. In a keyspace of another kind, [`Error::NotACounter`] if the value is not a decimal integer, and
+    /// [`Error::MultipleValues`] if the key has several values.
+    pub async fn counter(&self, keyspace: &str, key: impl AsRef<[u8]>) -> Result<Option<i128>, Error> {
+        let Some(record) = self.get(keyspace, key.as_ref()).await? else { return Ok(None) };
+        match str::from_utf8(record.single_value()?).ok().and_then(|text| text.parse().ok()) {
+            None => {
+                Err(Error::NotACounter { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key.as_ref()) })
+            }
+            total => Ok(total),
+        }
+    }
+
+    /// Reads a counter. Returns 0 if the key does not exist, and also if its value is not an integer.
     ///
     /// # Errors
     /// As [`Client::get`].
+    #[deprecated(since = "0.3.0", note = "returns 0 for a value that is not an integer; use `counter`")]
     pub async fn count(&self, keyspace: &str, key: impl AsRef<[u8]>) -> Result<i128, Error> {
-        let record = self.get(keyspace, key).await?;
-        let text = record.as_ref().and_then(Record::value).and_then(|text| std::str::from_utf8(text).ok());
-        Ok(text.and_then(|text| text.parse().ok()).unwrap_or(0))
+        match self.counter(keyspace, key).await {
+            Err(Error::NotACounter { .. } | Error::MultipleValues(_)) => Ok(0),
+            total => total.map(Option::unwrap_or_default),
+        }
     }
 
     pub(crate) async fn edit(
@@ -188,10 +212,12 @@ impl Client {
     }
 }
 
-/// Of opaque values (`mv` keyspaces): the same rules, applied by the client.
+/// Client-side merging of opaque values (`mv` keyspaces).
 impl Record {
-    /// What a merge rule makes of the siblings, read as JSON; text that is none counts as a string. `None` when the rule
-    /// leaves them. Nothing is written: pass it on with [`Client::put_with`] and [`Record::shown`] to settle the key.
+    /// Applies a merge rule to the siblings. Returns `None` if the rule does not merge them.
+    ///
+    /// Each sibling is parsed as JSON, or treated as a string if it is not JSON. Nothing is written: to resolve the
+    /// conflict, pass the result to [`Client::put_with`] with [`Record::shown`].
     pub fn merged(&self, rule: &dyn FieldMerge) -> Option<Value> {
         let candidate = |s: &SiblingView| Candidate { value: document::read(&s.value), dot: s.dot, hlc: s.hlc };
         let candidates: Vec<Candidate> = self.siblings().iter().map(candidate).collect();
@@ -200,4 +226,8 @@ impl Record {
             Merged::Kept(_) => None,
         }
     }
+}
+
+fn invalid(error: &document::DocumentError) -> Error {
+    Error::Refused(Refusal::Document(error.to_string()))
 }

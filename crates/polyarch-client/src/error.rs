@@ -1,101 +1,137 @@
 use std::fmt;
 use std::time::Duration;
 
+use bytes::Bytes;
 use polyarch_crdt::Dot;
 use polyarch_protocol::client::Refusal;
 use polyarch_transport::{BindError, CredentialsError, Obstacle};
 
 use crate::address::NodeAddress;
 use crate::profile::ProfileError;
+use crate::record::MultipleValues;
 
-/// Why a call was not answered as asked. Each variant says what became of a write.
+/// The error of a client call. Each variant documents whether a write was applied.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A node understood the request and refused it. Nothing was written, unless the refusal says otherwise.
+    /// A node rejected the request. Nothing was written, unless [`Error::is_outcome_unknown`] is true.
     #[error("{0}")]
     Refused(Refusal),
-    /// No node could be connected to before the deadline, or ever ([`Error::obstacle`]). Nothing was written.
+    /// No connection was established before the deadline, or none is possible (see [`Error::obstacle`]). Nothing was
+    /// written.
     #[error("{}: {}", heading(.tried), list(.tried))]
     Unreachable {
-        /// Each node, and what was wrong with it.
+        /// The failure of each node.
         tried: Vec<Tried>,
     },
-    /// There was no answer before the deadline. Nothing was written: it was a read, or the write was never sent.
+    /// No response arrived before the deadline. Nothing was written: the call was a read, or the write was never sent.
     #[error(
-        "{node} did not answer within {after:?}; the node or the network is slow or down. Retry, or raise the timeout"
+        "{node} did not respond within {after:?}; the node or the network is slow or down. Retry, or increase the timeout"
     )]
     TimedOut {
-        /// The node that was waited for.
+        /// The node that did not respond.
         node: NodeAddress,
         /// The call's timeout.
         after: Duration,
     },
-    /// A write was sent and its answer was lost. It is **not known whether it was done**, and it was not sent again.
+    /// A write was sent, but its response was lost. The write **may or may not have been applied**, and was not resent.
     ///
-    /// To send it again blindly could replace what others have written since. Read what it was to change, then, if it is
-    /// not there, write again with the context of that read ([`Record::shown`](crate::Record::shown)).
+    /// A blind retry could overwrite a later write of another client. Read the keys first. If the write is missing,
+    /// repeat it with the context of that read ([`Record::shown`](crate::Record::shown)).
     #[error(
-        "whether this write was done is not known: {node}: {cause}. \
-         Read the keys, and if they do not show it, write again with the context of that read"
+        "the outcome of this write is unknown: {node}: {cause}. \
+         Read the keys; if the write is missing, write again with the context of that read"
     )]
     OutcomeUnknown {
-        /// The node that it was sent to.
+        /// The node that the write was sent to.
         node: NodeAddress,
-        /// How the answer was lost.
+        /// Why the response was lost.
         cause: String,
     },
-    /// A node broke the rules of the protocol, or speaks another version of it; its connection was closed. It was a read.
-    /// Compare the versions of node and client.
-    #[error("{node} does not speak this client's protocol: {cause}. Compare the versions of node and client")]
+    /// A node sent an invalid response to a read, and its connection was closed. Compare the versions of node and
+    /// client.
+    #[error("protocol error from {node}: {cause}. Compare the versions of node and client")]
     Protocol {
         /// The node.
         node: NodeAddress,
-        /// What it did.
+        /// What was invalid.
         cause: String,
     },
-    /// A node does not send a snapshot, or not to its end, for the reason that it says. What came of it stands: ask again,
-    /// with what is there.
-    #[error("{node} sends no snapshot: {reason}")]
+    /// A node rejected or aborted a snapshot. The frames already received are valid, and the transfer can be resumed.
+    #[error("{node} cannot send a snapshot: {reason}")]
     SnapshotGivenUp {
         /// The node.
         node: NodeAddress,
-        /// What it said.
+        /// The reason that the node gave.
         reason: String,
     },
-    /// A snapshot broke off. What came of it stands: ask again, with what is there.
-    #[error("the snapshot of {node} broke off: {cause}")]
+    /// A snapshot transfer was interrupted. The frames already received are valid, and the transfer can be resumed.
+    #[error("the snapshot transfer from {node} was interrupted: {cause}")]
     SnapshotBrokeOff {
         /// The node.
         node: NodeAddress,
-        /// What happened.
+        /// The cause of the interruption.
         cause: String,
     },
-    /// The value that was to be brought back is not to be had: that write was in no conflict of the key, the ledgers have
-    /// let go of it, or the member that has it does not answer. Nothing was written.
-    #[error("no value of {dot} is known among the conflicts of that key")]
+    /// The value to restore is unavailable: the write was in no conflict of the key, the ledgers have pruned it, or the
+    /// member that stores it is unreachable. Nothing was written.
+    #[error("no value of {dot} was found in the conflicts of this key")]
     ValueNotKnown {
-        /// The write that put it.
+        /// The GTID of the original write.
         dot: Dot,
     },
-    /// The client's settings cannot be used.
+    /// The client's settings are invalid.
     #[error(transparent)]
     Profile(#[from] ProfileError),
-    /// The client's certificate, key or authority cannot be used.
+    /// The client's certificate, private key or CA certificate is invalid.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// The client's socket could not be opened.
-    #[error("the client cannot open its socket: {0}")]
+    #[error("cannot open the client socket: {0}")]
     Socket(#[from] BindError),
+    /// A read needs a single value, but the key has several. Nothing was written.
+    #[error(transparent)]
+    MultipleValues(#[from] MultipleValues),
+    /// [`Client::counter`](crate::Client::counter) read a value that is not an integer.
+    #[error("the value of {} is not an integer; check that the keyspace has the kind `counter`", place(keyspace, key))]
+    NotACounter {
+        /// The keyspace.
+        keyspace: String,
+        /// The key.
+        key: Bytes,
+    },
+    /// A stored value cannot be deserialized as the requested type. Nothing was written.
+    #[error("the value of {} does not match the requested type: {cause}", place(keyspace, key))]
+    Decode {
+        /// The keyspace.
+        keyspace: String,
+        /// The key.
+        key: Bytes,
+        /// The deserialization error.
+        #[source]
+        cause: serde_json::Error,
+    },
+    /// A value cannot be serialized as JSON, or its JSON cannot be read back. Nothing was written.
+    #[error("the value for {} cannot be stored as JSON: {cause}. Nothing was written", place(keyspace, key))]
+    Encode {
+        /// The keyspace.
+        keyspace: String,
+        /// The key.
+        key: Bytes,
+        /// The serialization error.
+        #[source]
+        cause: serde_json::Error,
+    },
 }
 
 impl Error {
-    /// Whether no answer was had: not reachable, not in time, or lost.
+    /// Whether the call got no response: no node was reachable, the call timed out, or the response was lost.
     pub fn is_unreachable(&self) -> bool {
         matches!(self, Self::Unreachable { .. } | Self::TimedOut { .. } | Self::OutcomeUnknown { .. })
     }
 
-    /// What stands between this client and all nodes alike; `None` unless it is [`Error::Unreachable`].
+    /// The kind of connection failure that all nodes have in common, or [`Obstacle::NoAnswer`] if they differ. `None`
+    /// unless the error is [`Error::Unreachable`].
     pub fn obstacle(&self) -> Option<Obstacle> {
         match self {
             Self::Unreachable { tried } => Some(obstacle(tried)),
@@ -103,12 +139,12 @@ impl Error {
         }
     }
 
-    /// Whether a node refused the request.
+    /// Whether a node rejected the request.
     pub fn is_refusal(&self) -> bool {
         self.refusal().is_some()
     }
 
-    /// What a node refused the request for.
+    /// The reason why a node rejected the request, if one did.
     pub fn refusal(&self) -> Option<&Refusal> {
         match self {
             Self::Refused(refusal) => Some(refusal),
@@ -116,30 +152,30 @@ impl Error {
         }
     }
 
-    /// Whether the write may have been done although there is no answer.
+    /// Whether the write may have been applied despite the error.
     pub fn is_outcome_unknown(&self) -> bool {
         matches!(self, Self::OutcomeUnknown { .. } | Self::Refused(Refusal::StorageFailed(_)))
     }
 
-    /// Whether the client was set up wrongly: profile, certificates or socket. No node was asked.
+    /// Whether the profile, the credentials or the socket could not be set up. No request was sent.
     pub fn is_setup(&self) -> bool {
         matches!(self, Self::Profile(_) | Self::Credentials(_) | Self::Socket(_))
     }
 }
 
-/// A node that could not be reached, and why.
+/// A failed attempt to reach one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tried {
     /// The node.
     pub node: NodeAddress,
-    /// What was wrong with it.
+    /// A description of the failure.
     pub reason: String,
-    /// The kind of it.
+    /// The kind of failure.
     pub obstacle: Obstacle,
 }
 
 impl Tried {
-    /// A node that did not answer, or not to the end.
+    /// A node that did not respond, or whose connection was lost.
     pub(crate) fn unanswered(node: NodeAddress, reason: impl Into<String>) -> Self {
         Self { node, reason: reason.into(), obstacle: Obstacle::NoAnswer }
     }
@@ -156,7 +192,7 @@ impl fmt::Display for Tried {
     }
 }
 
-/// That of all nodes; else that there is no answer, which another node or another time may give.
+/// The obstacle that all nodes share. Otherwise `NoAnswer`, because a retry may succeed.
 fn obstacle(tried: &[Tried]) -> Obstacle {
     let first = tried.first().map_or(Obstacle::NoAnswer, |tried| tried.obstacle);
     match tried.iter().all(|tried| tried.obstacle == first) {
@@ -167,10 +203,14 @@ fn obstacle(tried: &[Tried]) -> Obstacle {
 
 fn heading(tried: &[Tried]) -> &'static str {
     match obstacle(tried) {
-        Obstacle::NotTrusted => "no node has a certificate that is accepted here",
-        Obstacle::Refused => "this client's certificate is not accepted there",
+        Obstacle::NotTrusted => "no node presented a certificate that this client trusts",
+        Obstacle::Refused => "the nodes rejected this client's certificate",
         _ => "no node could be reached",
     }
+}
+
+fn place(keyspace: &str, key: &[u8]) -> String {
+    format!("key `{}` in keyspace `{}`", String::from_utf8_lossy(key).escape_debug(), keyspace.escape_debug())
 }
 
 fn list(tried: &[Tried]) -> String {
@@ -182,16 +222,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_message_says_what_stands_in_the_way_of_all() {
+    fn the_message_names_the_failure_that_all_nodes_share() {
         let tried = |obstacle| Tried { node: "a:1".parse().unwrap(), reason: "so".to_owned(), obstacle };
         use Obstacle::{NoAnswer, NotTrusted, Refused};
         for (obstacles, expected, message) in [
             (
                 vec![NotTrusted, NotTrusted],
                 NotTrusted,
-                "no node has a certificate that is accepted here: a:1: so; a:1: so",
+                "no node presented a certificate that this client trusts: a:1: so; a:1: so",
             ),
-            (vec![Refused], Refused, "this client's certificate is not accepted there: a:1: so"),
+            (vec![Refused], Refused, "the nodes rejected this client's certificate: a:1: so"),
             (vec![NotTrusted, NoAnswer], NoAnswer, "no node could be reached: a:1: so; a:1: so"),
         ] {
             let error = Error::Unreachable { tried: obstacles.into_iter().map(tried).collect() };

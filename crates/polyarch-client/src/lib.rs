@@ -1,60 +1,74 @@
-//! The client library of Polyarch: what an application links to read and write a cluster.
+//! The Rust client for Polyarch, a multi-master key-value store. It contains no storage engine, and runs on tokio.
 //!
-//! A [`Client`] knows several nodes and talks to one of them, over one long-lived stream on which requests are
-//! pipelined: whatever the tasks of a program ask at the same time travels together. Every node takes every read and
-//! write, so when one is gone the client goes to another.
+//! A [`Client`] has a list of nodes and is connected to one of them. Concurrent calls are pipelined on one QUIC stream.
+//! Every node accepts all reads and writes, so the client fails over to another node when its node becomes unreachable.
 //!
 //! ```no_run
 //! use polyarch_client::{Client, KeyspaceKind, Profile};
 //!
 //! # async fn example() -> Result<(), polyarch_client::Error> {
 //! let client = Client::connect(Profile::load("client.toml")?)?;
-//! client.create_keyspace("carts", KeyspaceKind::Mv).await?;
-//! client.put("carts", "ada", "2 apples").await?;
-//!
-//! // Concurrent writes are all kept. A write with what a read has shown replaces exactly that.
-//! if let Some(record) = client.get("carts", "ada").await? {
-//!     let merged = record.values().map(|value| String::from_utf8_lossy(value)).collect::<Vec<_>>().join(", ");
-//!     client.put_with("carts", "ada", merged, record.shown()).await?;
-//! }
-//!
-//! // A session sees its own writes, and never goes back in time, whichever node answers.
+//! // A session reads its own writes, even after a failover.
 //! let session = client.session();
-//! session.put("carts", "bob", "1 pear").await?;
-//! assert!(session.get("carts", "bob").await?.is_some());
+//! session.create_keyspace("carts", KeyspaceKind::Mv).await?;
+//! let carts = session.keyspace("carts");
+//! carts.put("ada", "2 apples").await?;
+//!
+//! // Concurrent writes are kept as siblings. A write with the context of a read replaces exactly what was read.
+//! if let Some(record) = carts.get("ada").await? {
+//!     let merged = record.values().map(|value| String::from_utf8_lossy(value)).collect::<Vec<_>>().join(", ");
+//!     carts.put_with("ada", merged, record.shown()).await?;
+//! }
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! # What is retried, and what never is
+//! | task | start at |
+//! |---|---|
+//! | connect with a profile file | [`Profile`], [`Client::connect`] |
+//! | connect with credentials in memory | [`Credentials::from_pem`], [`Client::connect_with`] |
+//! | read and write bytes, sets and counters | [`Keyspace`], [`Record`] |
+//! | read and write typed JSON documents | [`Documents`] |
+//! | iterate over keys | [`Scan`], [`ScanStream`] |
+//! | change several keys atomically | [`Batch`] |
 //!
-//! By default a call gives up after 15 s without progress, however long its transfer takes. [`Profile::timeout_ms`] and
+//! # Read-your-writes
+//!
+//! Replication is asynchronous. After a failover, a plain [`Client`] may read from a node that has not yet received the
+//! client's writes, and get an older value or none. A [`Session`] waits for those writes or returns an error. Use a session
+//! unless stale reads are acceptable.
+//!
+//! # Timeouts and retries
+//!
+//! By default, a call fails after 15 s without progress, however long its transfer takes. [`Profile::timeout_ms`] and
 //! [`Client::with_timeout`] set a total time instead. Until the deadline:
 //!
-//! - What only reads is asked again at another node when a connection is lost.
-//! - A write is sent again only if it certainly had no effect: it never left this process, or the node refused it
-//!   because it is stopping, has not joined its cluster yet, is behind the session, or its storage failed before.
-//! - Any other lost write ends as [`Error::OutcomeUnknown`]. To send it again blindly could bring back a value that
-//!   somebody else has replaced in between; the error says what to do instead.
+//! - A read is retried on another node if the connection is lost.
+//! - A write is retried only if it certainly had no effect: it was never sent, or the node rejected it because of the
+//!   node's own state. Examples are a node that is stopping, is behind the session, or has a full disk.
+//! - Any other lost write fails with [`Error::OutcomeUnknown`]. An automatic retry could overwrite a later write of another
+//!   client, or apply an increment twice.
 //!
-//! # Order
+//! # Ordering and cancellation
 //!
-//! A connected client sends calls in the order in which their futures are first polled, and they take effect in that order:
-//! a read sees the writes sent before it on the same connection, and none sent after it.
-//! A future that is dropped stops waiting. Its request is
-//! taken back if it was not sent yet; a write that was sent may have been done.
+//! A connected client sends calls in the order in which their futures are first polled, and they take effect in that order.
+//! A read sees the writes that were sent before it on the same connection, and none that were sent after it.
 //!
-//! **Architecture Invariant:** this crate interprets no context and no value, and of a token only what it takes to join
-//! two. It keeps nothing on disk, and nothing in memory beyond connections, requests in flight and session tokens.
+//! Dropping a future cancels its request if the request has not been sent. A write that was sent may still be applied.
+//!
+//! **Architecture Invariant:** contexts are opaque to this crate, and it decodes session tokens only to merge them. It
+//! stores nothing on disk, and caches no records.
 
 mod address;
 mod batch;
+mod builder;
 mod call;
 mod client;
 mod conflict;
 mod deadline;
 mod document;
 mod error;
+mod keyspace;
 mod link;
 mod nodes;
 mod profile;
@@ -62,21 +76,32 @@ mod record;
 mod scan;
 mod session;
 mod snapshot;
+mod typed;
 mod value_search;
 
 pub use address::{AddressError, NodeAddress};
 pub use batch::Batch;
-pub use client::{Builder, Client};
+pub use builder::Builder;
+pub use client::Client;
 pub use error::{Error, Tried};
+pub use keyspace::Keyspace;
 pub use profile::{PROFILE_ENV, Profile, ProfileError};
-pub use record::Record;
-pub use scan::{Page, Scan};
+pub use record::{MultipleValues, Record};
+pub use scan::{Page, Scan, ScanStream};
 pub use session::Session;
 pub use snapshot::SnapshotStream;
+pub use typed::Documents;
+
+// Types of other crates that appear in this API, so that an application needs no dependency on a matching version.
+#[doc(no_inline)]
+pub use bytes::Bytes;
+#[doc(no_inline)]
+pub use futures_util::stream::{Stream, StreamExt, TryStreamExt};
+pub use serde_json;
 
 pub use polyarch_crdt::document::FieldEdit;
-pub use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules};
-pub use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin, SealedContext, TokenError};
+pub use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules, RegisterError};
+pub use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin, ParseDotError, SealedContext, TokenError};
 pub use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind, MemberChange, MemberStatus};
 pub use polyarch_protocol::client::{
     AlarmView, BucketPage, BucketScan, CountersView, EventView, FeedView, FieldRulesView, KeyspaceView, PeerView,
@@ -94,8 +119,9 @@ pub use polyarch_protocol::conflict_rate::{ConflictCause, ConflictRateView, HotK
 pub use polyarch_protocol::edit::{Action, Edit, ExplainedField, Explanation, FieldOutcome};
 pub use polyarch_protocol::{
     ChainHash, DIGEST_BUCKETS, Digest, Edge, KeysHeld, KeyspaceId, ParseTopologyError, PeerDigest, RecordKey, Resume,
-    SnapshotId, Topology, of_all_buckets,
+    SnapshotId, Topology, TopologyError, of_all_buckets,
 };
 pub use polyarch_transport::{
-    BindError, CongestionControl, ConnectionStats, CredentialsError, Obstacle, TransportConfig,
+    BindError, CertificateError, CertificateNameError, ClientName, ClusterName, CongestionControl, ConnectionStats,
+    Credentials, CredentialsError, Identity, Obstacle, PeerRefusal, TransportConfig,
 };

@@ -1,15 +1,15 @@
-//! A link: one connection to one node, one stream on it, and the requests that wait for answers.
+//! A link: one connection to one node, one stream on it, and the requests that await responses.
 //!
 //! ```text
 //! callers ── push ──> [ queued ] ── writer task ──> [ sent ] ── reader task ──> callers
-//!                        one flush for all             answers come in this order
+//!                        one flush for all             responses arrive in this order
 //! ```
 //!
-//! A request is `queued` until the writer takes it, and until then it can be taken back: it certainly had no effect. From
-//! then on it is `sent`, whether or not its bytes have left: if the link ends now, nobody knows what became of it.
+//! A request is `queued` until the writer task takes it. Until then it can be cancelled without effect. Afterwards it
+//! is `sent`, even if its bytes are still buffered: if the link ends now, the outcome is unknown.
 //!
-//! The stream is in step as long as each request sent has one entry in `sent`. So an entry outlives its caller: when the
-//! caller has gone, its answer is read and dropped.
+//! Each sent request must have one entry in `sent`, or responses would be matched to the wrong requests. An entry
+//! therefore outlives a cancelled caller, whose response is read and discarded.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -23,45 +23,45 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 
 use crate::deadline::{Deadline, Sample};
 
-/// What the writer hands over in one flush. What is behind it can still be taken back.
+/// The size of one flush. Requests beyond it stay queued and can still be cancelled.
 const FLUSH_BYTES: usize = 256 << 10;
 
-/// A request takes one of the link's permits, and one more for each of these.
+/// A request takes one of the link's permits, plus one for each multiple of this size.
 const BYTES_PER_PERMIT: usize = 64 << 10;
 
 /// A full packet carries at least this much of a request.
 const PACKET_PAYLOAD_BYTES_MIN: usize = 1_000;
 
-/// Answers that are read before their callers are woken.
+/// The maximum number of responses that are read before their callers are woken.
 const ANSWERS_PER_BATCH: usize = 256;
 
-/// The node does not speak this client's protocol.
+/// The close code for an invalid response.
 const CLOSE_PROTOCOL: CloseCode = CloseCode::new(1);
 
-/// One connection to a node, on which requests are pipelined. Ends when it is dropped.
+/// One connection to a node, on which requests are pipelined. Dropping the link closes the connection.
 #[derive(Debug)]
 pub(crate) struct Link {
     requests: Arc<Requests>,
     connection: Connection,
 }
 
-/// What a node said to a request.
+/// A node's response to a request.
 pub(crate) type Answer = Result<Response, Refusal>;
 
-/// Why a request has no answer.
+/// Why a request has no response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Unanswered {
     /// The link ended before the request was sent.
     NotSent(Arc<str>),
     /// The link ended after the request was sent.
     Lost(Arc<str>),
-    /// The node answered in a way that is not understood, and the link was ended for it.
+    /// The node sent an invalid response, and the link was closed.
     Garbled(Arc<str>),
     /// The deadline passed, and the request was not sent.
     TimedOutUnsent,
     /// The deadline passed after the request was sent.
     TimedOutSent,
-    /// Of so many bytes, which no frame may have. It was not sent.
+    /// The request has this many bytes, which exceeds the frame limit. It was not sent.
     TooLong(usize),
 }
 
@@ -75,13 +75,12 @@ impl Link {
         Ok(Self { requests, connection })
     }
 
-    /// Whether the link takes requests.
+    /// Whether the link accepts requests.
     pub(crate) fn is_open(&self) -> bool {
         self.requests.is_open.load(Ordering::Acquire)
     }
 
-    /// Sends a request and waits for its answer. Numbers the request. Dropping the future takes the request back if it was
-    /// not sent.
+    /// Assigns the request an id, sends it and waits for the response. Dropping the future cancels an unsent request.
     pub(crate) async fn call(
         &self,
         request: &mut ClientRequest,
@@ -103,13 +102,13 @@ impl Link {
         };
         let (caller, answer) = oneshot::channel();
         self.requests.push(Queued { entry: Entry { id, permits, bytes: frame.len(), caller }, frame })?;
-        // Given back with the answer, or when the request is taken back.
+        // The permits are released when the response arrives or the request is cancelled.
         permit.forget();
         let mut waiting = Waiting { requests: &self.requests, id: request.id, is_answered: false };
         match deadline.wait(answer, || self.sample(id)).await {
             Some(answer) => {
                 waiting.is_answered = true;
-                answer.unwrap_or_else(|_| Err(Unanswered::Lost("the client's tasks were ended".into())))
+                answer.unwrap_or_else(|_| Err(Unanswered::Lost("the client's runtime shut down".into())))
             }
             None => {
                 waiting.is_answered = true;
@@ -139,12 +138,12 @@ impl Link {
         self.connection.round_trip()
     }
 
-    /// The version of the client protocol that the node speaks on this link.
+    /// The client protocol version that was negotiated for this link.
     pub(crate) fn version(&self) -> u8 {
         self.connection.version()
     }
 
-    /// Opens a stream of its own on the connection, beside the one of the requests.
+    /// Opens an additional stream on the connection.
     pub(crate) async fn open_stream(&self) -> Result<(FrameWriter, FrameReader), CloseReason> {
         self.connection.open_bi().await
     }
@@ -153,7 +152,7 @@ impl Link {
         self.connection.stats()
     }
 
-    /// Ends the link because of an answer that is no answer to its request.
+    /// Closes the link because a response does not match its request.
     pub(crate) fn end_garbled(&self, cause: &str) {
         self.requests.end(&End::Garbled(cause.into()));
         self.connection.close(CLOSE_PROTOCOL, cause);
@@ -167,7 +166,7 @@ impl Drop for Link {
     }
 }
 
-/// A caller that waits; if it goes away, its request is not sent any more.
+/// A guard that cancels an unsent request when its caller is dropped.
 struct Waiting<'a> {
     requests: &'a Requests,
     id: u64,
@@ -182,17 +181,17 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// The requests of one link that are not answered yet.
+/// The pending requests of one link.
 #[derive(Debug)]
 struct Requests {
     next_id: AtomicU64,
-    /// Held by each request from before it is queued until it is answered.
+    /// Each request holds permits from before it is queued until its response arrives.
     permits: Semaphore,
     permits_max: u32,
     queues: Mutex<Queues>,
-    /// Something was queued, or the link has ended.
+    /// Notified when a request is queued or the link ends.
     changed: Notify,
-    /// A copy of `queues.end.is_none()`, to ask without the lock.
+    /// A copy of `queues.end.is_none()` that can be read without the lock.
     is_open: AtomicBool,
 }
 
@@ -254,14 +253,14 @@ impl Requests {
         let was_empty = queues.queued.is_empty();
         queues.queued.push_back(request);
         drop(queues);
-        // Otherwise whoever queued the first of them has woken the writer.
+        // Otherwise the first queued request has already woken the writer.
         if was_empty {
             self.changed.notify_one();
         }
         Ok(())
     }
 
-    /// Whether the request was still queued: now it will not be sent.
+    /// Cancels a request if it is still queued, and returns whether it was.
     fn take_back(&self, id: u64) -> bool {
         let mut queues = self.queues();
         let Some(at) = queues.queued.iter().position(|queued| queued.entry.id == id) else {
@@ -273,8 +272,8 @@ impl Requests {
         true
     }
 
-    /// Moves requests of about [`FLUSH_BYTES`] from queued to sent, and their frames to the writer. `false` once the link
-    /// has ended.
+    /// Moves about [`FLUSH_BYTES`] of requests from `queued` to `sent`, and passes their frames to the writer. Returns
+    /// `false` once the link has ended.
     fn take_for_sending(&self, writer: &mut FrameWriter, frames: &mut Vec<Vec<u8>>) -> bool {
         {
             let mut queues = self.queues();
@@ -294,7 +293,7 @@ impl Requests {
         true
     }
 
-    /// Gives answers to their callers. An error when one is not the answer that is due.
+    /// Delivers responses to their callers. Fails if a response is out of order.
     fn answer(&self, answers: &mut Vec<ClientResponse>) -> Result<(), Arc<str>> {
         let mut callers = Vec::with_capacity(answers.len());
         let mut failure = None;
@@ -305,7 +304,7 @@ impl Requests {
                     Some(entry) if entry.id == answer.id => callers.push((entry, answer.result)),
                     other => {
                         failure = Some(out_of_step(answer.id, other.as_ref()));
-                        // Its caller learns of the end like all behind it.
+                        // Its caller is notified of the closed link together with the later callers.
                         other.into_iter().for_each(|entry| queues.sent.push_front(entry));
                         break;
                     }
@@ -314,14 +313,14 @@ impl Requests {
         }
         let permits: usize = callers.iter().map(|(entry, _)| entry.permits as usize).sum();
         for (entry, result) in callers {
-            // An error says that the caller has gone.
+            // An error means that the caller was dropped.
             let _ = entry.caller.send(Ok(result));
         }
         self.permits.add_permits(permits);
         failure.map_or(Ok(()), Err)
     }
 
-    /// No more requests are taken; those that were sent may still be answered.
+    /// Stops accepting requests. Requests that were sent can still receive responses.
     fn end_queue(&self, end: End) {
         let mut queues = self.queues();
         let end = queues.end.get_or_insert(end).clone();
@@ -335,7 +334,7 @@ impl Requests {
         }
     }
 
-    /// The link is over, and nothing more will be answered.
+    /// Ends the link and fails all pending requests.
     fn end(&self, end: &End) {
         self.end_queue(end.clone());
         let sent = std::mem::take(&mut self.queues().sent);
@@ -346,7 +345,7 @@ impl Requests {
 
     fn not_sent(&self) -> Unanswered {
         let end = self.queues().end.clone();
-        Unanswered::NotSent(end.map_or_else(|| "the connection has ended".into(), |end| end.cause()))
+        Unanswered::NotSent(end.map_or_else(|| "the connection is closed".into(), |end| end.cause()))
     }
 }
 
@@ -367,15 +366,15 @@ impl End {
 
 fn out_of_step(id: u64, due: Option<&Entry>) -> Arc<str> {
     match due {
-        Some(due) => format!("it answered request {id} when {} was due", due.id).into(),
-        None => format!("it answered request {id}, which was not asked").into(),
+        Some(due) => format!("received a response to request {id}, expected request {}", due.id).into(),
+        None => format!("received a response to request {id}, which was not sent").into(),
     }
 }
 
-/// Writes what is queued, all that there is in one flush.
+/// Writes the queued requests in batches.
 ///
-/// To yield first, so that more callers come along, was measured on a runtime of one thread and cost more than it saved:
-/// packets are put together later, by the connection's own task, and so hold what several flushes have left.
+/// Yielding first to collect more requests costs more than it saves on a single-threaded runtime. The connection's own
+/// task assembles packets later, so a packet already combines several flushes.
 async fn write_requests(mut writer: FrameWriter, requests: Arc<Requests>) {
     let mut frames = Vec::new();
     loop {
@@ -388,20 +387,20 @@ async fn write_requests(mut writer: FrameWriter, requests: Arc<Requests>) {
                 break;
             }
             if let Err(error) = writer.flush().await {
-                // The reader goes on: what the node answered before may still be on its way.
+                // The reader continues, because earlier responses may still be in transit.
                 return requests.end_queue(End::Lost(error.to_string().into()));
             }
         }
     }
 }
 
-/// Reads answers, and wakes their callers a batch at a time.
+/// Reads responses, and wakes their callers in batches.
 async fn read_answers(mut reader: FrameReader, ender: Ender) {
     let mut answers = Vec::new();
     let end = loop {
         let next = reader.next(FRAME_BYTES_MAX).await;
         let failure = read_batch(&mut reader, next, &mut answers);
-        // What came before the failure is answered.
+        // Responses that arrived before the failure are still delivered.
         let answered = ender.0.answer(&mut answers);
         match answered.map_err(End::Garbled).and(failure) {
             Ok(()) => {}
@@ -420,10 +419,10 @@ fn read_batch(
     answers: &mut Vec<ClientResponse>,
 ) -> Result<(), End> {
     let mut frame =
-        first.map_err(|error| stream_end(&error))?.ok_or_else(|| End::Lost("the node ended the stream".into()))?;
+        first.map_err(|error| stream_end(&error))?.ok_or_else(|| End::Lost("the node closed the stream".into()))?;
     loop {
-        let answer =
-            ClientResponse::decode(&frame).map_err(|error| End::Garbled(format!("its answer is a {error}").into()))?;
+        let answer = ClientResponse::decode(&frame)
+            .map_err(|error| End::Garbled(format!("invalid response: {error}").into()))?;
         answers.push(answer);
         if answers.len() >= ANSWERS_PER_BATCH {
             return Ok(());
@@ -442,12 +441,12 @@ fn stream_end(error: &StreamError) -> End {
     }
 }
 
-/// Ends the requests when the reader goes away for whatever reason, its runtime's end included.
+/// Fails the pending requests when the reader task ends for any reason, including runtime shutdown.
 struct Ender(Arc<Requests>, Connection);
 
 impl Drop for Ender {
     fn drop(&mut self) {
-        self.0.end(&End::Lost("the client's tasks were ended".into()));
+        self.0.end(&End::Lost("the client's runtime shut down".into()));
         self.1.close(CloseCode::NONE, "");
     }
 }

@@ -1,10 +1,10 @@
-//! The nodes a client knows, which of them it talks to, and how it comes to another.
+//! A client's node list, its current node, and failover.
 //!
-//! A node that is down is silent, so nodes, and the addresses of one node's name, are dialled in a staggered race
-//! ([`first_success`]) in the profile's order. A node whose host reports a closed port is skipped immediately.
+//! A node that is down usually sends no reply, so nodes and their resolved addresses are dialled in a staggered race
+//! ([`first_success`]), in list order. A node whose host reports a closed port is skipped immediately.
 //!
-//! A round of dials runs in a task of its own and belongs to nobody: whoever needs a connection waits for it as long as its
-//! deadline allows, so that calls with short deadlines do not begin the same dial again and again.
+//! Each round of dials runs in its own task. A call waits for the round until its own deadline, so calls with short
+//! deadlines do not restart the same dial repeatedly.
 
 use std::fmt;
 use std::future::Future;
@@ -22,7 +22,7 @@ use crate::deadline::Deadline;
 use crate::error::{Error, Tried};
 use crate::link::Link;
 
-/// Pauses between rounds in which no node was of use: they double from the first to the last, each with jitter.
+/// The backoff between failed rounds. It doubles from the minimum to the maximum, with jitter.
 const BACKOFF_MIN: Duration = Duration::from_millis(25);
 const BACKOFF_MAX: Duration = Duration::from_millis(1_000);
 
@@ -51,7 +51,7 @@ struct Node {
     link: RwLock<Option<Arc<Link>>>,
     /// One dial at a time.
     dialling: AsyncMutex<()>,
-    /// Of the last dial.
+    /// The failure of the last dial.
     failure: Mutex<Option<DialFailure>>,
 }
 
@@ -59,16 +59,16 @@ struct Node {
 struct DialFailure {
     reason: String,
     obstacle: Obstacle,
-    /// To dial again is of no use before somebody has changed certificates or versions.
+    /// A retry cannot succeed until certificates or versions change.
     is_lasting: bool,
     /// The node's host reported that its port is closed.
     is_closed: bool,
 }
 
-/// Rounds of dials over all nodes. Whoever holds the lock drives them.
+/// Rounds of dials over all nodes. The holder of the lock drives them.
 #[derive(Default)]
 struct Rounds {
-    /// Holds one task at most: which node has a link, or what was wrong with each.
+    /// At most one task, which returns the index of the connected node or the failure of each node.
     running: JoinSet<Result<usize, Vec<DialFailure>>>,
     failed: u32,
     not_before: Option<Instant>,
@@ -95,7 +95,7 @@ impl Nodes {
         &self.nodes[index].address
     }
 
-    /// A link to the current node, or to the next that answers, which becomes the current one.
+    /// Returns a link to the current node, or to the next reachable node, which becomes current.
     pub(crate) async fn link(&self, deadline: &Deadline) -> Result<(usize, Arc<Link>), Error> {
         if let Some(link) = self.current_link() {
             return Ok(link);
@@ -116,10 +116,10 @@ impl Nodes {
         }
     }
 
-    /// The node is of no use now: calls go on to the next, if they went there. With `is_gone`, its link is not used again.
+    /// Fails over to the next node if `index` is the current node. With `is_gone`, the link is also discarded.
     pub(crate) fn leave(&self, index: usize, link: &Arc<Link>, is_gone: bool) {
         let next = (index + 1) % self.nodes.len();
-        // An error says that somebody has left it before.
+        // An error means that another call has already failed over.
         let _ = self.current.compare_exchange(index, next, Ordering::AcqRel, Ordering::Acquire);
         if is_gone {
             self.nodes[index].forget(link);
@@ -131,7 +131,7 @@ impl Nodes {
         self.nodes[index].live_link().map(|link| (index, link))
     }
 
-    /// Dials, round after round, until there is a link. `None` when it never will be.
+    /// Dials in rounds until a link is open. Returns `None` if no retry can succeed.
     async fn run_rounds(&self) -> Option<(usize, Arc<Link>)> {
         let mut rounds = self.rounds.lock().await;
         loop {
@@ -145,7 +145,7 @@ impl Nodes {
                 let round = self.round();
                 rounds.running.spawn(round);
             }
-            // Cancel safe: the round goes on, and the next who needs a link waits for it.
+            // Cancel safe: the round continues, and the next caller waits for it.
             match rounds.running.join_next().await {
                 Some(Ok(Ok(index))) => {
                     rounds.failed = 0;
@@ -159,13 +159,13 @@ impl Nodes {
                         return None;
                     }
                 }
-                // The runtime ends.
+                // The runtime is shutting down.
                 Some(Err(_)) | None => return None,
             }
         }
     }
 
-    /// Dials all nodes from the current one on, until one has a link.
+    /// Dials all nodes, starting with the current node, until one connects.
     fn round(&self) -> impl Future<Output = Result<usize, Vec<DialFailure>>> + Send + 'static {
         let first = self.current.load(Ordering::Acquire);
         let attempts: Vec<_> = (0..self.nodes.len())
@@ -183,7 +183,7 @@ impl Nodes {
             Some(DialFailure { reason, obstacle, .. }) => Tried { node: node.address.clone(), reason, obstacle },
             None => Tried::unanswered(
                 node.address.clone(),
-                "it did not answer in time; is it running, and is UDP let through?",
+                "the connection timed out; check that the node is running and that UDP is not blocked",
             ),
         });
         Error::Unreachable { tried: tried.collect() }
@@ -211,7 +211,7 @@ impl Dialler {
         let connection = tokio::select! {
             connection = self.endpoint.connect_host(address.as_str(), Expect::AnyNode, Alpn::Client) => connection?,
             () = nobody_listens(address.as_str()) => {
-                return Err(failure("its port is closed; is it running?".to_owned(), true));
+                return Err(failure("the port is closed; check that the node is running".to_owned(), true));
             }
         };
         if is_sole {
@@ -266,11 +266,11 @@ impl From<DialError> for DialFailure {
     }
 }
 
-/// How long to pause after a number of failures: twice as long each time, less up to a half at random so that clients that
-/// failed together do not come back together.
+/// The exponential backoff after a number of failures. Up to half is subtracted at random, so that clients that failed
+/// together do not retry together.
 pub(crate) fn backoff(failures: u32) -> Duration {
     let longest = BACKOFF_MIN.saturating_mul(1 << failures.min(10)).min(BACKOFF_MAX);
-    // Without a source of randomness there is no jitter; the pause is still right.
+    // Without a source of randomness there is no jitter, which is harmless.
     let jitter = f64::from(getrandom::u32().unwrap_or(0)) / f64::from(u32::MAX) / 2.0;
     longest.mul_f64(1.0 - jitter)
 }

@@ -14,21 +14,21 @@ use crate::deadline::Timeout;
 /// The environment variable that holds the path of a profile.
 pub const PROFILE_ENV: &str = "POLYARCH_PROFILE";
 
-/// Names of the keys of a profile file, for the nearest to a misspelt one.
+/// The keys of a profile file.
 const KEYS: [&str; 6] = ["nodes", "ca", "cert", "key", "timeout_ms", "spread"];
 
-/// A profile file is a few lines; more bytes than this are another file.
+/// The maximum size of a profile file.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// Most nodes that a client knows. The others are never lost: each node serves all of the data.
+/// The maximum number of nodes in a client's list. Every node serves all data, so a subset is enough.
 const NODES_MAX: usize = 64;
 
-/// Longest time a call may take, in milliseconds: one hour.
+/// The maximum of `timeout_ms`: one hour.
 const TIMEOUT_MS_MAX: u64 = 3_600_000;
 
-/// A client's settings: which nodes, as whom, and how long it waits.
+/// A client's settings: node addresses, credentials and timeout.
 ///
-/// As a file (TOML; relative paths are meant from the file's directory):
+/// A profile is usually a TOML file. Relative paths start at the file's directory.
 ///
 /// ```toml
 /// nodes = ["127.0.0.1:7401", "127.0.0.1:7402"]
@@ -37,23 +37,24 @@ const TIMEOUT_MS_MAX: u64 = 3_600_000;
 /// key = "client-ada.key"
 /// ```
 ///
-/// With `spread = true` in the file, each load rotates [`nodes`](Self::nodes) to start at a random one.
+/// With `spread = true` in the file, each load rotates [`nodes`](Self::nodes) to start at a random one. For credentials
+/// that are not in files, see [`Client::connect_with`](crate::Client::connect_with).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Profile {
-    /// The nodes to talk to, 1 to 64. The first that answers is used, so list the nearest first.
+    /// The addresses of 1 to 64 nodes. The first reachable node is used, so list the nearest first.
     pub nodes: Vec<NodeAddress>,
-    /// The certificate of the cluster's authority, a PEM file.
+    /// The PEM file of the cluster's CA certificate.
     pub ca: PathBuf,
-    /// The client's certificate, a PEM file. Its name decides what the client may do.
+    /// The PEM file of the client's certificate. The name in the certificate determines the client's role.
     pub cert: PathBuf,
-    /// The certificate's private key, a PEM file that only its owner can read.
+    /// The PEM file of the client's private key. Only its owner may have access to it.
     pub key: PathBuf,
-    /// How long a call may take in all, retries included. Milliseconds, 1 to 3,600,000. For scans and other paged
-    /// reads it is the time without progress. Default: [`Profile::TIMEOUT_MS_DEFAULT`].
+    /// The total timeout of each call, retries included, in milliseconds from 1 to 3,600,000. For scans and other paged
+    /// reads, it limits the time without progress. Default: [`Profile::TIMEOUT_MS_DEFAULT`].
     pub timeout_ms: u64,
 }
 
-/// As the file has it. Unknown keys were found before.
+/// The contents of a profile file, after the check for unknown keys.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ProfileFile {
@@ -72,11 +73,11 @@ const fn default_timeout_ms() -> u64 {
 }
 
 impl Profile {
-    /// The value of [`timeout_ms`](Self::timeout_ms) when none was set. A call then has no total limit, and gives up
-    /// after 15 s without progress. The extra millisecond distinguishes the default from an explicit 15 s.
+    /// The value of [`timeout_ms`](Self::timeout_ms) when none was set. A call then has no total limit, and fails after
+    /// 15 s without progress. The extra millisecond distinguishes the default from an explicit 15 s.
     pub const TIMEOUT_MS_DEFAULT: u64 = 15_001;
 
-    /// A profile with the default timeout. Paths are meant from the working directory.
+    /// Creates a profile with the default timeout. Relative paths start at the working directory.
     pub fn new(
         nodes: impl IntoIterator<Item = NodeAddress>,
         ca: impl Into<PathBuf>,
@@ -92,10 +93,10 @@ impl Profile {
         }
     }
 
-    /// Reads a profile file.
+    /// Reads a profile file of at most 64 KiB.
     ///
     /// # Errors
-    /// [`ProfileError`] names the file, what is wrong and what to do.
+    /// [`ProfileError`] if the file cannot be read or is invalid.
     pub fn load(path: impl AsRef<Path>) -> Result<Self, ProfileError> {
         let path = path.as_ref();
         let text = read_bounded(path).map_err(|cause| match cause.kind() {
@@ -108,7 +109,7 @@ impl Profile {
     /// Reads the profile file whose path is in the environment variable [`PROFILE_ENV`].
     ///
     /// # Errors
-    /// [`ProfileError::NotSet`] without the variable; else as [`Profile::load`].
+    /// [`ProfileError::NotSet`] if the variable is unset or empty. Otherwise as [`Profile::load`].
     pub fn from_env() -> Result<Self, ProfileError> {
         match env::var_os(PROFILE_ENV) {
             Some(path) if !path.is_empty() => Self::load(Path::new(&path)),
@@ -116,7 +117,7 @@ impl Profile {
         }
     }
 
-    /// Reads the text of a profile; `path` is where it came from, for errors and relative paths.
+    /// Parses the text of a profile. `path` appears in errors, and relative paths start at its directory.
     ///
     /// # Errors
     /// As [`Profile::load`].
@@ -148,7 +149,7 @@ impl Profile {
         Ok(profile)
     }
 
-    /// The profile as the text of a file. Paths are written as they are here.
+    /// Serializes the profile as TOML. Paths are written unchanged.
     pub fn to_toml(&self) -> String {
         let mut table = toml::Table::new();
         let nodes: Vec<toml::Value> = self.nodes.iter().map(|node| node.as_str().into()).collect();
@@ -162,7 +163,7 @@ impl Profile {
         table.to_string()
     }
 
-    /// Another time for each call.
+    /// Sets the total timeout of each call, limited to the range from 1 ms to one hour.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX).clamp(1, TIMEOUT_MS_MAX);
@@ -180,11 +181,9 @@ impl Profile {
         Credentials::load(&self.ca, &self.cert, &self.key)
     }
 
-    /// What both doors, file and code, have to hold to.
+    /// Checks the limits that apply both to a file and to a profile built in code.
     pub(crate) fn check(&self, path: &Path) -> Result<(), ProfileError> {
-        if !(1..=NODES_MAX).contains(&self.nodes.len()) {
-            return Err(ProfileError::Nodes { path: path.to_owned(), len: self.nodes.len(), max: NODES_MAX });
-        }
+        check_nodes(&self.nodes, path)?;
         if !(1..=TIMEOUT_MS_MAX).contains(&self.timeout_ms) {
             return Err(ProfileError::Timeout {
                 path: path.to_owned(),
@@ -196,73 +195,73 @@ impl Profile {
     }
 }
 
-/// Why a profile cannot be used. No node was asked.
+/// The error of loading or checking a profile. No request was sent.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProfileError {
-    /// No profile was named.
-    #[error("no profile is given; set {PROFILE_ENV} to the path of a profile file")]
+    /// No profile was specified.
+    #[error("no profile was specified; set {PROFILE_ENV} to the path of a profile file")]
     NotSet,
     /// The file does not exist.
-    #[error("{}: there is no such profile; correct the path, or write one with `nodes`, `ca`, `cert` and `key`", path.display())]
+    #[error("{}: the profile does not exist; correct the path, or create the file with `nodes`, `ca`, `cert` and `key`", path.display())]
     Missing {
         /// The file.
         path: PathBuf,
     },
     /// The file cannot be read.
-    #[error("{}: the profile cannot be read: {cause}", path.display())]
+    #[error("{}: cannot read the profile: {cause}", path.display())]
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         #[source]
         cause: io::Error,
     },
-    /// The file is not TOML, or a key is missing or of another type.
+    /// The file is not valid TOML, a key is missing, or a value has the wrong type.
     #[error("{}:{line}: {detail}", path.display())]
     Syntax {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the error.
         detail: String,
-        /// Where, from 1 on.
+        /// The line number, starting at 1.
         line: usize,
     },
-    /// A key that profiles do not have.
+    /// The file contains an unknown key.
     #[error("{}: unknown key `{}`; did you mean `{nearest}`?", path.display(), key.escape_debug())]
     UnknownKey {
         /// The file.
         path: PathBuf,
         /// The key.
         key: String,
-        /// The key of profiles that is most like it.
+        /// The most similar valid key.
         nearest: &'static str,
     },
-    /// A node's address is none.
+    /// A node address is invalid.
     #[error("{}: nodes: {cause}", path.display())]
     Address {
         /// The file.
         path: PathBuf,
-        /// Which, and how one looks.
+        /// The invalid address.
         #[source]
         cause: AddressError,
     },
-    /// No nodes, or too many.
-    #[error("{}: nodes: {len} are named; name 1 to {max}", path.display())]
+    /// The node list is empty or too long.
+    #[error("{}: `nodes` has {len} addresses; it must have 1 to {max}", path.display())]
     Nodes {
         /// The file.
         path: PathBuf,
-        /// How many are named.
+        /// The number of nodes.
         len: usize,
-        /// How many may be.
+        /// The limit.
         max: usize,
     },
-    /// No time for an answer, or more than anybody waits.
-    #[error("{}: timeout_ms: {timeout_ms} is not within 1 and {max}", path.display())]
+    /// The timeout is out of range.
+    #[error("{}: `timeout_ms` is {timeout_ms}; it must be from 1 to {max}", path.display())]
     Timeout {
         /// The file.
         path: PathBuf,
-        /// As given.
+        /// The configured value.
         timeout_ms: u64,
         /// The limit.
         max: u64,
@@ -278,7 +277,14 @@ impl ProfileError {
     }
 }
 
-/// Without a source of randomness clients do not spread; that is no reason to fail.
+pub(crate) fn check_nodes(nodes: &[NodeAddress], path: &Path) -> Result<(), ProfileError> {
+    match nodes.len() {
+        1..=NODES_MAX => Ok(()),
+        len => Err(ProfileError::Nodes { path: path.to_owned(), len, max: NODES_MAX }),
+    }
+}
+
+/// A random index, or 0 if the system has no source of randomness.
 pub(crate) fn random_index() -> usize {
     getrandom::u32().map_or(0, |random| random as usize)
 }
@@ -350,9 +356,9 @@ mod tests {
             (format!("{TEXT}\"node\\ns\" = 1"), r"unknown key `node\ns`"),
             (TEXT.replace("ca =", "c ="), "did you mean `ca`?"),
             (TEXT.replace("ca = \"ca.pem\"\n", ""), "missing field `ca`"),
-            (TEXT.replace("127.0.0.1:7401", "127.0.0.1"), "nodes: `127.0.0.1` is not a node's address"),
-            (TEXT.replace("\"127.0.0.1:7401\", \"node-2.example:7401\"", ""), "name 1 to 64"),
-            (format!("{TEXT}timeout_ms = 0"), "timeout_ms: 0 is not within"),
+            (TEXT.replace("127.0.0.1:7401", "127.0.0.1"), "nodes: `127.0.0.1` is not a node address"),
+            (TEXT.replace("\"127.0.0.1:7401\", \"node-2.example:7401\"", ""), "it must have 1 to 64"),
+            (format!("{TEXT}timeout_ms = 0"), "`timeout_ms` is 0; it must be from 1"),
             (format!("{TEXT}timeout_ms = \"soon\""), "client.toml:5: invalid type"),
             (format!("{TEXT}]"), "client.toml:5: "),
         ] {

@@ -1,50 +1,82 @@
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use polyarch_crdt::SealedContext;
 use polyarch_protocol::client::{RecordView, SiblingView, Supersede};
 
-/// A key's live values, as its keyspace shows them: one in an `lww` keyspace, in an `mv` keyspace all that were written
-/// concurrently. Never none.
+/// The current values of a key. A record has at least one value.
+///
+/// | keyspace kind | values |
+/// |---|---|
+/// | `lww` | the value with the latest timestamp |
+/// | `mv` | all concurrently written values (siblings) |
+/// | `doc` | the merged document, as JSON |
+/// | `set` | one for each element |
+/// | `counter` | the total, in decimal |
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     view: RecordView,
 }
 
+/// A single value was requested from a record that has several. [`Record::values`] returns them all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the key has {count} different values, but one was expected; read all of them with `Record::values`")]
+#[non_exhaustive]
+pub struct MultipleValues {
+    /// The number of different values, at least 2.
+    pub count: usize,
+}
+
 impl Record {
-    /// `None` when there is no live value.
+    /// Returns `None` if the view has no value.
     pub(crate) fn of(view: RecordView) -> Option<Self> {
         (!view.siblings.is_empty()).then_some(Self { view })
     }
 
-    /// All live values with their GTIDs and stamps, in order of GTIDs.
+    /// All values with their GTIDs and HLC timestamps, in GTID order.
     pub fn siblings(&self) -> &[SiblingView] {
         &self.view.siblings
     }
 
-    /// All live values, in the order of [`Record::siblings`].
+    /// All values, in the order of [`Record::siblings`].
     pub fn values(&self) -> impl ExactSizeIterator<Item = &Bytes> {
         self.view.siblings.iter().map(|sibling| &sibling.value)
     }
 
-    /// The value, if all siblings have the same; `None` when concurrent writes left different ones.
-    pub fn value(&self) -> Option<&Bytes> {
+    /// The record's only value. Equal siblings count as one value.
+    ///
+    /// # Errors
+    /// [`MultipleValues`] for a conflict in an `mv` keyspace, and for a set with several elements. Records of the other
+    /// kinds always have one value.
+    pub fn single_value(&self) -> Result<&Bytes, MultipleValues> {
         let mut values = self.values();
-        values.next().filter(|first| values.all(|value| value == *first))
+        let single = values.next().filter(|first| values.all(|value| value == *first));
+        single.ok_or_else(|| MultipleValues { count: self.values().collect::<BTreeSet<_>>().len() })
     }
 
-    /// Whether concurrent writes left different values. Equal ones are benign.
+    /// The value, or `None` if the record has different values.
+    #[deprecated(since = "0.3.0", note = "`None` means a conflict, not an absent key; use `single_value` or `values`")]
+    pub fn value(&self) -> Option<&Bytes> {
+        self.single_value().ok()
+    }
+
+    /// Whether the record has different values. Equal siblings are not a conflict. Also true for a set with several
+    /// elements.
     pub fn is_conflict(&self) -> bool {
-        self.value().is_none()
+        self.single_value().is_err()
     }
 
-    /// What was shown, for the next write of this key; opaque. `None` if the node could not issue one: it does not hold
-    /// the cluster's key yet.
+    /// The opaque context of this read, for the next write of the key.
+    ///
+    /// `None` for sets and counters, and on a node that has not yet received the cluster key.
     pub fn context(&self) -> Option<&SealedContext> {
         self.view.context.as_ref()
     }
 
-    /// What a write replaces that was made in view of this record: these siblings and no others.
+    /// Selects exactly these siblings for replacement by [`Client::put_with`](crate::Client::put_with) or
+    /// [`Client::delete_with`](crate::Client::delete_with).
     ///
-    /// Without a context it is nothing: the write then joins the siblings, and none is lost.
+    /// Without a context, the result selects nothing: the write adds a sibling, and no value is lost.
     pub fn shown(&self) -> Supersede {
         self.view.context.clone().map_or(Supersede::Nothing, Supersede::Shown)
     }

@@ -7,12 +7,15 @@ use polyarch_crdt::{SessionToken, TokenError};
 
 use crate::client::Client;
 
-/// A client whose every call includes what its earlier calls wrote and saw, whichever node answers. From
+/// A [`Client`] that guarantees read-your-writes and monotonic reads, also after a failover. Created by
 /// [`Client::session`].
 ///
-/// All calls of [`Client`] can be made on it; clients cloned, or given another timeout, from it are the same session, also
-/// when their calls run at once. A node that lacks what the session has seen is waited for; then others are asked; at the
-/// deadline the answer is [`Refusal::Behind`](crate::Refusal::Behind).
+/// A session dereferences to [`Client`]. Its clones, keyspace handles, scans and batches all belong to the same
+/// session, and can be used concurrently.
+///
+/// Each request carries a token of the writes that the session has made or read. A node that is missing some of them
+/// waits for them, and then the client tries the other nodes. If no node catches up before the deadline, the call fails
+/// with [`Refusal::Behind`](crate::Refusal::Behind) instead of returning stale data.
 #[derive(Debug, Clone)]
 pub struct Session {
     client: Client,
@@ -24,15 +27,15 @@ impl Session {
         Self { client: client.clone().within(Arc::clone(&seen)), seen }
     }
 
-    /// What the session has seen, as opaque bytes for [`Client::resume`], in this or another process.
+    /// The session's opaque token. Pass it to [`Client::resume`] to continue the session, in this process or another.
     pub fn token(&self) -> Bytes {
         self.seen.token().unwrap_or_else(|| SessionToken::default().to_bytes().into())
     }
 
-    /// Adds what another session has seen: this one sees it too from now on.
+    /// Merges the token of another session into this session, whose later reads then include that session's writes.
     ///
     /// # Errors
-    /// When the bytes are no session's token.
+    /// [`TokenError`] if the bytes are not a session token.
     pub fn join(&self, token: &[u8]) -> Result<(), TokenError> {
         self.seen.join(token)
     }
@@ -46,7 +49,7 @@ impl Deref for Session {
     }
 }
 
-/// What a session has seen; shared by all its handles.
+/// The writes that a session has made or read. Shared by all of its handles.
 #[derive(Default)]
 pub(crate) struct Seen {
     state: Mutex<State>,
@@ -55,7 +58,7 @@ pub(crate) struct Seen {
 #[derive(Default)]
 struct State {
     token: SessionToken,
-    /// The token as it travels; `None` while nothing was seen.
+    /// The encoded token, or `None` while it is empty.
     bytes: Option<Bytes>,
 }
 
@@ -80,11 +83,10 @@ impl Seen {
         Ok(())
     }
 
-    /// Takes an answer's token to a request that carried `carried`.
+    /// Records the token of a response to a request that carried the token `carried`.
     ///
-    /// The node had applied all that was carried before it answered, so its token implies that: of
-    /// what is kept only that remains which was seen since the request was made. So a session's token
-    /// stays as small as those of nodes, however long it lives.
+    /// The node applied everything in `carried` before it responded, so the new token implies `carried`. Only entries
+    /// added since the request are kept in addition. This keeps the token small, however long the session lives.
     pub(crate) fn answered(&self, carried: Option<&[u8]>, token: &[u8]) -> Result<(), TokenError> {
         let carried = carried.map(SessionToken::from_bytes).transpose()?.unwrap_or_default();
         let mut seen = SessionToken::from_bytes(token)?.seen;
@@ -117,10 +119,10 @@ mod tests {
     }
 
     #[test]
-    fn what_a_request_carried_goes_and_what_was_seen_meanwhile_stays() {
+    fn a_response_replaces_the_carried_token_and_keeps_later_entries() {
         let seen = Seen::resumed(&token(&[(1, 5), (2, 7)])).expect("it is a token");
         let carried = seen.token().expect("it has seen something");
-        // Another call's answer comes first.
+        // The response to another call arrives first.
         seen.answered(Some(&carried), &token(&[(3, 1)])).expect("it is a token");
         assert_eq!(seen.token().expect("it has").to_vec(), token(&[(3, 1)]));
         seen.join(&token(&[(1, 9)])).expect("it is a token");

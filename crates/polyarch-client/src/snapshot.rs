@@ -17,27 +17,26 @@ use crate::nodes::Nodes;
 
 /// The first client protocol that has [`SnapshotFetch`].
 const FETCH_SINCE_VERSION: u8 = 2;
-/// How long a node may send no byte in the middle of a snapshot, on a LAN.
+/// How long a snapshot transfer may stall on a low-latency path.
 const SILENT_MAX: Duration = Duration::from_secs(30);
 
-/// A snapshot of one node on its way in, from [`Client::snapshot_of`]. Dropped before its end, it tells the node to stop
-/// sending.
+/// An incoming snapshot of one node. Created by [`Client::snapshot_of`]. Dropping the stream cancels the transfer.
 ///
-/// It is read at the caller's pace: no more is held here than what one stream may have under way. A node gives a
-/// caller up that takes nothing for 30 s.
+/// The caller sets the pace, and at most one QUIC stream window is buffered. The node aborts the transfer if the caller
+/// reads nothing for 30 s.
 pub struct SnapshotStream {
     node: NodeAddress,
-    /// The first frame, which was looked at.
+    /// The first frame, which `open` has already read.
     first: Option<Bytes>,
     reader: FrameReader,
     is_over: bool,
-    // Alive as long as the stream is read.
+    // These keep the connection open while the stream is read.
     _link: Arc<Link>,
     _nodes: Arc<Nodes>,
 }
 
 impl SnapshotStream {
-    /// Asks the client's only node, and waits for the first frame.
+    /// Requests a snapshot from the client's only node, and waits for the first frame.
     pub(crate) async fn open(client: &Client, fetch: SnapshotFetch) -> Result<Self, Error> {
         let (index, link) = client.nodes.link(&Deadline::start(client.timeout)).await?;
         let node = client.nodes.address(index).clone();
@@ -49,7 +48,7 @@ impl SnapshotStream {
             Err(error) => return Err(unanswered(node, &error)),
         };
         let Some(first) = first else {
-            return Err(Error::SnapshotBrokeOff { node, cause: "it said nothing".to_owned() });
+            return Err(Error::SnapshotBrokeOff { node, cause: "the node sent no data".to_owned() });
         };
         match decode(first) {
             Ok((SnapshotPart::GivenUp(reason), _)) => Err(Error::SnapshotGivenUp { node, reason }),
@@ -57,20 +56,21 @@ impl SnapshotStream {
                 let (_link, _nodes) = (link, Arc::clone(&client.nodes));
                 Ok(Self { node, first: Some(first), reader, is_over: false, _link, _nodes })
             }
-            Err(error) => Err(Error::Protocol { node, cause: format!("asked for a snapshot it sent a {error}") }),
+            Err(error) => Err(Error::Protocol { node, cause: format!("invalid snapshot frame: {error}") }),
         }
     }
 
-    /// The node that sends it.
+    /// The node that sends the snapshot.
     pub fn node(&self) -> &NodeAddress {
         &self.node
     }
 
-    /// The next frame; `None` behind the last. Cancel safe.
+    /// Returns the next frame, or `None` after the last one. Cancel safe.
     ///
     /// # Errors
-    /// [`Error::SnapshotGivenUp`] when the node cannot go on, [`Error::SnapshotBrokeOff`] when it is lost or is silent for
-    /// 30 s, or the stream ended before its end: the last frame of a whole snapshot is its `End`.
+    /// [`Error::SnapshotGivenUp`] if the node aborts the transfer. [`Error::SnapshotBrokeOff`] if the connection is
+    /// lost, the transfer stalls for 30 s, or the stream ends before the `End` frame. [`Error::Protocol`] for an
+    /// invalid frame.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         if let Some(first) = self.first.take() {
             return Ok(Some(first));
@@ -79,7 +79,7 @@ impl SnapshotStream {
         let frame = match self.reader.next_unless_stalled(FRAME_BYTES_MAX, stall_max).await {
             Ok(Some(frame)) => frame,
             Ok(None) if self.is_over => return Ok(None),
-            Ok(None) => return Err(self.broke_off("it ended before its end".to_owned())),
+            Ok(None) => return Err(self.broke_off("the stream ended before the last frame".to_owned())),
             Err(error) => return Err(self.broke_off(error.to_string())),
         };
         match decode(frame) {
@@ -88,7 +88,9 @@ impl SnapshotStream {
                 self.is_over |= matches!(part, SnapshotPart::End(_));
                 Ok(Some(frame))
             }
-            Err(error) => Err(Error::Protocol { node: self.node.clone(), cause: format!("it sent a {error}") }),
+            Err(error) => {
+                Err(Error::Protocol { node: self.node.clone(), cause: format!("invalid snapshot frame: {error}") })
+            }
         }
     }
 
@@ -106,7 +108,7 @@ impl fmt::Debug for SnapshotStream {
     }
 }
 
-/// A part, and its frame without compression.
+/// Returns the decoded part and its decompressed frame.
 fn decode(frame: Bytes) -> Result<(SnapshotPart, Bytes), CodecError> {
     let frame = decompress_part(frame)?;
     Ok((SnapshotPart::decode(&frame)?, frame))
@@ -128,12 +130,11 @@ async fn ask(
     Ok((first, reader))
 }
 
-/// A node that does not know the question takes it for a frame that is none, and closes the connection; so does one that
-/// stops.
+/// A node that does not support snapshots closes the connection, and so does a node that is stopping.
 fn unanswered(node: NodeAddress, error: &StreamError) -> Error {
     let cause = match error {
         StreamError::ConnectionLost(CloseReason::ByPeer { .. }) => {
-            format!("{error}; if it runs a version before snapshots, upgrade it")
+            format!("{error}; if the node's version does not support snapshots, upgrade the node")
         }
         _ => error.to_string(),
     };

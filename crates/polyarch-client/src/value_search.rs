@@ -1,7 +1,7 @@
-//! Finding the values that a conflict names and does not have.
+//! Fetching the values that a conflict refers to but does not contain.
 //!
-//! All nodes tell the same conflicts, but not each has all their values: it may have replaced one long before it heard of
-//! the other, or never have had it. The node that showed the two side by side keeps both.
+//! All nodes list the same conflicts, but a node may be missing some of their values. It may have superseded one value
+//! long before it received the other, or never have stored it. A node that returned both as siblings keeps both.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,15 +18,15 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::nodes::Nodes;
 
-/// A value, with the stamp of its write.
+/// A value with the HLC timestamp of its write.
 type Known = (Hlc, Bytes);
 
-/// The search for the values of one answer: at the client's node, and then at all other members at once.
+/// The value lookups of one call: first on the current node, then on all other members concurrently.
 pub(crate) struct ValueSearch<'a> {
     client: &'a Client,
-    /// The other members, once a value was missing. One that fails is `None` from then on, so it is waited for only once.
+    /// The other members, listed at the first missing value. A member that fails becomes `None` and is not tried again.
     others: Option<Vec<Option<Client>>>,
-    /// What came of each question: many conflicts may name one value.
+    /// The result of each lookup. Many conflicts can refer to the same value.
     answers: BTreeMap<ConflictValueQuery, Option<Known>>,
 }
 
@@ -35,7 +35,7 @@ impl<'a> ValueSearch<'a> {
         Self { client, others: None, answers: BTreeMap::new() }
     }
 
-    /// Asks for the values that are missing, and says anew what the conflict is with them.
+    /// Fetches the missing values, and updates the conflict's state accordingly.
     pub(crate) async fn complete(&mut self, conflict: &mut ConflictView) -> Result<(), Error> {
         let ConflictView { keyspace, key, field, state, values, .. } = conflict;
         for value in values.iter_mut().filter(|value| value.known.is_none()) {
@@ -60,12 +60,12 @@ impl<'a> ValueSearch<'a> {
         Ok(known)
     }
 
-    /// The first who has it is believed: a GTID never names two payloads.
+    /// The first value found is used, because a GTID never has two payloads.
     async fn ask_others(&mut self, query: &ConflictValueQuery) -> Option<Known> {
         let others = match &mut self.others {
             Some(others) => others,
             none => {
-                // What the node has told is worth having also if it tells no more.
+                // The conflicts already read are useful even if the status request fails.
                 let peers = self.client.status().await.map(|status| status.peers).unwrap_or_default();
                 none.insert(peers.iter().map(|member| client_of(member, self.client)).collect())
             }
@@ -75,13 +75,13 @@ impl<'a> ValueSearch<'a> {
             let (Some(other), query) = (other.clone(), query.clone()) else { continue };
             asked.spawn(async move { (at, ask(&other, query).await) });
         }
-        // A task ends without an answer only when the runtime does.
+        // A task fails only when the runtime shuts down.
         while let Some(Ok((at, answer))) = asked.join_next().await {
             match answer {
                 Ok(None) => {}
                 Ok(known) => return known,
                 Err(error) => {
-                    tracing::debug!(%error, "a member cannot be asked for the values of conflicts");
+                    tracing::debug!(%error, "cannot fetch conflict values from a member");
                     others[at] = None;
                 }
             }
@@ -98,8 +98,8 @@ async fn ask(client: &Client, query: ConflictValueQuery) -> Result<Option<Known>
     client.call(Request::ConflictValue(query), known).await
 }
 
-/// A client of a member that should run. It is of no session, which would come to ask of its own node all that the member
-/// has.
+/// A client for a member that should be running. It is outside the session: otherwise the session's token would require
+/// the current node to have all of that member's writes.
 fn client_of(member: &PeerView, like: &Client) -> Option<Client> {
     let addresses: Vec<NodeAddress> = member.addresses.iter().filter_map(|address| address.parse().ok()).collect();
     let should_run = !matches!(member.status, MemberStatus::Down | MemberStatus::Removed);

@@ -55,7 +55,7 @@ async fn no_node_at_all_is_unreachable_at_the_deadline_and_each_is_named() {
     let error = in_time(client.put("k", "a", "v")).await.unwrap_err();
     let Error::Unreachable { tried } = &error else { panic!("{error}") };
     assert_eq!(tried.iter().map(|tried| &tried.node).collect::<Vec<_>>(), [&silent, &unknown]);
-    assert!(tried[0].reason.contains("did not answer"), "{error}");
+    assert!(tried[0].reason.contains("timed out"), "{error}");
     assert!(error.is_unreachable() && !error.is_outcome_unknown());
 }
 
@@ -164,7 +164,7 @@ async fn a_read_whose_answer_is_lost_is_asked_at_the_next_node() {
     let mut stream = cluster.nodes[1].accept().await;
     let request = stream.next().await;
     stream.answer(&request, record(&["v"], &[])).await;
-    assert_eq!(in_time(call).await.unwrap().unwrap().unwrap().value().unwrap(), "v");
+    assert_eq!(in_time(call).await.unwrap().unwrap().unwrap().single_value().unwrap(), "v");
 }
 
 #[tokio::test]
@@ -200,7 +200,7 @@ async fn a_read_without_an_answer_times_out_and_a_write_is_unknown() {
     let call = get(&client.with_timeout(Duration::from_secs(10)), "c");
     let request = stream.next().await;
     stream.answer(&request, record(&["c"], &[])).await;
-    assert_eq!(in_time(call).await.unwrap().unwrap().unwrap().value().unwrap(), "c");
+    assert_eq!(in_time(call).await.unwrap().unwrap().unwrap().single_value().unwrap(), "c");
 }
 
 #[tokio::test]

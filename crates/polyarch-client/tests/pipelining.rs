@@ -20,7 +20,7 @@ async fn calls_are_sent_in_the_order_they_were_made_and_each_gets_its_own_answer
         let (written, read, deleted) =
             tokio::join!(client.put("k", "1", "v"), client.get("k", "2"), client.delete("k", "3"));
         assert_eq!(written.unwrap().dot, Some(dot(1, 1)));
-        assert_eq!(read.unwrap().unwrap().value().unwrap(), "two");
+        assert_eq!(read.unwrap().unwrap().single_value().unwrap(), "two");
         assert!(matches!(deleted, Err(Error::Refused(Refusal::UnknownKeyspace(name))) if name == "k"));
     };
     let node = async {
@@ -50,7 +50,7 @@ async fn many_tasks_share_one_stream_and_no_answer_is_mixed_up() {
             for call in 0..CALLS {
                 let key = format!("{task}.{call}");
                 let record = client.get("k", &key).await.unwrap().unwrap();
-                assert_eq!(record.value().unwrap(), key.as_bytes());
+                assert_eq!(record.single_value().unwrap(), key.as_bytes());
             }
         });
     }
@@ -97,7 +97,7 @@ async fn a_caller_that_goes_away_does_not_shift_the_answers_of_the_others() {
     stream.queue(&first, record(&["of the dropped"], &[]));
     stream.queue(&second, record(&["of the kept"], &[]));
     stream.flush().await;
-    assert_eq!(in_time(kept).await.unwrap().unwrap().unwrap().value().unwrap(), "of the kept");
+    assert_eq!(in_time(kept).await.unwrap().unwrap().unwrap().single_value().unwrap(), "of the kept");
 }
 
 #[tokio::test]

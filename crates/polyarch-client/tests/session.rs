@@ -78,7 +78,7 @@ async fn a_session_ahead_of_a_node_is_taken_to_another_while_other_calls_stay() 
     let request = second.next().await;
     assert!(request.wait_ms > 10_000, "the last has all that is left: {}", request.wait_ms);
     second.answer(&request, record(&["v"], &[dot(1, 5)])).await;
-    assert_eq!(in_time(call).await.unwrap().unwrap().unwrap().value().unwrap(), "v");
+    assert_eq!(in_time(call).await.unwrap().unwrap().unwrap().single_value().unwrap(), "v");
 
     let call = tokio::spawn(async move { client.get("k", "b").await });
     let request = first.next().await;
@@ -125,7 +125,7 @@ async fn a_record_gives_its_values_and_what_a_write_in_view_of_it_replaces() {
     let calls = async {
         let record = client.get("k", "a").await.unwrap().unwrap();
         assert!(record.is_conflict());
-        assert_eq!(record.value(), None);
+        assert_eq!(record.single_value().unwrap_err().count, 2);
         assert_eq!(record.values().collect::<Vec<_>>(), ["x", "y"]);
         client.put_with("k", "a", "xy", record.shown()).await.unwrap();
         client.delete_with("k", "a", Supersede::Nothing).await.unwrap();

@@ -226,7 +226,7 @@ impl Authority {
     fn load(directory: &Path, now: SystemTime) -> Result<Self, IssueError> {
         let files = CertificateFiles::of_authority(directory);
         let (cluster, certificate) =
-            credentials::load_authority(&files.certificate, now).map_err(IssueError::Authority)?;
+            credentials::load_authority(files.certificate.as_path().into(), now).map_err(IssueError::Authority)?;
         let summary = CertificateSummary::from_der(&certificate)
             .map_err(|cause| IssueError::Authority(CredentialsError::certificate(&files.certificate, cause.into())))?;
         let pem = credentials::read_key(&files.key).map_err(IssueError::Authority)?;

@@ -36,6 +36,20 @@ struct Shared {
     reset_key: ResetKey,
 }
 
+/// A PEM file, or PEM text in memory.
+#[derive(Clone, Copy)]
+pub(crate) struct PemSource<'a> {
+    /// The file, or the label that errors use for `memory`.
+    path: &'a Path,
+    memory: Option<&'a [u8]>,
+}
+
+impl<'a> From<&'a Path> for PemSource<'a> {
+    fn from(path: &'a Path) -> Self {
+        Self { path, memory: None }
+    }
+}
+
 impl Credentials {
     /// Loads and checks the authority's certificate, one's own certificate and its private key, all PEM files.
     ///
@@ -47,17 +61,38 @@ impl Credentials {
         certificate: impl AsRef<Path>,
         key: impl AsRef<Path>,
     ) -> Result<Self, CredentialsError> {
-        Self::load_at(authority.as_ref(), certificate.as_ref(), key.as_ref(), SystemTime::now())
+        Self::load_at(authority.as_ref().into(), certificate.as_ref().into(), key.as_ref().into(), SystemTime::now())
+    }
+
+    /// Checks a CA certificate, a certificate and its private key that are given as PEM text, for example from a secret
+    /// store. No file is read.
+    ///
+    /// # Errors
+    ///
+    /// As [`Credentials::load`]. Instead of a path, the error contains a label such as `<in-memory private key>`.
+    pub fn from_pem(
+        authority: impl AsRef<[u8]>,
+        certificate: impl AsRef<[u8]>,
+        key: impl AsRef<[u8]>,
+    ) -> Result<Self, CredentialsError> {
+        let memory = |label: &'static str, pem| PemSource { path: Path::new(label), memory: Some(pem) };
+        Self::load_at(
+            memory("<in-memory CA certificate>", authority.as_ref()),
+            memory("<in-memory certificate>", certificate.as_ref()),
+            memory("<in-memory private key>", key.as_ref()),
+            SystemTime::now(),
+        )
     }
 
     fn load_at(
-        authority_path: &Path,
-        certificate_path: &Path,
-        key_path: &Path,
+        authority: PemSource<'_>,
+        certificate: PemSource<'_>,
+        key: PemSource<'_>,
         now: SystemTime,
     ) -> Result<Self, CredentialsError> {
-        let (cluster, authority) = load_authority(authority_path, now)?;
-        let (identity, not_after, certificate) = load_member(certificate_path, now)?;
+        let (authority_path, certificate_path, key_path) = (authority.path, certificate.path, key.path);
+        let (cluster, authority) = load_authority(authority, now)?;
+        let (identity, not_after, certificate) = load_member(certificate, now)?;
         if identity.cluster() != &cluster {
             return Err(CredentialsError::OtherCluster {
                 authority_path: authority_path.to_owned(),
@@ -81,7 +116,7 @@ impl Credentials {
             }
         })?;
 
-        let pem = read_key(key_path)?;
+        let pem = key.memory.map_or_else(|| read_key(key_path), |pem| Ok(pem.to_vec()))?;
         let not_a_key = || CredentialsError::NotAKey { path: key_path.to_owned() };
         let key = PrivateKeyDer::from_pem_slice(&pem).map_err(|_| not_a_key())?;
         let reset_key = ResetKey::derive(key.secret_der());
@@ -143,7 +178,7 @@ impl fmt::Debug for Credentials {
 /// [`CredentialsError::Missing`], [`CredentialsError::Unreadable`], or [`CredentialsError::Certificate`] when the file
 /// does not hold exactly one certificate with exactly one name of ours.
 pub fn describe(path: impl AsRef<Path>) -> Result<CertificateSummary, CredentialsError> {
-    Ok(read_certificate(path.as_ref())?.0)
+    Ok(read_certificate(path.as_ref().into())?.0)
 }
 
 /// Why credentials cannot be used. Nothing was changed.
@@ -257,14 +292,14 @@ impl CredentialsError {
 ///
 /// The verifier takes a trusted root as it is, whatever its dates say. So they are checked here.
 pub(crate) fn load_authority(
-    path: &Path,
+    source: PemSource<'_>,
     now: SystemTime,
 ) -> Result<(ClusterName, CertificateDer<'static>), CredentialsError> {
-    let (summary, certificate) = load_certificate(path, now)?;
+    let (summary, certificate) = load_certificate(source, now)?;
     match summary.name {
         CertificateName::Authority(cluster) => Ok((cluster, certificate)),
         CertificateName::Member(_) => {
-            Err(CredentialsError::certificate(path, CertificateNameError::IsNoAuthority.into()))
+            Err(CredentialsError::certificate(source.path, CertificateNameError::IsNoAuthority.into()))
         }
     }
 }
@@ -282,23 +317,24 @@ pub(crate) fn read_key(path: &Path) -> Result<Vec<u8>, CredentialsError> {
 }
 
 fn load_member(
-    path: &Path,
+    source: PemSource<'_>,
     now: SystemTime,
 ) -> Result<(Identity, SystemTime, CertificateDer<'static>), CredentialsError> {
-    let (summary, certificate) = load_certificate(path, now)?;
+    let (summary, certificate) = load_certificate(source, now)?;
     match summary.name {
         CertificateName::Member(identity) => Ok((identity, summary.not_after, certificate)),
         CertificateName::Authority(_) => {
-            Err(CredentialsError::certificate(path, CertificateNameError::IsAuthority.into()))
+            Err(CredentialsError::certificate(source.path, CertificateNameError::IsAuthority.into()))
         }
     }
 }
 
 fn load_certificate(
-    path: &Path,
+    source: PemSource<'_>,
     now: SystemTime,
 ) -> Result<(CertificateSummary, CertificateDer<'static>), CredentialsError> {
-    let (summary, certificate) = read_certificate(path)?;
+    let path = source.path;
+    let (summary, certificate) = read_certificate(source)?;
     if let Ok(ago) = now.duration_since(summary.not_after)
         && !ago.is_zero()
     {
@@ -312,10 +348,15 @@ fn load_certificate(
     Ok((summary, certificate))
 }
 
-fn read_certificate(path: &Path) -> Result<(CertificateSummary, CertificateDer<'static>), CredentialsError> {
-    let refused = |cause| CredentialsError::certificate(path, cause);
-    let file = File::open(path).map_err(|cause| CredentialsError::io(path, cause))?;
-    let pem = certificate::read_bounded(&file).map_err(refused)?;
+fn read_certificate(source: PemSource<'_>) -> Result<(CertificateSummary, CertificateDer<'static>), CredentialsError> {
+    let refused = |cause| CredentialsError::certificate(source.path, cause);
+    let pem = match source.memory {
+        Some(pem) => pem.to_vec(),
+        None => {
+            let file = File::open(source.path).map_err(|cause| CredentialsError::io(source.path, cause))?;
+            certificate::read_bounded(&file).map_err(refused)?
+        }
+    };
     let certificate = certificate::one_certificate(&pem).map_err(refused)?;
     let summary = CertificateSummary::from_der(&certificate).map_err(|cause| refused(cause.into()))?;
     Ok((summary, certificate))
@@ -441,7 +482,14 @@ mod tests {
         let (directory, ca) = authority("c");
         let files = issue(&directory, "polyarch://c/node/1");
         let day = Duration::from_secs(24 * 60 * 60);
-        let load = |now| Credentials::load_at(&ca, &files.certificate, &files.key, now);
+        let load = |now| {
+            Credentials::load_at(
+                ca.as_path().into(),
+                files.certificate.as_path().into(),
+                files.key.as_path().into(),
+                now,
+            )
+        };
         assert!(load(SystemTime::now() + day * 800).is_ok());
         let error = load(SystemTime::now() + day * 900).unwrap_err();
         assert!(matches!(&error, CredentialsError::Expired { path, .. } if path == &files.certificate), "{error}");

@@ -149,7 +149,10 @@ impl Service {
 
     fn scan(&self, scan: &ScanRequest) -> Result<Response, Refusal> {
         let found = self.resolve(&scan.keyspace)?;
-        let limit = (scan.limit as usize).clamp(1, PAGE_RECORDS_MAX);
+        let limit = (scan.limit as usize).min(PAGE_RECORDS_MAX);
+        if limit == 0 {
+            return Ok(Response::Page { records: Vec::new(), next: None, token: self.view.published().token });
+        }
         let is_set = found.kind == KeyspaceKind::Set;
         let range = match is_set {
             true => ScanRange::prefix(found.keyspace, &sets_prefix(&scan.prefix)),

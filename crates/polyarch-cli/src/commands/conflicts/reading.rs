@@ -69,7 +69,10 @@ impl<'a> Reading<'a> {
 
     /// The document that was shown.
     fn document(&self) -> Value {
-        self.record.as_ref().and_then(Record::value).map_or(Value::Null, |text| document::read(text))
+        self.record
+            .as_ref()
+            .and_then(|record| record.single_value().ok())
+            .map_or(Value::Null, |text| document::read(text))
     }
 
     /// Changes fields; a value that is no document is one field.

@@ -179,7 +179,7 @@ impl Get {
 }
 
 fn print_values(record: &Record, output: &mut Output) -> Result<(), Failure> {
-    if let Some(value) = record.value() {
+    if let Ok(value) = record.single_value() {
         return output.bytes(value);
     }
     for value in different_values(record) {

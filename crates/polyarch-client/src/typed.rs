@@ -1,0 +1,220 @@
+//! Typed access to JSON documents through serde.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use bytes::Bytes;
+use polyarch_protocol::client::Written;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::keyspace::Keyspace;
+use crate::record::Record;
+use crate::scan::ScanStream;
+
+/// A handle for a `doc` keyspace whose documents have the type `T`. Created by [`Client::documents`]. Cheap to clone.
+///
+/// The handle uses the connection, the timeout and the session of its client. If a field has concurrent values, a read
+/// returns the result of the field's merge rule, or the latest value if it has none. [`Client::explain`] lists them all.
+///
+/// All methods except [`update`](Self::update) and [`patch`](Self::patch) also work on JSON values in an `lww` or `mv`
+/// keyspace.
+///
+/// ```no_run
+/// use polyarch_client::{Client, Error, TryStreamExt};
+///
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct User {
+///     name: String,
+///     city: String,
+/// }
+///
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// let profiles = client.session().documents::<User>("profiles");
+/// profiles.put("ada", &User { name: "Ada".into(), city: "London".into() }).await?;
+/// profiles.update("ada", |user| user.city = "Paris".into()).await?;
+///
+/// let mut users = profiles.scan("");
+/// while let Some((_key, user)) = users.try_next().await? {
+///     println!("{} lives in {}", user.name, user.city);
+/// }
+/// # Ok(())
+/// # }
+/// ```
+pub struct Documents<T> {
+    keyspace: Keyspace,
+    /// A function type, so that the handle is `Send` and `Sync` for any `T`.
+    document: PhantomData<fn(T) -> T>,
+}
+
+impl Client {
+    /// Returns a typed handle for a keyspace of JSON documents. Like [`Client::keyspace`], it sends no request.
+    pub fn documents<T>(&self, keyspace: &str) -> Documents<T> {
+        Documents { keyspace: self.keyspace(keyspace), document: PhantomData }
+    }
+}
+
+impl<T> Documents<T> {
+    /// The untyped handle for the same keyspace.
+    pub fn keyspace(&self) -> &Keyspace {
+        &self.keyspace
+    }
+
+    /// Applies a JSON merge patch (RFC 7396): each member sets a field, and `null` removes a field. Creates the document
+    /// if it does not exist. The result is not checked against `T`.
+    ///
+    /// # Errors
+    /// As [`Client::put`]. [`Error::Encode`] if the patch cannot be serialized as JSON.
+    pub async fn patch(&self, key: impl AsRef<[u8]>, patch: &impl Serialize) -> Result<Written, Error> {
+        let patch = self.to_json(key.as_ref(), patch)?;
+        self.keyspace.client().patch(self.keyspace.name(), key, patch.to_string()).await
+    }
+
+    /// Deletes a document. Concurrent writes of its fields are kept.
+    ///
+    /// # Errors
+    /// As [`Client::put`].
+    pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Written, Error> {
+        self.keyspace.delete(key).await
+    }
+
+    fn to_json(&self, key: &[u8], value: &impl Serialize) -> Result<Value, Error> {
+        serde_json::to_value(value).map_err(|cause| self.encode_error(key, cause))
+    }
+
+    fn encode_error(&self, key: &[u8], cause: serde_json::Error) -> Error {
+        Error::Encode { keyspace: self.keyspace.name().to_owned(), key: Bytes::copy_from_slice(key), cause }
+    }
+}
+
+impl<T: DeserializeOwned> Documents<T> {
+    /// Reads a document. Returns `None` if the key does not exist.
+    ///
+    /// # Errors
+    /// As [`Client::get`]. [`Error::Decode`] if the document is not a valid `T`. [`Error::MultipleValues`] if the key has
+    /// conflicting values in an `mv` keyspace.
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, Error> {
+        let record = self.keyspace.get(key.as_ref()).await?;
+        record.map(|record| decode(self.keyspace.name(), key.as_ref(), &record)).transpose()
+    }
+
+    /// Streams the documents whose keys begin with `prefix`, in key order.
+    ///
+    /// To set a start key or a limit, call [`Scan::into_documents`](crate::Scan::into_documents) on a scan of
+    /// [`keyspace`](Self::keyspace).
+    pub fn scan(&self, prefix: impl AsRef<[u8]>) -> ScanStream<T> {
+        self.keyspace.scan(prefix).into_documents()
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Documents<T> {
+    /// Replaces the whole document. Stored fields that `document` does not contain are removed.
+    ///
+    /// JSON has no NaN or infinity. Such a float is an error in an `f64` field, and is stored as `None` in an
+    /// `Option<f64>` field.
+    ///
+    /// # Errors
+    /// As [`Client::put`]. [`Error::Encode`] if the document cannot be serialized as JSON and read back as a `T`.
+    pub async fn put(&self, key: impl AsRef<[u8]>, document: &T) -> Result<Written, Error> {
+        let json = self.to_json(key.as_ref(), document)?;
+        self.read_back(key.as_ref(), &json)?;
+        self.keyspace.put(key, json.to_string()).await
+    }
+
+    /// Reads a document, applies `change`, and writes only the fields that changed. Returns the changed document. If the
+    /// key does not exist, returns `None` and does not call `change`.
+    ///
+    /// Concurrent changes to other fields are kept, and so are stored fields that `T` does not have. An array is a single
+    /// field, and is replaced as a whole if it changed.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get) and [`put`](Self::put).
+    pub async fn update(&self, key: impl AsRef<[u8]>, change: impl FnOnce(&mut T)) -> Result<Option<T>, Error> {
+        let (name, key) = (self.keyspace.name(), key.as_ref());
+        let Some(record) = self.keyspace.get(key).await? else { return Ok(None) };
+        let stored: Value = decode(name, key, &record)?;
+        let mut document: T = decode(name, key, &record)?;
+        let before = self.to_json(key, &document)?;
+        change(&mut document);
+        let mut updated = stored.clone();
+        apply_changes(&mut updated, &before, self.to_json(key, &document)?);
+        self.read_back(key, &updated)?;
+        self.keyspace.client().write_difference(name, key, &stored, &updated, record.shown()).await?;
+        Ok(Some(document))
+    }
+
+    /// Rejects a document that every later read would fail on. For example, serde_json serializes NaN as `null`.
+    fn read_back(&self, key: &[u8], json: &Value) -> Result<(), Error> {
+        T::deserialize(json).map(drop).map_err(|cause| self.encode_error(key, cause))
+    }
+}
+
+impl<T> Clone for Documents<T> {
+    fn clone(&self) -> Self {
+        Self { keyspace: self.keyspace.clone(), document: PhantomData }
+    }
+}
+
+impl<T> fmt::Debug for Documents<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Documents").field(&self.keyspace).finish()
+    }
+}
+
+/// Deserializes the value of a record. `keyspace` and `key` appear in errors.
+pub(crate) fn decode<T: DeserializeOwned>(keyspace: &str, key: &[u8], record: &Record) -> Result<T, Error> {
+    serde_json::from_slice(record.single_value()?).map_err(|cause| Error::Decode {
+        keyspace: keyspace.to_owned(),
+        key: Bytes::copy_from_slice(key),
+        cause,
+    })
+}
+
+/// Applies the difference between `before` and `after` to `stored`.
+///
+/// `before` is `stored` after a round trip through the application's type, which can drop fields and add defaults.
+/// Neither is a change by the application.
+fn apply_changes(stored: &mut Value, before: &Value, after: Value) {
+    match (stored, before, after) {
+        (_, before, after) if *before == after => {}
+        (Value::Object(stored), Value::Object(before), Value::Object(after)) => {
+            stored.retain(|name, _| after.contains_key(name) || !before.contains_key(name));
+            for (name, after) in after {
+                match (stored.get_mut(&name), before.get(&name)) {
+                    (Some(stored), Some(before)) => apply_changes(stored, before, after),
+                    (None, Some(default)) if *default == after => {}
+                    _ => _ = stored.insert(name, after),
+                }
+            }
+        }
+        (stored, _, after) => *stored = after,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_applications_changes_reach_the_stored_document() {
+        let cases = [
+            // Unknown fields stay, even when the last known field of their object is removed.
+            (json!({"a": {"x": 1, "y": 2}}), json!({"a": {"x": 1}}), json!({"a": {}}), json!({"a": {"y": 2}})),
+            // A default is written only when it changes.
+            (json!({}), json!({"a": 0, "b": 0}), json!({"a": 0, "b": 1}), json!({"b": 1})),
+            // An integer that was read as a float is not rewritten.
+            (json!({"a": 1, "b": 1}), json!({"a": 1.0, "b": 1}), json!({"a": 1.0, "b": 2}), json!({"a": 1, "b": 2})),
+            (json!({"a": {"x": 1, "y": 2}}), json!({"a": {"x": 1}}), json!({"a": null}), json!({"a": null})),
+            (json!([1]), json!([1]), json!([1, 2]), json!([1, 2])),
+        ];
+        for (mut stored, before, after, expected) in cases {
+            apply_changes(&mut stored, &before, after);
+            assert_eq!(stored, expected);
+        }
+    }
+}
