@@ -7,6 +7,7 @@ use crate::{assert_clean, assert_objects};
 /// A crate names only crates of lower layers.
 const LAYERS: &[(&str, u8)] = &[
     ("polyarch-crdt", 0),
+    ("polyarch-toml", 0),
     ("polyarch-protocol", 1),
     ("polyarch-rogue", 1),
     ("polyarch-store", 2),

@@ -1,12 +1,13 @@
 use std::env;
-use std::fs::File;
-use std::io::{self, Read};
+use std::fmt;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use polyarch_protocol::one_line;
 use polyarch_transport::{Credentials, CredentialsError};
-use serde::Deserialize;
+use serde::de::value::SeqAccessDeserializer;
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 
 use crate::address::{AddressError, NodeAddress};
 use crate::deadline::Timeout;
@@ -58,6 +59,7 @@ pub struct Profile {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ProfileFile {
+    #[serde(deserialize_with = "one_or_many")]
     nodes: Vec<String>,
     ca: PathBuf,
     cert: PathBuf,
@@ -66,6 +68,29 @@ struct ProfileFile {
     timeout_ms: u64,
     #[serde(default)]
     spread: bool,
+}
+
+/// Deserializes a list of addresses, or a single address without brackets.
+fn one_or_many<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    struct Addresses;
+
+    impl<'de> Visitor<'de> for Addresses {
+        type Value = Vec<String>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str(r#"a list of addresses, as in nodes = ["127.0.0.1:7401"]"#)
+        }
+
+        fn visit_str<E>(self, address: &str) -> Result<Self::Value, E> {
+            Ok(vec![address.to_owned()])
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, addresses: A) -> Result<Self::Value, A::Error> {
+            Vec::deserialize(SeqAccessDeserializer::new(addresses))
+        }
+    }
+
+    deserializer.deserialize_any(Addresses)
 }
 
 const fn default_timeout_ms() -> u64 {
@@ -93,17 +118,23 @@ impl Profile {
         }
     }
 
-    /// Reads a profile file of at most 64 KiB.
+    /// Reads a profile file of at most 64 KiB, in UTF-8 or UTF-16.
     ///
     /// # Errors
     /// [`ProfileError`] if the file cannot be read or is invalid.
     pub fn load(path: impl AsRef<Path>) -> Result<Self, ProfileError> {
         let path = path.as_ref();
-        let text = read_bounded(path).map_err(|cause| match cause.kind() {
+        let text = polyarch_toml::read(path, FILE_BYTES_MAX).map_err(|cause| match cause.kind() {
             io::ErrorKind::NotFound => ProfileError::Missing { path: path.to_owned() },
             _ => ProfileError::Unreadable { path: path.to_owned(), cause },
         })?;
-        Self::parse(&text, path)
+        let profile = Self::parse(&text, path)?;
+        for (key, file) in [("ca", &profile.ca), ("cert", &profile.cert), ("key", &profile.key)] {
+            if let Some(problem) = polyarch_toml::path_problem(file) {
+                return Err(ProfileError::InvalidPath { path: path.to_owned(), key, problem });
+            }
+        }
+        Ok(profile)
     }
 
     /// Reads the profile file whose path is in the environment variable [`PROFILE_ENV`].
@@ -122,15 +153,11 @@ impl Profile {
     /// # Errors
     /// As [`Profile::load`].
     pub fn parse(text: &str, path: &Path) -> Result<Self, ProfileError> {
-        let syntax = |error: toml::de::Error| ProfileError::Syntax {
-            path: path.to_owned(),
-            detail: one_line(error.message()),
-            line: line_of(text, error.span()),
+        let syntax = |error: toml::de::Error| {
+            let polyarch_toml::Explanation { line, message } = polyarch_toml::explain(text, &error);
+            ProfileError::Syntax { path: path.to_owned(), detail: message, line }
         };
-        let table: toml::Table = toml::from_str(text).map_err(syntax)?;
-        if let Some(key) = table.keys().find(|key| !KEYS.contains(&key.as_str())) {
-            return Err(ProfileError::unknown_key(path, key));
-        }
+        check_keys(&toml::from_str(text).map_err(syntax)?, path)?;
         let file: ProfileFile = toml::from_str(text).map_err(syntax)?;
         let directory = path.parent().unwrap_or(Path::new(""));
         let nodes: Result<_, _> = file.nodes.iter().map(|node| node.parse()).collect();
@@ -266,14 +293,51 @@ pub enum ProfileError {
         /// The limit.
         max: u64,
     },
+    /// The file contains a table. A profile has only top-level keys.
+    #[error("{}: a profile has no tables; remove the header [{}]", path.display(), name.escape_debug())]
+    Table {
+        /// The file.
+        path: PathBuf,
+        /// The name of the table.
+        name: String,
+    },
+    /// The file is the configuration of a node.
+    #[error("{}: this is a node configuration, not a client profile: it has `data_dir` and no `nodes`", path.display())]
+    NodeConfiguration {
+        /// The file.
+        path: PathBuf,
+    },
+    /// A path does not exist, and appears to be written for Windows or for a shell.
+    #[error("{}: `{key}` {problem}", path.display())]
+    InvalidPath {
+        /// The file.
+        path: PathBuf,
+        /// The key whose value is the path.
+        key: &'static str,
+        /// The cause and the fix.
+        problem: &'static str,
+    },
 }
 
 impl ProfileError {
     fn unknown_key(path: &Path, key: &str) -> Self {
         let shown: String = key.chars().take(80).collect();
-        let likeness = |name: &&str| strsim::jaro_winkler(name, &shown);
+        let likeness = |name: &&str| strsim::jaro_winkler(name, &shown.to_lowercase());
         let nearest = KEYS.into_iter().max_by(|a, b| likeness(a).total_cmp(&likeness(b)));
         Self::UnknownKey { path: path.to_owned(), nearest: nearest.expect("there are keys"), key: shown }
+    }
+}
+
+fn check_keys(file: &toml::Table, path: &Path) -> Result<(), ProfileError> {
+    match file.iter().find(|(key, _)| !KEYS.contains(&key.as_str())) {
+        None => Ok(()),
+        Some(_) if file.contains_key("data_dir") && !file.contains_key("nodes") => {
+            Err(ProfileError::NodeConfiguration { path: path.to_owned() })
+        }
+        Some((name, toml::Value::Table(_))) => {
+            Err(ProfileError::Table { path: path.to_owned(), name: name.chars().take(80).collect() })
+        }
+        Some((key, _)) => Err(ProfileError::unknown_key(path, key)),
     }
 }
 
@@ -287,21 +351,6 @@ pub(crate) fn check_nodes(nodes: &[NodeAddress], path: &Path) -> Result<(), Prof
 /// A random index, or 0 if the system has no source of randomness.
 pub(crate) fn random_index() -> usize {
     getrandom::u32().map_or(0, |random| random as usize)
-}
-
-fn read_bounded(path: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
-    if text.len() as u64 > FILE_BYTES_MAX {
-        let detail = format!("it has more than {FILE_BYTES_MAX} bytes, which no profile has");
-        return Err(io::Error::new(io::ErrorKind::InvalidData, detail));
-    }
-    Ok(text)
-}
-
-fn line_of(text: &str, span: Option<std::ops::Range<usize>>) -> usize {
-    let before = span.and_then(|span| text.as_bytes().get(..span.start)).unwrap_or_default();
-    1 + before.iter().filter(|byte| **byte == b'\n').count()
 }
 
 #[cfg(test)]

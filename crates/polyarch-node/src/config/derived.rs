@@ -12,13 +12,13 @@ use polyarch_transport::TransportConfig;
 use super::NodeConfig;
 use crate::{random_u64, random_u128};
 
-/// The time, for what happens before the driver runs.
+/// The current time, for use before the driver starts.
 pub(crate) fn now() -> Now {
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Now { wall_ms: wall.as_millis() as u64, mono_ms: 0 }
 }
 
-/// What the replica of this process is told; its boot id is drawn here.
+/// The replica's configuration, with a new random boot id.
 pub(crate) fn replica_config(config: &NodeConfig, server_id: u32, cluster_id: ClusterId) -> ReplicaConfig {
     ReplicaConfig {
         server_id,
@@ -37,7 +37,7 @@ pub(crate) fn replica_config(config: &NodeConfig, server_id: u32, cluster_id: Cl
 pub(crate) fn store_config(config: &NodeConfig) -> StoreConfig {
     let storage = &config.storage;
     StoreConfig {
-        // The salt counts where a log begins; one that exists keeps its own.
+        // The salt applies to a new log. An existing log keeps its own.
         log: LogConfig {
             segment_bytes: storage.segment_mib << 20,
             reserve_bytes: storage.disk_reserve_mib << 20,
@@ -66,7 +66,7 @@ pub(crate) fn store_config(config: &NodeConfig) -> StoreConfig {
     }
 }
 
-/// The bug that a test asks for, to prove that it would see it. Not in any shipped binary.
+/// The bug that a test injects to prove that it detects it. Never in a released binary.
 #[cfg(feature = "seeded-bugs")]
 fn seeded_log_bugs() -> polyarch_store::log::LogBugs {
     polyarch_store::log::LogBugs { no_sync: is_seeded("no-sync"), ..Default::default() }
@@ -88,10 +88,12 @@ pub(crate) fn transport_config(config: &NodeConfig) -> TransportConfig {
         // A feed and a snapshot each fill a stream's window on a slow link, and must not block the control stream.
         receive_window_bytes: 3 * defaults.stream_receive_window_bytes,
         send_window_bytes: 3 * defaults.stream_receive_window_bytes,
-        // Only for peers to hear it: the data is closed before. Dials of members that are gone would take all of it.
+        // Closing only notifies peers, because the store is already closed. Dials to unreachable members use the whole
+        // timeout.
         close_timeout_ms: 500,
         connections_per_identity_max: config.limits.client_connections_max,
-        // A client needs one, and another for a backup; a member one for control, one for its feed, and some for snapshots.
+        // A client needs one stream, and a second for a backup. A member needs streams for control, its feed and
+        // snapshots.
         bi_streams_max: 16,
         uni_streams_max: 16,
         ..defaults

@@ -8,6 +8,9 @@ use toml::de::{DeTable, Deserializer, ValueDeserializer};
 
 use crate::config::{ConfigError, NodeConfig};
 
+/// The maximum size of a configuration file.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
 /// All settings of a configuration file. Start a node with [`NodeBuilder::start_with`](crate::NodeBuilder::start_with).
 ///
 /// ```no_run
@@ -37,17 +40,21 @@ pub struct NetworkConfig {
 }
 
 impl NodeSettings {
-    /// Reads and checks a file. Relative paths in it become relative to the file's directory.
+    /// Reads and checks a file of at most 1 MiB, in UTF-8 or UTF-16. Relative paths in it start at the file's directory.
     ///
     /// # Errors
-    /// When the file cannot be read, or has an unknown key or a value that is out of range.
+    /// [`ConfigError`] if the file cannot be read, or contains an unknown setting or an invalid value.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let text =
-            std::fs::read_to_string(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
+        let text = polyarch_toml::read(path, FILE_BYTES_MAX);
+        let text = text.map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
         let mut settings = Self::parse(&text, path)?;
         let (directory, config) = (path.parent().unwrap_or(Path::new("")), &mut settings.config);
-        for file in [&mut config.data_dir, &mut config.ca, &mut config.cert, &mut config.key] {
+        let NodeConfig { data_dir, ca, cert, key, .. } = config;
+        for (key, file) in [("data_dir", data_dir), ("ca", ca), ("cert", cert), ("key", key)] {
             *file = directory.join(&*file);
+            if let Some(problem) = polyarch_toml::path_problem(file) {
+                return Err(ConfigError::OutOfRange { path: path.to_owned(), key, problem: problem.to_owned() });
+            }
         }
         Ok(settings)
     }

@@ -1,0 +1,77 @@
+//! Detection of misspelt settings and of settings in the wrong table.
+
+use std::path::Path;
+
+use super::{ConfigError, SECTIONS, TOP_LEVEL};
+
+/// The Jaro-Winkler similarity above which a setting is suggested for an unknown key.
+const SIMILARITY_MIN: f64 = 0.7;
+/// What a setting's similarity loses if it belongs to another table than the unknown key.
+const OTHER_TABLE_PENALTY: f64 = 0.15;
+
+/// A key, and the table that contains it. The table is `None` at the top level.
+#[derive(Clone, Copy, PartialEq)]
+struct Setting<'a> {
+    table: Option<&'a str>,
+    key: &'a str,
+}
+
+impl ConfigError {
+    /// Fails for the first key of `file` that is not a setting of its table.
+    pub(crate) fn check_keys(path: &Path, file: &toml::Table) -> Result<(), Self> {
+        let written = file.iter().flat_map(|(name, value)| {
+            let keys = value.as_table().filter(|_| is_table(name)).into_iter().flat_map(toml::Table::keys);
+            let inner = keys.map(|key| Setting { table: Some(name), key });
+            std::iter::once(Setting { table: None, key: name }).chain(inner)
+        });
+        let Some(unknown) = written.into_iter().find(|setting| !known().any(|known| known == *setting)) else {
+            return Ok(());
+        };
+        let path = path.to_owned();
+        if file.contains_key("nodes") && !file.contains_key("data_dir") {
+            let message = "this is a client profile, not a node configuration: it has `nodes` and no `data_dir`";
+            return Err(Self::Malformed { path, message: message.to_owned() });
+        }
+        let places: Vec<_> = known().filter(|known| known.key == unknown.key).map(Setting::place).collect();
+        Err(match places.is_empty() {
+            true => Self::UnknownKey { path, key: unknown.name(), nearest: unknown.nearest().map(Setting::name) },
+            false => Self::MisplacedKey { path, key: unknown.name(), place: places.join(", or ") },
+        })
+    }
+}
+
+impl Setting<'_> {
+    fn name(self) -> String {
+        self.table.map_or_else(|| self.key.to_owned(), |table| format!("{table}.{}", self.key))
+    }
+
+    /// Where a known setting must be written.
+    fn place(self) -> String {
+        match self.table {
+            Some(table) => format!("under [{table}]"),
+            None if is_table(self.key) => format!("in a separate table, [{}]", self.key),
+            None => "at the top of the file, before the first table".to_owned(),
+        }
+    }
+
+    fn nearest(self) -> Option<Setting<'static>> {
+        // Longer keys resemble no setting, and comparing them is slow.
+        let key: String = self.key.to_lowercase().chars().take(80).collect();
+        let similarity = |known: Setting| {
+            let penalty = if known.table == self.table { 0.0 } else { OTHER_TABLE_PENALTY };
+            strsim::jaro_winkler(&key, known.key) - penalty
+        };
+        let nearest = known().max_by(|a, b| similarity(*a).total_cmp(&similarity(*b)));
+        nearest.filter(|nearest| similarity(*nearest) > SIMILARITY_MIN)
+    }
+}
+
+fn known<'a>() -> impl Iterator<Item = Setting<'a>> {
+    let in_tables =
+        SECTIONS.iter().flat_map(|(table, keys)| keys.iter().map(|key| Setting { table: Some(table), key }));
+    TOP_LEVEL.iter().map(|key| Setting { table: None, key }).chain(in_tables)
+}
+
+fn is_table(name: &str) -> bool {
+    SECTIONS.iter().any(|(table, _)| *table == name)
+}

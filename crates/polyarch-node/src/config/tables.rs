@@ -1,0 +1,278 @@
+//! The tables of a configuration file that are fields of [`NodeConfig`](super::NodeConfig), and their defaults.
+
+use std::net::SocketAddr;
+
+use polyarch_protocol::{Limits, Timings};
+use polyarch_store::state::StateBackend;
+use serde::Deserialize;
+
+use super::validate;
+
+/// `[storage]`
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct StorageConfig {
+    /// With `"sync"`, an acknowledged write survives a power failure. With `"interval"`, writes are acknowledged
+    /// immediately and synced every `sync_interval_ms`, so a crash can lose the most recent ones. Default `"sync"`.
+    pub durability: DurabilityConfig,
+    /// The time between log syncs with `durability = "interval"`, in milliseconds. Default 100.
+    pub sync_interval_ms: u64,
+    /// Size of a log segment, in MiB, from 1 to 1,024. Default 64.
+    pub segment_mib: u64,
+    /// The memtable size that triggers a checkpoint, in MiB. Default 64.
+    pub memtable_mib: u64,
+    /// The log growth since the last checkpoint that triggers a checkpoint, in MiB. Default 256.
+    pub checkpoint_log_mib: u64,
+    /// The disk space reserved for checkpoints, in MiB. Writes are rejected when less is free. 0 disables the reserve.
+    /// Default 128, twice the default of `memtable_mib`.
+    pub disk_reserve_mib: u64,
+    /// Which log segments are deleted once two checkpoints cover them. Default `"members"`.
+    ///
+    /// `"members"` deletes the segments that every member has, and the oldest segments beyond `log_mib_max` and
+    /// `log_hours_max`. A member that still needs them receives a snapshot. `"all"` keeps every segment.
+    pub log_retention: LogRetention,
+    /// The log size above which the oldest segments are deleted even if a member still needs them, in MiB. Applies with
+    /// `log_retention = "members"`. 0 means no limit. Default 4,096.
+    pub log_mib_max: u64,
+    /// The time after its last write at which a segment is deleted even if a member still needs it, in hours. Applies
+    /// with `log_retention = "members"`. 0 means no limit. Default 0.
+    pub log_hours_max: u64,
+    /// The state store backend. It is fixed at the first start, and the node does not start with another one. `"fjall"`
+    /// requires the cargo feature `fjall`. Default `"sled"`.
+    pub state_backend: StateBackend,
+    /// The state store's read cache, in MiB. sled also keeps written data in memory. Default 128.
+    pub state_cache_mib: u64,
+    /// The timeout for opening the state store, in milliseconds. Default 60,000.
+    pub open_timeout_ms: u64,
+}
+
+/// See [`StorageConfig::durability`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DurabilityConfig {
+    /// A write is synced before it is acknowledged.
+    #[default]
+    Sync,
+    /// The log is synced periodically.
+    Interval,
+}
+
+/// See [`GossipConfig::compression`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CompressionConfig {
+    /// Compress for members at addresses other than loopback.
+    #[default]
+    Remote,
+    /// Compress for all members.
+    Always,
+    /// Never compress.
+    Never,
+}
+
+/// See [`StorageConfig::log_retention`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LogRetention {
+    /// Every segment is kept.
+    All,
+    /// A segment is deleted when every member has it, or when it exceeds the retention limits.
+    #[default]
+    Members,
+}
+
+/// `[roles]`: client names, as in their certificates. `"*"` matches every client of the cluster's CA. Each role
+/// includes the roles below it.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Roles {
+    /// May also create keyspaces and cut links. Default `["admin"]`.
+    pub admin: Vec<String>,
+    /// May also write. Default: none.
+    pub write: Vec<String>,
+    /// May read. Default: none.
+    pub read: Vec<String>,
+}
+
+/// `[limits]`
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct LimitsConfig {
+    /// The maximum key size, in bytes, up to 65,536. Default 4,096.
+    pub key_bytes_max: usize,
+    /// The maximum value size, in bytes, up to `write_set_bytes_max` minus 512. Default 1,048,576.
+    pub value_bytes_max: usize,
+    /// The maximum number of changes in a batch, up to 65,535. Default 4,096.
+    pub changes_max: usize,
+    /// The maximum batch size, in bytes, up to 8 MiB. Default 4,194,304.
+    pub write_set_bytes_max: usize,
+    /// The maximum number of siblings of a key. A write that would add another is rejected. Default 128.
+    pub siblings_max: usize,
+    /// The maximum number of requests in flight on a client connection. Further requests wait. Default 1,024.
+    pub requests_max: usize,
+    /// The maximum number of connections for each client name, up to 1,024. Default 128.
+    pub client_connections_max: usize,
+    /// The time after which a client is disconnected if it does not read its responses or finish a request, in
+    /// milliseconds. Default 30,000.
+    pub client_stall_ms: u64,
+}
+
+/// `[gossip]`. Times are in milliseconds.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct GossipConfig {
+    /// The maximum time between heartbeats to each linked member. Default 1,000.
+    pub gossip_interval_ms: u64,
+    /// Changes within this time share a heartbeat. Default 100.
+    pub gossip_coalesce_ms: u64,
+    /// The minimum time between broadcasts of this member's replication progress, which is sent only when it has
+    /// changed. The time is 12 times as long while all reachable members are linked to this one. Default 5,000.
+    pub progress_interval_ms: u64,
+    /// The interval at which bursts of writes are sent to other members in groups. A write that arrives more than half
+    /// an interval after the last group is sent immediately. At most half of `feed_stall_ms`. 0 disables grouping.
+    /// Default 2.
+    pub feed_coalesce_ms: u64,
+    /// How long a feed may stall while a peer has more write sets. The effective time is at least 20 round trips of the
+    /// feed's link. Default 1,000.
+    pub feed_stall_ms: u64,
+    /// How long the preferred peer must be caught up before a feed switches back to it. Default 3,000.
+    pub feed_return_ms: u64,
+    /// The offset between two members' wall clocks above which an alarm is raised. Default 500.
+    pub clock_offset_max_ms: u64,
+    /// An HLC timestamp further in the future than this does not advance this node's clock. Default 3,600,000.
+    pub hlc_ahead_max_ms: u64,
+    /// The initial backoff after a failed dial. Default 100.
+    pub dial_backoff_ms_min: u64,
+    /// The maximum backoff between dials. Default 2,000.
+    pub dial_backoff_ms_max: u64,
+    /// A link on which nothing was received for this long is lost. Each end applies its own value, and extends it on a
+    /// long or flapping link. Default 2,000.
+    pub idle_timeout_ms: u64,
+    /// The interval at which one more unreachable member is dialled, among those to which the topology plans no link.
+    /// Default 250.
+    pub dial_next_ms: u64,
+    /// How long a link stays open after the topology stops needing it. Default 3,000.
+    pub link_hold_ms: u64,
+    /// Which members receive write sets and snapshots compressed. Default: members at addresses other than loopback.
+    pub compression: CompressionConfig,
+}
+
+/// `[runtime]`
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RuntimeConfig {
+    /// The number of threads for connections and reads, in addition to the commit thread. Default: half the cores, at
+    /// least 1.
+    pub worker_threads: usize,
+}
+
+/// `[metrics]`
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct MetricsConfig {
+    /// The TCP address for Prometheus scrapes and health checks, as `IP:PORT`. The endpoint has no TLS and no
+    /// authentication, so bind it to 127.0.0.1. Default: none, which disables the endpoint.
+    #[serde(deserialize_with = "validate::metrics_listen")]
+    pub listen: Option<SocketAddr>,
+}
+
+/// `[conflicts]`
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ConflictsConfig {
+    /// The percentage of a keyspace's writes in one minute that may conflict before an alarm is raised, from 0.0001 to
+    /// 100. 0 disables the alarm. Default 0.1.
+    pub rate_percent_max: f64,
+    /// The uncompressed size of resolved conflicts above which the oldest are pruned, in MiB, at least 1. Default 256.
+    pub ledger_mib_max: u64,
+    /// How long a resolved conflict is kept, in days, at least 1. Default 30.
+    pub ledger_days_max: u64,
+}
+
+impl CompressionConfig {
+    /// Whether data that is sent to this address is compressed.
+    pub(crate) fn applies_to(self, address: SocketAddr) -> bool {
+        match self {
+            // Loopback has no bandwidth to save.
+            Self::Remote => !address.ip().is_loopback(),
+            Self::Always => true,
+            Self::Never => false,
+        }
+    }
+}
+
+impl Default for StorageConfig {
+    fn default() -> Self {
+        Self {
+            durability: DurabilityConfig::Sync,
+            sync_interval_ms: 100,
+            segment_mib: 64,
+            memtable_mib: 64,
+            state_cache_mib: 128,
+            checkpoint_log_mib: 256,
+            disk_reserve_mib: 128,
+            log_retention: LogRetention::default(),
+            log_mib_max: 4_096,
+            log_hours_max: 0,
+            state_backend: StateBackend::default(),
+            open_timeout_ms: 60_000,
+        }
+    }
+}
+
+impl Default for Roles {
+    fn default() -> Self {
+        Self { admin: vec!["admin".to_owned()], write: Vec::new(), read: Vec::new() }
+    }
+}
+
+impl Default for LimitsConfig {
+    fn default() -> Self {
+        let limits = Limits::default();
+        Self {
+            key_bytes_max: limits.key_bytes_max,
+            value_bytes_max: limits.value_bytes_max,
+            changes_max: limits.changes_max,
+            write_set_bytes_max: limits.write_set_bytes_max,
+            siblings_max: limits.siblings_max,
+            requests_max: 1_024,
+            client_connections_max: 128,
+            client_stall_ms: 30_000,
+        }
+    }
+}
+
+impl Default for GossipConfig {
+    fn default() -> Self {
+        let timings = Timings::default();
+        Self {
+            gossip_interval_ms: timings.gossip_interval_ms,
+            gossip_coalesce_ms: timings.gossip_coalesce_ms,
+            progress_interval_ms: timings.progress_interval_ms,
+            feed_coalesce_ms: 2,
+            feed_stall_ms: timings.feeds.feed_stall_ms,
+            feed_return_ms: timings.feeds.feed_return_ms,
+            clock_offset_max_ms: timings.clock_offset_max_ms,
+            hlc_ahead_max_ms: timings.hlc_ahead_max_ms,
+            dial_backoff_ms_min: 100,
+            dial_backoff_ms_max: 2_000,
+            idle_timeout_ms: 2_000,
+            dial_next_ms: timings.links.dial_next_ms,
+            link_hold_ms: timings.links.link_hold_ms,
+            compression: CompressionConfig::default(),
+        }
+    }
+}
+
+impl Default for RuntimeConfig {
+    fn default() -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        Self { worker_threads: (cores / 2).max(1) }
+    }
+}
+
+impl Default for ConflictsConfig {
+    fn default() -> Self {
+        Self { rate_percent_max: 0.1, ledger_mib_max: 256, ledger_days_max: 30 }
+    }
+}
