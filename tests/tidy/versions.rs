@@ -6,7 +6,10 @@ use crate::{assert_clean, assert_objects};
 fn check_versions(manifests: &[Manifest]) -> Vec<String> {
     let mut violations = Vec::new();
     for manifest in manifests {
-        for dependency in manifest.dependencies().iter().filter(|dependency| !dependency.is_of_workspace()) {
+        // A crate's dev-dependency on itself must have no version, or the crate cannot be packaged.
+        for dependency in
+            manifest.dependencies().iter().filter(|it| !it.is_of_workspace() && it.name != manifest.package)
+        {
             violations.push(format!(
                 "{}: write `{}.workspace = true`; its version belongs in the root's [workspace.dependencies]",
                 manifest.path, dependency.name

@@ -5,15 +5,18 @@ use polyarch_store::files::simulated::SplitMix64;
 use crate::corpus::from_hex;
 use crate::script::WALL_MS;
 
+/// Read at run time, like the corpus, because a package cannot include files of another package.
+const FIXTURE_DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/polyarch-protocol/tests/fixtures");
+
 const FIXTURES: [&str; 8] = [
-    include_str!("../../../crates/polyarch-protocol/tests/fixtures/client_request.v1.hex"),
-    include_str!("../../../crates/polyarch-protocol/tests/fixtures/client_response.v1.hex"),
-    include_str!("../../../crates/polyarch-protocol/tests/fixtures/feed_group.v1.hex"),
-    include_str!("../../../crates/polyarch-protocol/tests/fixtures/peer_message.v1.hex"),
-    include_str!("../../../crates/polyarch-protocol/tests/fixtures/peer_protocol.v3.hex"),
-    include_str!("../../../crates/polyarch-protocol/tests/fixtures/snapshot.v1.hex"),
-    include_str!("../../../crates/polyarch-protocol/tests/fixtures/system_record.v1.hex"),
-    include_str!("../../../crates/polyarch-protocol/tests/fixtures/write_set.v1.hex"),
+    "client_request.v1.hex",
+    "client_response.v1.hex",
+    "feed_group.v1.hex",
+    "peer_message.v1.hex",
+    "peer_protocol.v3.hex",
+    "snapshot.v1.hex",
+    "system_record.v1.hex",
+    "write_set.v1.hex",
 ];
 
 /// Scripts: no bytes are better than others, but a script of some length comes further.
@@ -29,7 +32,10 @@ pub fn scripts() -> Vec<Vec<u8>> {
 
 /// Each frozen message, and all of them as a stream.
 pub fn frames() -> Vec<Vec<u8>> {
-    let lines = FIXTURES.iter().flat_map(|fixture| fixture.lines());
+    let read = |name| std::fs::read_to_string(format!("{FIXTURE_DIRECTORY}/{name}"));
+    let fixtures =
+        FIXTURES.map(|name| read(name).unwrap_or_else(|error| panic!("cannot read the fixture {name}: {error}")));
+    let lines = fixtures.iter().flat_map(|fixture| fixture.lines());
     let mut frames: Vec<Vec<u8>> = lines.filter_map(|line| line.split_once(' ')).map(|(_, hex)| unhex(hex)).collect();
     let framed = frames.iter().flat_map(|frame| [&(frame.len() as u32).to_le_bytes()[..], frame].concat());
     let stream: Vec<u8> = framed.collect();
