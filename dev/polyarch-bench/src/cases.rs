@@ -1,4 +1,4 @@
-//! What each case does. A row in `docs/performance.md` says it in a few words.
+//! What each case does. A row in `docs/internals/profiling.md` says it in a few words.
 
 use std::hint::black_box;
 use std::iter;

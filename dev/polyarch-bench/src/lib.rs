@@ -1,7 +1,7 @@
 //! Ten pieces of work that a node spends its time in, each a [`Case`].
 //!
 //! `cargo bench -p polyarch-bench --features criterion` says how long each takes, and the binary `instructions` how many
-//! instructions, which are the same on a busy machine. `docs/performance.md` has the commands, and the counts of the last
+//! instructions, which are the same on a busy machine. `docs/internals/profiling.md` has the commands, and the counts of the last
 //! release ([`table`]).
 //!
 //! A case does the same in every process, but for the places that hash tables give to what they hold: it knows no clock

@@ -1,10 +1,10 @@
-//! The table of the last release: rows of `docs/performance.md` that begin with a case's name.
+//! The table of the last release: rows of `docs/internals/profiling.md` that begin with a case's name.
 //!
 //! It has a count of each case in the build of the tests, which is there in CI, and one in a release build, which is what
 //! people run. Neither says anything of the other.
 
 /// The page that has it.
-pub const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/performance.md");
+pub const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/profiling.md");
 
 /// The cell of a row that is of builds like this one. Before it lie the line's beginning, the name, and what is done.
 const CELL: usize = if cfg!(debug_assertions) { 3 } else { 4 };
