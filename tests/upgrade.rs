@@ -1,6 +1,6 @@
 //! Upgrades: what an older version wrote, says and is told.
 //!
-//! `POLYARCH_OLD_BINARY` names the binary of an older version; `docs/testing.md` says how to make that of 0.1.0.
+//! `POLYARCH_OLD_BINARY` names the binary of an older version; `docs/testing.md` explains how to build one.
 
 mod support;
 

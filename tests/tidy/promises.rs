@@ -1,19 +1,20 @@
-//! The table of promises and their tests: a row for each promise, and no test named that is not there.
+//! Every numbered promise has a row in the table of tests, and every test in that table exists. The page with the
+//! promises names no tests itself.
 
 use std::collections::BTreeSet;
 
 use crate::tree::{RepositoryFile, files};
 use crate::{assert_clean, assert_objects};
 
-/// Where the promises are, each with its number.
+/// The page with the numbered promises.
 const PROMISES: &str = "docs/consistency.md";
-/// Where the table is.
+/// The page with the table.
 const TESTS: &str = "docs/testing.md";
-/// What stands above it.
+/// The heading of the table.
 const HEADING: &str = "## Promises and their tests";
-/// The columns behind the first, with where their tests are.
+/// The columns after the first, with the folders of their tests.
 const LEVELS: [(&str, &[&str]); 7] = [
-    ("law", &["crates/polyarch-crdt/"]),
+    ("properties", &["crates/polyarch-crdt/"]),
     (
         "crates",
         &[
@@ -23,16 +24,16 @@ const LEVELS: [(&str, &[&str]); 7] = [
             "crates/polyarch-node/",
         ],
     ),
-    ("script", &["dev/polyarch-sim/tests/", "crates/polyarch-protocol/tests/"]),
+    ("scripts", &["dev/polyarch-sim/tests/", "crates/polyarch-protocol/tests/"]),
     ("simulation", &["dev/polyarch-sim/"]),
     ("storage", &["crates/polyarch-store/"]),
-    ("real", &["tests/"]),
-    ("fuzz", &["dev/polyarch-fuzz/"]),
+    ("processes", &["tests/"]),
+    ("fuzzing", &["dev/polyarch-fuzz/"]),
 ];
 /// A cell that names nothing.
 const NOTHING: &str = "—";
 
-/// What tests there are, by the path of their file.
+/// The paths and contents of all Rust files.
 struct Tests<'a> {
     sources: Vec<(&'a str, String)>,
 }
@@ -69,7 +70,7 @@ fn rows(text: &str) -> Vec<(usize, Vec<String>)> {
     rows.map(|(at, line)| (at + 1, cells(line))).collect()
 }
 
-/// The names in a cell: what stands between back-ticks, or in quotes, which stay.
+/// The names in a cell: text in backticks, or in quotes, which are kept.
 fn names(cell: &str) -> Vec<String> {
     let quoted = cell.split('"').skip(1).step_by(2).map(|name| format!("\"{name}\""));
     cell.split('`').skip(1).step_by(2).map(str::to_owned).chain(quoted).collect()
@@ -79,11 +80,12 @@ fn check_table(files: &[RepositoryFile]) -> Vec<String> {
     let text = |path: &str| files.iter().find(|file| file.path == path).map(RepositoryFile::text).unwrap_or_default();
     let (tests, rows) = (Tests::of(files), rows(&text(TESTS)));
     let mut violations = Vec::new();
-    let mut told = BTreeSet::new();
+    let mut tested = BTreeSet::new();
     for (line, cells) in rows.iter().skip(1) {
-        told.extend(cells[0].parse::<u32>());
+        let number = cells[0].split('.').next().unwrap_or_default();
+        tested.extend(number.parse::<u32>());
         if cells.len() != LEVELS.len() + 1 {
-            violations.push(format!("{TESTS}:{line}: a row has {} cells", LEVELS.len() + 1));
+            violations.push(format!("{TESTS}:{line}: a row must have {} cells", LEVELS.len() + 1));
         }
         for (cell, (level, under)) in cells[1..].iter().zip(LEVELS) {
             let named = names(cell);
@@ -94,12 +96,12 @@ fn check_table(files: &[RepositoryFile]) -> Vec<String> {
             violations.extend(missing.map(|name| format!("{TESTS}:{line}: there is no {name} at the level `{level}`")));
         }
         if cells[1..].iter().all(|cell| cell == NOTHING) {
-            violations.push(format!("{TESTS}:{line}: nothing tests promise {}", cells[0]));
+            violations.push(format!("{TESTS}:{line}: nothing tests promise {number}"));
         }
     }
     let promised = promises(&text(PROMISES));
-    let untold = promised.symmetric_difference(&told);
-    violations.extend(untold.map(|number| format!("{TESTS}: promise {number} is in one of the two documents alone")));
+    violations.extend(promised.difference(&tested).map(|number| format!("{TESTS}: promise {number} has no row")));
+    violations.extend(tested.difference(&promised).map(|number| format!("{PROMISES}: promise {number} is missing")));
     violations
 }
 
@@ -111,11 +113,10 @@ fn every_promise_has_its_tests_and_each_of_them_is_there() {
     assert_clean(&check_table(&files));
 }
 
-/// A tree with one promise, whose law is called `law`.
-fn example(law: &str) -> [RepositoryFile; 3] {
-    let head =
-        "| promise | law | crates | script | simulation | storage | real | fuzz |\n|---|---|---|---|---|---|---|---|";
-    let table = format!("{HEADING}\n\n{head}\n| 1 | {law} | — | — | — | — | — | — |\n");
+/// A tree with one promise, whose first cell of tests is `cell`.
+fn example(cell: &str) -> [RepositoryFile; 3] {
+    let head = format!("| promise | {} |\n|{}", LEVELS.map(|(level, _)| level).join(" | "), "---|".repeat(8));
+    let table = format!("{HEADING}\n\n{head}\n| 1. wellness | {cell} | — | — | — | — | — | — |\n");
     [
         RepositoryFile::example(PROMISES, "# P\n\n## Promises\n\n1. **All is well.** Yes.\n"),
         RepositoryFile::example(TESTS, &table),
@@ -139,6 +140,13 @@ fn a_promise_without_a_test_or_a_row_is_seen() {
     let [promises, tests, laws] = example("`all_is_well`");
     let two = promises.text() + "2. **And more.**\n";
     assert_objects(&check_table(&[RepositoryFile::example(PROMISES, &two), tests, laws]), "promise 2");
+}
+
+#[test]
+fn a_row_without_a_promise_is_seen() {
+    let [_, tests, laws] = example("`all_is_well`");
+    let none = RepositoryFile::example(PROMISES, "# P\n\n## Promises\n");
+    assert_objects(&check_table(&[none, tests, laws]), "promise 1 is missing");
 }
 
 #[test]
