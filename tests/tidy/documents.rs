@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use crate::tree::{RepositoryFile, files};
 use crate::{assert_clean, assert_objects};
 
-/// Where readers start. What stands in `docs/` is reached from one of them.
-const INDEXES: &[&str] = &["README.md", "docs/README.md"];
+/// The entry points for users and for developers. One of them must link to each page in `docs/`.
+const INDEXES: &[&str] = &["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"];
 
 /// A relative link of a document.
 struct Link {
@@ -107,9 +107,9 @@ fn check_links(files: &[RepositoryFile]) -> Vec<String> {
 fn check_reachable(files: &[RepositoryFile]) -> Vec<String> {
     let indexes = files.iter().filter(|file| INDEXES.contains(&file.path.as_str()));
     let linked: BTreeSet<_> = indexes.flat_map(links).map(|link| link.path).collect();
-    let pages = files.iter().filter(|file| file.path.starts_with("docs/") && !INDEXES.contains(&file.path.as_str()));
+    let pages = files.iter().filter(|file| file.path.starts_with("docs/"));
     let lost = pages.filter(|page| !linked.contains(&page.path));
-    lost.map(|page| format!("{}: neither {} links to it", page.path, INDEXES.join(" nor "))).collect()
+    lost.map(|page| format!("{}: none of {} links to it", page.path, INDEXES.join(", "))).collect()
 }
 
 #[test]
@@ -139,8 +139,8 @@ fn a_dead_link_is_seen() {
 
 #[test]
 fn a_page_that_nothing_links_to_is_seen() {
-    let index = |text: &str| RepositoryFile::example("docs/README.md", text);
+    let index = |text: &str| RepositoryFile::example("README.md", text);
     let page = || RepositoryFile::example("docs/a.md", "");
-    assert_objects(&check_reachable(&[index("`a.md`"), page()]), "docs/a.md");
-    assert_clean(&check_reachable(&[index("[a](a.md)"), page()]));
+    assert_objects(&check_reachable(&[index("`docs/a.md`"), page()]), "docs/a.md");
+    assert_clean(&check_reachable(&[index("[a](docs/a.md)"), page()]));
 }
