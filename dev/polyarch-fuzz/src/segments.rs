@@ -1,4 +1,4 @@
-//! Segments of a log, written from their drawing in `docs/disk-format.md` and not by the log's own code.
+//! Segments of a log, written from their drawing in `docs/internals/disk-format.md` and not by the log's own code.
 //!
 //! A checksum lets next to nothing through that a fuzzer makes up. Here the numbers in headers and frames are choices,
 //! and the checksums come out right all the same, unless a choice says otherwise.

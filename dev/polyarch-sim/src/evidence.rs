@@ -11,7 +11,7 @@ use polyarch_protocol::LogPosition;
 
 use crate::registers::Written;
 
-/// Bytes of a frame before its write set, and what frames begin at a multiple of: see `docs/disk-format.md`.
+/// Bytes of a frame before its write set, and what frames begin at a multiple of: see `docs/internals/disk-format.md`.
 const FRAME_HEADER_BYTES: u64 = 40;
 const ALIGNMENT: u64 = 8;
 

@@ -299,7 +299,7 @@ mod tests {
         std::iter::from_fn(|| writer.write(&mut left).map(|run| (run.span, run.bytes.to_vec()))).collect()
     }
 
-    /// As docs/disk-format.md has it.
+    /// As docs/internals/disk-format.md has it.
     #[test]
     fn a_value_that_comes_again_is_named_by_its_distance() {
         let values = || vec![SiblingRef { dot: dot(2), hlc: Hlc::new(0, 3), value: b"v" }];

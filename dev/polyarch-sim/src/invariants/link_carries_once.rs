@@ -1,6 +1,6 @@
 //! A feed sends a write set once, and those of an origin in order: whoever asks again says from where on.
 //!
-//! Source: a cursor that goes back is how a ring of replicas circulates what it has (`docs/loops.md`).
+//! Source: a cursor that goes back is how a ring of replicas circulates what it has (`docs/internals/replication.md`).
 
 use polyarch_protocol::WriteSet;
 use polyarch_protocol::peer::FeedGroup;
