@@ -22,17 +22,16 @@ time of the run: have that on a disk.
 END
 }
 
-# What, clients, and requests that each keeps under way; then the goals with "always": the rate as a part of that of
-# Redis, and the CPU seconds of all nodes for 100,000.
+# Operation, clients, and pipelined requests per client.
 loads=(
-    'set 1 1 ≥1.0 ≤25'
-    'set 16 1 ≥1.0 ≤8'
-    'set 64 1 ≥1.0 ≤4'
-    'set 16 16 - ≤2'
-    'get 1 1 - -'
-    'get 16 1 - -'
-    'get 64 1 ≥0.9 -'
-    'get 16 16 - -'
+    'set 1 1'
+    'set 16 1'
+    'set 64 1'
+    'set 16 16'
+    'get 1 1'
+    'get 16 1'
+    'get 64 1'
+    'get 16 16'
 )
 keys=100000
 value_bytes=100
@@ -322,20 +321,18 @@ spread() {
 
 # table APPENDFSYNC DURABILITY
 table() {
-    local load what clients pipeline rate_goal cpu_goal system file goals
+    local load what clients pipeline system file
     printf '\nRedis with appendfsync %s, Polyarch with durability %s; least / median / greatest of %d rounds:\n\n' \
         "$1" "$2" "$rounds"
-    printf '| clients × requests of each | | rate, as a part of that of Redis | CPU s per 100,000, all nodes | goals |\n'
-    printf '|---|---|---|---|---|\n'
+    printf '| clients × pipeline | system | throughput relative to Redis | CPU s per 100,000, all nodes |\n'
+    printf '|---|---|---|---|\n'
     for load in "${loads[@]}"; do
-        read -r what clients pipeline rate_goal cpu_goal <<< "$load"
+        read -r what clients pipeline <<< "$load"
         for system in polyarch redis "${peers[@]}"; do
             file="$directory/$system, $1, $what $clients $pipeline"
             [ -e "$file" ] || continue
-            goals=
-            [ "$system $1" != 'polyarch always' ] || goals="$rate_goal, $cpu_goal"
-            printf '| %s %s × %s | %s | %s | %s | %s |\n' "$what" "$clients" "$pipeline" "$system" \
-                "$(spread "$file" 1)" "$(spread "$file" 2)" "$goals"
+            printf '| %s %s × %s | %s | %s | %s |\n' "$what" "$clients" "$pipeline" "$system" \
+                "$(spread "$file" 1)" "$(spread "$file" 2)"
         done
     done
 }
@@ -387,7 +384,7 @@ chmod 711 "$directory"
 for ((round = 1; round <= rounds; round++)); do
     printf 'round %d of %d\n' "$round" "$rounds" >&2
     for load in "${loads[@]}"; do
-        read -r what clients pipeline _ <<< "$load"
+        read -r what clients pipeline <<< "$load"
         compare always sync "$what" "$clients" "$pipeline"
         # Reads know no durability.
         [ "$what" = get ] || compare everysec interval "$what" "$clients" "$pipeline"
@@ -395,7 +392,7 @@ for ((round = 1; round <= rounds; round++)); do
     for peer in "${peers[@]}"; do
         "start_$peer"
         for load in "${loads[@]}"; do
-            read -r what clients pipeline _ <<< "$load"
+            read -r what clients pipeline <<< "$load"
             # Its clients wait for each answer.
             [ "$peer" != galera ] || [ "$pipeline" -eq 1 ] || continue
             measure "$peer" "$what" "$clients" "$pipeline"
@@ -407,3 +404,4 @@ done
 
 table always sync
 table everysec interval
+printf '\nPolyarch has 16 clients per connection; the other systems have one.\n'
