@@ -58,3 +58,8 @@ pub use polyarch_client::{
     Refusal, Scan, ScanStream, SealedContext, Session, SiblingView, StatusView, Supersede, Written,
 };
 pub use polyarch_node::{Node, NodeConfig};
+
+/// Compiles the README's example.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
