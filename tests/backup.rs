@@ -32,7 +32,10 @@ async fn a_node_that_lost_its_disk_is_restored_from_a_backup_of_another() {
     let directory = cluster.directory().join("backup");
     let made = back_up(&cluster, 2, &directory).ok().json();
     assert_eq!((&made["donor"], &made["cluster"]), (&json!(2), &cluster_name(&mut cluster)));
-    cluster.polyarch(["backup".as_ref(), directory.as_os_str()]).exits(2).says("holds a backup; use a new directory");
+    cluster
+        .polyarch(["backup".as_ref(), directory.as_os_str()])
+        .exits(2)
+        .says("already contains a backup; use a new directory");
     let verified = verify(&cluster, &directory).ok().json();
     assert_eq!((&verified["clean"], &verified["backup"]), (&json!(true), &made));
     assert!(made["log_end"].as_str().is_some_and(|end| end.contains(':')), "{made}");
@@ -45,7 +48,7 @@ async fn a_node_that_lost_its_disk_is_restored_from_a_backup_of_another() {
     half_restored_directories_are_refused(&mut cluster, &directory);
     let restored = restore(&mut cluster, 3, &directory).ok().json();
     assert_eq!((&restored["server_id"], &restored["backup"]["donor"]), (&json!(3), &json!(2)));
-    restore(&mut cluster, 3, &directory).exits(2).says("already holds server 3");
+    restore(&mut cluster, 3, &directory).exits(2).says("already contains server 3");
     let data = cluster.node(3).data_dir();
     cluster.polyarch([Path::new("verify"), &data]).ok();
 
@@ -76,13 +79,13 @@ fn damaged_backups_are_refused(cluster: &mut Cluster, backup: &Path) {
         bytes[at] ^= 1;
         fs::write(&file, bytes).expect("it can be written");
         assert_eq!(verify(cluster, &copy).exits(3).json()["clean"], json!(false), "byte {at}");
-        restore(cluster, 3, &copy).exits(3).says("is not well, and nothing was restored");
+        restore(cluster, 3, &copy).exits(3).says("failed verification, and nothing was restored");
     }
     fs::write(&file, &sound[..sound.len() / 2]).expect("it can be written");
     verify(cluster, &copy).exits(3);
     fs::remove_file(copy.join("manifest.toml")).expect("it is there");
-    let unfinished = verify(cluster, &copy).exits(3).says("is a backup that was not finished").json();
-    assert_eq!(unfinished["problems"][0]["what"], "it is missing: the backup was not finished");
+    let unfinished = verify(cluster, &copy).exits(3).says("is an incomplete backup").json();
+    assert_eq!(unfinished["problems"][0]["what"], "it is missing: the backup is incomplete");
     assert_eq!(unfinished["problems"].as_array().map(Vec::len), Some(1), "no word of damage: {unfinished}");
     assert!(!cluster.node(3).data_dir().exists(), "nothing was restored");
 }
@@ -95,7 +98,7 @@ fn half_restored_directories_are_refused(cluster: &mut Cluster, backup: &Path) {
     let config = cluster.node(3).config();
     let config = config.to_str().expect("it is text");
     for command in ["serve", "join"] {
-        cluster.polyarch([command, "--config", config]).exits(2).says("a restore that did not end");
+        cluster.polyarch([command, "--config", config]).exits(2).says("an interrupted restore");
     }
     fs::remove_file(data.join("checkpoint.toml")).expect("it was restored");
     restore(cluster, 3, backup).ok();
@@ -169,7 +172,7 @@ async fn a_backup_that_was_interrupted_goes_on() {
     interrupted.stderr.take().expect("stderr is piped").read_to_string(&mut said).expect("it is text");
     match code {
         Some(143) => {
-            assert!(said.contains("the backup is not complete: SIGTERM"), "{said}");
+            assert!(said.contains("the backup is incomplete: SIGTERM"), "{said}");
             verify(&cluster, &directory).exits(3);
             let begun = fs::metadata(&file).expect("it stays").len();
             let made = back_up(&cluster, 1, &directory).ok().json();
@@ -188,13 +191,13 @@ fn a_backup_wants_an_administrator_and_a_directory_of_its_own() {
     let directory = cluster.directory().join("backup");
     let app = cluster.directory().join("client-app.toml");
     let as_app = [Path::new("backup"), &directory, Path::new("--profile"), &app];
-    cluster.polyarch(as_app).exits(3).says("`app` may not administer");
+    cluster.polyarch(as_app).exits(3).says("`app` is not permitted to administer");
     assert!(!directory.exists(), "nothing came, and nothing is left");
-    cluster.polyarch([Path::new("backup"), cluster.directory()]).exits(2).says("holds other files");
+    cluster.polyarch([Path::new("backup"), cluster.directory()]).exits(2).says("contains other files");
     let said = cluster.polyarch([Path::new("backup"), &directory]).ok();
     assert!(said.text().starts_with("backed up server 1 of cluster "), "{}", said.text());
     let verified = cluster.polyarch([Path::new("verify"), &directory]).ok();
-    assert!(verified.text().ends_with("all is well\n"), "{}", verified.text());
+    assert!(verified.text().ends_with("no problems found\n"), "{}", verified.text());
     assert_eq!(mode(&directory), 0o700);
     assert!(["manifest.toml", "backup.snapshot"].iter().all(|file| mode(&directory.join(file)) == 0o600));
 }
@@ -204,7 +207,10 @@ fn a_backup_of_another_cluster_of_the_same_name_is_refused() {
     let (cluster, mut other) = (Cluster::start(1), Cluster::prepare(1));
     let directory = cluster.directory().join("backup");
     back_up(&cluster, 1, &directory).ok();
-    restore(&mut other, 1, &directory).exits(2).says("it is another cluster of that name").says("--other-ca");
+    restore(&mut other, 1, &directory)
+        .exits(2)
+        .says("the backup is of another cluster with the same name")
+        .says("--other-ca");
     assert!(!other.node(1).data_dir().exists(), "nothing was restored");
     let config = other.node(1).config();
     let config = ["--other-ca".as_ref(), "--config".as_ref(), config.as_os_str()];

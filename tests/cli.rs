@@ -49,7 +49,10 @@ fn keyspaces_are_created_once(cluster: &Cluster) {
     cluster.polyarch(["keyspace", "create", "notes", "--kind", "mv"]).ok();
     cluster.polyarch(["keyspace", "create", "settings", "--kind", "lww", "--json"]).ok();
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_MAX);
-    cluster.polyarch(["keyspace", "create", "notes", "--kind", "lww"]).exits(3).says("error: keyspace `notes` exists");
+    cluster
+        .polyarch(["keyspace", "create", "notes", "--kind", "lww"])
+        .exits(3)
+        .says("error: keyspace `notes` already exists");
     let listed = cluster.polyarch(["keyspace", "list", "--json"]).ok().json_lines();
     let listed: Vec<_> = listed.iter().map(|keyspace| (&keyspace["name"], &keyspace["kind"])).collect();
     assert_eq!(listed, [(&json!("notes"), &json!("mv")), (&json!("settings"), &json!("lww"))]);
@@ -145,7 +148,7 @@ fn a_batch_is_all_or_nothing(cluster: &Cluster) {
         assert_eq!(&object["siblings"][0]["gtid"], gtid, "one write set holds them all");
     }
     cluster.polyarch(["get", "notes", "hello", "--node", &at_1]).exits(1);
-    batch(&[put("z"), put("z")]).exits(3).says("at most once");
+    batch(&[put("z"), put("z")]).exits(3).says("only once");
     batch(&[put("z"), json!({"op": "put", "keyspace": "settings", "key": "z"})])
         .exits(2)
         .says("line 2: it has no `value`");
@@ -200,10 +203,10 @@ fn an_export_can_be_imported(cluster: &Cluster) {
 }
 
 fn what_is_refused_says_so(cluster: &Cluster) {
-    cluster.polyarch(["get", "nowhere", "k"]).exits(3).says("error: there is no keyspace `nowhere`");
+    cluster.polyarch(["get", "nowhere", "k"]).exits(3).says("error: keyspace `nowhere` does not exist");
     let app = cluster.directory().join("client-app.toml");
     let as_app = ["keyspace", "create", "mine", "--kind", "mv", "--profile", app.to_str().unwrap()];
-    cluster.polyarch(as_app).exits(3).says("`app` may not administer");
+    cluster.polyarch(as_app).exits(3).says("`app` is not permitted to administer");
     cluster.polyarch(["get", "notes"]).exits(2).says("Usage: polyarch get");
     cluster.polyarch(["get", "notes", ""]).exits(2).says("a key has at least one byte");
     cluster
@@ -211,22 +214,25 @@ fn what_is_refused_says_so(cluster: &Cluster) {
         .exits(2)
         .says("its key is empty");
     cluster.polyarch(["get", "notes", "k", "--profile", "no-such-file"]).exits(2).says("no-such-file");
-    cluster.polyarch(["link", "cut", "2"]).exits(2).says("hint: the profile knows");
-    cluster.polyarch(["link", "cut", "9", "--node", &cluster.address(1)]).exits(3).says("member 9 is not known here");
+    cluster.polyarch(["link", "cut", "2"]).exits(2).says("hint: the profile lists");
+    cluster
+        .polyarch(["link", "cut", "9", "--node", &cluster.address(1)])
+        .exits(3)
+        .says("member 9 is unknown to this node");
     let nobody = cluster.unused_address();
     let unreachable = cluster.polyarch(["get", "notes", "k", "--node", &nobody, "--timeout", "300ms"]).exits(4);
     assert_eq!(unreachable.says("error: ").stderr.lines().count(), 2, "one line for the error, one for the hint");
     let data = cluster.directory().join("data/node-1");
-    cluster.polyarch(["verify", data.to_str().unwrap()]).exits(3).says("in use by another process");
+    cluster.polyarch(["verify", data.to_str().unwrap()]).exits(3).says("in use by a node or command");
     let config = cluster.directory().join("node-1.toml");
-    cluster.polyarch(["init", "--config", config.to_str().unwrap()]).exits(2).says("already holds server 1");
-    cluster.polyarch(["serve", "--config", config.to_str().unwrap()]).exits(3).says("in use by another process");
+    cluster.polyarch(["init", "--config", config.to_str().unwrap()]).exits(2).says("already contains server 1");
+    cluster.polyarch(["serve", "--config", config.to_str().unwrap()]).exits(3).says("in use by a node or command");
     let foreign = Cluster::prepare(1);
     let profile = foreign.profile();
     cluster
         .polyarch(["get", "notes", "k", "--node", &cluster.address(1), "--profile", profile.to_str().unwrap()])
         .exits(2)
-        .says("was not issued by the authority that is trusted here")
+        .says("was not issued by the trusted CA")
         .says("hint: `ca` of the profile");
 }
 
@@ -250,7 +256,7 @@ fn what_cannot_be_printed_is_an_error_and_a_closed_pipe_is_none(cluster: &Cluste
         said.says("error: cannot write to standard output: ");
     }
     let put = shell(cluster, &format!("polyarch put settings unprinted v --json {node} >/dev/full")).exits(2);
-    put.says("error: the write is done: cannot write to standard output: ");
+    put.says("error: the write succeeded: cannot write to standard output: ");
     let read = cluster.polyarch(["get", "settings", "unprinted", "--node", &cluster.address(1)]).ok();
     assert_eq!(read.text(), "v");
 }
@@ -315,7 +321,7 @@ fn a_heal_waits_until_the_link_is_up_or_says_that_it_is_not(cluster: &Cluster) {
     link("cut", "1", &node_2, &[]);
     link("heal", "2", &node_1, &["--no-wait"]).keeps_silent();
     link("heal", "2", &node_1, &["--timeout", "300ms"])
-        .says("note: the link to member 2 is healed at this end and not up");
+        .says("note: the link to member 2 is healed at this end but not up");
     link("heal", "1", &node_2, &["--timeout", "30s"]).keeps_silent();
     assert!(is_linked(2));
 }
@@ -362,9 +368,9 @@ fn a_validity_beyond_what_there_can_be_is_refused_with_the_most() {
         command.arg("certs").args(more).arg("--dir").arg(directory.path());
         finish(command, b"")
     };
-    certs(&["ca", "--cluster", "c", "--days", "4000000000"]).exits(2).says("may be from 1 to 29");
+    certs(&["ca", "--cluster", "c", "--days", "4000000000"]).exits(2).says("use 1 to 29");
     certs(&["ca", "--cluster", "c", "--days", "30"]).ok();
-    certs(&["node", "--server-id", "1", "--days", "31"]).exits(2).says("outlives the authority");
+    certs(&["node", "--server-id", "1", "--days", "31"]).exits(2).says("ends after the CA expires");
     certs(&["node", "--server-id", "1", "--days", "30"]).ok();
 }
 
@@ -600,7 +606,7 @@ fn a_stopped_node_verifies_and_its_log_can_be_read(cluster: &mut Cluster) {
     }
     let data = cluster.node(1).data_dir();
     let data = data.to_str().unwrap();
-    assert!(cluster.polyarch(["verify", data]).ok().text().ends_with("all is well\n"));
+    assert!(cluster.polyarch(["verify", data]).ok().text().ends_with("no problems found\n"));
     let dump = |more: &[&str]| cluster.polyarch([&["log", "dump", data, "--json"], more].concat()).ok().json_lines();
     let all = dump(&[]);
     assert!(all.len() > 2_000 && all.iter().all(|entry| entry["gtid"].is_string()));

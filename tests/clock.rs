@@ -39,12 +39,12 @@ async fn a_node_whose_clock_is_ahead_takes_no_writes_until_it_is_right() {
     assert_eq!((of.as_slice(), status["writes_refused"].as_str().is_some()), ([1, 2].as_slice(), true));
     // Neither do operators write there; all else goes on.
     let by_operator = cluster.polyarch(["topology", "set", "ring", "--node", &cluster.address(3)]);
-    by_operator.exits(3).says("it takes no writes until its clock is right");
+    by_operator.exits(3).says("so the node rejects writes. Correct its clock");
     other.put("k", "key", "1").await.expect("node 1 takes writes");
     cluster.wait_until_equal(&[1, 2, 3], NOTICED_WITHIN);
     let read = client.get("k", "key").await.expect("it is read").expect("it was fed");
     assert_eq!(read.siblings()[0].value, "1");
-    for (server_id, words) in [(1, "the clock of member 3 is off by "), (3, "s ahead of those of members 1, 2")] {
+    for (server_id, words) in [(1, "the clock of member 3 is off by "), (3, "s ahead of a majority (members 1, 2)")] {
         eventually(&format!("the alarm at node {server_id}"), NOTICED_WITHIN, || {
             let alarms = cluster.polyarch(["events", "--alarms", "--node", &cluster.address(server_id)]).ok().text();
             alarms.contains(words).then_some(())

@@ -41,7 +41,7 @@ fn what_a_disk_altered_is_named_by_an_alarm_and_listed_by_diff() {
     let bucket = Digest::bucket_of(&lost[1]);
     for (at, peer, held) in [(1, 3, "only here"), (3, 1, "only there")] {
         let buckets = format!("member {peer} differs in 1 of 4,096 buckets of the digest: {bucket}");
-        let keys = format!("member {peer} holds 1 key otherwise: notes/k7 ({held})");
+        let keys = format!("member {peer} differs in 1 key: notes/k7 ({held})");
         for text in [&buckets, &keys] {
             eventually(text, TOLD_MAX, || alarms(&cluster, at).iter().any(|told| told == text).then_some(()));
         }
@@ -55,14 +55,14 @@ fn what_a_disk_altered_is_named_by_an_alarm_and_listed_by_diff() {
     let said = diff(&cluster, "3 --all --keyspace notes --json").exits(1).json_lines();
     let keys: Vec<&Value> = said.iter().map(|line| &line["key"]).take(2).collect();
     assert_eq!((keys, &said[2]["keys"]), (vec![&Value::from("k3"), &Value::from("k7")], &Value::from(2)));
-    diff(&cluster, "3 --all --limit 1").exits(1).says("1 keys and more");
+    diff(&cluster, "3 --all --limit 1").exits(1).says("at least 1 key");
     // The others have nothing to do with it.
     diff(&cluster, "2").ok();
     diff(&cluster, &format!("{} --all", cluster.address(2))).ok();
 
-    diff(&cluster, "1").exits(2).says("node 1 is the one that is asked");
-    diff(&cluster, "9").exits(3).says("member 9 is not known here");
-    diff(&cluster, "3 --keyspace none").exits(3).says("there is no keyspace `none`");
+    diff(&cluster, "1").exits(2).says("node 1 cannot be compared with itself");
+    diff(&cluster, "9").exits(3).says("member 9 is unknown to this node");
+    diff(&cluster, "3 --keyspace none").exits(3).says("keyspace `none` does not exist");
 
     // Each node is equal again once the keys were written anew.
     for key in ["k3", "k7"] {

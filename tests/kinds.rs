@@ -280,5 +280,8 @@ fn profile_editor() {
 #[test]
 fn stock_desk() {
     let said = run("stock_desk");
-    assert!(said.contains("merge rule `average` is refused: of 1 and 2 it makes 1.5"), "{said}");
+    assert!(
+        said.contains("merge rule `average` is rejected: it is not idempotent: for 1 and 2 it returns 1.5"),
+        "{said}"
+    );
 }

@@ -101,7 +101,7 @@ async fn a_rule_that_panics_or_never_ends_leaves_all_values_and_an_alarm() {
     assert_eq!(panicked, FieldOutcome::NotMerged(PANICS.to_string().into(), "it panicked".to_owned()));
     let endless = outcome(&client, "second", "b", [1, NEVER_ENDS]).await;
     assert!(
-        matches!(&endless, FieldOutcome::NotMerged(_, why) if why.starts_with("it did not end within")),
+        matches!(&endless, FieldOutcome::NotMerged(_, why) if why.starts_with("it did not finish within")),
         "{endless:?}"
     );
 
@@ -109,14 +109,14 @@ async fn a_rule_that_panics_or_never_ends_leaves_all_values_and_an_alarm() {
     until_withdrawn(&client, &["never-ends"]).await;
     let unasked = outcome(&client, "third", "b", [1, NEVER_ENDS]).await;
     assert!(
-        matches!(&unasked, FieldOutcome::NotMerged(_, why) if why.starts_with("members 1 have it not")),
+        matches!(&unasked, FieldOutcome::NotMerged(_, why) if why.starts_with("it is missing or has a different version on member 1")),
         "{unasked:?}"
     );
     assert_eq!(outcome(&client, "fourth", "a", [1, 2]).await, FieldOutcome::Merged("2".into()), "the other goes on");
 
     let events = client.events(100).await.expect("it answers");
     let alarmed = |words: &str| events.iter().any(|event| event.alarm && event.text.contains(words));
-    assert!(alarmed("`panics` failed: it panicked") && alarmed("`never-ends` failed: it did not end"), "{events:?}");
+    assert!(alarmed("`panics` failed: it panicked") && alarmed("`never-ends` failed: it did not finish"), "{events:?}");
     node.stop().await;
 }
 
@@ -137,14 +137,16 @@ async fn a_rule_is_checked_with_the_values_that_it_is_for_and_taken_all_the_same
         ],
     };
     let why = unlawful(client.set_field_rules("d", rules(false)).await);
-    assert!(why.contains("`forgets` breaks the law") && why.contains("4244"), "{why}");
+    assert!(why.contains("`forgets` fails the convergence check") && why.contains("4244"), "{why}");
     assert!(client.field_rules("d").await.expect("it is readable").rules.rules.is_empty(), "nothing was set");
     unlawful(client.check_merge_rule("average", Some("d")).await);
     let check = cluster.polyarch(["merge", "check", "average", "--keyspace", "d"]);
-    check.exits(3).says("merge rule `average` breaks the law: of 1 and 2 it makes 1.5");
+    check
+        .exits(3)
+        .says("merge rule `average` fails the convergence check: it is not idempotent: for 1 and 2 it returns 1.5");
 
     let set = ["merge", "set", "d", "/z=forgets", "/y=average", "**=max"];
-    cluster.polyarch(set).exits(3).says("`forgets` breaks the law");
+    cluster.polyarch(set).exits(3).says("`forgets` fails the convergence check");
     cluster.polyarch(set.into_iter().chain(["--accept-unlawful"])).ok();
     let taken = client.field_rules("d").await.expect("it is readable").rules.rules;
     assert_eq!(taken.iter().map(|rule| rule.is_unlawful).collect::<Vec<_>>(), [true, true, false], "{taken:?}");

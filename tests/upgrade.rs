@@ -55,7 +55,9 @@ async fn a_cluster_is_upgraded_node_by_node_while_it_is_written_to() {
         let breaches = ledger.breaches(&cluster.client_of(server_id), "k").await;
         assert!(breaches.is_empty(), "seed {seed}, node {server_id}:\n{}", breaches.join("\n"));
         let events = cluster.polyarch(["events", "--alarms", "--node", &cluster.address(server_id)]).ok().text();
-        let misunderstood = ["does not know", "stopped", "digests differ"].iter().any(|words| events.contains(words));
+        let misunderstood = ["does not know", "does not support", "stopped", "quarantined", "digests differ"]
+            .iter()
+            .any(|words| events.contains(words));
         assert!(!misunderstood, "node {server_id}:\n{events}");
     }
     println!("{} writes acknowledged, 3 nodes upgraded from {}", ledger.acked_len(), older.display());

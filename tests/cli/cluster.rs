@@ -6,20 +6,20 @@ use super::support::{Cluster, EQUAL_MAX, eventually};
 
 pub(super) fn a_topology_that_makes_no_sense_is_refused(cluster: &Cluster) {
     let set = |words: &str| cluster.polyarch(["topology", "set"].into_iter().chain(words.split(' ')));
-    set("star --edges 1-2").exits(2).says("error: --edges is for custom");
-    set("custom").exits(2).says("error: custom needs --edges, the links, such as 1-2,2-3");
-    set("ring --hubs 1").exits(2).says("error: --hubs is for a star");
-    set("custom --edges 1-2,3").exits(2).says("`3` is no pair of server ids, such as 1-2");
+    set("star --edges 1-2").exits(2).says("error: --edges applies only to a custom topology");
+    set("custom").exits(2).says("error: a custom topology needs --edges, such as --edges 1-2,2-3");
+    set("ring --hubs 1").exits(2).says("error: --hubs applies only to a star topology");
+    set("custom --edges 1-2,3").exits(2).says("`3` is not a pair of server ids, such as 1-2");
     set("star --hubs 0").exits(2).says("--hubs");
     set("torus").exits(2).says("[possible values: mesh, ring, star, custom]");
     set("star --hubs 1,9").exits(3).says("error: 9 is not a member of this cluster");
     set("star --hubs 1,1").exits(3).says("error: hub 1 is given twice");
     set("custom --edges 1-2,2-9").exits(3).says("error: 9 is not a member of this cluster");
-    set("custom --edges 1-2").exits(3).says("error: no way leads from member 1 to member 3; add a link");
+    set("custom --edges 1-2").exits(3).says("error: there is no path from member 1 to member 3; add a link");
     assert_eq!(shown(cluster, 1)["topology"], "mesh", "nothing was changed");
     let app = cluster.directory().join("client-app.toml");
     let as_app = ["topology", "set", "ring", "--profile", app.to_str().unwrap()];
-    cluster.polyarch(as_app).exits(3).says("`app` may not administer");
+    cluster.polyarch(as_app).exits(3).says("`app` is not permitted to administer");
 }
 
 pub(super) fn a_topology_is_set_at_any_node_and_shown_by_all(cluster: &Cluster) {
@@ -35,7 +35,7 @@ pub(super) fn a_topology_is_set_at_any_node_and_shown_by_all(cluster: &Cluster) 
     assert_eq!(object["members"][0], member);
 
     let drawn = cluster.polyarch(["topology", "show", "--node", &cluster.address(3)]).ok().text();
-    let expected = "star:2, as node 3 sees it: 3 members, 2 links up, 0 planned and not up, 0 beside the plan\n";
+    let expected = "star:2, as node 3 sees it: 3 members, 2 links up, 0 planned but down, 0 unplanned\n";
     assert!(drawn.starts_with(expected), "{drawn}");
     assert!(drawn.contains("\n  2  # \\ #   node-2 (active)\n"), "{drawn}");
     let status = cluster.polyarch(["status", "--node", &cluster.address(1)]).ok().text();
@@ -51,10 +51,10 @@ pub(super) fn a_topology_is_set_at_any_node_and_shown_by_all(cluster: &Cluster) 
 pub(super) fn a_member_is_drained_removed_and_taken_back(cluster: &Cluster) {
     let (at_1, at_3) = (cluster.address(1), cluster.address(3));
     let node = |verb: &str, id: &str| cluster.polyarch(["node", verb, id, "--node", &at_1]);
-    node("drain", "9").exits(3).says("member 9 is not known here");
+    node("drain", "9").exits(3).says("member 9 is unknown to this node");
     node("drain", "0").exits(2).says("SERVER_ID");
     node("remove", "3").exits(3).says("error: member 3 is active: drain it first").says("--force");
-    node("rejoin", "3").exits(3).says("error: member 3 is active: it is a member already");
+    node("rejoin", "3").exits(3).says("error: member 3 is active: it is already a member");
     let listed = cluster.polyarch(["node", "list", "--node", &at_1]).ok().text();
     let lines: String = cluster
         .server_ids()
@@ -71,7 +71,7 @@ pub(super) fn a_member_is_drained_removed_and_taken_back(cluster: &Cluster) {
     assert!(drained["gtid"].is_string(), "{drained}");
     assert_eq!(member(cluster, 3, 3)["status"], "down");
     let refused = cluster.polyarch(["put", "notes", "late", "v", "--node", &at_3]).exits(3);
-    refused.says("error: this member is down; ask another").says("polyarch node rejoin");
+    refused.says("error: this member is down and rejects writes; use another node").says("polyarch node rejoin");
     until_known_as(cluster, 1, 3, "down");
     node("drain", "3").ok();
 
@@ -81,9 +81,9 @@ pub(super) fn a_member_is_drained_removed_and_taken_back(cluster: &Cluster) {
     cluster.polyarch(["put", "notes", "late", "v", "--node", &at_3]).exits(3).says("error: this member is removed");
     let drawn = cluster.polyarch(["topology", "show", "--node", &at_3]).ok().text();
     assert!(drawn.contains("this member was removed: it has no links"), "{drawn}");
-    node("remove", "3").exits(3).says("error: member 3 is removed: it is removed already");
+    node("remove", "3").exits(3).says("error: member 3 is removed: it is already removed");
     let rejoin = cluster.polyarch(["node", "rejoin", "3", "--node", &at_3]).exits(3);
-    rejoin.says("hint: the others do not hear a member that was removed");
+    rejoin.says("hint: a removed member cannot reach the other members");
     // Whichever node the profile leads to: the member itself would not be heard.
     cluster.polyarch(["node", "rejoin", "3"]).ok().keeps_silent();
     cluster.server_ids().iter().for_each(|at| until_known_as(cluster, *at, 3, "active"));
@@ -103,7 +103,7 @@ pub(super) fn two_topologies_at_once_are_an_alarm_at_every_node(cluster: &Cluste
     cluster.wait_until_linked(EQUAL_MAX);
     for at in cluster.server_ids() {
         let alarms = events(cluster, at, &["--alarms"]);
-        let lost = alarms.iter().filter(|event| text(event).starts_with("two topologies were set at the same time; "));
+        let lost = alarms.iter().filter(|event| text(event).starts_with("two topologies were set concurrently, "));
         assert_eq!(lost.count(), 1, "at node {at}: {alarms:#?}");
         assert!(alarms.iter().all(|event| event["alarm"] == true), "{alarms:#?}");
     }
@@ -125,7 +125,7 @@ pub(super) fn two_topologies_at_once_are_an_alarm_at_every_node(cluster: &Cluste
 pub(super) fn events_are_told_newest_last(cluster: &Cluster) {
     let all = events(cluster, 1, &["--limit", "1000"]);
     // It may hear of the drain and of its end at one time.
-    for told in ["the topology is star:2", "member 3 was active and is d", "link to member 3 is up"] {
+    for told in ["the topology is star:2", "member 3 changed from active to d", "link to member 3 is up"] {
         let is_told = |event: &Value| text(event).starts_with(told) && event["alarm"] == false;
         assert!(all.iter().any(is_told), "{told}: {all:#?}");
     }

@@ -80,8 +80,8 @@ fn both_nodes_list_the_same(cluster: &Cluster) {
     assert!(lines[1].contains("apples (server 1, ") && lines[1].contains("pears (server 2, "), "{table}");
     conflicts(cluster, 1, &["list", "--limit", "1"]).ok().says("note: there are more");
     let settled = conflicts(cluster, 1, &["list", "--state", "settled"]).ok().text();
-    assert_eq!(settled, "this node knows of no such conflict\n");
-    conflicts(cluster, 1, &["show", "carts/bob"]).exits(1).says("this node knows of no conflict of `carts/bob`");
+    assert_eq!(settled, "no matching conflicts on this node\n");
+    conflicts(cluster, 1, &["show", "carts/bob"]).exits(1).says("this node has no conflict for `carts/bob`");
 }
 
 fn a_value_that_lost_comes_back(cluster: &Cluster) {
@@ -106,11 +106,11 @@ fn a_value_that_lost_comes_back(cluster: &Cluster) {
 }
 
 fn a_claim_keeps_others_away(cluster: &Cluster) {
-    conflicts(cluster, 1, &["claim", "carts/adda"]).exits(1).says("this node knows of no conflict of `carts/adda`");
+    conflicts(cluster, 1, &["claim", "carts/adda"]).exits(1).says("this node has no conflict for `carts/adda`");
     conflicts(cluster, 1, &["claim", "carts/ada", "--for", "5m"]).ok().keeps_silent();
     let app = cluster.directory().join("client-app.toml");
     let as_app = |verb: &[&str]| conflicts(cluster, 1, &[verb, &["--profile", app.to_str().unwrap()]].concat());
-    as_app(&["claim", "carts/ada"]).exits(3).says("admin is about to settle this key");
+    as_app(&["claim", "carts/ada"]).exits(3).says("admin has claimed this key");
     let show = conflicts(cluster, 1, &["show", "carts/ada"]).ok().text();
     assert!(show.starts_with("carts/ada  claimed\n") && show.contains("\n  claimed by admin until 2"), "{show}");
     as_app(&["claim", "carts/ada", "--take-over"]).ok();
@@ -135,18 +135,18 @@ fn claims_that_were_made_apart_are_both_shown(cluster: &Cluster) {
     // Each claims it again or takes it back, and the other's claim stays.
     conflicts(cluster, 1, &["claim", "carts/ada", "--for", "1h"]).ok();
     conflicts(cluster, 1, &["release", "carts/ada"]).ok();
-    conflicts(cluster, 1, &["claim", "carts/ada"]).exits(3).says("app is about to settle this key");
+    conflicts(cluster, 1, &["claim", "carts/ada"]).exits(3).says("app has claimed this key");
     as_app(1, "release").ok();
 }
 
 fn a_conflict_is_resolved_and_a_new_write_opens_it_again(cluster: &Cluster) {
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     let resolve = |how: &[&str]| conflicts(cluster, 2, &[&["resolve", "carts/ada"], how].concat());
-    resolve(&["--sibling", "9-00000009:9"]).exits(1).says("no value that is in conflict was written by 9-00000009:9");
+    resolve(&["--sibling", "9-00000009:9"]).exits(1).says("none of the conflicting values was written by 9-00000009:9");
     resolve(&["--value", "apples, pears"]).ok().keeps_silent();
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     assert_eq!(shown_by_both(cluster, "carts", "ada"), "apples, pears");
-    resolve(&["--delete"]).exits(1).says("`carts/ada` is in no conflict");
+    resolve(&["--delete"]).exits(1).says("`carts/ada` has no unresolved conflict");
     let settled = conflicts(cluster, 1, &["show", "carts/ada", "--json"]).ok().json();
     assert_eq!((&settled["state"], &settled["settled_by"]["reviewer"]), (&json!("settled"), &json!("admin")));
 
@@ -161,12 +161,12 @@ fn a_review_takes_its_answers_line_by_line(cluster: &Cluster) {
     let skipped = review(cluster, "true", "7\ns\n").ok().text();
     assert!(skipped.starts_with("carts/ada\n1   value  figs\n"), "{skipped}");
     assert!(skipped.contains("\ntype the number of a value"), "{skipped}");
-    assert!(skipped.ends_with("\n0 settled, 1 skipped\n"), "{skipped}");
+    assert!(skipped.ends_with("\n0 resolved, 1 skipped\n"), "{skipped}");
     let state = conflicts(cluster, 1, &["list", "--state", "open,claimed", "--json"]).ok().json()["state"].clone();
     assert_eq!(state, "open", "the claim was taken back");
 
     let edited = review(cluster, "printf 'figs, apples' >", "e\n").ok().text();
-    assert!(edited.ends_with("\n1 settled, 0 skipped\n"), "{edited}");
+    assert!(edited.ends_with("\n1 resolved, 0 skipped\n"), "{edited}");
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     assert_eq!(shown_by_both(cluster, "carts", "ada"), "figs, apples");
 
@@ -174,7 +174,7 @@ fn a_review_takes_its_answers_line_by_line(cluster: &Cluster) {
     review(cluster, "true", "2\n").ok();
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     assert_eq!(shown_by_both(cluster, "carts", "ada"), "plums");
-    assert_eq!(review(cluster, "true", "").ok().text(), "0 settled, 0 skipped\n");
+    assert_eq!(review(cluster, "true", "").ok().text(), "0 resolved, 0 skipped\n");
 }
 
 fn two_who_decide_apart_for_the_same_leave_one_value(cluster: &Cluster) {
@@ -200,9 +200,9 @@ fn a_review_shows_all_shapes_of_a_field_together(cluster: &Cluster) {
     let skipped = review(cluster, "true", "s\ns\n").ok().text();
     assert!(skipped.starts_with("profiles/bob  /phone\n1   value  \"none\"\n"), "{skipped}");
     assert_eq!(skipped.matches("\n2   value  {\"home\":1,\"work\":2}\n").count(), 2, "{skipped}");
-    assert!(skipped.contains("take 1 to 2,") && skipped.ends_with("\n0 settled, 2 skipped\n"), "{skipped}");
+    assert!(skipped.contains("keep 1 to 2,") && skipped.ends_with("\n0 resolved, 2 skipped\n"), "{skipped}");
     let settled = review(cluster, "true", "1\n2\n").ok().text();
-    assert!(settled.ends_with("\n2 settled, 0 skipped\n"), "{settled}");
+    assert!(settled.ends_with("\n2 resolved, 0 skipped\n"), "{settled}");
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     assert_eq!(shown_by_both(cluster, "profiles", "bob"), r#"{"name":"Bob","phone":"none"}"#);
     assert_eq!(shown_by_both(cluster, "profiles", "eve"), r#"{"phone":{"home":1,"work":2}}"#);

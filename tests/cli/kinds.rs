@@ -49,7 +49,7 @@ fn a_document_says_of_each_field_who_wrote_it_and_which_rule_decides(cluster: &C
     assert!(text.contains("/visits = 5, made by rule `max` of\n  3  by server 1 at "), "{text}");
     let listed = cluster.polyarch(["merge", "list", "doc", "--json"]).ok().json();
     assert_eq!(listed["rules"], json!([{"fields": "/visits", "rule": "max", "unlawful": false}]));
-    cluster.polyarch(["merge", "set", "doc", "/visits=most"]).exits(3).says("this node knows no merge rule `most`");
+    cluster.polyarch(["merge", "set", "doc", "/visits=most"]).exits(3).says("this node has no merge rule `most`");
     cluster.polyarch(["merge", "set", "doc", "visits=max"]).exits(2);
     cluster.polyarch(["merge", "check", "max", "--keyspace", "doc"]).ok();
     let fields = cluster.polyarch(["explain", "doc", "ada", "--json"]).ok().json()["fields"].clone();
@@ -73,7 +73,7 @@ fn a_doctor_names_the_keyspace_the_cause_and_the_remedy(cluster: &Cluster) {
     assert_eq!(of_mv["cause"], "without-context", "{of_mv}");
     assert_eq!(of_mv["total"], json!({"writes": 2 * CONFLICTS + 2, "conflicts": CONFLICTS, "benign": 1}));
     let text = cluster.polyarch(["doctor"]).ok().text();
-    let part = &text[text.find("keyspace mv, at node 1\n").expect("it is told of")..];
+    let part = &text[text.find("keyspace mv, on node 1\n").expect("it is told of")..];
     assert!(part.contains("ALARM") && part.contains("write with the context of that read"), "{text}");
     cluster.polyarch(["alarms"]).exits(1).text().find("conflict-rate").expect("the alarm is among them");
 }

@@ -292,7 +292,7 @@ fn a_state_that_finds_the_disk_full_is_whole_again_after_a_start_with_room() {
         let log = crowded.cluster.node(1).data_dir().join("log");
         eventually("the log to be cut", WITHIN, || (bytes_of(&log) < 4 << 20).then_some(()));
         crowded.disk.take_all_but(SPREAD_LEFT);
-        let has_stopped = |crowded: &mut Crowded| crowded.node_log().contains("takes no more checkpoints");
+        let has_stopped = |crowded: &mut Crowded| crowded.node_log().contains("accepts no checkpoints");
         for key in (0..SPREAD_KEYS).step_by(SPREAD_STEP).chain((1..SPREAD_KEYS).step_by(SPREAD_STEP)) {
             let written =
                 replace(&client, &spread_key(key), noise(&mut rng)[..SPREAD_BYTES].to_owned(), &mut ledger).await;

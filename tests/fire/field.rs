@@ -215,7 +215,7 @@ impl Field {
     fn give_room(&mut self, id: u32) {
         self.disks[&id].give_back();
         let log = fs::read_to_string(self.cluster.node(id).log()).unwrap_or_default();
-        if log.contains("takes no more checkpoints") || !self.cluster.node(id).is_running() {
+        if log.contains("accepts no checkpoints") || !self.cluster.node(id).is_running() {
             self.kill(id);
             self.serve(id);
         }

@@ -147,7 +147,7 @@ async fn watch(client: Client, id: u32, most: usize, stop: Arc<AtomicBool>) -> u
 /// How many snapshots a node joined, by its ledger of events.
 pub(crate) fn joined_snapshots(cluster: &Cluster, id: u32) -> usize {
     let events = cluster.polyarch(["events", "--json", "--limit", "1000", "--node", &cluster.address(id)]);
-    events.ok().text().matches("joined a snapshot").count()
+    events.ok().text().matches("merged a snapshot").count()
 }
 
 pub(crate) fn first_segment(cluster: &mut Cluster, id: u32) -> u64 {

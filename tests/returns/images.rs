@@ -108,8 +108,8 @@ fn assert_told(cluster: &Cluster, id: u32) {
         let events = cluster.polyarch(["events", "--json", "--limit", "1000", "--node", &cluster.address(id)]);
         events.ok().text().contains(words).then_some(())
     };
-    eventually("the loss to be told", EQUAL_WITHIN, || said("had lost"));
-    eventually("the return to be told", EQUAL_WITHIN, || said("are here again"));
+    eventually("the loss to be told", EQUAL_WITHIN, || said("this server lost"));
+    eventually("the return to be told", EQUAL_WITHIN, || said("recovered all of this server's own lost writes"));
 }
 
 async fn assert_counts(cluster: &Cluster, expected: &[(&str, u64)]) {

@@ -64,7 +64,7 @@ async fn what_follows_on_write_sets_that_are_nowhere_waits_is_told_and_can_be_ta
     });
     cluster.node(3).kill();
     assert!(!cluster.node(3).try_serve(), "a log with a damaged middle does not open");
-    repair(&mut cluster, 3, "whole write sets");
+    repair(&mut cluster, 3, "intact write sets");
     cluster.node(3).serve();
     cluster.heal(3);
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
@@ -84,7 +84,7 @@ async fn what_follows_on_write_sets_that_are_nowhere_waits_is_told_and_can_be_ta
     assert_eq!(fs::read_to_string(&file).unwrap().lines().count() as u64, waiting);
     abandon(2).says("exists");
     fs::remove_file(&file).unwrap();
-    abandon(3).says("nothing waits");
+    abandon(3).says("no recovered write sets are waiting");
     assert!(!file.exists());
     cluster.node(3).serve();
     cluster.wait_until_linked(EQUAL_WITHIN);
@@ -103,9 +103,9 @@ async fn a_sound_directory_is_left_alone_and_one_in_use_refused() {
         command.args(["repair", "--config"]).arg(&config).args(more);
         finish(command, b"")
     };
-    run(&[]).exits(3).says("in use by another process");
+    run(&[]).exits(3).says("in use by a node or command");
     cluster.node(3).stop();
-    assert!(run(&[]).ok().text().contains("nothing was done"));
+    assert!(run(&[]).ok().text().contains("no problems found; nothing was changed"));
     assert!(run(&["--force"]).ok().text().contains("kept"));
     cluster.node(3).serve();
     cluster.wait_until_linked(EQUAL_WITHIN);
@@ -133,7 +133,7 @@ fn wait_for_salvage(cluster: &Cluster, id: u32) {
     eventually("what a repair found to be applied, or told to be stuck", EQUAL_WITHIN, || {
         let is_applied = cluster.status(id)?["salvage"].is_null();
         let events = cluster.polyarch(["events", "--json", "--limit", "1000", "--node", &cluster.address(id)]);
-        let is_told = events.ok().text().contains("follow on others that no linked member has");
+        let is_told = events.ok().text().contains("no linked member has the dependencies");
         (is_applied || is_told).then_some(())
     });
 }

@@ -102,14 +102,14 @@ fn unwanted(field: &Field) -> Vec<Unwanted> {
             Some(RawIdentity::forge(&theirs, &[node()], &BOTH_USES, 0)),
             PEER,
             Told::Alert(51),
-            "was not issued by the authority that is trusted here",
+            "was not issued by the trusted CA",
         ),
         row(
             "a certificate for a host",
             forge(&[dns("node-1")]),
             PEER,
             access_denied,
-            "has a subject alternative name that is no URI",
+            "has a subject alternative name that is not a URI",
         ),
         row(
             "a node of another cluster",
@@ -132,7 +132,7 @@ fn unwanted(field: &Field) -> Vec<Unwanted> {
             Some(RawIdentity::forge(ours, &[field.name("client/admin")], &client, 0)),
             PEER,
             Told::Closed(CloseCode::NOT_A_NODE.as_u64()),
-            "polyarch://dev/client/admin is no node",
+            "polyarch://dev/client/admin is not a node",
         ),
         row(
             "a version that nobody speaks",

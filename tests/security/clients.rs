@@ -49,7 +49,7 @@ async fn a_client_that_keeps_to_no_limits_takes_bounded_memory_and_loses_its_con
 
     let windows = CONNECTIONS as u64 * WINDOWS_MIB + BESIDE_MIB;
     let ends = field.under("half requests", windows + REQUESTS_MIB, of_many(target, &eve, half_requests)).await;
-    assert!(ends.iter().any(|end| end.contains("did not go on for 1s")), "{ends:#?}");
+    assert!(ends.iter().any(|end| end.contains("stalled for 1s")), "{ends:#?}");
 
     let long = Request::Get { keyspace: "k".to_owned(), key: "long".into() };
     // Of digests each is 64 KiB long, and not read from the disk but made by the driver. What a ledger has is read on
@@ -67,9 +67,9 @@ async fn a_client_that_keeps_to_no_limits_takes_bounded_memory_and_loses_its_con
     for (name, request) in unread {
         let unread = |caller| unread_answers(caller, request.clone());
         let ends = field.under(name, windows + ANSWERS_MIB, of_many(target, &app, unread)).await;
-        assert!(ends.iter().any(|end| end.contains("its answers were not read for 1s")), "{ends:#?}");
+        assert!(ends.iter().any(|end| end.contains("did not read its responses for 1s")), "{ends:#?}");
     }
-    for words in ["a frame of 1073741824 bytes", "did not go on for 1s", "its answers were not read for 1s"] {
+    for words in ["a frame of 1073741824 bytes", "stalled for 1s", "did not read its responses for 1s"] {
         field.log_says(logged, words);
     }
     field.close();

@@ -29,7 +29,7 @@ async fn neither_one_address_nor_one_client_can_take_all_places() {
 
     let held = field.under("connections of one client", CONNECTED_MIB_MAX, connects_again(target, eve.clone(), friend));
     assert_eq!(held.await, TransportConfig::default().connections_per_identity_max);
-    field.log_says(logged, "polyarch://dev/client/eve has 128 connections, which is all that one may have");
+    field.log_says(logged, "polyarch://dev/client/eve has reached the limit of 128 connections per identity");
 
     let member = field.credentials("node/9");
     let swallowed =

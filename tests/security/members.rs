@@ -69,7 +69,7 @@ async fn members_that_lie_or_keep_to_no_limits_lose_their_links_and_change_nothi
     field.under("members that lie", GROWTH_MIB_MAX, attack).await;
     let forged = field.cluster.client_of(TARGET).get("k", "forged").await.expect("the node answers");
     assert!(forged.is_none(), "a member wrote in the name of another");
-    field.log_says(logged, "its certificate says 11, its hello 1");
+    field.log_says(logged, "certificate has server id 11, but its hello has 1");
     field.log_says(logged, "a frame of 4194305 bytes was announced");
 
     let client = field.cluster.client_of(TARGET);
@@ -143,7 +143,7 @@ async fn says_it_is_another(node: Node, credentials: Credentials) {
     let mut rogue = Rogue::link(credentials, node.address).await;
     rogue.greet(node.cluster, TARGET, AppliedSet::new()).await;
     let end = rogue.closed().await;
-    assert!(end.contains("its certificate says 11, its hello 1"), "{end}");
+    assert!(end.contains("certificate has server id 11, but its hello has 1"), "{end}");
 }
 
 /// After the first write set of its own comes the third.
@@ -152,7 +152,7 @@ async fn leaves_a_write_set_out(node: Node, credentials: Credentials) {
     let sent = [1, 3].map(|seq| write_set(Dot::new(origin, seq), node.keyspace, "gap"));
     let _feed = rogue.feed(subscription, &sent).await;
     let end = rogue.closed().await;
-    assert!(end.contains("its feed has a gap"), "{end}");
+    assert!(end.contains("feed has a gap"), "{end}");
 }
 
 /// Before a write set of its own it feeds one that the node itself would write one day. Only the former is taken.

@@ -87,7 +87,8 @@ fn a_member_that_cannot_be_dialled_is_logged_as_a_warning() {
     cluster.node(2).stop();
     let (address, log) = (cluster.address(2), cluster.node(1).log());
     eventually("the warning", SHAPED_WITHIN, || {
-        let is_warning = |line: &str| ["WARN", "cannot dial", &address].iter().all(|part| line.contains(part));
+        let is_warning =
+            |line: &str| ["WARN", "cannot connect to a member", &address].iter().all(|part| line.contains(part));
         fs::read_to_string(&log).ok()?.lines().any(is_warning).then_some(())
     });
 }
@@ -146,7 +147,7 @@ async fn two_living_processes_of_one_member_take_no_writes_until_one_is_gone() {
         let refused = client.put("k", "twin", "no").await.expect_err("neither takes writes");
         assert!(refused.is_refusal(), "{refused}");
         let told = alarms(&cluster, address);
-        let is_told = told.contains("two living processes have server id 2") && names_both(&told);
+        let is_told = told.contains("two running processes have server id 2") && names_both(&told);
         assert!(is_told, "no alarm with both addresses at {address}: {told}");
     }
     let others = [1, 3].map(|id| alarms(&cluster, &cluster.address(id)));

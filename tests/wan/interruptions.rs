@@ -24,7 +24,9 @@ fn a_snapshot_that_is_interrupted_near_its_end_resumes() {
         (stored > BYTES as u64 * 2 / 3).then_some(())
     });
     sites.relay.set_down(true);
-    eventually("the transfer to fail", ARRIVES_WITHIN, || (sites.events(2, "no snapshot from") > 0).then_some(()));
+    eventually("the transfer to fail", ARRIVES_WITHIN, || {
+        (sites.events(2, "the snapshot from member") > 0).then_some(())
+    });
     let rest = sites.transfer(BYTES, |sites| sites.relay.set_down(false));
     assert!(rest.overhead < 0.8, "the snapshot started over: {rest:?}");
     sites.assert_no_alarm_was_raised();
@@ -38,7 +40,7 @@ fn snapshots_and_backups_are_compressed() {
     sites.at(1, &["import", "k", "-", "--replace"], input.as_bytes());
     sites.remove_start_of_log();
     let snapshot = sites.transfer(input.len(), Sites::start_far);
-    assert_eq!(sites.events(2, "joined a snapshot"), 1);
+    assert_eq!(sites.events(2, "merged a snapshot"), 1);
     let directory = sites.cluster.directory().join("backup").display().to_string();
     let backup = sites.transfer(input.len(), |sites| drop(sites.remote(&["backup", &directory], b"")));
     sites.cluster.polyarch(["verify", &directory]).ok();

@@ -71,7 +71,7 @@ fn everything_arrives(link: Link, sizes: Sizes) {
     sites.at(1, &["import", "k", "-", "--replace"], &records(&mut rng, "old", sizes.records));
     sites.remove_start_of_log();
     report("snapshot", sites.transfer(sizes.records * 1_000, Sites::start_far));
-    assert_eq!(sites.events(2, "joined a snapshot"), 1);
+    assert_eq!(sites.events(2, "merged a snapshot"), 1);
 
     // Node 1 keeps its log only for members that it knows of.
     eventually("node 2 to be an active member", ARRIVES_WITHIN, || {
@@ -91,7 +91,7 @@ fn everything_arrives(link: Link, sizes: Sizes) {
         |key| json!({"op": "put", "keyspace": "k", "key": key, "value": noise(&mut rng, sizes.batch_value_bytes)});
     let batch = ["a", "b", "c", "d"].map(put).map(|line| format!("{line}\n")).concat();
     report("batch", sites.transfer(batch.len(), |sites| drop(sites.at(1, &["batch", "-"], batch.as_bytes()))));
-    assert_eq!(sites.events(2, "joined a snapshot"), 1, "the feed delivered all but the first transfer");
+    assert_eq!(sites.events(2, "merged a snapshot"), 1, "the feed delivered all but the first transfer");
 
     let since = Instant::now();
     a_client_works_across_the_link(&sites, &value, &records(&mut rng, "client", sizes.client_records));

@@ -41,6 +41,6 @@ pub(crate) async fn wait_until_equal(
     });
     match is_equal.await? {
         true => Ok(last),
-        false => Err(Failure::unreachable(format_args!("the nodes are not equal after {} s", at_most.as_secs()))),
+        false => Err(Failure::unreachable(format_args!("the nodes did not converge within {} s", at_most.as_secs()))),
     }
 }

@@ -64,7 +64,7 @@ async fn a_node_of_another_authority_is_an_error_at_once_not_at_the_deadline() {
     let (ours, theirs) = (Cluster::of(0), Cluster::of(1));
     let client = Client::connect(ours.profile(theirs.addresses()).with_timeout(Duration::from_secs(3600))).unwrap();
     let error = in_time(client.get("k", "a")).await.unwrap_err();
-    assert!(matches!(&error, Error::Unreachable { tried } if tried[0].reason.contains("authority")), "{error}");
+    assert!(matches!(&error, Error::Unreachable { tried } if tried[0].reason.contains("trusted CA")), "{error}");
     assert_eq!(error.obstacle(), Some(Obstacle::NotTrusted));
 }
 

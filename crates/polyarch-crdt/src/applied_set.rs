@@ -9,14 +9,13 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{Base, Dot, Origin};
 
-/// Which write sets a node has applied: its causal context, and what MySQL calls `gtid_executed`.
+/// The write sets that a node has applied: its causal context, which MySQL calls `gtid_executed`.
 ///
-/// An origin's write sets are applied in `seq` order without gaps, so one number per origin says
-/// it all. The order on sets is inclusion: `a <= b` when `b` includes all of `a`.
+/// An origin's write sets are applied in `seq` order without gaps, so one number per origin describes the set. Sets are
+/// ordered by inclusion: `a <= b` when `b` includes all of `a`.
 ///
-/// A set may be *expressed by* a [`Base`]: then it holds itself only what goes beyond that, and is
-/// small, cheap to clone, and quick to compare with others that share the base. By which base a set
-/// is expressed, or whether by any, changes none of its answers.
+/// A set can be *expressed by* a [`Base`]. It then stores only the part beyond the base, so it is small, cheap to
+/// clone, and fast to compare with sets that share the base. The choice of base does not affect any result.
 #[derive(Clone, Default)]
 pub struct AppliedSet {
     base: Option<Arc<Base>>,
@@ -38,7 +37,7 @@ impl AppliedSet {
         set
     }
 
-    /// The last applied seq of `origin`; 0 when nothing of it was applied.
+    /// The last applied sequence number of `origin`; 0 if none was applied.
     pub fn seq(&self, origin: Origin) -> u64 {
         match (self.rest.get(&origin), &self.base) {
             (0, Some(base)) => base.seq(origin),
@@ -62,20 +61,20 @@ impl AppliedSet {
     /// Adds the next write set of its origin.
     ///
     /// # Panics
-    /// When `dot` is not the next of its origin: a gap would make the set claim what was never applied.
+    /// If `dot` is not the next write set of its origin, because the set cannot represent a gap.
     pub fn add(&mut self, dot: Dot) {
-        assert_eq!(Some(dot.seq), self.seq(dot.origin).checked_add(1), "{dot} is not the next of its origin");
+        assert_eq!(Some(dot.seq), self.seq(dot.origin).checked_add(1), "{dot} is not the next write set of its origin");
         self.rest.dots.insert(dot.origin, dot.seq);
     }
 
-    /// Adds all of an origin up to `dot`.
+    /// Adds all write sets of an origin up to `dot`.
     pub fn reach(&mut self, dot: Dot) {
         if !self.includes(dot) {
             self.rest.dots.insert(dot.origin, dot.seq);
         }
     }
 
-    /// Adds all that `other` holds. The set stays expressed by its base, if it has one.
+    /// Adds all write sets of `other`. The set keeps its base, if it has one.
     pub fn join(&mut self, other: &AppliedSet) {
         if self.base.is_none() && other.base.is_some() {
             let own = std::mem::replace(self, other.clone());
@@ -101,7 +100,7 @@ impl AppliedSet {
         Dots { rest: self.rest_dots().peekable(), closed: closed.peekable() }
     }
 
-    /// How many origins the set names.
+    /// The number of origins in the set.
     pub fn len(&self) -> usize {
         let Some(base) = &self.base else { return self.rest.dots.len() };
         base.epochs() + self.rest.dots.keys().filter(|origin| base.seq(**origin) == 0).count()
@@ -113,7 +112,7 @@ impl AppliedSet {
         self.base.is_none() && self.rest.dots.is_empty()
     }
 
-    /// How many write sets the set includes.
+    /// The number of write sets in the set.
     pub fn write_sets(&self) -> u64 {
         let (closed, base) = (self.base.as_ref().map_or(0, |base| base.write_sets()), &self.base);
         let beyond = |dot: Dot| dot.seq - base.as_ref().map_or(0, |base| base.seq(dot.origin));
@@ -125,27 +124,27 @@ impl AppliedSet {
         self.base.as_ref()
     }
 
-    /// What goes beyond the base that the set is expressed by; all of it, without one.
+    /// The part of the set beyond its base; the whole set if it has no base.
     ///
-    /// **Of a set that some node has applied, whoever has applied this has applied all of it**: among
-    /// it is the base's own write set, which is applied nowhere before what the base holds. So where
-    /// a set only says what must be there, as a session's token and a write set's dependencies do,
-    /// this says the same, to nodes too that do not know what a base is.
+    /// **For a set that some node has applied, applying this part implies having applied the whole set.** The part
+    /// includes the base's own write set, which no node applies before the contents of the base. Session tokens and
+    /// write set dependencies can therefore use this part instead of the set, even with nodes that do not support
+    /// bases.
     pub fn beyond_base(&self) -> AppliedSet {
         Self { base: None, rest: self.rest.clone() }
     }
 
-    /// How many origins [`AppliedSet::beyond_base`] names.
+    /// The number of origins in [`AppliedSet::beyond_base`].
     pub fn len_beyond_base(&self) -> usize {
         self.rest.dots.len()
     }
 
-    /// Whether this set is [`AppliedSet::beyond_base`] of another, without making that.
+    /// Whether this set equals [`AppliedSet::beyond_base`] of another set, without computing that set.
     pub fn is_rest_of(&self, other: &AppliedSet) -> bool {
         self.base.is_none() && self.rest == other.rest
     }
 
-    /// What goes beyond some base.
+    /// The part of the set beyond the given base.
     pub fn beyond(&self, base: Option<&Arc<Base>>) -> AppliedSet {
         match (base, &self.base) {
             (Some(base), Some(own)) if Arc::ptr_eq(base, own) => self.beyond_base(),
@@ -155,8 +154,8 @@ impl AppliedSet {
         }
     }
 
-    /// The same set, expressed by another base. `None` when it does not include that, or not the
-    /// write set that published it.
+    /// The same set, expressed by another base. `None` if the set does not include that base and the write set that
+    /// published it.
     pub fn rebased(&self, base: &Arc<Base>) -> Option<AppliedSet> {
         if self.base.as_ref().is_some_and(|own| Arc::ptr_eq(own, base)) {
             return Some(self.clone());
@@ -251,7 +250,7 @@ impl<'de> Deserialize<'de> for AppliedSet {
             dots.iter().all(|dot| dot.seq > 0) && dots.windows(2).all(|pair| pair[0].origin < pair[1].origin);
         if !canonical {
             return Err(serde::de::Error::custom(
-                "an applied-set names each origin once, in order, with a seq above 0",
+                "an applied-set must list each origin once, in order, with a sequence number above 0",
             ));
         }
         Ok(dots.into_iter().collect())

@@ -44,13 +44,13 @@ struct Level {
 #[non_exhaustive]
 pub enum BaseError {
     /// Neither it nor its parent holds an epoch.
-    #[error("a base holds at least one epoch")]
+    #[error("a base must contain at least one epoch")]
     Empty,
     /// An epoch without write sets.
     #[error("epoch {0} of a base has no write sets")]
     NothingOf(Origin),
     /// A set that names it would go without saying that its own write set was applied.
-    #[error("base {0} holds its own write set")]
+    #[error("base {0} contains its own write set")]
     HoldsItself(Dot),
 }
 

@@ -117,8 +117,8 @@ impl CausalContext {
     }
 }
 
-/// A [`CausalContext`] as clients hold it: opaque bytes of version (1), key id (4, little endian),
-/// the context in postcard, and a keyed BLAKE3 MAC (16). Version 2 is that of a document.
+/// A [`CausalContext`] in the opaque form that clients receive. The bytes are a version (1 byte), a key id (4, little
+/// endian), the context in postcard, and a keyed BLAKE3 MAC (16). Documents use version 2.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedContext(Vec<u8>);
 
@@ -133,20 +133,23 @@ pub enum ContextError {
     NotIssued,
     /// Sealed with a cluster key this node does not hold (yet).
     #[error(
-        "this context is sealed with cluster key {key_id}, which this node does not hold; retry, or read the key again here"
+        "this context is sealed with cluster key {key_id}, which this node does not have; retry, or read the key \
+         again on this node"
     )]
     UnknownKey {
         /// The key's id.
         key_id: u32,
     },
     /// Of a format this version does not know.
-    #[error("this context is of format version {version}, which this node does not know; read the key again here")]
+    #[error(
+        "this context has format version {version}, which this node does not support; read the key again on this node"
+    )]
     UnknownVersion {
         /// The version found.
         version: u8,
     },
     /// More dots than a context may name.
-    #[error("this context names {len} siblings, the limit is {max}")]
+    #[error("this context lists {len} siblings, the limit is {max}")]
     TooManyDots {
         /// How many it names.
         len: usize,
@@ -156,7 +159,7 @@ pub enum ContextError {
 }
 
 impl SealedContext {
-    /// Takes bytes from a client; [`SealedContext::open`] judges them.
+    /// Wraps bytes from a client; [`SealedContext::open`] validates them.
     pub fn from_bytes(bytes: Vec<u8>) -> Self {
         Self(bytes)
     }
@@ -166,10 +169,10 @@ impl SealedContext {
         &self.0
     }
 
-    /// Opens a context that one of `keys` sealed for `scope`, of at most `dots_max` dots.
+    /// Opens a context of at most `dots_max` dots that one of `keys` sealed for `scope`.
     ///
     /// # Errors
-    /// When it was not issued for this scope, or by a key or version unknown here.
+    /// If the context was not issued for this scope, or its key or version is unknown.
     pub fn open(&self, keys: &ClusterKeys, scope: &[&[u8]], dots_max: usize) -> Result<CausalContext, ContextError> {
         let version = *self.0.first().ok_or(ContextError::NotIssued)?;
         if !matches!(version, DOTS | DOCUMENT) {

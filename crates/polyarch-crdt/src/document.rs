@@ -28,28 +28,32 @@ const PATHS_BYTES_MAX: usize = 16 << 20;
 #[non_exhaustive]
 pub enum DocumentError {
     /// Not JSON, or nested too deeply.
-    #[error("this is not JSON: {0}")]
+    #[error("invalid JSON: {0}")]
     NotJson(String),
     /// Not a JSON Pointer.
-    #[error("`{0}` is no JSON Pointer: it is empty, or begins with `/`, and has `~` only as `~0` and `~1`")]
+    #[error(
+        "`{0}` is not a JSON Pointer: a pointer is empty or starts with `/`, and contains `~` only as `~0` or `~1`"
+    )]
     NotAPointer(String),
     /// Nested more deeply than a parser reads.
-    #[error("the document is nested {depth} deep, the limit is {DOCUMENT_DEPTH_MAX}")]
+    #[error("the document is nested {depth} levels deep, the limit is {DOCUMENT_DEPTH_MAX}")]
     TooDeep {
         /// How deeply.
         depth: usize,
     },
     /// Too long a name of a member, with those above it.
-    #[error("the path of a field has {len} bytes, the limit is {FIELD_BYTES_MAX}: use shorter names")]
+    #[error("a field path is {len} bytes, the limit is {FIELD_BYTES_MAX}; use shorter names")]
     PathTooLong {
         /// Its length.
         len: usize,
     },
     /// More than a write could hold.
-    #[error("the document has too many fields: their paths alone have more than {PATHS_BYTES_MAX} bytes; split it")]
+    #[error(
+        "the document has too many fields: their paths total more than {PATHS_BYTES_MAX} bytes; split the document"
+    )]
     TooManyFields,
     /// One field lies within another.
-    #[error("`{above}` and `{below}` cannot be written together: one lies within the other")]
+    #[error("`{above}` and `{below}` cannot be written together: one field contains the other")]
     Overlap {
         /// The outer one.
         above: String,
@@ -61,9 +65,9 @@ pub enum DocumentError {
 /// A change of one field of a document.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct FieldEdit {
-    /// The field, and all that lies below it.
+    /// The field, including all fields below it.
     pub path: FieldPath,
-    /// The JSON text of its new value; `None` removes it.
+    /// The JSON text of the new value; `None` removes the field.
     pub put: Option<Bytes>,
 }
 

@@ -3,11 +3,11 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// One life of one server: the process that accepted a write, not the machine it ran on.
+/// The process that accepted a write: a server id and an epoch.
 ///
-/// `server_id` is chosen by the operator and unique in the cluster. `epoch` is a random number
-/// drawn at a process's first own write, so that a GTID never names two payloads, whatever disk
-/// image or clone the process was started from. Printed as `3-9f2c01ab` (epoch in hex).
+/// `server_id` is chosen by the operator and is unique in the cluster. `epoch` is a random number generated at the
+/// process's first write, so a GTID never identifies two payloads, even if the process started from a disk image or a
+/// clone. Printed as `3-9f2c01ab` (epoch in hex).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Origin {
     /// The server, 1 or greater; 0 is reserved for the system.
@@ -16,14 +16,14 @@ pub struct Origin {
     pub epoch: u32,
 }
 
-/// One write set: the `seq`-th of its origin, from 1 on and without gaps.
+/// The id of a write set: its origin and a sequence number that starts at 1 and has no gaps.
 ///
-/// What replication calls a GTID and CRDT theory calls a dot. Printed as `3-9f2c01ab:42`.
+/// Replication calls this a GTID, and CRDT theory a dot. Printed as `3-9f2c01ab:42`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Dot {
-    /// Who wrote it.
+    /// The origin that wrote the write set.
     pub origin: Origin,
-    /// Its place among the origin's write sets; the first is 1.
+    /// The sequence number within the origin; the first is 1.
     pub seq: u64,
 }
 
@@ -79,7 +79,10 @@ impl fmt::Debug for Dot {
 
 /// The text is not a GTID of the form `SERVER_ID-EPOCH:SEQ`, as in `3-9f2c01ab:42`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` is not a GTID; one looks like 3-9f2c01ab:42 (server id, epoch as 8 hex digits, sequence number)")]
+#[error(
+    "`{text}` is not a GTID; expected a server id, an epoch of 8 hex digits and a sequence number, such as \
+    3-9f2c01ab:42"
+)]
 pub struct ParseDotError {
     text: String,
 }

@@ -2,15 +2,15 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A hybrid logical clock's stamp (Kulkarni et al. 2014): 48 bits of Unix milliseconds, then 16
-/// bits of counter that carries into the milliseconds when it overflows.
+/// A hybrid logical clock (HLC) timestamp (Kulkarni et al. 2014): 48 bits of Unix milliseconds, then a 16-bit counter
+/// that carries into the milliseconds when it overflows.
 ///
-/// It orders only writes that are truly concurrent; causality never asks it.
+/// Timestamps order only concurrent writes. Causality never depends on them.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Hlc(u64);
 
 impl Hlc {
-    /// The stamp of `millis` (of which 48 bits count) and `counter`.
+    /// The timestamp with the low 48 bits of `millis`, and `counter`.
     pub const fn new(millis: u64, counter: u16) -> Self {
         Self((millis << 16) | counter as u64)
     }
@@ -20,7 +20,7 @@ impl Hlc {
         self.0 >> 16
     }
 
-    /// What tells stamps of the same millisecond apart.
+    /// The counter that distinguishes timestamps of the same millisecond.
     pub const fn counter(self) -> u16 {
         self.0 as u16
     }

@@ -45,8 +45,8 @@ impl FieldPath {
         &self.0
     }
 
-    /// Whether values written here concurrently are a conflict: in fields of the application, and not in those that
-    /// carry the parts of a counter.
+    /// Whether concurrent values of this field are a conflict: true for application fields, false for the fields that
+    /// store the parts of a counter.
     pub fn is_of_the_application(&self) -> bool {
         self.0.is_empty() || self.0.starts_with('/')
     }
@@ -63,17 +63,17 @@ impl FieldPath {
         }
     }
 
-    /// The fields that this one lies within, the nearest first.
+    /// The fields that contain this field, nearest first.
     pub fn ancestors(&self) -> impl Iterator<Item = &str> {
         self.0.rmatch_indices('/').map(|(at, _)| &self.0[..at])
     }
 
-    /// Whether this field lies within another.
+    /// Whether another field contains this field.
     pub fn is_below(&self, other: &Self) -> bool {
         self.0.strip_prefix(&*other.0).is_some_and(|rest| rest.starts_with('/'))
     }
 
-    /// Where the fields within this one begin, in order of paths; they lie together.
+    /// The start of the contiguous range of paths that this field contains.
     pub fn children_from(&self) -> Self {
         Self(format!("{}/", self.0).into())
     }
@@ -163,7 +163,7 @@ impl TryFrom<ReadField> for Field {
     fn try_from(ReadField { path, siblings, absorb }: ReadField) -> Result<Self, Self::Error> {
         let field = Self { path, siblings, absorb };
         // Nobody writes such a one. Three bytes each, a million of them would take a hundred times as much.
-        if field.is_empty() { Err("a field that holds nothing") } else { Ok(field) }
+        if field.is_empty() { Err("a field is empty") } else { Ok(field) }
     }
 }
 
@@ -427,7 +427,7 @@ impl Record {
             (false, _) => Err("fields are not in order"),
             (_, false) => Err("siblings or absorb entries are not in order"),
             _ if self.fields.iter().any(Field::is_empty) => Err("a field is empty"),
-            _ if self.fields.iter().any(shows_absorbed) => Err("a sibling is to be absorbed"),
+            _ if self.fields.iter().any(shows_absorbed) => Err("a sibling is also an absorb entry"),
             _ => Ok(()),
         }
     }

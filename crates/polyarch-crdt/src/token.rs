@@ -19,7 +19,7 @@ pub struct SessionToken {
 
 /// The bytes are not a token this version can read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("these bytes are not a session token of this version; start a new session")]
+#[error("invalid session token, or a token of an unsupported version; start a new session")]
 pub struct TokenError;
 
 impl SessionToken {

@@ -31,7 +31,8 @@ pub(crate) fn keys_of(view: &View, wanted: BucketsWanted, stop: &AtomicBool) -> 
     while !stop.load(Ordering::Relaxed) {
         // Records are published together with their applied-set: equal before and after, they were of it.
         let page = is_of(view, &reader).then(|| view.records.scan(&range, ScanBudget::PAGE))?;
-        let page = page.inspect_err(|error| warn!(%error, "records cannot be compared with a member's")).ok()?;
+        let page =
+            page.inspect_err(|error| warn!(%error, "cannot read records for a comparison with a member")).ok()?;
         let has_room = page.records.iter().all(|(key, record)| reader.take(key, record));
         match page.records.last() {
             Some((last, _)) if has_room && page.is_full() => range = range.after(last.clone()),
@@ -85,7 +86,7 @@ fn range_of(scan: &BucketScan) -> Result<ScanRange, Refusal> {
         true => Ok(ScanRange::everything()),
         false => RecordKey::from_bytes(scan.from.clone())
             .map(|from| ScanRange::everything().from(from))
-            .ok_or_else(|| Refusal::Malformed("a scan of buckets begins with a record's whole key".to_owned())),
+            .ok_or_else(|| Refusal::Malformed("a bucket scan must start at a complete record key".to_owned())),
     }
 }
 

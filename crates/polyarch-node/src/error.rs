@@ -16,35 +16,34 @@ pub enum StartError {
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// The certificate is a client's.
-    #[error("{identity} is no node's certificate; make one with `polyarch certs node`")]
+    #[error("{identity} is not a node certificate; create one with `polyarch certs node`")]
     NotANode {
         /// What the certificate states.
         identity: String,
     },
     /// The data directory was neither founded nor joined.
-    #[error("{directory} belongs to no cluster yet; run `polyarch init` to found one or `polyarch join` to join one")]
+    #[error("{directory} is not initialized; run `polyarch init` to create a cluster or `polyarch join` to join one")]
     NotFounded {
         /// The directory.
         directory: PathBuf,
     },
     /// A restore into the data directory did not end.
-    #[error(
-        "{directory} holds a restore that did not end; run `polyarch restore` again, which does it anew, or remove the directory"
-    )]
+    #[error("{directory} contains an interrupted restore; run `polyarch restore` again, or remove the directory")]
     RestoreUnfinished {
         /// The directory.
         directory: PathBuf,
     },
     /// The data directory has data and does not say whose.
     #[error(
-        "{directory} holds a log, but identity.toml is missing beside it; put that file back from a copy, found and join write it once"
+        "{directory} contains a log, but identity.toml is missing; restore that file from a copy, because init and \
+         join write it only once"
     )]
     IdentityMissing {
         /// The directory.
         directory: PathBuf,
     },
     /// The data directory is somebody else's.
-    #[error("{directory} holds the data of {found}, but the certificate is of {wanted}")]
+    #[error("{directory} contains the data of {found}, but the certificate is for {wanted}")]
     WrongIdentity {
         /// The directory.
         directory: PathBuf,
@@ -54,7 +53,7 @@ pub enum StartError {
         wanted: String,
     },
     /// `init` and `join` want an empty directory.
-    #[error("{directory} already holds {holds}; use an empty directory")]
+    #[error("{directory} already contains {holds}; use an empty directory")]
     NotVacant {
         /// The directory.
         directory: PathBuf,
@@ -70,7 +69,7 @@ pub enum StartError {
         problem: String,
     },
     /// `init`, though a peer belongs to a cluster.
-    #[error("the member at {address} belongs to cluster {cluster_id} already; run `polyarch join` instead")]
+    #[error("the member at {address} already belongs to cluster {cluster_id}; run `polyarch join` instead")]
     AlreadyFounded {
         /// The peer.
         address: String,
@@ -78,16 +77,16 @@ pub enum StartError {
         cluster_id: String,
     },
     /// `join` without addresses.
-    #[error("`peers` is empty in the configuration: name at least one member's address to join by")]
+    #[error("`peers` is empty in the configuration; list the address of at least one member to join through")]
     NoPeers,
     /// `join`, and nobody there.
-    #[error("no member answers ({tried})")]
+    #[error("no member responded ({tried})")]
     NoMemberAnswers {
         /// Each address with what went wrong.
         tried: String,
     },
     /// `join`, and all members that answer have certificates that are not accepted here, or do not accept this node's.
-    #[error("no member can be joined: this node and they do not accept each other's certificates ({tried})")]
+    #[error("cannot join: this node and the members do not accept each other's certificates ({tried})")]
     NoMemberTrusted {
         /// Each address with what went wrong.
         tried: String,
@@ -113,7 +112,7 @@ pub enum StartError {
         cause: std::io::Error,
     },
     /// The socket does not say where it listens.
-    #[error("cannot tell the address that is listened on: {0}")]
+    #[error("cannot determine the listening address: {0}")]
     Address(std::io::Error),
     /// The system gives no more threads.
     #[error("cannot start a thread: {0}")]

@@ -247,7 +247,7 @@ impl Node {
         if let Some(thread) = self.driver_thread.take() {
             let joined = tokio::task::spawn_blocking(move || thread.join()).await;
             if !matches!(joined, Ok(Ok(()))) {
-                warn!("the driver's thread panicked");
+                warn!("the driver thread panicked");
             }
         }
         // What the driver answered last is still on its way out.
@@ -269,22 +269,27 @@ async fn accept(endpoint: Endpoint, links: Arc<Links>, service: Arc<Service>) {
             (Alpn::Client, _) => {
                 tokio::spawn(service.clone().serve(connection));
             }
-            (Alpn::Peer, None) => connection.close(CloseCode::NONE, "not a node's certificate"),
+            (Alpn::Peer, None) => connection.close(CloseCode::NONE, "not a node certificate"),
         }
     }
 }
 
 fn log_report(report: &OpenReport) {
-    info!(replayed = report.replayed, from = %report.replayed_from, "opened the data");
+    info!(replayed = report.replayed, from = %report.replayed_from, "opened the data directory");
     match &report.state {
         StateReport::New | StateReport::Intact => {}
         StateReport::Behind { held, mark } => {
-            warn!(%held, %mark, "the state had gone back behind its checkpoint; the log brought it up again");
+            warn!(%held, %mark, "the state store had rolled back to before its checkpoint; recovered it from the log");
         }
         StateReport::Rebuilt { why, set_aside } => {
-            warn!(%why, %set_aside, "the state was of no use and was rebuilt from the log; keep the old one until this node is known to be whole");
+            warn!(
+                %why,
+                %set_aside,
+                "the state store was unusable and was rebuilt from the log; keep the old copy until you have \
+                 verified this node"
+            );
         }
-        other => warn!(?other, "the state needed care"),
+        other => warn!(?other, "the state store needed recovery"),
     }
 }
 
@@ -292,16 +297,16 @@ fn log_report(report: &OpenReport) {
 fn log_finding(finding: LogFinding) {
     match finding {
         LogFinding::Problem(problem) => {
-            error!(%problem, "an older segment of the log is damaged or cannot be read; peers cannot be fed from it");
+            error!(%problem, "an older log segment is damaged or unreadable; peers cannot replicate from it");
         }
         LogFinding::Done(checked) => {
             info!(
                 segments = checked.segments,
                 bytes = checked.bytes,
                 problems = checked.problems,
-                "checked the older log"
+                "checked the older log segments"
             );
         }
-        other => warn!(?other, "the log's check says something else"),
+        other => warn!(?other, "unexpected result of the log check"),
     }
 }

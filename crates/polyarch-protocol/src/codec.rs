@@ -49,7 +49,7 @@ pub enum CodecError {
     #[error("unexpected message (kind byte {0:#04x})")]
     Kind(u8),
     /// A layout of another version of polyarch.
-    #[error("message of format version {0}, which this version of polyarch does not know")]
+    #[error("message has format version {0}, which this version of polyarch does not support")]
     Version(u8),
     /// Cut short, altered, or of a variant unknown here.
     #[error("malformed message")]

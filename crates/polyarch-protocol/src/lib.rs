@@ -61,7 +61,7 @@ pub use replication::snapshot::{
 pub use replication::snapshot_transfer::{SnapshotFetch, compress_part, decompress_part};
 pub use scan::{ScanBudget, ScanPage};
 pub use storage::{LogBatch, LogMark, LogPosition, LogReadError, LogSource, Records, Storage, StorageError};
-pub use text::one_line;
+pub use text::{one_line, plural};
 
 pub mod client {
     //! The client protocol: requests and responses.

@@ -1,9 +1,10 @@
-//! Every bound in one place: [`Limits`] of this node, and [`wire`], the format's own.
+//! Size limits of requests and replication: a node's [`Limits`], and the [`wire`] format's fixed limits. Limits that
+//! only one module uses are constants in that module.
 
-/// What the system accepts at most. Every queue, message, value and window has its name here.
+/// A node's size limits for writes, frames and feeds.
 ///
-/// A node refuses a *local* write beyond a limit; it never refuses one that another member
-/// accepted within the limits of the wire format.
+/// A node rejects a *local* write that exceeds a limit. It never rejects a write that another member accepted within
+/// the limits of the wire format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
     /// Longest key, in bytes. Default 4 KiB.
@@ -16,16 +17,15 @@ pub struct Limits {
     pub write_set_bytes_max: usize,
     /// Longest frame on a link or a client connection, in bytes. Default 8 MiB.
     pub frame_bytes_max: usize,
-    /// Most siblings of one field: a local write that would add one beyond is refused. Default 128.
+    /// Most siblings of one field; a local write that would exceed it is rejected. Default 128.
     pub siblings_max: usize,
     /// Most dots in one context. Default 1,024.
     pub context_dots_max: usize,
-    /// Bytes of write sets one feed message carries before it is sent. Default 256 KiB.
+    /// Bytes of write sets at which a feed message is sent. Default 256 KiB.
     pub feed_group_bytes: usize,
-    /// Bytes of write sets that may wait per link for those they depend on. Default 16 MiB.
+    /// Bytes of write sets per link that can wait for their dependencies. Default 16 MiB.
     pub feed_waiting_bytes_max: usize,
-    /// So many closed epochs that no base holds make a base due. Default 16: about what a set may
-    /// name of them at a time.
+    /// The number of closed epochs outside any base that triggers a new base. Default 16.
     pub base_epochs_min: usize,
 }
 
@@ -47,7 +47,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// These limits, none of them beyond what the wire format allows.
+    /// These limits, capped at the limits of the wire format.
     pub fn within_wire(mut self) -> Self {
         self.key_bytes_max = self.key_bytes_max.min(wire::KEY_BYTES_MAX);
         self.changes_max = self.changes_max.min(wire::CHANGES_MAX);

@@ -1,6 +1,14 @@
-//! Words for people.
+//! Text formatting for messages.
 
-/// A message in one line, as logs and terminals have room for: what a library says of a file may quote line ends of it.
+use std::fmt::Display;
+
+/// A count with its noun, as in `1 key` or `2 keys`. The noun must form its plural with `s`.
+pub fn plural(count: impl Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+/// Joins the lines of a message into one, for logs and terminals. A library's error can quote several lines of a file.
 pub fn one_line(message: &str) -> String {
     message.lines().map(str::trim).filter(|line| !line.is_empty()).collect::<Vec<_>>().join(" ")
 }
@@ -8,6 +16,11 @@ pub fn one_line(message: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_count_of_one_takes_the_singular() {
+        assert_eq!([0, 1, 2, 11].map(|count| plural(count, "key")), ["0 keys", "1 key", "2 keys", "11 keys"]);
+    }
 
     #[test]
     fn a_message_is_one_line_whatever_the_cause_said() {

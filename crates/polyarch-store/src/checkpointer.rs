@@ -80,14 +80,15 @@ impl Default for CheckpointConfig {
 #[non_exhaustive]
 pub enum CheckpointError {
     /// The state did not take the records, or not durably.
-    #[error("checkpoint failed, its records stay in the log and in memory: {0}")]
+    #[error("checkpoint failed; its records remain in the log and in memory: {0}")]
     State(#[from] StateError),
     /// The state has the records, and `checkpoint.toml` does not say so.
-    #[error("checkpoint was written, but its mark in {CHECKPOINT} was not: {0}")]
+    #[error("the checkpoint was written, but {CHECKPOINT} could not be updated: {0}")]
     Mark(io::Error),
     /// The disk has less room than the records take. Nothing was written.
     #[error(
-        "no room for a checkpoint: {free_bytes} bytes are free and its records take up to {needed_bytes}; they stay in the log and in memory"
+        "not enough disk space for a checkpoint: {free_bytes} bytes are free and it needs up to {needed_bytes}; \
+         its records remain in the log and in memory"
     )]
     Full {
         /// What it may take.
@@ -96,7 +97,7 @@ pub enum CheckpointError {
         free_bytes: u64,
     },
     /// The job panicked, or there was no thread to run it.
-    #[error("checkpoint was abandoned ({0}), its records stay in the log and in memory")]
+    #[error("checkpoint was abandoned ({0}); its records remain in the log and in memory")]
     Abandoned(String),
 }
 

@@ -25,8 +25,12 @@ pub struct DirectoryLock {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockError {
-    /// Another process has it.
-    #[error("the data directory {} is in use by another process; stop that one first, or give this one a directory of its own", .0.display())]
+    /// The directory is locked, by another process or by another part of this one.
+    #[error(
+        "the data directory {} is in use by a node or command, in this process or another; stop it first, or use a \
+         different directory",
+        .0.display()
+    )]
     InUse(PathBuf),
     /// The system refused.
     #[error("cannot lock the data directory {}: {source}", directory.display())]

@@ -58,7 +58,7 @@ pub enum MarkError {
         source: io::Error,
     },
     /// Written by a newer version: upgrade this node.
-    #[error("{file} has format version {version}, which this version of polyarch does not know; upgrade this node")]
+    #[error("{file} has format version {version}, which this version of polyarch does not support; upgrade this node")]
     Version {
         /// The file.
         file: &'static str,
@@ -67,7 +67,7 @@ pub enum MarkError {
     },
     /// It is not what was written.
     #[error(
-        "{file} is damaged: {what}. It only guards against {}: if the disk is sound otherwise, {}",
+        "{file} is damaged: {what}. The file is only used to detect {}. If the disk is otherwise healthy, {}",
         guards(file),
         remedy(file)
     )]
@@ -81,17 +81,18 @@ pub enum MarkError {
 
 fn guards(file: &str) -> &'static str {
     match file {
-        LOG_BEGINS => "segments of the log that went missing",
-        _ => "a state that rolled back",
+        LOG_BEGINS => "missing log segments",
+        _ => "a state store that rolled back",
     }
 }
 
 fn remedy(file: &str) -> &'static str {
     match file {
         LOG_BEGINS => {
-            "write the two lines `version = 1` and `begins = N` into it, N being the number of the first segment in log/"
+            "write the two lines `version = 1` and `begins = N` into it, where N is the number of the first \
+             segment in log/"
         }
-        _ => "run `polyarch verify`, and when that finds nothing else, remove the file and start again",
+        _ => "run `polyarch verify`; if that finds no other problem, remove the file and restart the node",
     }
 }
 

@@ -26,7 +26,7 @@ use bytes::Bytes;
 use polyarch_crdt::{Dot, Record};
 use polyarch_protocol::{
     Frontier, LogMark, LogPosition, LogReadError, LogSource, RecordKey, StorageError, WriteSet, WriteSetError,
-    open_entry, open_key,
+    open_entry, open_key, plural,
 };
 
 use crate::checkpointer::{CheckpointError, Checkpointer, Purpose};
@@ -97,7 +97,7 @@ pub enum OpenError {
         source: std::io::Error,
     },
     /// A repair was cut short.
-    #[error("a repair of {} did not end; run `polyarch repair` again, which ends it or does it anew", .0.display())]
+    #[error("a repair of {} was interrupted; run `polyarch repair` again to complete it", .0.display())]
     RepairUnfinished(PathBuf),
     /// `checkpoint.toml` or `log.toml` is of no use.
     #[error(transparent)]
@@ -113,9 +113,9 @@ pub enum OpenError {
     State(StateError),
     /// The state is of no use and the log cannot rebuild it.
     #[error(
-        "the state is lost ({why}), and the log no longer goes back to the beginning to rebuild it. Nothing was changed. \
-         Run `polyarch repair`, which keeps what is whole and gets the rest from the other members, or restore the \
-         data directory from a backup"
+        "the state store is lost ({why}) and cannot be rebuilt, because the start of the log was pruned. Nothing \
+         was changed. Run `polyarch repair`, which keeps intact data and fetches the rest from the other members, \
+         or restore the data directory from a backup"
     )]
     StateLost {
         /// What is wrong with the state.
@@ -123,9 +123,9 @@ pub enum OpenError {
     },
     /// The state is of no use or has gone back, and the log alone does not add up to it.
     #[error(
-        "the state is lost ({why}), and the log alone no longer adds up to the data since a snapshot was joined at {boundary}. \
-         Nothing was changed. Run `polyarch repair`, which keeps what is whole and gets the rest from the other \
-         members, or restore the data directory from a backup"
+        "the state store is lost ({why}) and cannot be rebuilt from the log, because a snapshot was merged at \
+         {boundary}. Nothing was changed. Run `polyarch repair`, which keeps intact data and fetches the rest from \
+         the other members, or restore the data directory from a backup"
     )]
     StateLostBehindSnapshot {
         /// What is wrong with the state.
@@ -135,7 +135,8 @@ pub enum OpenError {
     },
     /// The log holds what no node may have written.
     #[error(
-        "the log holds no valid write set before {position}: {source}; keep a copy of the data directory and report this"
+        "the log contains an invalid write set before {position}: {source}; keep a copy of the data directory and \
+         report this error"
     )]
     WriteSet {
         /// Where it ends.
@@ -145,8 +146,8 @@ pub enum OpenError {
     },
     /// The log does not follow on the state.
     #[error(
-        "the log holds {dot} before {position}, and the records are at seq {applied} of that origin; \
-         run `polyarch verify`, keep a copy of the data directory and report this"
+        "the log contains {dot} before {position}, but the records are at seq {applied} of that origin; run \
+         `polyarch verify`, keep a copy of the data directory and report this error"
     )]
     OutOfOrder {
         /// Where the write set ends.
@@ -205,7 +206,7 @@ impl<S: StateStore> Opened<S> {
             Ok((_, None)) => "it is empty".to_owned(),
             Ok((_, Some(held))) if held.provenance == Provenance::Joining => NOT_JOINED.to_owned(),
             Ok((_, Some(held))) => {
-                let why = format!("it has gone back to {}", held.position);
+                let why = format!("it has rolled back to {}", held.position);
                 let crossed = log.boundary(|position, heads| position > held.position && *heads != held.frontier.heads);
                 return crossed.map_or(Ok(()), |boundary| Err(OpenError::StateLostBehindSnapshot { why, boundary }));
             }
@@ -233,7 +234,7 @@ pub(crate) struct Base<S> {
 }
 
 /// What is wrong with a state that was being joined.
-const NOT_JOINED: &str = "it is of a join that did not end";
+const NOT_JOINED: &str = "it contains an incomplete snapshot merge";
 
 /// Why a state is not to be used.
 enum Unusable {
@@ -273,7 +274,7 @@ pub(crate) fn open_state<F: Files, O: StateOpener>(
         return Err(OpenError::StateLostBehindSnapshot { why, boundary });
     }
     let set_aside = opener.set_aside().map_err(OpenError::State)?;
-    tracing::warn!(%why, %set_aside, "the state is of no use; it was set aside and is rebuilt from the log");
+    tracing::warn!(%why, %set_aside, "the state store is unusable; it was set aside and is being rebuilt from the log");
     Ok(Base {
         state: Arc::new(opener.open().map_err(OpenError::State)?),
         from: held.position,
@@ -298,7 +299,7 @@ pub(crate) fn owed_open_entries<O: StateOpener>(opener: &O, base: &Base<O::State
     });
     // What cannot be read now may never be asked for, and is no reason not to start.
     read.unwrap_or_else(|error| {
-        tracing::warn!(%error, "conflicts of before the upgrade are not listed until somebody writes their keys");
+        tracing::warn!(%error, "conflicts from before the upgrade are not listed until their keys are written again");
         Vec::new()
     })
 }
@@ -338,7 +339,7 @@ impl<L: LogSource> Examination<'_, L> {
         if let Some(boundary) = self.crossed(&held) {
             let why = match is_new {
                 true => "it is empty".into(),
-                false => format!("it has gone back to {}", held.position),
+                false => format!("it has rolled back to {}", held.position),
             };
             return Err(Unusable::Refuse(OpenError::StateLostBehindSnapshot { why, boundary }));
         }
@@ -367,12 +368,12 @@ impl<L: LogSource> Examination<'_, L> {
     fn check_log_reaches(&self, held: &Checkpoint) -> Result<(), Unusable> {
         let heads = &held.frontier.heads;
         let Some(mark) = self.log.last_mark(&|mark| heads.applied().includes_all(mark.applied())) else {
-            let why = format!("it is at {}, and the log no longer goes back so far", held.position);
+            let why = format!("it is at {}, which is before the start of the log", held.position);
             return Err(Unusable::Rebuild(why));
         };
         let mut shared = mark.heads.iter().filter(|(origin, head)| heads.head(*origin).seq == head.seq);
         match shared.find(|(origin, head)| heads.head(*origin).hash != head.hash) {
-            Some((origin, _)) => Err(Unusable::Rebuild(format!("its history of {origin} is not the log's"))),
+            Some((origin, _)) => Err(Unusable::Rebuild(format!("its history of {origin} does not match the log"))),
             None => Ok(()),
         }
     }
@@ -395,8 +396,9 @@ impl<L: LogSource> Examination<'_, L> {
         } else if held.frontier.digest != counted {
             let buckets = held.frontier.digest.differing(&counted).len();
             return Err(Unusable::Rebuild(format!(
-                "its records are not those of its checkpoint at {}: {buckets} digest buckets differ",
-                held.position
+                "its records do not match its checkpoint at {} in {buckets}",
+                held.position,
+                buckets = plural(buckets, "digest bucket")
             )));
         }
         Ok(())

@@ -113,7 +113,7 @@ pub enum CertificateError {
     #[error("cannot be read: {0}")]
     Io(#[from] io::Error),
     /// The file is far greater than any certificate. Give the right file.
-    #[error("holds more than {max} bytes; it is no certificate or key file")]
+    #[error("is larger than {max} bytes, so it is not a certificate or key file")]
     FileTooLarge {
         /// The limit in bytes.
         max: u64,
@@ -135,7 +135,7 @@ pub enum CertificateNameError {
     #[error("is not a valid X.509 certificate")]
     Malformed,
     /// The certificate has no alternative name.
-    #[error("names nobody: it has no subject alternative name")]
+    #[error("has no subject alternative name")]
     NoName,
     /// The certificate has several alternative names. One certificate is one identity; issue one for each.
     #[error("has {names} subject alternative names; exactly one is allowed")]
@@ -144,16 +144,16 @@ pub enum CertificateNameError {
         names: usize,
     },
     /// The one name is a host name, an address or of another kind, but no URI.
-    #[error("has a subject alternative name that is no URI; a polyarch:// URI is required")]
+    #[error("has a subject alternative name that is not a URI; a polyarch:// URI is required")]
     NotAUri,
     /// The one name is a URI, but none of ours.
-    #[error("has a URI that is no identity: {0}")]
+    #[error("has a URI that is not a valid identity: {0}")]
     Uri(#[from] IdentityParseError),
     /// The certificate is that of an authority where one of a node or client was expected.
-    #[error("is the certificate of the authority itself; one of a node or a client is required")]
+    #[error("is a CA certificate; a node or client certificate is required")]
     IsAuthority,
     /// The certificate is that of a node or client where an authority's was expected.
-    #[error("is the certificate of a node or client; the authority's certificate is required")]
+    #[error("is a node or client certificate; the CA certificate is required")]
     IsNoAuthority,
 }
 

@@ -168,16 +168,16 @@ pub fn issue(
 #[non_exhaustive]
 pub enum IssueError {
     /// A file is there already and was left as it is. Use it, choose another directory, or ask for it to be replaced.
-    #[error("{} exists already and was left as it is", path.display())]
+    #[error("{} already exists and was not changed", path.display())]
     Exists {
         /// The file.
         path: PathBuf,
     },
     /// The authority in the directory is missing or unusable. Make one first, or give its directory.
-    #[error("the authority cannot be used: {0}")]
+    #[error("the CA cannot be used: {0}")]
     Authority(#[source] CredentialsError),
     /// The authority belongs to another cluster. Give the directory of the right one.
-    #[error("the authority is that of cluster {authority}, the certificate is for cluster {identity}")]
+    #[error("the CA is for cluster {authority}, but the certificate is for cluster {identity}")]
     OtherCluster {
         /// The authority's cluster.
         authority: ClusterName,
@@ -185,7 +185,7 @@ pub enum IssueError {
         identity: ClusterName,
     },
     /// The period of validity is zero days, or ends beyond what a certificate can express (the year 9999).
-    #[error("a validity of {days} days cannot be expressed; it may be from 1 to {max} days")]
+    #[error("a validity of {days} days is out of range; use 1 to {max} days")]
     Validity {
         /// What was asked for, in days.
         days: u32,
@@ -193,7 +193,7 @@ pub enum IssueError {
         max: u32,
     },
     /// The period of validity that was asked for ends after the authority's. Ask for less, or renew the authority.
-    #[error("a validity of {days} days outlives the authority, which ends before; it may be from 1 to {max} days")]
+    #[error("a validity of {days} days ends after the CA expires; use 1 to {max} days")]
     OutlivesAuthority {
         /// What was asked for, in days.
         days: u32,

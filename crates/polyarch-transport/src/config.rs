@@ -27,8 +27,8 @@ pub struct TransportConfig {
     /// its own value. Outside a LAN the timeout is extended to 20 round trips, and it doubles for each
     /// recent timeout of the same peer, up to 60 s.
     pub idle_timeout_ms: u64,
-    /// A connection on which nothing was sent for so long sends a sign of life. Milliseconds, default 2000. Must be
-    /// below [`idle_timeout_ms`](Self::idle_timeout_ms); a quarter of it survives the loss of two of them.
+    /// A keep-alive is sent on a connection that has sent nothing for this long. Milliseconds, default 2000. Must be
+    /// below [`idle_timeout_ms`](Self::idle_timeout_ms); a quarter of the timeout tolerates two lost keep-alives.
     pub keep_alive_interval_ms: u64,
     /// [`idle_timeout_ms`](Self::idle_timeout_ms) for connections between members, where a failure has to be noticed
     /// sooner. A keep-alive is sent after half of it. Milliseconds, default 2000.
@@ -36,43 +36,43 @@ pub struct TransportConfig {
     /// A connection that is not authenticated after this long is abandoned, by either side. The dialler then waits as
     /// long again for its admission, or 20 round trips if that is longer. Milliseconds, default 5000.
     pub handshake_timeout_ms: u64,
-    /// Closing an endpoint waits at most so long for peers to learn of it. Milliseconds, default 3000.
+    /// The longest that closing an endpoint waits for peers to be notified. Milliseconds, default 3000.
     pub close_timeout_ms: u64,
-    /// What a peer may send on one stream before it is read. Bytes, default 8 MiB. Throughput of a stream is at most
-    /// this per round trip.
+    /// Unread data that a peer can send on one stream. Bytes, default 8 MiB. A stream's throughput is at most this much
+    /// per round trip.
     pub stream_receive_window_bytes: u64,
-    /// What a peer may send on all streams of a connection before it is read. Bytes, default 16 MiB. Bounds the memory
-    /// of a connection whose streams nobody reads.
+    /// Unread data that a peer can send on all streams of a connection. Bytes, default 16 MiB. Bounds the memory of a
+    /// connection whose streams are not read.
     pub receive_window_bytes: u64,
-    /// What may be written to all streams of a connection before it is acknowledged. Bytes, default 16 MiB. Bounds the
-    /// memory of a connection whose peer does not read; writers wait beyond it.
+    /// Unacknowledged data on all streams of a connection. Bytes, default 16 MiB. Bounds the memory of a connection
+    /// whose peer does not read; writers block beyond it.
     pub send_window_bytes: u64,
-    /// The most that the two windows above are for a client's connection, at the side that accepts it: a node has many
-    /// clients and trusts them less than its peers. Bytes, default 4 MiB.
+    /// A cap on the two windows above for an accepted client connection, because a node has many clients and trusts
+    /// them less than its peers. Bytes, default 4 MiB.
     pub client_window_bytes: u64,
     /// Bidirectional streams that the peer may have open at a time. Default 128.
     pub bi_streams_max: u32,
     /// Unidirectional streams that the peer may have open at a time. Default 128.
     pub uni_streams_max: u32,
-    /// Incoming connections that are not yet authenticated. Default 256. Beyond it, callers are told to come back later.
+    /// Incoming connections that are not yet authenticated. Default 256. Further connections are rejected.
     pub pending_handshakes_max: usize,
-    /// From this many pending handshakes on, a caller must first prove that it receives at the address it sends from,
-    /// which costs it a round trip and forged senders everything. Default 32; 0 demands it always.
+    /// From this many pending handshakes on, a caller must first validate its source address (QUIC Retry). This costs a
+    /// round trip and stops spoofed senders. Default 32; 0 always requires validation.
     pub pending_handshakes_before_retry: usize,
-    /// Incoming connections that are not yet authenticated from one address (of IPv6, from one network of 64 bits).
-    /// Default 64. Nobody can use up all places from one place; callers beyond it are told to come back later. More
-    /// than [`pending_handshakes_before_retry`](Self::pending_handshakes_before_retry), or a forger shuts an address out
-    /// by sending in its name.
+    /// Incoming connections from one address (for IPv6, one /64 network) that are not yet authenticated. Default 64.
+    /// Further connections from the address are rejected. Keep it above
+    /// [`pending_handshakes_before_retry`](Self::pending_handshakes_before_retry), or spoofed packets can lock an
+    /// address out.
     pub pending_handshakes_per_address_max: usize,
-    /// Authenticated connections, in both directions. Default 1024. A quarter of them is not for clients, so that they
-    /// never keep members apart.
+    /// Authenticated connections, in both directions. Default 1024. A quarter is reserved for members, so that clients
+    /// cannot prevent links.
     pub connections_max: usize,
-    /// Incoming connections of one client, so that no client can use up all places. Default 128. Beyond it they are
-    /// refused with [`CloseCode::TOO_MANY_CONNECTIONS`](crate::CloseCode::TOO_MANY_CONNECTIONS).
+    /// Incoming connections of one client identity. Default 128. Further connections are rejected with
+    /// [`CloseCode::TOO_MANY_CONNECTIONS`](crate::CloseCode::TOO_MANY_CONNECTIONS).
     pub connections_per_identity_max: usize,
-    /// Size asked for each of the socket's two buffers. Bytes, default 4 MiB. The system may give less
-    /// ([`EndpointStats`](crate::EndpointStats) tells); with the usual 208 KiB, bursts lose packets even on loopback.
-    /// On Linux, raise `net.core.rmem_max` and `net.core.wmem_max`.
+    /// The requested size of each of the socket's two buffers. Bytes, default 4 MiB. The system can grant less (see
+    /// [`EndpointStats`](crate::EndpointStats)); with the usual 208 KiB, bursts lose packets even on loopback. On
+    /// Linux, raise `net.core.rmem_max` and `net.core.wmem_max`.
     pub socket_buffer_bytes: usize,
 }
 
@@ -101,11 +101,11 @@ impl Default for TransportConfig {
 }
 
 impl TransportConfig {
-    /// Checks that the values make sense together. [`Endpoint`](crate::Endpoint) does so itself.
+    /// Validates the settings. [`Endpoint`](crate::Endpoint) calls this itself.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that does not.
+    /// [`ConfigError`] names the first invalid field.
     pub fn check(&self) -> Result<(), ConfigError> {
         let at_least_one = [
             ("idle_timeout_ms", self.idle_timeout_ms),
@@ -224,8 +224,8 @@ pub enum ConfigError {
     },
     /// A quiet connection would time out before its first sign of life.
     #[error(
-        "keep_alive_interval_ms = {keep_alive_interval_ms} must be below idle_timeout_ms = {idle_timeout_ms}; \
-         a quarter of it is usual"
+        "keep_alive_interval_ms = {keep_alive_interval_ms} must be below idle_timeout_ms = {idle_timeout_ms}; a \
+         quarter of the timeout is typical"
     )]
     KeepAliveTooSlow {
         /// As configured.

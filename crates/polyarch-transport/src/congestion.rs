@@ -13,7 +13,7 @@ pub enum CongestionControl {
     /// Estimates the path's bandwidth, and keeps its rate under random packet loss. Within a LAN it is Cubic.
     #[default]
     Bbr,
-    /// Takes every loss for congestion, as most TCP senders do. Slow on a long path that loses packets.
+    /// Treats every loss as congestion, as most TCP senders do. Slow on a long path that loses packets.
     Cubic,
 }
 

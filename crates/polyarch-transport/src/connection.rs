@@ -230,12 +230,12 @@ pub struct StreamFrames {
     pub received: u64,
 }
 
-/// Figures of one connection since it was opened.
+/// Statistics of one connection since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConnectionStats {
-    /// Bytes sent, as the network carries them: repetitions, and the headers of IP and UDP, included.
+    /// Bytes sent, including retransmissions and IP and UDP headers.
     pub bytes_sent: u64,
-    /// Bytes received, counted alike.
+    /// Bytes received, including retransmissions and IP and UDP headers.
     pub bytes_received: u64,
     /// UDP datagrams sent.
     pub datagrams_sent: u64,
@@ -313,7 +313,7 @@ pub enum CloseReason {
         reason: String,
     },
     /// It was closed here.
-    #[error("closed here")]
+    #[error("closed locally")]
     Local,
     /// Nothing was heard for the idle time-out: the peer or the network is down.
     #[error("timed out")]

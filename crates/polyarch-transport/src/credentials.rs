@@ -181,12 +181,12 @@ pub fn describe(path: impl AsRef<Path>) -> Result<CertificateSummary, Credential
     Ok(read_certificate(path.as_ref().into())?.0)
 }
 
-/// Why credentials cannot be used. Nothing was changed.
+/// The reason that credentials cannot be used. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CredentialsError {
-    /// A file does not exist. Make it with the `certs` commands, or give its right path.
-    #[error("{} does not exist; make it, or give its right path", path.display())]
+    /// A file does not exist. Create it with the `certs` commands, or correct the path.
+    #[error("{} does not exist; create it, or correct the path", path.display())]
     Missing {
         /// The file.
         path: PathBuf,
@@ -196,23 +196,23 @@ pub enum CredentialsError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         cause: io::Error,
     },
-    /// A certificate file holds no certificate of ours.
+    /// A file does not contain a valid Polyarch certificate.
     #[error("{}: {cause}", path.display())]
     Certificate {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         cause: CertificateError,
     },
-    /// A certificate is valid no more. Issue a new one.
+    /// A certificate has expired. Issue a new one.
     #[error("{} expired {} ago; issue a new one", path.display(), days_and_hours(*.ago))]
     Expired {
         /// The file.
         path: PathBuf,
-        /// How long ago.
+        /// The time since the expiry.
         ago: Duration,
     },
     /// A certificate is not valid yet. Check this machine's clock, and that of the machine that issued it.
@@ -220,49 +220,49 @@ pub enum CredentialsError {
     NotYetValid {
         /// The file.
         path: PathBuf,
-        /// How long from now.
+        /// The time until the certificate becomes valid.
         starts_in: Duration,
     },
-    /// Authority and certificate belong to different clusters. Give files of one cluster.
+    /// The CA and the certificate belong to different clusters. Use the files of one cluster.
     #[error(
-        "{} is for cluster {certificate}, but {} is the authority of cluster {authority}",
+        "{} is for cluster {certificate}, but {} is the CA of cluster {authority}",
         certificate_path.display(), authority_path.display()
     )]
     OtherCluster {
-        /// The authority's file.
+        /// The CA's file.
         authority_path: PathBuf,
-        /// The authority's cluster.
+        /// The CA's cluster.
         authority: ClusterName,
         /// The certificate's file.
         certificate_path: PathBuf,
         /// The certificate's cluster.
         certificate: ClusterName,
     },
-    /// The certificate was not issued by this authority, or not for this use. Issue it anew.
-    #[error("{} is not accepted under {}: {cause}", certificate.display(), authority.display())]
+    /// The certificate was not issued by this CA, or not for this use. Issue a new one.
+    #[error("{} cannot be verified with {}: {cause}", certificate.display(), authority.display())]
     NotIssued {
         /// The certificate's file.
         certificate: PathBuf,
-        /// The authority's file.
+        /// The CA's file.
         authority: PathBuf,
-        /// What verification said.
+        /// The verification error.
         cause: PeerRefusal,
     },
-    /// Others than its owner may read or write a private key. Whoever could read it until now may have copied it.
-    #[error("{} is open to group or others (mode {mode:03o}); run: chmod 600 {}", path.display(), path.display())]
+    /// A private key is accessible to users other than its owner, who may have copied it.
+    #[error("{} is accessible to group or others (mode {mode:03o}); run: chmod 600 {}", path.display(), path.display())]
     KeyExposed {
         /// The file.
         path: PathBuf,
         /// Its permission bits.
         mode: u32,
     },
-    /// A file holds no private key in PEM form of a kind that is known.
-    #[error("{} holds no usable private key", path.display())]
+    /// A file contains no PEM private key of a supported type.
+    #[error("{} contains no usable private key", path.display())]
     NotAKey {
         /// The file.
         path: PathBuf,
     },
-    /// A private key belongs to another certificate. Give the two files that were made together.
+    /// A private key belongs to another certificate. Use the two files that were created together.
     #[error("{} is not the key of {}", key.display(), certificate.display())]
     KeyMismatch {
         /// The key's file.

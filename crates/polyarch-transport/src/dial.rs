@@ -62,15 +62,15 @@ pub enum DialError {
     Failed(Vec<ConnectError>),
 }
 
-/// What stands between two processes that cannot connect, as far as one of them can tell.
+/// The reason that a connection failed, as far as the dialling side can determine it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Obstacle {
-    /// There was no answer, or it came to nothing: down, unreachable, busy, or of another version.
+    /// No usable response: the peer is down, unreachable or busy, or runs an incompatible version.
     NoAnswer,
-    /// The peer's certificate is not accepted here: of another authority, of another cluster, expired, nobody's.
+    /// The peer's certificate was rejected: it is from another CA or cluster, is expired, or has no identity.
     NotTrusted,
-    /// The peer does not accept our certificate.
+    /// The peer rejected this side's certificate.
     Refused,
 }
 

@@ -367,35 +367,35 @@ pub struct EndpointStats {
     pub socket_send_buffer_bytes: usize,
 }
 
-/// Why an endpoint was not opened.
+/// The reason that an endpoint could not be opened.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BindError {
-    /// Only a node accepts connections. Give a node's certificate, or use [`Endpoint::client`].
-    #[error("{identity} is no node; only a node accepts connections")]
+    /// Only a node accepts connections. Use a node certificate, or [`Endpoint::client`].
+    #[error("{identity} is not a node; only a node accepts connections")]
     NotANode {
-        /// Whose certificate it is.
+        /// The certificate's identity.
         identity: Identity,
     },
-    /// The settings do not make sense.
+    /// The settings are invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The address cannot be used: taken, not of this machine, or not permitted.
+    /// The address is in use, not local, or not permitted.
     #[error("cannot use the address {address}: {cause}")]
     Socket {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The I/O error.
         cause: io::Error,
     },
-    /// The socket cannot be driven.
+    /// The endpoint cannot be started on the socket.
     #[error("cannot start on the socket: {0}")]
     Start(#[source] io::Error),
     /// The credentials are not usable for TLS.
     #[error("cannot set up TLS: {0}")]
     Tls(String),
-    /// There is no tokio runtime with I/O and time to run on. Call it inside of one.
-    #[error("must be called inside of a tokio runtime")]
+    /// The caller is not inside a tokio runtime with I/O and time enabled.
+    #[error("must be called inside a tokio runtime")]
     NoRuntime,
 }
 
@@ -404,7 +404,7 @@ pub enum BindError {
 #[non_exhaustive]
 pub enum ConnectError {
     /// Nobody answered, or not to the end. Is the peer up, is UDP let through? Try again later.
-    #[error("{address} did not answer within {after:?}")]
+    #[error("{address} did not respond within {after:?}")]
     TimedOut {
         /// The address that was dialled.
         address: SocketAddr,
@@ -412,7 +412,7 @@ pub enum ConnectError {
         after: Duration,
     },
     /// The peer was found and is not who it should be; it was refused here.
-    #[error("refused the peer at {address}: {refusal}")]
+    #[error("rejected the peer at {address}: {refusal}")]
     Peer {
         /// The address that was dialled.
         address: SocketAddr,
@@ -420,7 +420,7 @@ pub enum ConnectError {
         refusal: PeerRefusal,
     },
     /// The peer knows who we are and refused us.
-    #[error("{address} refused this connection, {code}: {reason:?}")]
+    #[error("{address} rejected this connection, {code}: {reason:?}")]
     Refused {
         /// The address that was dialled.
         address: SocketAddr,
@@ -440,7 +440,7 @@ pub enum ConnectError {
         reason: String,
     },
     /// The peer does not serve this, or not in this version. Compare the versions of the two programs.
-    #[error("{address} does not speak {alpn}")]
+    #[error("{address} does not support {alpn}")]
     Alpn {
         /// The address that was dialled.
         address: SocketAddr,
@@ -454,7 +454,7 @@ pub enum ConnectError {
         address: SocketAddr,
     },
     /// The peer completed the handshake and then did not say that we are welcome in the way it should.
-    #[error("the peer did not confirm the connection as it should")]
+    #[error("the peer sent an invalid connection confirmation")]
     NoAdmission,
     /// The connection was lost in the handshake.
     #[error("the connection to {address} was lost: {reason}")]
@@ -465,7 +465,7 @@ pub enum ConnectError {
         reason: CloseReason,
     },
     /// The address cannot be dialled from this socket: port 0, or IPv6 from an IPv4 socket.
-    #[error("cannot dial {address}: {detail}")]
+    #[error("cannot connect to {address}: {detail}")]
     Address {
         /// The address that was dialled.
         address: SocketAddr,
@@ -473,13 +473,13 @@ pub enum ConnectError {
         detail: String,
     },
     /// A client asked for a peer link. The other side would refuse it.
-    #[error("{identity} is no node; only a node opens a peer link")]
+    #[error("{identity} is not a node; only a node opens a peer link")]
     NotANode {
         /// Whose certificate it is.
         identity: Identity,
     },
     /// This endpoint has as many connections as its settings allow.
-    #[error("there are {max} connections already")]
+    #[error("the limit of {max} connections is reached")]
     TooManyConnections {
         /// The limit.
         max: usize,
@@ -567,7 +567,7 @@ impl Gate {
             }
             Err(_) => {
                 self.counters.timed_out.fetch_add(1, Ordering::Relaxed);
-                self.log.refused(address, &"the handshake was not done in time");
+                self.log.refused(address, &"the handshake timed out");
                 None
             }
         }
@@ -698,9 +698,9 @@ enum Refusal {
     Peer(#[from] PeerRefusal),
     #[error("too many connections")]
     TooManyConnections,
-    #[error("{identity} has {max} connections, which is all that one may have")]
+    #[error("{identity} has reached the limit of {max} connections per identity")]
     TooManyOfOne { identity: Identity, max: usize },
-    #[error("it went away before it was admitted")]
+    #[error("the peer disconnected before it was admitted")]
     Gone,
 }
 
@@ -733,9 +733,9 @@ impl LogGate {
     fn refused(&self, address: SocketAddr, cause: &dyn fmt::Display) {
         let address = canonical(address);
         match self.pass(Instant::now()) {
-            Some(0) => tracing::warn!(%address, %cause, "refused an incoming connection"),
-            Some(not_shown) => tracing::warn!(%address, %cause, not_shown, "refused incoming connections"),
-            None => tracing::debug!(%address, %cause, "refused an incoming connection"),
+            Some(0) => tracing::warn!(%address, %cause, "an incoming connection was not established"),
+            Some(not_shown) => tracing::warn!(%address, %cause, not_shown, "incoming connections were not established"),
+            None => tracing::debug!(%address, %cause, "an incoming connection was not established"),
         }
     }
 
@@ -772,8 +772,8 @@ impl SocketBuffers {
                 asked_bytes = config.socket_buffer_bytes,
                 receive_bytes = self.receive,
                 send_bytes = self.send,
-                "the system gave smaller socket buffers than asked for; packets may be lost in bursts \
-                 (on Linux raise net.core.rmem_max and net.core.wmem_max)"
+                "the socket buffers are smaller than requested, so bursts of packets may be lost (on Linux, raise \
+                 net.core.rmem_max and net.core.wmem_max)"
             );
         }
     }
@@ -809,12 +809,12 @@ async fn run_acceptor(
 fn introduction(quinn: &quinn::Connection, credentials: &Credentials) -> Result<(Identity, (Alpn, u8)), PeerRefusal> {
     let certificates = quinn.peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
     let certificate = certificates.as_ref().and_then(|certificates| certificates.first());
-    let certificate = certificate.ok_or_else(|| PeerRefusal::Unverified("there is none".to_owned()))?;
+    let certificate = certificate.ok_or_else(|| PeerRefusal::Unverified("the peer sent no certificate".to_owned()))?;
     let identity = tls::check_member(certificate, credentials.identity().cluster())?;
 
     let data = quinn.handshake_data().and_then(|any| any.downcast::<HandshakeData>().ok());
     let agreed = data.and_then(|data| data.protocol).and_then(|protocol| Alpn::parse(&protocol));
-    let agreed = agreed.ok_or_else(|| PeerRefusal::Unverified("no service was agreed".to_owned()))?;
+    let agreed = agreed.ok_or_else(|| PeerRefusal::Unverified("no application protocol was negotiated".to_owned()))?;
     Ok((identity, agreed))
 }
 

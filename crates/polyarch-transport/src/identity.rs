@@ -164,10 +164,10 @@ pub enum IdentityParseError {
     #[error("not of the form polyarch://CLUSTER/node/SERVER_ID or polyarch://CLUSTER/client/NAME")]
     Shape,
     /// The cluster's name is empty, too long, or has other characters.
-    #[error("a cluster name is 1 to 63 characters of a-z, 0-9 and '-', beginning with a letter or digit")]
+    #[error("a cluster name is 1 to 63 characters of a-z, 0-9 and '-', starting with a letter or digit")]
     ClusterName,
     /// The client's name is empty, too long, or has other characters.
-    #[error("a client name is 1 to 63 characters of a-z, 0-9, '.', '_' and '-', beginning with a letter or digit")]
+    #[error("a client name is 1 to 63 characters of a-z, 0-9, '.', '_' and '-', starting with a letter or digit")]
     ClientName,
     /// The number is zero, too great, or not in its plain decimal form.
     #[error("a server id is a decimal number from 1 to 4294967295, without sign or leading zeros")]

@@ -290,7 +290,7 @@ pub enum StreamError {
     #[error(transparent)]
     Frame(#[from] FrameError),
     /// The peer gave the stream up. Other streams are not affected.
-    #[error("the peer gave the stream up, {code}")]
+    #[error("the peer reset the stream, {code}")]
     Reset {
         /// Why, in the terms of the protocol above.
         code: CloseCode,
@@ -305,7 +305,7 @@ pub enum StreamError {
     #[error("the connection is lost: {0}")]
     ConnectionLost(CloseReason),
     /// The stream was used after one's own [`FrameWriter::finish`], [`FrameWriter::reset`] or [`FrameReader::stop`].
-    #[error("the stream was ended here already")]
+    #[error("the stream was already closed locally")]
     Finished,
     /// No data moved for this long. The stream is still open.
     #[error("no data was transferred for {stall_max:?}")]

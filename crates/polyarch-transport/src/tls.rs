@@ -86,7 +86,7 @@ pub enum Expect {
 #[non_exhaustive]
 pub enum PeerRefusal {
     /// Another authority issued it, perhaps one of the same cluster name. Both sides need certificates of one authority.
-    #[error("the certificate was not issued by the authority that is trusted here")]
+    #[error("the certificate was not issued by the trusted CA")]
     OtherAuthority,
     /// It has expired. Issue a new one for the peer.
     #[error("the certificate has expired")]
@@ -112,13 +112,13 @@ pub enum PeerRefusal {
         theirs: ClusterName,
     },
     /// It is a client's where a node was expected.
-    #[error("{found} is no node")]
+    #[error("{found} is not a node")]
     NotANode {
         /// Who it is.
         found: Identity,
     },
     /// It is that of another node than the one that was dialled: an address is out of date, or two nodes swapped theirs.
-    #[error("expected node {expected} and found node {found} at this address")]
+    #[error("expected node {expected} but found node {found} at this address")]
     WrongServerId {
         /// Whom one expected.
         expected: u32,

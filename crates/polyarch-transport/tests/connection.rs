@@ -367,7 +367,7 @@ async fn one_identity_has_only_its_share_of_the_connections() {
     let (one, two) = (pair(&ada, &server, Alpn::Client).await, pair(&ada, &server, Alpn::Client).await);
     match soon(ada.connect(address, Expect::Node(1), Alpn::Client)).await.unwrap_err() {
         ConnectError::Refused { code: CloseCode::TOO_MANY_CONNECTIONS, reason, .. } => {
-            assert_eq!(reason, "polyarch://c/client/ada has 2 connections, which is all that one may have");
+            assert_eq!(reason, "polyarch://c/client/ada has reached the limit of 2 connections per identity");
         }
         other => panic!("{other}"),
     }

@@ -23,7 +23,7 @@ const INPUTS_MAX: usize = 150;
 /// Lines of a log that are shown of a process that failed.
 const LINES_SHOWN: usize = 40;
 
-/// Fuzz all that reads bytes from outside
+/// Fuzz the code that parses external input
 #[derive(Debug, Parser)]
 struct Arguments {
     #[command(subcommand)]
@@ -34,17 +34,17 @@ struct Arguments {
 enum Action {
     /// List the targets
     List,
-    /// Build the targets instrumented, as `run` does first
+    /// Build the instrumented targets; `run` also does this first
     Build,
-    /// Build the targets instrumented, and run each for a while
+    /// Build the instrumented targets, and run each for a fixed time
     Run {
         /// Seconds for each target
         #[arg(long, default_value_t = 20)]
         seconds: u32,
-        /// Only this target; may be given several times
+        /// Only this target; can be repeated
         #[arg(long = "target", value_parser = target_named)]
         targets: Vec<&'static Target>,
-        /// Processes at a time
+        /// Number of parallel processes
         #[arg(long, default_value_t = 2)]
         jobs: usize,
     },
@@ -53,7 +53,7 @@ enum Action {
         /// The target
         #[arg(value_parser = target_named)]
         target: &'static Target,
-        /// Files, each an input
+        /// Input files, one input each
         files: Vec<PathBuf>,
     },
     /// Add an input to the corpus of a target; `minimise` never removes it
@@ -66,9 +66,9 @@ enum Action {
         /// A name that describes the input, such as `unknown-key-of-two-lines`
         name: String,
     },
-    /// Put into `corpus/` what was found and is worth keeping: some inputs that together reach the most
+    /// Add to `corpus/` a small set of the inputs found that gives the most coverage
     Minimise {
-        /// Only this target; may be given several times
+        /// Only this target; can be repeated
         #[arg(long = "target", value_parser = target_named)]
         targets: Vec<&'static Target>,
     },

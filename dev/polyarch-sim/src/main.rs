@@ -15,7 +15,7 @@ use polyarch_sim::bugs::{self, BUGS, Bug};
 use polyarch_sim::run::{first_judged, run_seeds, take_panics};
 use polyarch_sim::topologies::{self, Count};
 
-/// A seeded simulator of whole Polyarch clusters. Without a command it tells a short story.
+/// A deterministic simulator of Polyarch clusters. Without a command, it runs a short example scenario.
 #[derive(Parser)]
 #[command(name = "polyarch-sim", version)]
 struct Cli {
@@ -25,36 +25,36 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run seeds; the first that fails are printed with the command that replays them.
+    /// Run seeds, and print the first failures with the commands that replay them.
     Run(Seeds),
-    /// Leave out of a seed that fails all that it fails without, and write what is left to a file.
+    /// Shrink a failing seed to a minimal case, and write the case to a file.
     Shrink {
         /// The seed.
         seed: u64,
-        /// A bug to switch on.
+        /// A seeded bug to enable.
         #[arg(long, value_parser = parse_bug)]
         bug: Option<Bug>,
-        /// Seconds after which what was reached is good enough.
+        /// Stop shrinking after this many seconds.
         #[arg(long, default_value_t = 120)]
         seconds: u64,
-        /// The file [default: in `dev/polyarch-sim/regressions`, by what it shows].
+        /// The output file [default: in `dev/polyarch-sim/regressions`, named after the failure].
         #[arg(long)]
         out: Option<PathBuf>,
     },
-    /// Run one seed or case again and print its trace hash, the same each time.
+    /// Replay one seed or case and print its trace hash, which is the same on every run.
     Replay {
-        /// The seed, or a case's file.
+        /// A seed, or a case file.
         which: String,
-        /// Print all that happens.
+        /// Print the full trace.
         #[arg(long)]
         trace: bool,
-        /// A bug to switch on.
+        /// A seeded bug to enable.
         #[arg(long, value_parser = parse_bug)]
         bug: Option<Bug>,
     },
-    /// Count what each topology costs in a healthy cluster: links, crossings, messages, hops, time.
+    /// Measure the cost of each topology in a healthy cluster: links, transmissions, messages, hops and time.
     Topologies {
-        /// Numbers of nodes, with commas; at least 2 each.
+        /// Cluster sizes, separated by commas; at least 2 each.
         #[arg(long, value_delimiter = ',', default_value = "3,5,9,16,32",
               value_parser = clap::value_parser!(u64).range(2..=64))]
         nodes: Vec<u64>,
@@ -62,20 +62,20 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Run every order of a few events on three nodes.
+    /// Run every ordering of a few events on three nodes.
     Exhaust(ExhaustArguments),
-    /// Run each seeded bug until it is caught.
+    /// Run each seeded bug until it is detected.
     Bugs {
-        /// Seeds after which a bug counts as missed.
+        /// Number of seeds after which a bug counts as missed.
         #[arg(long, default_value_t = 2_000)]
         seeds: u64,
-        /// Threads [default: one for each processor].
+        /// Number of threads [default: one per CPU].
         #[arg(long)]
         jobs: Option<usize>,
-        /// Begin the rarest close to a seed that shows them.
+        /// For the rarest bugs, start near a seed that is known to expose them.
         #[arg(long)]
         near: bool,
-        /// Let nobody look into nodes, only judge what clients are told. Many bugs are not to be seen then.
+        /// Check only the client histories, not the nodes' internal invariants. Many bugs are then undetectable.
         #[arg(long, conflicts_with_all = ["jobs", "near"])]
         judges_alone: bool,
     },

@@ -100,7 +100,7 @@ const SCRIPTS: &[Script] = &[
         nodes: 3,
         script: "a topology custom:1-2; b topology star:9; links",
         prints: &[
-            "a: no way leads from member 1 to member 3; add a link that joins the two parts",
+            "a: there is no path from member 1 to member 3; add a link that connects the two parts",
             "b: 9 is not a member of this cluster",
             "links: a-b a-c b-c",
         ],
@@ -110,7 +110,8 @@ const SCRIPTS: &[Script] = &[
         nodes: 3,
         script: "a drain c; rest; c put carts/k=1; c get carts/k; c rejoin c; rest; c put carts/k=2; c get carts/k",
         prints: &[
-            "c carts/k=1: this member is down; ask another, or let it take writes again: tell another member with `polyarch node rejoin`",
+            "c carts/k=1: this member is down and rejects writes; use another node, or readmit this one by \
+             running `polyarch node rejoin` against another member",
             "c carts/k: nothing",
             "c carts/k: 2",
         ],
@@ -123,7 +124,8 @@ const SCRIPTS: &[Script] = &[
                  b rejoin c; heal; a get carts/k; digests; links",
         prints: &[
             "a carts/k: nothing",
-            "c carts/k=3: this member is removed; ask another, or let it take writes again: tell another member with `polyarch node rejoin`",
+            "c carts/k=3: this member is removed and rejects writes; use another node, or readmit this one by \
+             running `polyarch node rejoin` against another member",
             "a carts/k: 1, 2",
             "digests: equal",
             "links: a-b a-c b-c",

@@ -38,7 +38,7 @@ impl fmt::Display for Chart<'_> {
         let cpu: Vec<Option<f64>> = runs.iter().map(|run| run.cpu_s_per_100k.sum).collect();
         let columns = [
             Column {
-                heading: "CPU s per 100,000, all nodes",
+                heading: "CPU seconds per 100,000, all nodes",
                 left: 180,
                 colour: "#d9742b",
                 texts: cpu.iter().map(|cpu| or_unknown(*cpu, 2)).collect(),
@@ -77,7 +77,7 @@ fn draw(f: &mut fmt::Formatter<'_>, labels: &[String], columns: &[Column]) -> fm
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height}\" \
          viewBox=\"0 0 {WIDTH} {height}\" font-family=\"sans-serif\" font-size=\"13\" fill=\"{TEXT}\">"
     )?;
-    writeln!(f, "<title>What each load costs, and how fast it is</title>")?;
+    writeln!(f, "<title>CPU cost and throughput of each workload</title>")?;
     for (row, label) in labels.iter().enumerate() {
         writeln!(f, "<text x=\"0\" y=\"{}\">{label}</text>", baseline(row))?;
     }

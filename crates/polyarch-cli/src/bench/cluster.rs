@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use polyarch_client::{Client, KeyspaceKind, NodeAddress, Profile, Refusal, StatusView, Topology};
+use polyarch_protocol::plural;
 use serde::Serialize;
 use tempfile::TempDir;
 use tokio::time::sleep;
@@ -131,7 +132,7 @@ impl Cluster {
         let directory = directory.prefix("polyarch-bench-");
         let directory = match &arguments.dir {
             Some(parent) => directory.tempdir_in(parent).map_err(|error| Failure::file(parent, &error))?,
-            None => directory.tempdir().map_err(|error| Failure::system("make a temporary directory", &error))?,
+            None => directory.tempdir().map_err(|error| Failure::system("create a temporary directory", &error))?,
         };
         let settings = Settings::of(arguments, plan, directory.path());
         let newcomers = plan.iter().filter(|step| matches!(step, Step::Bootstrap(_))).count() as u32;
@@ -148,7 +149,11 @@ impl Cluster {
     /// Measures nodes that run already.
     pub(super) fn running(profile: Profile, pids: &[u32]) -> Result<Self, Failure> {
         if !pids.is_empty() && pids.len() != profile.nodes.len() {
-            return Err(Failure::usage(format_args!("--pids: {} for {} nodes", pids.len(), profile.nodes.len())));
+            return Err(Failure::usage(format_args!(
+                "--pids lists {} for {}; give one per node",
+                plural(pids.len(), "process id"),
+                plural(profile.nodes.len(), "node")
+            )));
         }
         let nodes = profile.nodes.iter().enumerate().map(|(index, address)| {
             let probe = connect(&profile, address)?;
@@ -277,7 +282,8 @@ impl Cluster {
         match statuses.windows(2).all(|pair| pair[0].digest == pair[1].digest) {
             true => Ok(()),
             false => Err(Failure::refused(
-                "the nodes have applied the same and hold different records: this must not happen; please report it",
+                "the nodes have applied the same write sets but store different records; this is a bug, please \
+                 report it",
             )),
         }
     }
@@ -343,7 +349,9 @@ impl Cluster {
             true => Ok(()),
             false => {
                 let seconds = READY_MAX.as_secs();
-                Err(Failure::unreachable(format_args!("the nodes have not all found each other within {seconds} s")))
+                Err(Failure::unreachable(format_args!(
+                    "the nodes did not all connect to each other within {seconds} s"
+                )))
             }
         }
     }

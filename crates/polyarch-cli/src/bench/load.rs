@@ -267,7 +267,7 @@ impl Worker {
         let key = self.draw.key();
         match self.client.get(KEYSPACE, &key).await? {
             Some(_) => Ok(0),
-            None => Err(Failure::refused(format_args!("key {key} was written and is not there"))),
+            None => Err(Failure::refused(format_args!("key {key} was written but not found"))),
         }
     }
 

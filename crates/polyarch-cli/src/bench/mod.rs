@@ -39,11 +39,11 @@ use crate::failure::Failure;
 use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::{self, Output};
 
-/// Measure what a cluster does, and what it costs.
+/// Measure a cluster's throughput, latency and resource use.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Starts nodes on 127.0.0.1, with mutual TLS and their data on disk, measures them, and removes
-them. All but `catch-up` and `bootstrap` also measure a cluster that runs already.
+Starts nodes on 127.0.0.1 with mutual TLS and on-disk storage, measures them, and removes them. All benchmarks \
+except `catch-up` and `bootstrap` can also measure an existing cluster.
 
 Examples:
   polyarch bench load --clients 16 --seconds 20
@@ -51,63 +51,63 @@ Examples:
   polyarch bench load put --sustained --nodes 5 --topology star
   polyarch bench suite --chart suite.svg
 
-What each figure means, and the fields of --json: docs/benchmarks.md")]
+docs/benchmarks.md describes the results and the fields of --json.")]
 pub(crate) struct Bench {
     #[command(subcommand)]
     what: What,
     /// Print one JSON object
     #[arg(long, global = true)]
     json: bool,
-    /// Draw what each load costs and how fast it is, as SVG
+    /// Write an SVG chart of each workload's CPU cost and throughput
     #[arg(long, global = true, value_name = "FILE")]
     chart: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Put, get, mixed, batch, hot, pair or mv, by many clients: rate, latency, CPU, bytes, syncs, memory
+    /// Run one workload with many clients; measure throughput, latency, CPU time, traffic, syncs and memory
     Load {
         #[command(flatten)]
         point: Point,
         #[command(flatten)]
         cluster: ClusterArguments,
     },
-    /// The loads and lags of the documentation's table, one after the other
+    /// Run the standard series of workloads and replication lag probes
     Suite {
         #[command(flatten)]
         series: Series,
         #[command(flatten)]
         cluster: ClusterArguments,
     },
-    /// What a write and a read cost on more and more records
+    /// Measure writes and reads as the number of records grows
     Growth {
         #[command(flatten)]
         growth: Counts,
         #[command(flatten)]
         cluster: ClusterArguments,
     },
-    /// How long until a write can be read at every node
+    /// Measure replication lag: the time until a write is readable on every node
     Lag {
         #[command(flatten)]
         probes: Probes,
         #[command(flatten)]
         cluster: ClusterArguments,
     },
-    /// How long a node that was stopped, or killed, takes to start and to have what it missed
+    /// Measure how long a stopped or killed node takes to restart and catch up
     CatchUp {
         #[command(flatten)]
         missed: Missed,
         #[command(flatten)]
         started: StartedCluster,
     },
-    /// How long a new node takes to have all records, and what they take on each node
+    /// Measure how long a new node takes to receive all records, and the space that they use on each node
     Bootstrap {
         #[command(flatten)]
         newcomer: Newcomer,
         #[command(flatten)]
         started: StartedCluster,
     },
-    /// What a cluster uses that has nothing to do
+    /// Measure the resource use of an idle cluster
     Idle {
         #[command(flatten)]
         rest: Rest,
@@ -116,7 +116,7 @@ enum What {
     },
 }
 
-/// Which cluster is measured.
+/// The cluster to measure.
 #[derive(Debug, Args)]
 struct ClusterArguments {
     #[command(flatten)]
@@ -127,43 +127,43 @@ struct ClusterArguments {
 
 /// The nodes that are started for the run.
 #[derive(Debug, Args)]
-#[command(next_help_heading = "The nodes that it starts")]
+#[command(next_help_heading = "Temporary cluster")]
 struct StartedCluster {
-    /// How many
+    /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u32).range(2..=32))]
     nodes: u32,
-    /// Who has links to whom: mesh, ring or star
+    /// Topology: mesh, ring or star
     #[arg(long, value_name = "NAME", default_value_t)]
     topology: Topology,
-    /// When a write is acknowledged: synced, or before that
+    /// Whether a write is acknowledged after or before it is synced
     #[arg(long, value_enum, default_value = "sync")]
     durability: DurabilityArgument,
-    /// A checkpoint is due after so much log, in MiB [default: the node's; with --sustained 32]
+    /// Log growth that triggers a checkpoint, in MiB [default: the node's default; 32 with --sustained]
     #[arg(long, value_name = "MIB", value_parser = value_parser!(u64).range(1..=1_048_576))]
     checkpoint_log_mib: Option<u64>,
-    /// A checkpoint is due when so much is in memory, in MiB [default: the node's]
+    /// Memtable size that triggers a checkpoint, in MiB [default: the node's default]
     #[arg(long, value_name = "MIB", value_parser = value_parser!(u64).range(1..=65_536))]
     memtable_mib: Option<u64>,
-    /// Any other setting of their configuration, such as `gossip.compression=always`; may be repeated
+    /// Any other node setting, such as `gossip.compression=always`; can be repeated
     #[arg(long, value_name = "TABLE.KEY=VALUE", value_parser = parse_setting)]
     set: Vec<Table>,
-    /// Where their data is for the time of the run; on a memory file system a sync costs nothing [default: the system's
-    /// directory for temporary files]
+    /// Directory for the nodes' data during the run. Syncs are free on an in-memory file system [default: the system's
+    /// temporary directory]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
 
-/// A cluster that runs already.
+/// An existing cluster.
 #[derive(Debug, Default, Args)]
-#[command(next_help_heading = "A cluster that runs already")]
+#[command(next_help_heading = "Existing cluster")]
 struct RunningCluster {
-    /// Measure the nodes of the profile, which must be all of the cluster; its client must be an admin. Writes into
-    /// keyspaces `bench` and `bench-mv`, and leaves them there
+    /// Measure the nodes of the profile, which must list the whole cluster and use an admin client. Writes to the
+    /// keyspaces `bench` and `bench-mv`, and does not delete them
     #[arg(long)]
     #[arg(conflicts_with_all = ["nodes", "topology", "durability", "checkpoint_log_mib", "memtable_mib", "set",
         "dir"])]
     running: bool,
-    /// The nodes' process ids on this machine, in the profile's order, for CPU time and memory
+    /// Process ids of the nodes on this machine, in the profile's order, to measure CPU time and memory
     #[arg(long, value_name = "PID,..", value_delimiter = ',', requires = "running")]
     pids: Vec<u32>,
 }
@@ -173,7 +173,7 @@ fn parse_setting(text: &str) -> Result<Table, String> {
     let quoted = || text.split_once('=').map(|(key, value)| format!("{key} = {:?}", value.trim())).unwrap_or_default();
     let table = text.parse().or_else(|_| quoted().parse::<Table>()).ok();
     let is_in_table = |table: &Table| !table.is_empty() && table.values().all(toml::Value::is_table);
-    let table = table.filter(is_in_table).ok_or("it is not of the form TABLE.KEY=VALUE")?;
+    let table = table.filter(is_in_table).ok_or("expected TABLE.KEY=VALUE")?;
     // The report says what they were.
     for (key, flag) in [
         ("durability", "--durability"),
@@ -190,9 +190,9 @@ fn parse_setting(text: &str) -> Result<Table, String> {
 /// See [`StartedCluster::durability`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum DurabilityArgument {
-    /// Synced first: it survives a power cut
+    /// Sync before acknowledging; acknowledged writes survive a power failure
     Sync,
-    /// Synced every 100 ms
+    /// Sync every 100 ms
     Interval,
 }
 
@@ -201,7 +201,7 @@ impl Bench {
         let (plan, arguments) = self.what.plan();
         plan.iter().try_for_each(Step::check)?;
         if self.chart.is_some() && !plan.iter().any(|step| matches!(step, Step::Load(_))) {
-            return Err(Failure::usage("--chart draws loads, and here is none"));
+            return Err(Failure::usage("--chart needs a benchmark that runs a workload"));
         }
         // One thread: the clients are to leave the cores to the nodes.
         let runtime = Builder::new_current_thread().enable_all().build();
@@ -265,7 +265,10 @@ async fn run_until_stopped(
 async fn measure(cluster: &mut Cluster, plan: &[Step]) -> Result<Report, Failure> {
     cluster.prepare().await?;
     if cluster.is_in_memory() {
-        terminal::note("the nodes' data is in memory, where a sync costs nothing; --dir names another place");
+        terminal::note(
+            "the nodes' data is on an in-memory file system, where syncs are free; use --dir to choose a directory \
+             on disk",
+        );
     }
     let mut report = Report::of(cluster);
     for step in plan {
@@ -282,7 +285,10 @@ async fn measure(cluster: &mut Cluster, plan: &[Step]) -> Result<Report, Failure
 }
 
 fn interrupted(signal: StopSignal) -> Failure {
-    Failure::stopped(signal, format_args!("the run was ended by {}; nothing of it is left", signal.name()))
+    Failure::stopped(
+        signal,
+        format_args!("the run was interrupted by {}; its temporary files were removed", signal.name()),
+    )
 }
 
 #[cfg(test)]

@@ -53,27 +53,27 @@ pub(super) struct Fill {
     pub(super) records: Records,
 }
 
-/// A load: so many clients that all do the same.
+/// A load: a number of clients that run the same workload.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Point {
-    /// What the clients do
+    /// The workload that each client runs
     #[arg(value_enum, default_value = "put")]
     pub(super) workload: Workload,
-    /// Clients that ask at the same time; for `hot` 3 unless told otherwise
+    /// Number of concurrent clients; the default for `hot` is 3
     #[arg(long, value_name = "N", default_value_if("workload", "hot", "3"), default_value_t = 64)]
     #[arg(value_parser = value_parser!(u32).range(1..=4_096))]
     pub(super) clients: u32,
-    /// Requests that each client keeps under way
+    /// Requests that each client keeps in flight
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u32).range(1..=1_024))]
     pub(super) pipeline: u32,
-    /// Connections that the clients share [default: one for every 16 clients]
+    /// Number of connections that the clients share [default: one per 16 clients]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=256))]
     pub(super) connections: Option<u32>,
-    /// The node that is asked: the first, or each client another one; for `hot` and `pair` all unless told otherwise
+    /// The nodes that receive requests; the default for `hot` and `pair` is all
     #[arg(long, value_enum, default_value = "one")]
     #[arg(default_value_ifs([("workload", "hot", "all"), ("workload", "pair", "all")]))]
     pub(super) at: Placement,
-    /// End after so many requests, or an hour
+    /// Stop after this many requests, or after an hour
     #[arg(long, value_name = "N", conflicts_with_all = ["seconds", "sustained"])]
     #[arg(value_parser = value_parser!(u64).range(1..=1_000_000_000))]
     pub(super) requests: Option<u64>,
@@ -83,80 +83,80 @@ pub(super) struct Point {
     pub(super) records: Records,
 }
 
-/// What the clients of a load do.
+/// The requests that the clients of a load send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Workload {
     /// Put a value
     Put,
-    /// Get a value; every key is written before
+    /// Get a value; all keys are written beforehand
     Get,
-    /// Put and get, half and half, at random
+    /// Put and get at random, in equal shares
     Mixed,
-    /// Put 100 values in one atomic write; each of them counts
+    /// Put 100 values in one atomic write; each value counts as an operation
     Batch,
-    /// Put one of 100 keys that all clients write at the same time, each at another node
+    /// Put one of 100 keys that all clients write concurrently on different nodes
     Hot,
-    /// Put one of many keys at two nodes at the same time; both count
+    /// Put one of many keys on two nodes concurrently; both puts count
     Pair,
-    /// Get a key that keeps concurrent values, and put one in the place of what was shown
+    /// Get a key of a multi-value keyspace, then put a value with that read's context
     Mv,
 }
 
-/// Which nodes are asked.
+/// The nodes that receive requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Placement {
-    /// The first
+    /// The first node
     One,
-    /// Each client one of them, in turn
+    /// All nodes, assigned to the clients round-robin
     All,
 }
 
-/// How long a load lasts.
+/// The duration of a load.
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct Length {
-    /// End after so long [default: 10; with --sustained 60]
+    /// Stop after this many seconds [default: 10; 60 with --sustained]
     #[arg(long, value_name = "S", value_parser = value_parser!(u64).range(1..=3_600))]
     pub(super) seconds: Option<u64>,
-    /// Run for at least 60 s, and on until every node has finished two checkpoints, at most 15 minutes
+    /// Run for at least 60 s and until every node has finished two checkpoints, but at most 15 minutes
     #[arg(long)]
     pub(super) sustained: bool,
-    /// The same load for so many seconds before anything counts
+    /// Seconds to run the load before measurement starts
     #[arg(long, value_name = "S", default_value_t = 2, value_parser = value_parser!(u64).range(0..=600))]
     pub(super) warm_up: u64,
 }
 
-/// Which records there are, and which of them are asked for.
+/// The number of keys and their access distribution.
 #[derive(Debug, Clone, Copy, Args)]
 #[command(next_help_heading = "Keys and values")]
 pub(super) struct Records {
-    /// How many keys there are; for `hot` 100 unless told otherwise
+    /// Number of keys; the default for `hot` is 100
     #[arg(long, value_name = "N", default_value_if("workload", "hot", "100"), default_value_t = KEYS)]
     #[arg(value_parser = value_parser!(u64).range(1..=100_000_000))]
     pub(super) keys: u64,
-    /// How often each is asked for
+    /// Distribution of requests over the keys
     #[arg(long, value_enum, default_value = "uniform")]
     pub(super) distribution: Distribution,
     #[command(flatten)]
     pub(super) sizes: Sizes,
 }
 
-/// How often each key is asked for.
+/// The distribution of requests over the keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Distribution {
-    /// All alike
+    /// All keys are equally likely
     Uniform,
-    /// Few of them most of the time, by Zipf's law with the exponent 0.99
+    /// A few keys receive most requests (Zipf distribution, exponent 0.99)
     Zipfian,
 }
 
-/// How long keys and values are.
+/// The sizes of keys and values.
 #[derive(Debug, Clone, Copy, Args)]
 #[command(next_help_heading = "Keys and values")]
 pub(super) struct Sizes {
-    /// Bytes of a value; random, so they do not compress
+    /// Value size in bytes; values are random and do not compress
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = value_parser!(u32).range(1..=1_048_576))]
     pub(super) value_bytes: u32,
-    /// Bytes of a key
+    /// Key size in bytes
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = value_parser!(u32).range(2..=1_024))]
     pub(super) key_bytes: u32,
 }
@@ -170,14 +170,14 @@ pub(super) struct Series {
     records: Records,
 }
 
-/// The same two loads, put and get, on more and more records.
+/// The put and get workloads, at growing record counts.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Counts {
-    /// How many records there are each time
+    /// The record counts to measure at
     #[arg(long, value_name = "N,..", value_delimiter = ',', default_values_t = [100_000, 1_000_000])]
     #[arg(value_parser = value_parser!(u64).range(1..=100_000_000))]
     records: Vec<u64>,
-    /// Clients that ask at the same time
+    /// Number of concurrent clients
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = value_parser!(u32).range(1..=4_096))]
     clients: u32,
     #[command(flatten)]
@@ -186,41 +186,41 @@ pub(super) struct Counts {
     sizes: Sizes,
 }
 
-/// Single writes to be watched.
+/// Single writes whose replication lag is measured.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Probes {
-    /// Writes that are watched, one at a time, with pauses
+    /// Number of probe writes, sent one at a time with pauses
     #[arg(long = "probes", value_name = "N", default_value_t = PROBES)]
     #[arg(value_parser = value_parser!(u64).range(1..=1_000_000))]
     pub(super) count: u64,
-    /// Clients that put other values meanwhile, at the same node
+    /// Number of clients that put other values on the same node in the background
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = value_parser!(u32).range(0..=4_096))]
     pub(super) writers: u32,
     #[command(flatten)]
     pub(super) sizes: Sizes,
 }
 
-/// What a node is to miss.
+/// The writes that a stopped node misses.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Missed {
-    /// Writes that the others take while the node is stopped
+    /// Number of writes that the other nodes accept while the node is stopped
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     #[arg(value_parser = value_parser!(u64).range(1..=1_000_000_000))]
     pub(super) writes: u64,
-    /// Records that all of them hold before
+    /// Number of records that all nodes store beforehand
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = value_parser!(u64).range(0..=100_000_000))]
     pub(super) records: u64,
-    /// Kill the node, as a crash would, in the place of stopping it in order
+    /// Kill the node to simulate a crash, instead of stopping it cleanly
     #[arg(long)]
     pub(super) kill: bool,
     #[command(flatten)]
     pub(super) sizes: Sizes,
 }
 
-/// What a new node is to find.
+/// The data that a new node must fetch.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Newcomer {
-    /// Records that the others hold when the node joins
+    /// Number of records in the cluster when the node joins
     #[arg(long, value_name = "N", default_value_t = 1_000_000)]
     #[arg(value_parser = value_parser!(u64).range(1..=100_000_000))]
     records: u64,
@@ -228,10 +228,10 @@ pub(super) struct Newcomer {
     sizes: Sizes,
 }
 
-/// How long nothing is done.
+/// The duration of an idle measurement.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Rest {
-    /// How long to watch; CPU time is counted in hundredths of a second
+    /// Seconds to measure; CPU time has a resolution of 10 ms
     #[arg(long, value_name = "S", default_value_t = 60, value_parser = value_parser!(u64).range(1..=86_400))]
     pub(super) seconds: u64,
 }
@@ -332,10 +332,12 @@ impl Point {
     fn check(&self) -> Result<(), Failure> {
         self.records.check()?;
         if self.workload == Workload::Batch && self.records.keys < BATCH_KEYS {
-            return Err(Failure::usage(format_args!("--keys: a batch puts {BATCH_KEYS} different ones")));
+            return Err(Failure::usage(format_args!(
+                "--keys must be at least {BATCH_KEYS}, the number of distinct keys in a batch"
+            )));
         }
         if self.length.seconds.is_some_and(|seconds| self.length.sustained && seconds < SUSTAINED_SECONDS_MIN) {
-            return Err(Failure::usage(format_args!("--sustained takes at least --seconds {SUSTAINED_SECONDS_MIN}")));
+            return Err(Failure::usage(format_args!("--sustained needs --seconds {SUSTAINED_SECONDS_MIN} or more")));
         }
         Ok(())
     }
@@ -353,7 +355,9 @@ impl Records {
         let keys_max = 10_u64.checked_pow(key_bytes - 1).unwrap_or(u64::MAX);
         match keys <= keys_max {
             true => Ok(()),
-            false => Err(Failure::usage(format_args!("keys of {key_bytes} bytes allow {keys_max}, not {keys}"))),
+            false => Err(Failure::usage(format_args!(
+                "--key-bytes {key_bytes} allows at most {keys_max} distinct keys, not {keys}"
+            ))),
         }
     }
 }

@@ -76,5 +76,5 @@ impl Progress {
 
 /// What a task ended with; one that did not come to its end is a failure too.
 pub(super) fn outcome(task: Result<Result<(), Failure>, JoinError>) -> Result<(), Failure> {
-    task.map_err(|error| Failure::refused(format_args!("a client of the load failed: {error}")))?
+    task.map_err(|error| Failure::refused(format_args!("a benchmark client failed: {error}")))?
 }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use polyarch_protocol::plural;
+
 use super::figures::{
     ArrivalFigures, ClusterFigures, CpuFigures, Footprint, IdleFigures, LagFigures, LatencyFigures, LoadFigures,
     NodeFigures, Report, ReturnFigures,
@@ -19,15 +21,23 @@ impl fmt::Display for Report {
         if let Some(ReturnFigures { killed, records, arrival }) = &self.catch_up {
             let (server_id, writes) = (arrival.server_id, grouped(arrival.lacked));
             let ended = if *killed { "killed" } else { "stopped" };
-            write!(f, "\ncatch-up: node {server_id} was {ended}, missed {writes} writes, and was started again")?;
+            write!(
+                f,
+                "\ncatch-up: node {server_id} was {ended}, missed {writes}, and was restarted",
+                writes = plural(writes, "write")
+            )?;
             if *records > 0 {
-                write!(f, "; {} records were there before", grouped(*records))?;
+                write!(f, "; the cluster started with {}", plural(grouped(*records), "record"))?;
             }
             write!(f, "\n{arrival}")?;
         }
         if let Some(arrival) = &self.bootstrap {
             let (server_id, records) = (arrival.server_id, grouped(arrival.lacked));
-            write!(f, "\nbootstrap: node {server_id} joined a cluster of {records} records\n{arrival}")?;
+            write!(
+                f,
+                "\nbootstrap: node {server_id} joined a cluster with {records}\n{arrival}",
+                records = plural(records, "record")
+            )?;
         }
         self.idle.iter().try_for_each(|idle| write!(f, "\n{idle}"))
     }
@@ -37,8 +47,8 @@ impl fmt::Display for ClusterFigures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let settings = &self.settings;
         match settings.started_here {
-            true => write!(f, "{} nodes on this machine, mutual TLS", self.nodes)?,
-            false => write!(f, "{} nodes that ran already, mutual TLS", self.nodes)?,
+            true => write!(f, "{} on this machine, mutual TLS", plural(self.nodes, "node"))?,
+            false => write!(f, "{}, mutual TLS", plural(self.nodes, "existing node"))?,
         }
         let topology = settings.topology.as_ref().map(|topology| format!("topology {topology}"));
         let durability = settings.durability.as_ref().map(|durability| format!("durability {durability}"));
@@ -58,10 +68,12 @@ impl fmt::Display for LoadFigures {
         let Self { workload, clients, pipeline, connections, distribution, key_bytes, value_bytes, .. } = self;
         writeln!(
             f,
-            "{workload}: {clients} clients × {pipeline} on {connections} connections to {}, keys of {key_bytes} B out \
-             of {} ({distribution}), values of {value_bytes} B",
+            "{workload}: {clients} × {pipeline} on {connections} to {}, {} of {key_bytes} B ({distribution}), \
+             values of {value_bytes} B",
             if self.at == "all" { "all nodes" } else { "one node" },
-            grouped(self.keys)
+            plural(grouped(self.keys), "key"),
+            clients = plural(clients, "client"),
+            connections = plural(connections, "connection")
         )?;
         writeln!(f)?;
         let operations = grouped(self.operations);
@@ -75,12 +87,12 @@ impl fmt::Display for LoadFigures {
         writeln!(f, "latency    {}", self.latency_ms)?;
         writeln!(f, "CPU        {}", self.cpu_s_per_100k)?;
         if let Some(bytes) = self.link_bytes_per_write {
-            writeln!(f, "links      {bytes:>10.0} B for a write, over all links, headers of IP and UDP included")?;
+            writeln!(f, "links      {bytes:>10.0} B per write over all links, including IP and UDP headers")?;
         }
         if let Some(share) = self.traffic_bytes.kernels_share() {
             writeln!(
                 f,
-                "kernel     {:>10.0} % of what links and clients counted, by its count for the loopback device",
+                "kernel     {:>10.0} % of the bytes that links and clients counted, measured on the loopback device",
                 share * 100.0
             )?;
         }
@@ -100,7 +112,7 @@ impl fmt::Display for LatencyFigures {
 impl fmt::Display for CpuFigures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (sum, client) = (or_unknown(self.sum, 2), or_unknown(self.client, 2));
-        write!(f, "{sum:>10} s for 100,000 = {}; besides, the clients {client}", self.parts())
+        write!(f, "{sum:>10} s per 100,000 = {}; clients {client}", self.parts())
     }
 }
 
@@ -135,12 +147,17 @@ impl fmt::Display for Footprint {
 impl fmt::Display for LagFigures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.writers {
-            0 => writeln!(f, "lag: {} single writes on an idle cluster", self.probes)?,
-            writers => writeln!(f, "lag: {} single writes beside {writers} clients that put", self.probes)?,
+            0 => writeln!(f, "lag: {} on an idle cluster", plural(self.probes, "single write"))?,
+            writers => writeln!(
+                f,
+                "lag: {} with {writers}",
+                plural(self.probes, "single write"),
+                writers = plural(writers, "background writer")
+            )?,
         }
         writeln!(f)?;
         writeln!(f, "acked      {}", self.acked_ms)?;
-        writeln!(f, "visible    {}, at every node", self.visible_ms)?;
+        writeln!(f, "visible    {}, on every node", self.visible_ms)?;
         writeln!(f, "between    {}", self.acked_to_visible_ms)
     }
 }
@@ -150,10 +167,14 @@ impl fmt::Display for ArrivalFigures {
         let (write_sets, mib) =
             (grouped(self.write_sets_received), self.link_bytes_received as f64 / f64::from(1 << 20));
         writeln!(f)?;
-        writeln!(f, "listened   {:>10.2} s  after that", self.listening_seconds)?;
-        writeln!(f, "equal      {:>10.2} s  after that, to all others", self.equal_seconds)?;
-        writeln!(f, "received   {mib:>10.1} MiB, with {write_sets} write sets from others' logs")?;
-        writeln!(f, "CPU        {:>10} s  of this node", or_unknown(self.cpu_seconds, 2))?;
+        writeln!(f, "listening  {:>10.2} s  after the start", self.listening_seconds)?;
+        writeln!(f, "converged  {:>10.2} s  after the start", self.equal_seconds)?;
+        writeln!(
+            f,
+            "received   {mib:>10.1} MiB, including {write_sets} from the peers' logs",
+            write_sets = plural(write_sets, "write set")
+        )?;
+        writeln!(f, "CPU        {:>10} s  on this node", or_unknown(self.cpu_seconds, 2))?;
         writeln!(f)?;
         writeln!(f, "node  resident MiB  disk MiB  state MiB")?;
         self.nodes.iter().try_for_each(|node| writeln!(f, "{:<4} {node}", node.server_id))
@@ -162,12 +183,12 @@ impl fmt::Display for ArrivalFigures {
 
 impl fmt::Display for IdleFigures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "idle: {:.0} s without a client", self.seconds)?;
+        writeln!(f, "idle: {:.0} s without clients", self.seconds)?;
         writeln!(f)?;
         let percent = or_unknown(self.core_percent.sum, 2);
         writeln!(f, "CPU        {percent:>10} % of one core = {}", self.core_percent.parts())?;
         match self.loopback_bytes_per_s {
-            Some(bytes) => writeln!(f, "links      {bytes:>10.0} B/s, by the kernel's count for the loopback device"),
+            Some(bytes) => writeln!(f, "links      {bytes:>10.0} B/s, measured on the loopback device"),
             None => Ok(()),
         }
     }
@@ -251,6 +272,6 @@ mod tests {
     fn what_is_unknown_is_null_and_a_dash() {
         let cpu = CpuFigures::summed(vec![Some(1.5), None], Some(0.5));
         assert_eq!(serde_json::to_string(&cpu).unwrap(), r#"{"nodes":[1.5,null],"sum":null,"client":0.5}"#);
-        assert_eq!(cpu.to_string(), "         - s for 100,000 = 1.50 + -; besides, the clients 0.50");
+        assert_eq!(cpu.to_string(), "         - s per 100,000 = 1.50 + -; clients 0.50");
     }
 }

@@ -20,5 +20,5 @@ fn print_written(written: &Written, json: bool) -> Result<(), Failure> {
     }
     let mut output = Output::stdout();
     let printed = output.json(&WrittenObject::from(written)).and_then(|()| output.flush());
-    printed.map_err(|failure| failure.after("the write is done"))
+    printed.map_err(|failure| failure.after("the write succeeded"))
 }

@@ -28,7 +28,10 @@ const SEED: u64 = 0x9e37_79b9_7f4a_7c15;
 #[non_exhaustive]
 pub enum Breach {
     /// It gave different values for the same.
-    #[error("asked twice about {}, it gives first {} and then {}. Nodes would never agree", listed(.of), shown(.first), shown(.then))]
+    #[error(
+        "it is not deterministic: for {} it returns first {} and then {}. Nodes would never converge",
+        listed(.of), shown(.first), shown(.then)
+    )]
     Differs {
         /// The values that it was given.
         of: Vec<Value>,
@@ -38,7 +41,11 @@ pub enum Breach {
         then: Option<Value>,
     },
     /// It depends on the order.
-    #[error("of {} it makes {}, and of the same in another order, {}, {}. Nodes hear of writes in different orders", listed(.of), shown(.gives), listed(.reordered), shown(.then))]
+    #[error(
+        "it is not commutative: for {} it returns {}, but for the order {} it returns {}. Nodes receive writes in \
+         different orders",
+        listed(.of), shown(.gives), listed(.reordered), shown(.then)
+    )]
     Order {
         /// The values that it was given.
         of: Vec<Value>,
@@ -50,7 +57,11 @@ pub enum Breach {
         then: Option<Value>,
     },
     /// It depends on how often a value comes.
-    #[error("of {} it makes {}, and where {} comes twice {}. A write that comes again must change nothing", listed(.of), shown(.gives), .twice, shown(.then))]
+    #[error(
+        "it is not idempotent: for {} it returns {}, but with {} repeated it returns {}. A repeated write must \
+         change nothing",
+        listed(.of), shown(.gives), .twice, shown(.then)
+    )]
     Copies {
         /// The values that it was given.
         of: Vec<Value>,
@@ -62,7 +73,11 @@ pub enum Breach {
         then: Option<Value>,
     },
     /// It depends on the groups that the values come in.
-    #[error("of {} it makes {}; of that with {} it makes {}; but of all at once {}. Nodes hear of writes in different groups", listed(.of), .gives, listed(.with), shown(.then), shown(.at_once))]
+    #[error(
+        "it is not associative: for {} it returns {}, and for that result with {} it returns {}, but for all values \
+         together it returns {}. Nodes receive writes in different groups",
+        listed(.of), .gives, listed(.with), shown(.then), shown(.at_once)
+    )]
     Groups {
         /// The values that it was given first.
         of: Vec<Value>,
@@ -76,7 +91,10 @@ pub enum Breach {
         at_once: Option<Value>,
     },
     /// It makes an object.
-    #[error("of {} it makes the object {}; the members of an object are fields of their own, give a list or a text", listed(.of), short(.gives))]
+    #[error(
+        "for {} it returns the object {}; an object's members are separate fields, so return an array or a string",
+        listed(.of), short(.gives)
+    )]
     Object {
         /// The values that it was given.
         of: Vec<Value>,
@@ -84,7 +102,7 @@ pub enum Breach {
         gives: Value,
     },
     /// It does not take every value.
-    #[error("it panics when it is given {}; any JSON may come", listed(.of))]
+    #[error("it panics on {}; a rule must accept any JSON value", listed(.of))]
     Panics {
         /// The values that it was given.
         of: Vec<Value>,

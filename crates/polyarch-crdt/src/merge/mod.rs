@@ -20,38 +20,38 @@ pub use rules::RULES;
 use crate::document::value_of;
 use crate::{Dot, FieldPath, Hlc, Sibling};
 
-/// One of the values that a field was given concurrently.
+/// One of the values that were written to a field concurrently.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Candidate {
     /// The value.
     pub value: Value,
-    /// The write that put it, as a GTID. It names the server too.
+    /// The GTID of the write, which includes the server id.
     pub dot: Dot,
-    /// When, by that server's hybrid clock.
+    /// The write's HLC timestamp.
     pub hlc: Hlc,
 }
 
 impl Candidate {
-    /// The server that took the write.
+    /// The server that accepted the write.
     pub fn server_id(&self) -> u32 {
         self.dot.origin.server_id
     }
 }
 
-/// A rule that makes one value of several.
+/// A rule that merges the concurrent values of a field into one value.
 ///
-/// It is to be **total** (any JSON may come, also of types that the application never writes), **pure** (the same
-/// candidates give the same value, on every node, today and after an upgrade) and **lawful**: [`law::check`] says what
-/// that means and finds out.
+/// A rule must be **total** (it accepts any JSON, including types that the application never writes), **pure** (the
+/// same candidates give the same value on every node, also after an upgrade) and **convergent** (as [`law::check`]
+/// defines and tests).
 pub trait FieldMerge: Send + Sync {
-    /// The value to show for the field at `path`, a JSON Pointer. `None` leaves the siblings to be seen, and so does an
-    /// object with members: those would be fields of their own.
+    /// Returns the value that reads return for the field at `path`, a JSON Pointer. `None` leaves the siblings
+    /// unmerged. So does a non-empty object, because its members would be separate fields.
     ///
-    /// `candidates` are two or more, not all with the same value, in the order of their dots.
+    /// `candidates` has two or more entries, ordered by dot, and their values are not all equal.
     fn merge(&self, path: &str, candidates: &[Candidate]) -> Option<Value>;
 
-    /// To be raised whenever the rule gives other values than before: nodes whose versions differ show siblings until
-    /// they agree. Default 1.
+    /// The rule's version; the default is 1. Raise it whenever the rule's results change. While members have different
+    /// versions, reads return the siblings.
     fn version(&self) -> u32 {
         1
     }
@@ -63,7 +63,7 @@ impl<F: Fn(&str, &[Candidate]) -> Option<Value> + Send + Sync> FieldMerge for F 
     }
 }
 
-/// The rules that a process knows by name: [`RULES`], and those that its application registered.
+/// The merge rules of a process, by name: [`RULES`] and the rules that the application registered.
 #[derive(Clone)]
 pub struct MergeRules {
     rules: BTreeMap<String, Arc<dyn FieldMerge>>,
@@ -87,13 +87,15 @@ impl fmt::Debug for MergeRules {
 #[non_exhaustive]
 pub enum RegisterError {
     /// There is one of that name.
-    #[error("there is a merge rule `{0}` already")]
+    #[error("merge rule `{0}` already exists")]
     Taken(String),
     /// Not a name.
-    #[error("`{0}` cannot be a merge rule's name: 1 to 64 small letters, digits and `-`, the first a letter")]
+    #[error(
+        "`{0}` is not a valid merge rule name: use 1 to 64 lowercase letters, digits and `-`, starting with a letter"
+    )]
     Name(String),
     /// It breaks the law.
-    #[error("merge rule `{name}` is refused: {breach}")]
+    #[error("merge rule `{name}` is rejected: {breach}")]
     Unlawful {
         /// Its name.
         name: String,
@@ -103,19 +105,19 @@ pub enum RegisterError {
 }
 
 impl MergeRules {
-    /// Adds a rule of the application's own, if it is lawful.
+    /// Registers an application's rule, if it passes the convergence check.
     ///
     /// # Errors
-    /// When its name cannot be, or [`law::check`] finds a breach.
+    /// If the name is invalid or taken, or [`law::check`] finds a violation.
     pub fn register(&mut self, name: &str, rule: Arc<dyn FieldMerge>) -> Result<(), RegisterError> {
         law::check(&*rule, "", &[]).map_err(|breach| RegisterError::Unlawful { name: name.to_owned(), breach })?;
         self.register_unchecked(name, rule)
     }
 
-    /// Adds a rule without asking whether it is lawful. Nodes may then show different documents for ever.
+    /// Registers a rule without the convergence check. Nodes may then return different documents permanently.
     ///
     /// # Errors
-    /// When its name cannot be.
+    /// If the name is invalid or taken.
     pub fn register_unchecked(&mut self, name: &str, rule: Arc<dyn FieldMerge>) -> Result<(), RegisterError> {
         let is_name = name.len() <= 64
             && name.starts_with(|c: char| c.is_ascii_lowercase())
@@ -132,12 +134,12 @@ impl MergeRules {
         }
     }
 
-    /// A rule.
+    /// The rule with this name.
     pub fn rule(&self, name: &str) -> Option<&Arc<dyn FieldMerge>> {
         self.rules.get(name)
     }
 
-    /// The names of all, in order.
+    /// The names of all rules, in order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.rules.keys().map(String::as_str)
     }

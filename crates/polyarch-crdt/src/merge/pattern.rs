@@ -11,7 +11,10 @@ pub struct PathPattern(String);
 
 /// Why a text is no pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no pattern of fields: write `/price`, `/items/*/price`, `/items/**`, or `**` for all")]
+#[error(
+    "`{0}` is not a field pattern; expected a pattern such as `/price`, `/items/*/price`, `/items/**`, or `**` \
+    for all fields"
+)]
 pub struct PatternError(String);
 
 impl PathPattern {

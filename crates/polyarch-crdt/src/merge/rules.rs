@@ -19,15 +19,15 @@ pub struct Rule {
 
 /// All of them.
 pub const RULES: [Rule; 9] = [
-    Rule { name: "all-true", what: "false if any writer said false", merge: |_, all| greatest(all, |v| *v == false) },
-    Rule { name: "any-true", what: "true if any writer said true", merge: |_, all| greatest(all, |v| *v == true) },
-    Rule { name: "keep", what: "all values stay, the latest is shown", merge: |_, _| None },
-    Rule { name: "longest", what: "the longest text", merge: |_, all| greatest(all, length) },
-    Rule { name: "lww", what: "the last write, by the writers' clocks", merge: |_, all| latest(all) },
-    Rule { name: "max", what: "the greatest number", merge: |_, all| greatest(all, |v| v.is_number()) },
+    Rule { name: "all-true", what: "false if any value is false", merge: |_, all| greatest(all, |v| *v == false) },
+    Rule { name: "any-true", what: "true if any value is true", merge: |_, all| greatest(all, |v| *v == true) },
+    Rule { name: "keep", what: "keeps all values; reads return the latest", merge: |_, _| None },
+    Rule { name: "longest", what: "the longest string", merge: |_, all| greatest(all, length) },
+    Rule { name: "lww", what: "the last write, by HLC timestamp", merge: |_, all| latest(all) },
+    Rule { name: "max", what: "the largest number", merge: |_, all| greatest(all, |v| v.is_number()) },
     Rule { name: "min", what: "the smallest number", merge: |_, all| smallest(all) },
-    Rule { name: "review", what: "all values stay until a person has decided", merge: |_, _| None },
-    Rule { name: "union", what: "the elements of all lists, once each, in order", merge: |_, all| Some(union(all)) },
+    Rule { name: "review", what: "keeps all values until a reviewer resolves them", merge: |_, _| None },
+    Rule { name: "union", what: "the distinct elements of all arrays, sorted", merge: |_, all| Some(union(all)) },
 ];
 
 /// The value with the greatest key; of several the greatest.

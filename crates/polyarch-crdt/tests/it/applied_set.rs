@@ -163,13 +163,13 @@ fn the_greatest_seq_is_counted_without_overflow() {
 }
 
 #[test]
-#[should_panic(expected = "is not the next of its origin")]
+#[should_panic(expected = "is not the next write set of its origin")]
 fn a_gap_is_never_added() {
     AppliedSet::from_iter([dot(1, 1)]).add(dot(1, 3));
 }
 
 #[test]
-#[should_panic(expected = "is not the next of its origin")]
+#[should_panic(expected = "is not the next write set of its origin")]
 fn what_is_included_is_not_added_again() {
     AppliedSet::from_iter([dot(1, 2)]).add(dot(1, 2));
 }

@@ -49,20 +49,21 @@ fn what_is_not_lawful_is_refused_with_a_case_that_can_be_understood() {
         (
             "average-of-two",
             Arc::new(|_: &str, all: &[Candidate]| Some(json!((all[0].value.as_f64()? + all[1].value.as_f64()?) / 2.0))),
-            "of 1 and 2 it makes 1.5, and where 1 comes twice 1.0. A write that comes again must change nothing",
+            "it is not idempotent: for 1 and 2 it returns 1.5, but with 1 repeated it returns 1.0. A repeated write \
+             must change nothing",
         ),
         (
             "concatenate",
             Arc::new(|_: &str, all: &[Candidate]| {
                 all.iter().map(|one| one.value.as_str()).collect::<Option<String>>().map(Value::from)
             }),
-            "of \"a\" and \"b\" it makes \"ab\", and of the same in another order, \"b\" and \"a\", \"ba\". \
-             Nodes hear of writes in different orders",
+            "it is not commutative: for \"a\" and \"b\" it returns \"ab\", but for the order \"b\" and \"a\" it \
+             returns \"ba\". Nodes receive writes in different orders",
         ),
         (
             "random",
             Arc::new(move |_: &str, _: &[Candidate]| Some(json!(drawn.fetch_add(1, Ordering::Relaxed)))),
-            "asked twice about 1 and 2, it gives first 0 and then 1. Nodes would never agree",
+            "it is not deterministic: for 1 and 2 it returns first 0 and then 1. Nodes would never converge",
         ),
         (
             "sum",
@@ -70,7 +71,8 @@ fn what_is_not_lawful_is_refused_with_a_case_that_can_be_understood() {
                 let numbers = all.iter().map(|one| one.value.as_i64()).collect::<Option<Vec<i64>>>()?;
                 Some(json!(numbers.iter().fold(0, |sum: i64, number| sum.wrapping_add(*number))))
             }),
-            "of 1 and 2 it makes 3, and where 1 comes twice 4. A write that comes again must change nothing",
+            "it is not idempotent: for 1 and 2 it returns 3, but with 1 repeated it returns 4. A repeated write \
+             must change nothing",
         ),
         (
             "the-one-in-the-middle",
@@ -80,15 +82,15 @@ fn what_is_not_lawful_is_refused_with_a_case_that_can_be_understood() {
                 numbers.dedup();
                 Some(json!(numbers[numbers.len() / 2]))
             }),
-            "of 1 and 2 it makes 2; of that with 4 it makes 4; but of all at once 2. \
-             Nodes hear of writes in different groups",
+            "it is not associative: for 1 and 2 it returns 2, and for that result with 4 it returns 4, but for all \
+             values together it returns 2. Nodes receive writes in different groups",
         ),
         (
             "numbers-only",
             Arc::new(|_: &str, all: &[Candidate]| {
                 all.iter().map(|one| one.value.as_i64().expect("a number")).max().map(Value::from)
             }),
-            "it panics when it is given 1 and \"a\"; any JSON may come",
+            "it panics on 1 and \"a\"; a rule must accept any JSON value",
         ),
     ];
     for (name, rule, expected) in cases {

@@ -62,7 +62,7 @@ impl Checkpoints {
     /// Waits for the running checkpoint, whose thread must not outlive the store's lock on the directory.
     pub(super) fn stop(self) {
         if self.running.is_some_and(|running| running.thread.join().is_err()) {
-            error!("the checkpoint's thread panicked; the log has what it held");
+            error!("the checkpoint thread panicked; its records are still in the log");
         }
     }
 
@@ -70,7 +70,7 @@ impl Checkpoints {
     pub(super) fn begin_checkpoint(&mut self, committer: &mut Committer, awaits_adoption: bool) {
         let is_full = !committer.failed && committer.replica.storage().is_memtable_full();
         if is_full && let Some(running) = self.running.take() {
-            warn!("memory holds all it may of what is not in the state; writes wait for the running checkpoint");
+            warn!("the memtable is full; writes are blocked until the running checkpoint finishes");
             // It sends one in any case: it never panics.
             if let Ok(result) = running.result.recv() {
                 self.finish_checkpoint(committer, result);
@@ -113,7 +113,7 @@ impl Checkpoints {
                 let summary = committer.replica.storage_mut().finish_checkpoint(done);
                 self.not_before = None;
                 if summary.is_spill {
-                    return debug!(records = summary.records, "the conflict ledger was spilled");
+                    return debug!(records = summary.records, "spilled the conflict ledger to disk");
                 }
                 self.count += 1;
                 info!(position = %summary.position, records = summary.records, "checkpoint");
@@ -121,7 +121,7 @@ impl Checkpoints {
             Err(error) => {
                 // Told once and not each second.
                 if !error.is_full() || self.not_before.is_none() {
-                    error!(%error, "a checkpoint failed; the log has what it held, and it is tried again");
+                    error!(%error, "a checkpoint failed and will be retried; its records are still in the log");
                 }
                 self.follow_failed_checkpoint(committer, &error);
             }
@@ -129,7 +129,7 @@ impl Checkpoints {
     }
 
     fn follow_failed_checkpoint(&mut self, committer: &mut Committer, error: &CheckpointError) {
-        let reason = format!("memory holds all it may of what no checkpoint could write: {error}");
+        let reason = format!("the memtable is full and checkpoints are failing: {error}");
         let is_memory_full = committer.replica.storage().is_memtable_full();
         if error.is_full() {
             self.not_before = Some(Instant::now() + NO_ROOM_RETRY);

@@ -28,7 +28,7 @@ impl DigestScan {
         match std::thread::Builder::new().name("digest-scan".to_owned()).spawn(run) {
             Ok(thread) => self.scanning = Some((thread, stop)),
             Err(cause) => {
-                warn!(%cause, "there is no thread to compare records with a member's");
+                warn!(%cause, "cannot start a thread to compare records with a member");
                 committer.handle(Input::BucketsScanned(None));
             }
         }
@@ -39,7 +39,7 @@ impl DigestScan {
         let Some((thread, stop)) = self.scanning else { return };
         stop.store(true, Ordering::Relaxed);
         if thread.join().is_err() {
-            error!("the thread panicked that read records for a comparison");
+            error!("the thread that read records for a comparison panicked");
         }
     }
 }

@@ -49,7 +49,7 @@ impl LinkTable {
 
     pub(super) fn send(&self, link: LinkId, control: Control) {
         if let Some(handle) = self.get(link).filter(|handle| handle.control.try_send(control).is_err()) {
-            handle.connection.close(CloseCode::NONE, "it does not read its messages");
+            handle.connection.close(CloseCode::NONE, "the peer is not reading its messages");
         }
     }
 

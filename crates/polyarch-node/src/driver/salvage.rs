@@ -150,7 +150,7 @@ pub(crate) enum Pass {
 
 impl Salvaging {
     pub(crate) fn new(salvage: Salvage) -> Self {
-        info!("a repair left write sets that wait for their place");
+        info!("write sets recovered by a repair are waiting for their dependencies");
         Self {
             salvage,
             pass: Some(PassState::begin()),
@@ -239,7 +239,7 @@ impl Salvaging {
     /// All of it is applied, durably.
     pub(crate) fn remove(self, events: &mut EventLog) {
         if let Err(error) = self.salvage.remove() {
-            warn!(%error, "the write sets that a repair had found are applied and cannot be removed; the next start does");
+            warn!(%error, "cannot remove the recovered write sets after applying them; the next start removes them");
         }
         events.tell(&Event::SalvageApplied);
     }

@@ -85,7 +85,10 @@ impl Snapshots {
         let Joining::Running(JoinThread { thread, stop, .. }) = self.joining else { return };
         stop.store(true, Ordering::Relaxed);
         if thread.join().is_err() {
-            error!("the join's thread panicked; the snapshot is whole in its files and is joined at the next start");
+            error!(
+                "the snapshot merge thread panicked; the snapshot is intact on disk and will be merged at the next \
+                 start"
+            );
         }
     }
 
@@ -99,14 +102,14 @@ impl Snapshots {
             }
             // One that is not is taken up when its donor is asked again.
             Ok(_) => {}
-            Err(error) => warn!(%error, "a snapshot that was fetched before cannot be read; another is fetched"),
+            Err(error) => warn!(%error, "cannot read a previously fetched snapshot; fetching a new one"),
         }
     }
 
     pub(super) fn fetch_snapshot(&mut self, committer: &mut Committer, link: Option<&LinkHandle>) {
         let from = committer.replica.fetches_snapshot_from();
         let (Some(handle), Some(donor)) = (link, from) else {
-            return committer.handle(Input::SnapshotFailed("its link is gone".to_owned()));
+            return committer.handle(Input::SnapshotFailed("the link to the donor is down".to_owned()));
         };
         let fetch = Fetch {
             connection: handle.connection.clone(),
@@ -189,7 +192,7 @@ impl Snapshots {
         match running.result.try_recv() {
             Ok(Ok(joined)) => self.joining = Joining::Done(Box::new(joined)),
             Ok(Err(error)) => self.join_failed(committer, &error),
-            Err(_) => self.join_failed(committer, &JoinError::Abandoned("its thread panicked".to_owned())),
+            Err(_) => self.join_failed(committer, &JoinError::Abandoned("the merge thread panicked".to_owned())),
         }
     }
 
@@ -202,7 +205,7 @@ impl Snapshots {
             && let Ok(Some(snapshot)) = Incoming::open(committer.replica.storage().snapshot_files().clone())
             && let Err(error) = snapshot.remove()
         {
-            warn!(%error, "a snapshot that is of no use cannot be removed");
+            warn!(%error, "cannot remove an obsolete snapshot");
         }
         committer.handle(Input::SnapshotFailed(error.to_string()));
     }
@@ -242,7 +245,12 @@ impl Snapshots {
                 match retired.remove() {
                     Ok(None) => return,
                     Ok(Some(read)) => retired = read,
-                    Err(error) => return warn!(%error, "the state before cannot be removed; the next start does"),
+                    Err(error) => {
+                        return warn!(
+                            %error,
+                            "cannot remove the previous state store; the next start removes it"
+                        );
+                    }
                 }
                 std::thread::sleep(RETIRED_RETRY);
             }

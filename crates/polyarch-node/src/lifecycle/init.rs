@@ -70,10 +70,11 @@ impl NodeIdentity {
             Ok(identity) if identity.format == IDENTITY_FORMAT && identity.parsed_cluster_id().is_some() => {
                 Ok(identity)
             }
-            Ok(identity) if identity.format > IDENTITY_FORMAT => {
-                Err(format!("its format is {}, this version knows {IDENTITY_FORMAT}", identity.format))
-            }
-            Ok(_) => Err("its values make no sense".to_owned()),
+            Ok(identity) if identity.format > IDENTITY_FORMAT => Err(format!(
+                "it has format version {}, but this binary supports version {IDENTITY_FORMAT}",
+                identity.format
+            )),
+            Ok(_) => Err("it contains invalid values".to_owned()),
             Err(error) => Err(one_line(error.message())),
         }
     }
@@ -90,7 +91,7 @@ impl NodeIdentity {
     pub(crate) fn write_as(&self, file: &str, directory: &Path) -> Result<(), StartError> {
         let problem = |problem: String| StartError::Identity { path: directory.join(file), problem };
         let text = toml::to_string(self).map_err(|error| problem(error.to_string()))?;
-        let text = format!("# Whose data this directory holds. Do not change or copy it.\n{text}");
+        let text = format!("# Identifies the node that owns this directory. Do not change or copy this file.\n{text}");
         let files = Directory::open(directory).map_err(|error| problem(error.to_string()))?;
         files.write_atomically(file, text.as_bytes()).map_err(|error| problem(error.to_string()))
     }
@@ -307,8 +308,8 @@ async fn ask_cluster_id(
         nobody_listens(address).await;
     };
     let answer = tokio::select! {
-        answer = timeout(ANSWER_MAX, ask(&endpoint, address)) => answer.unwrap_or_else(|_| Err(unanswered("no answer"))),
-        () = closed => Err(unanswered("nobody listens there")),
+        answer = timeout(ANSWER_MAX, ask(&endpoint, address)) => answer.unwrap_or_else(|_| Err(unanswered("no response"))),
+        () = closed => Err(unanswered("nothing is listening at this address")),
     };
     endpoint.close(CloseCode::NONE, "asked").await;
     answer
@@ -327,7 +328,9 @@ async fn ask(endpoint: &Endpoint, address: &str) -> Result<ClusterId, (String, O
     };
     let own_id = endpoint.identity().server_id().unwrap_or_default();
     if connection.identity().server_id() == Some(own_id) {
-        return Err(unanswered(format_args!("it has this node's own server id, {own_id}; each needs its own")));
+        return Err(unanswered(format_args!(
+            "it has the same server id as this node, {own_id}; server ids must be unique"
+        )));
     }
     let (mut writer, mut reader) = connection.open_bi().await.map_err(unanswered)?;
     let hello = Hello { cluster_id: None, server_id: own_id, boot_id: random_u128() };
@@ -339,7 +342,7 @@ async fn ask(endpoint: &Endpoint, address: &str) -> Result<ClusterId, (String, O
     }
     match answer.map(|frame| PeerMessage::decode(&frame)) {
         Some(Ok(PeerMessage::Hello(Hello { cluster_id: Some(cluster_id), .. }))) => Ok(cluster_id),
-        _ => Err(unanswered("it did not say which cluster it belongs to")),
+        _ => Err(unanswered("it did not report its cluster")),
     }
 }
 

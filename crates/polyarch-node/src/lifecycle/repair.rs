@@ -35,25 +35,25 @@ pub enum RepairDataError {
     #[error(transparent)]
     Open(#[from] OpenError),
     /// What waits cannot be read.
-    #[error("cannot read the write sets that wait: {0}")]
+    #[error("cannot read the recovered write sets: {0}")]
     Salvage(#[from] LogError),
     /// What waits cannot be read.
-    #[error("cannot read the write sets that wait: {0}")]
+    #[error("cannot read the recovered write sets: {0}")]
     SalvageRead(#[from] LogReadError),
     /// Nobody has looked yet whether others have what they follow on.
     #[error(
-        "{0} waits and may be applied at once; serve the node, and abandon what still waits when an alarm has said that no \
-         linked member has what it follows on"
+        "{0} is waiting but can be applied now; start the node, and use --abandon only after an alarm reports that \
+         no linked member has the missing dependencies"
     )]
     Due(Dot),
     /// What waits is of a newer version.
-    #[error("a write set that waits cannot be read, and none was taken out: {0}")]
+    #[error("a recovered write set cannot be read, so none was abandoned: {0}")]
     WriteSet(#[from] WriteSetError),
     /// The caller did not take it. It still waits.
-    #[error("cannot write what waits: {0}")]
+    #[error("cannot write the abandoned write sets: {0}")]
     LeftOut(io::Error),
     /// It was taken, and cannot be removed. It still waits.
-    #[error("cannot remove what waits: {0}")]
+    #[error("cannot remove the abandoned write sets: {0}")]
     Remove(io::Error),
 }
 

@@ -43,7 +43,7 @@ pub enum RestoreError {
     #[error(transparent)]
     Verify(#[from] VerifyError),
     /// The backup is not well. The data directory is as it was.
-    #[error("{} is not well, and nothing was restored: {problems}", backup.display())]
+    #[error("{} failed verification, and nothing was restored: {problems}", backup.display())]
     Backup {
         /// Its directory.
         backup: PathBuf,
@@ -51,7 +51,7 @@ pub enum RestoreError {
         problems: String,
     },
     /// The backup is another cluster's. The data directory is as it was.
-    #[error("{} is a backup of cluster {found}, but the certificate is of cluster {wanted}", backup.display())]
+    #[error("{} is a backup of cluster {found}, but the certificate is for cluster {wanted}", backup.display())]
     OtherCluster {
         /// Its directory.
         backup: PathBuf,
@@ -62,8 +62,8 @@ pub enum RestoreError {
     },
     /// The backup is of a cluster of the same name with another authority. The data directory is as it was.
     #[error(
-        "{} is a backup of a cluster {cluster} whose authority has the fingerprint {found}, but `ca` of the configuration has {wanted}: \
-         it is another cluster of that name, or its authority was replaced since", backup.display()
+        "{} is a backup of a cluster {cluster} whose CA has the fingerprint {found}, but the configured `ca` has \
+         {wanted}: either the backup is of another cluster with the same name, or the CA was replaced", backup.display()
     )]
     OtherAuthority {
         /// Its directory.
@@ -214,7 +214,10 @@ fn build(
 ) -> Result<(), RestoreError> {
     let io = |source| RestoreError::Io { path: backup.to_owned(), source };
     let files = Directory::existing(backup).map_err(io)?;
-    let no_longer = || RestoreError::Backup { backup: backup.to_owned(), problems: "it has changed".to_owned() };
+    let no_longer = || RestoreError::Backup {
+        backup: backup.to_owned(),
+        problems: "the backup changed during the restore".to_owned(),
+    };
     let snapshot = SnapshotReceiver::read_backup(files)?.ok_or_else(no_longer)?;
     let (mut store, frontier, _) = DiskStore::open_directory(&config.data_dir, &store_config(config))?;
     store.sync().map_err(OpenError::Log)?;
@@ -223,7 +226,7 @@ fn build(
     let _restored = store.adopt(joined, &frontier)?;
     store.publish_staged();
     if let Some(Err(error)) = store.take_retired().map(polyarch_store::RetiredState::remove) {
-        tracing::warn!(%error, "the empty state cannot be removed; the first start does");
+        tracing::warn!(%error, "cannot remove the empty state store; the first start removes it");
     }
     Ok(())
 }

@@ -46,65 +46,66 @@ impl Measured<'_> {
         let server_id = self.status.server_id.to_string();
         let version = self.status.version.as_str();
         let labels = [("version", version), ("server_id", server_id.as_str()), ("cluster", self.cluster)];
-        text.gauge("polyarch_build_info", "Which node this is, and what it runs; always 1.").labelled(&labels, 1);
-        text.gauge("polyarch_takes_writes", "Whether clients can write to this node. /readyz says why not.")
+        text.gauge("polyarch_build_info", "The node's identity and version; always 1.").labelled(&labels, 1);
+        text.gauge("polyarch_takes_writes", "Whether this node accepts writes. If not, /readyz gives the reason.")
             .value(u32::from(self.status.writes_refused.is_none()));
-        text.counter("polyarch_alarms_total", "What the node told its operator that should wake someone.")
-            .value(self.alarms_told);
+        text.counter("polyarch_alarms_total", "Alarms raised by this node.").value(self.alarms_told);
         let mut alarms: BTreeMap<&str, usize> = BTreeMap::new();
         self.alarms.iter().for_each(|alarm| *alarms.entry(&alarm.name).or_default() += 1);
-        text.gauge("polyarch_active_alarms", "Alarms that hold now.").by("alarm", alarms);
-        text.histogram("polyarch_request_duration_seconds", "How long clients' reads and writes took on this node.")
+        text.gauge("polyarch_active_alarms", "Alarms that are currently active.").by("alarm", alarms);
+        text.histogram("polyarch_request_duration_seconds", "Latency of client reads and writes on this node.")
             .by("kind", [("read", &self.latencies.reads), ("write", &self.latencies.writes)]);
-        text.gauge("polyarch_request_bytes", "Memory taken by clients' requests that are not answered yet.")
-            .value(self.request_bytes);
+        text.gauge("polyarch_request_bytes", "Memory used by client requests in flight.").value(self.request_bytes);
         let doubtful = self.condition.merge_rules.iter().filter(|rule| !rule.members.is_empty());
-        text.gauge("polyarch_unapplied_merge_rules", "Merge rules not applied, since not all members have them.")
-            .value(doubtful.count());
+        text.gauge(
+            "polyarch_unapplied_merge_rules",
+            "Merge rules that are disabled because some members do not have them.",
+        )
+        .value(doubtful.count());
     }
 
     fn write_sets(&self, text: &mut Exposition) {
         let counters = &self.status.counters;
-        text.counter("polyarch_write_sets_written_total", "Write sets written here, one for each write or batch.")
+        text.counter("polyarch_write_sets_written_total", "Write sets written on this node, one per write or batch.")
             .value(counters.written);
-        text.counter("polyarch_write_sets_received_total", "Write sets of other nodes that were applied here.")
+        text.counter("polyarch_write_sets_received_total", "Write sets from other nodes that this node applied.")
             .value(counters.received);
-        text.counter("polyarch_write_sets_skipped_total", "Write sets that came again and were skipped.")
+        text.counter("polyarch_write_sets_skipped_total", "Duplicate write sets that were skipped.")
             .value(counters.skipped);
-        text.counter("polyarch_write_sets_returned_total", "Skipped write sets that this server had written itself.")
+        text.counter("polyarch_write_sets_returned_total", "Skipped write sets that originated on this server.")
             .value(counters.returned);
     }
 
     fn conflicts(&self, text: &mut Exposition) {
         let rates = || self.conflict_rates.iter();
-        text.counter("polyarch_keyspace_writes_total", "Changes of the keyspace's fields, whoever took them.")
+        text.counter("polyarch_keyspace_writes_total", "Field changes in the keyspace, from all origins.")
             .by("keyspace", rates().map(|rate| (&rate.keyspace, rate.total.writes)));
-        text.counter("polyarch_conflicts_total", "Changes of the keyspace's fields that conflict with others.")
+        text.counter("polyarch_conflicts_total", "Field changes in the keyspace that conflicted with another change.")
             .by("keyspace", rates().map(|rate| (&rate.keyspace, rate.total.conflicts)));
         text.counter(
             "polyarch_contested_reads_total",
-            "Reads of a key that found siblings, whatever was shown of them.",
+            "Key reads that found siblings, whether or not they returned all of them.",
         )
         .value(self.contested_reads);
-        text.counter("polyarch_benign_conflicts_total", "Changes that put a value beside an equal one.")
-            .by("keyspace", rates().map(|rate| (&rate.keyspace, rate.total.benign)));
+        text.counter(
+            "polyarch_benign_conflicts_total",
+            "Field changes that were concurrent with a write of an equal value.",
+        )
+        .by("keyspace", rates().map(|rate| (&rate.keyspace, rate.total.benign)));
     }
 
     fn storage(&self, text: &mut Exposition) {
         let counters = &self.status.counters;
-        text.histogram(
-            "polyarch_log_sync_duration_seconds",
-            "How long syncs of the log took, each for all that had gathered.",
-        )
-        .value(&self.latencies.syncs);
+        text.histogram("polyarch_log_sync_duration_seconds", "Latency of log syncs, one per group commit.")
+            .value(&self.latencies.syncs);
         text.counter("polyarch_log_bytes_total", "Bytes appended to the log.").value(counters.log_bytes);
-        text.counter("polyarch_checkpoints_total", "Checkpoints finished.").value(counters.checkpoints);
+        text.counter("polyarch_checkpoints_total", "Checkpoints completed.").value(counters.checkpoints);
         text.gauge(
             "polyarch_memtable_bytes",
-            "Memory taken by records that no checkpoint has begun to write, uncompressed.",
+            "Uncompressed size of the memtable records that no checkpoint has started to write.",
         )
         .value(self.memtable_bytes);
-        text.gauge("polyarch_snapshot_in_progress", "Whether the node fetches or joins another's snapshot.")
+        text.gauge("polyarch_snapshot_in_progress", "Whether this node is fetching or merging a snapshot.")
             .value(u32::from(self.condition.snapshot.is_some()));
     }
 
@@ -116,31 +117,43 @@ impl Measured<'_> {
             .value(counters.link_bytes_received);
         text.gauge("polyarch_member_linked", "Whether a link to the member is up.")
             .by("member", self.members().map(|peer| (peer.server_id, u32::from(peer.linked))));
-        text.gauge("polyarch_member_planned", "Whether the topology wants a link to the member.")
+        text.gauge("polyarch_member_planned", "Whether the topology plans a link to the member.")
             .by("member", self.members().map(|peer| (peer.server_id, u32::from(peer.planned))));
-        text.gauge("polyarch_member_reachable", "Whether the member is reached, over whatever links.")
+        text.gauge("polyarch_member_reachable", "Whether the member is reachable, directly or through other members.")
             .by("member", self.members().map(|peer| (peer.server_id, u32::from(peer.reachable))));
         let linked = || self.members().filter(|peer| peer.linked);
-        text.gauge("polyarch_behind_write_sets", "Write sets that the linked member has and this node lacks.")
+        text.gauge("polyarch_behind_write_sets", "Write sets that the linked member has and this node is missing.")
             .by("member", linked().map(|peer| (peer.server_id, peer.behind)));
-        text.gauge("polyarch_ahead_write_sets", "Write sets that this node has and the linked member lacks.")
+        text.gauge("polyarch_ahead_write_sets", "Write sets that this node has and the linked member is missing.")
             .by("member", linked().map(|peer| (peer.server_id, peer.ahead)));
-        text.gauge("polyarch_member_digest_equal", "Whether both hold the same, where both have applied the same.")
-            .by("member", self.members().filter_map(|peer| Some((peer.server_id, u32::from(peer.equal?)))));
-        text.gauge("polyarch_member_clock_offset_seconds", "The clock of the linked member less that of this node.")
+        text.gauge(
+            "polyarch_member_digest_equal",
+            "Whether the member's digest matched this node's at equal applied-sets.",
+        )
+        .by("member", self.members().filter_map(|peer| Some((peer.server_id, u32::from(peer.equal?)))));
+        text.gauge("polyarch_member_clock_offset_seconds", "The linked member's clock minus this node's clock.")
             .by("member", self.members().filter_map(|peer| Some((peer.server_id, seconds(peer.clock_offset_ms?)))));
     }
 
     fn feeds(&self, text: &mut Exposition) {
         let feeds = || self.status.feeds.iter();
-        text.gauge("polyarch_feed_behind_write_sets", "Write sets of the origin that others have and this node lacks.")
-            .by("origin", feeds().map(|feed| (feed.origin, feed.behind)));
-        text.gauge("polyarch_feed_behind_seconds", "For how long the oldest of those has been missing here.")
-            .by("origin", feeds().map(|feed| (feed.origin, seconds(feed.behind_ms as i64))));
-        text.gauge("polyarch_feed_paused", "Whether the feed of the origin is stopped.")
+        text.gauge(
+            "polyarch_feed_behind_write_sets",
+            "Write sets of the origin that other members have and this node is missing.",
+        )
+        .by("origin", feeds().map(|feed| (feed.origin, feed.behind)));
+        text.gauge(
+            "polyarch_feed_behind_seconds",
+            "Time for which the origin's oldest missing write set has been missing on this node.",
+        )
+        .by("origin", feeds().map(|feed| (feed.origin, seconds(feed.behind_ms as i64))));
+        text.gauge("polyarch_feed_paused", "Whether the origin's feed is quarantined.")
             .by("origin", feeds().map(|feed| (feed.origin, u32::from(feed.paused))));
-        text.gauge("polyarch_paused_feeds", "Origins whose feed is stopped, by a fork or by what cannot be read.")
-            .value(self.condition.paused.len());
+        text.gauge(
+            "polyarch_paused_feeds",
+            "Origins whose feed is quarantined because of a fork or an unreadable write set.",
+        )
+        .value(self.condition.paused.len());
     }
 
     /// The other members. One that was removed is nobody's concern any more.

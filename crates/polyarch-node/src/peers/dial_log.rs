@@ -19,8 +19,8 @@ pub(crate) struct DialLog {
 impl DialLog {
     pub(crate) fn failed(&self, address: &str, error: &DialError) {
         match self.is_due(address, Instant::now()) {
-            true => warn!(?address, %error, "cannot dial a member; retrying"),
-            false => debug!(?address, %error, "cannot dial a member; retrying"),
+            true => warn!(?address, %error, "cannot connect to a member; retrying"),
+            false => debug!(?address, %error, "cannot connect to a member; retrying"),
         }
     }
 

@@ -257,7 +257,7 @@ impl Links {
     /// Where both have decided so, both choose alike.
     async fn run_dialed(self: Arc<Self>, connection: Connection, server_id: u32) -> Duration {
         if self.is_linked(server_id) {
-            connection.close(CloseCode::NONE, "the member is linked already");
+            connection.close(CloseCode::NONE, "the member is already linked");
             return Duration::ZERO;
         }
         self.run(connection, server_id, true).await
@@ -268,7 +268,7 @@ impl Links {
         let since = Instant::now();
         let Some(version) = PeerVersion::of(connection.version()) else {
             // The transport agrees to none but those that are known here.
-            connection.close(CloseCode::NONE, "a version that is not spoken here");
+            connection.close(CloseCode::NONE, "unsupported protocol version");
             return since.elapsed();
         };
         let control = match dialed {
@@ -328,7 +328,7 @@ impl Links {
                 }
                 connection.close(CloseCode::NONE, reason.as_deref().unwrap_or("a stream of the link ended"));
             }
-            () = after_last_messages(&closing, &connection) => connection.close(CloseCode::NONE, "it does not read its messages"),
+            () = after_last_messages(&closing, &connection) => connection.close(CloseCode::NONE, "the peer is not reading its messages"),
         }
         tasks.shutdown().await;
 

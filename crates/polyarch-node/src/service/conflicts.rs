@@ -48,7 +48,7 @@ impl Service {
     pub(crate) fn conflicts(&self, query: &ConflictQuery) -> Result<Response, Refusal> {
         let scope = match (&query.keyspace, &query.key) {
             (None, None) => LedgerScope::Everything,
-            (None, Some(_)) => return Err(Refusal::Malformed("a key without its keyspace".to_owned())),
+            (None, Some(_)) => return Err(Refusal::Malformed("a key filter requires a keyspace".to_owned())),
             (Some(name), None) => LedgerScope::Keyspace(self.resolve(name)?.keyspace),
             (Some(name), Some(key)) => LedgerScope::Key(RecordKey::new(self.resolve(name)?.keyspace, key)),
         };
@@ -264,7 +264,7 @@ impl Telling<'_> {
         let after = match &self.query.after {
             Some(after) => {
                 let place = RecordKey::from_bytes(after.clone());
-                Some(place.ok_or_else(|| Refusal::Malformed("the place to go on from is none".to_owned()))?)
+                Some(place.ok_or_else(|| Refusal::Malformed("invalid page cursor".to_owned()))?)
             }
             None => None,
         };

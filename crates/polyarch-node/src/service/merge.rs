@@ -101,14 +101,15 @@ impl Merging {
         let without = catalog.members_without(name);
         if !without.is_empty() {
             let members: Vec<String> = without.iter().map(u32::to_string).collect();
-            return Err(format!("members {} have it not, or in another version", members.join(", ")));
+            let noun = if members.len() == 1 { "member" } else { "members" };
+            return Err(format!("it is missing or has a different version on {noun} {}", members.join(", ")));
         }
         let path = path.as_str().to_owned();
         let merge = move || catch_unwind(AssertUnwindSafe(|| rule.merge(&path, &candidates)));
         let (reason, is_endless) = match waiting(|| self.beside(merge)) {
             Some(Ok(value)) => return Ok(value),
             Some(Err(_)) => ("it panicked".to_owned(), false),
-            None => (format!("it did not end within {MERGE_MAX:?}"), true),
+            None => (format!("it did not finish within {MERGE_MAX:?}"), true),
         };
         if self.failed.lock().insert(name.to_owned()) {
             let event = Event::RuleFailed { rule: name.to_owned(), reason: reason.clone() };
@@ -124,7 +125,7 @@ impl Merging {
     fn rule(&self, name: &str) -> Result<Arc<dyn FieldMerge>, String> {
         self.rules.rule(name).cloned().ok_or_else(|| {
             let known = self.known().join(", ");
-            format!("this node knows no merge rule `{name}`; it knows {known}")
+            format!("this node has no merge rule `{name}`; the available rules are {known}")
         })
     }
 
@@ -139,7 +140,7 @@ impl Merging {
         // On a thread of its own: reads are not to wait for it. Whoever asked may have gone.
         let run = move || _ = sender.send(check());
         let _ = std::thread::Builder::new().name("merge-law".to_owned()).spawn(run);
-        receiver.recv_timeout(CHECK_MAX).map_err(|_| format!("merge rule `{name}` did not end within {CHECK_MAX:?}"))
+        receiver.recv_timeout(CHECK_MAX).map_err(|_| format!("merge rule `{name}` did not finish within {CHECK_MAX:?}"))
     }
 
     /// Runs a merge on the thread beside; `None` when it takes too long.

@@ -349,7 +349,7 @@ impl<T: Transport> Pipeline<T> {
             Request::ChainHash { dot } => ToDriver::ChainHash(tag, dot),
             Request::Events { limit } => ToDriver::Events(tag, limit as usize),
             Request::Alarms => ToDriver::Alarms(tag),
-            _ => return Err(Refusal::Malformed("this node does not serve the request".to_owned())),
+            _ => return Err(Refusal::Malformed("this node does not support the request".to_owned())),
         };
         self.service.driver.send(message).map_err(|_| Refusal::Stopping)?;
         // All earlier requests are answered and all later writes wait, so the next answer is to this request.

@@ -25,7 +25,7 @@ impl Service {
     /// Serves a client until its connection ends.
     pub(crate) async fn serve(self: Arc<Self>, connection: Connection) {
         let Some(client) = connection.identity().client_name().map(|name| self.clients.of(name.as_str())) else {
-            connection.close(CloseCode::NONE, "not a client's certificate");
+            connection.close(CloseCode::NONE, "not a client certificate");
             return;
         };
         while let Ok((writer, reader)) = connection.accept_bi().await {
@@ -73,7 +73,7 @@ fn close(connection: &Connection, client: &Client, end: End) {
     // One that is open was not lost.
     if connection.close_reason().is_none() && client.may_be_told() {
         let (client, address) = (&client.name, connection.remote_address());
-        warn!(%client, %address, %reason, "closing a client's connection");
+        warn!(%client, %address, %reason, "closing a client connection");
     }
     connection.close(CloseCode::NONE, &reason);
 }
@@ -108,7 +108,7 @@ impl Transport for QuicStream {
 
     async fn flush(&mut self) -> Result<(), String> {
         self.writer.flush_unless_stalled(self.requests.stall_max).await.map_err(|error| match error {
-            StreamError::Stalled { stall_max } => format!("its answers were not read for {stall_max:?}"),
+            StreamError::Stalled { stall_max } => format!("the client did not read its responses for {stall_max:?}"),
             error => error.to_string(),
         })
     }
@@ -169,7 +169,7 @@ impl RequestReader {
         match self.frames.next_unless_stalled(wire::FRAME_BYTES_MAX, self.stall_max).await {
             Ok(frame) => Ok(frame.map(|frame| (frame, self.room.take()))),
             Err(StreamError::Stalled { stall_max }) => {
-                Err(format!("a request of {len} bytes did not go on for {stall_max:?}"))
+                Err(format!("a request of {len} bytes stalled for {stall_max:?}"))
             }
             Err(error) => Err(error.to_string()),
         }

@@ -109,7 +109,7 @@ impl Service {
         let bytes = elements.records.iter().map(|(key, _)| VIEW_BYTES + key.key().len()).sum();
         if elements.is_full() || check_fits(bytes).is_err() {
             return Err(Refusal::Document(
-                "the set is too large for one answer; read it page by page: `scan`".to_owned(),
+                "the set is too large for one response; read it in pages with `scan`".to_owned(),
             ));
         }
         let record = render::set(elements.records.iter().filter_map(element_of));
@@ -118,7 +118,7 @@ impl Service {
 
     fn explain_set(&self, keyspace: KeyspaceId, key: &[u8]) -> Result<Response, Refusal> {
         let Response::Record { record, token } = self.get_set(keyspace, key)? else {
-            return Err(Refusal::Unreadable("it is no set".to_owned()));
+            return Err(Refusal::Unreadable("the record is not a set".to_owned()));
         };
         let fields = render::explained_set(record);
         Ok(Response::Explained(Box::new(Explanation { kind: KeyspaceKind::Set, fields, token })))

@@ -7,7 +7,7 @@ use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
 use polyarch_protocol::client::{RecordView, SiblingView};
 use polyarch_protocol::edit::{ExplainedField, FieldOutcome};
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{KeyspaceId, RecordKey, context_scope};
+use polyarch_protocol::{KeyspaceId, RecordKey, context_scope, plural};
 use serde_json::Value;
 
 use crate::service::merge::Merging;
@@ -116,7 +116,7 @@ fn explained_counter(record: &Record) -> Vec<ExplainedField> {
 pub(crate) fn explained_set(set: RecordView) -> Vec<ExplainedField> {
     let field = |siblings: Vec<SiblingView>| ExplainedField {
         path: FieldPath::opaque(),
-        outcome: FieldOutcome::Merged(format!("{} elements", siblings.len()).into()),
+        outcome: FieldOutcome::Merged(plural(siblings.len(), "element").into()),
         siblings,
         rule: Some("union".to_owned()),
     };

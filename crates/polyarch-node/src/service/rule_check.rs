@@ -42,7 +42,9 @@ impl Service {
     fn check_on(&self, rule: &str, Samples { path, values }: Samples) -> Result<(), Refusal> {
         match self.merging.check(rule, &path, values).map_err(Refusal::FieldRules)? {
             None => Ok(()),
-            Some(breach) => Err(Refusal::Unlawful(format!("merge rule `{rule}` breaks the law: {breach}"))),
+            Some(breach) => {
+                Err(Refusal::Unlawful(format!("merge rule `{rule}` fails the convergence check: {breach}")))
+            }
         }
     }
 

@@ -10,28 +10,28 @@ use crate::codec;
 pub use crate::ledger::review::Claim;
 use crate::limits::wire;
 
-/// Which conflicts to tell.
+/// The filter of a conflict listing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConflictQuery {
-    /// Only of this keyspace: its name, or its id as text.
+    /// Only this keyspace: its name, or its id as text.
     pub keyspace: Option<String>,
-    /// Only of this key of it.
+    /// Only this key of the keyspace.
     pub key: Option<Bytes>,
-    /// Only those in one of these states; none means all but [`ConflictState::Benign`].
+    /// Only conflicts in one of these states; empty means all but [`ConflictState::Benign`].
     #[serde(deserialize_with = "codec::conflict_states")]
     pub states: Vec<ConflictState>,
-    /// Only those whose latest write was at this time or later, Unix milliseconds.
+    /// Only conflicts whose latest write is at or after this time, in Unix milliseconds.
     pub since_ms: u64,
-    /// At most so many; a node may tell fewer, and says so.
+    /// The maximum number of conflicts. A node can return fewer, and then reports that there are more.
     pub limit: u32,
-    /// In which order.
+    /// The order of the results.
     pub order: ConflictOrder,
-    /// Only those behind a place in the ledger: [`ConflictPage::next`] of the page before.
+    /// Only conflicts after this ledger position: [`ConflictPage::next`] of the previous page.
     pub after: Option<Bytes>,
 }
 
 impl ConflictQuery {
-    /// Whether it is for conflicts in this state.
+    /// Whether the query matches conflicts in this state.
     pub fn is_for(&self, state: ConflictState) -> bool {
         match self.states.is_empty() {
             true => state != ConflictState::Benign,
@@ -39,43 +39,44 @@ impl ConflictQuery {
         }
     }
 
-    /// The same of a conflict of which values may be missing: it may turn out to be benign.
+    /// Whether the query can match a conflict with missing values, which may turn out to be benign.
     pub fn may_be_for(&self, conflict: &ConflictView) -> bool {
         let is_unsure = conflict.state == ConflictState::Settled && conflict.lacks_values();
         self.is_for(conflict.state) || is_unsure && self.is_for(ConflictState::Benign)
     }
 }
 
-/// In which order conflicts are told. A node goes through a part of its ledger for one answer, whichever it is.
+/// The order of a conflict listing. In either order, one response covers only part of the ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConflictOrder {
-    /// Of those in that part the newest, in order.
+    /// The newest conflicts of that part, newest first.
     Newest,
-    /// All of them, as the ledger has them.
+    /// All conflicts, in ledger order.
     Ledger,
 }
 
-/// Where a conflict stands. Variants are appended only.
+/// The state of a conflict. Variants are appended only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ConflictState {
-    /// All values are there, and no rule decides: somebody has to.
+    /// All values are live and no merge rule applies, so a decision is needed.
     Open,
-    /// The same, and somebody is about to.
+    /// Open, and claimed by a reviewer.
     Claimed,
-    /// All values are there, and a rule says what is shown of them: that of the field, or the latest in an `lww` keyspace.
+    /// All values are live, and a rule decides what reads return: the field's merge rule, or the latest value in an
+    /// `lww` keyspace.
     Merged,
-    /// A later write took the place of all of them.
+    /// A later write superseded all values.
     Settled,
-    /// A later write took the place of all of them, and they were the same.
+    /// A later write superseded all values, and the values were equal.
     Benign,
 }
 
 impl ConflictState {
-    /// All of them, in order.
+    /// All states, in order.
     pub const ALL: [Self; wire::CONFLICT_STATES_MAX] =
         [Self::Open, Self::Claimed, Self::Merged, Self::Settled, Self::Benign];
 
-    /// As people read and write it.
+    /// The name on the command line and in JSON.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Open => "open",
@@ -86,8 +87,7 @@ impl ConflictState {
         }
     }
 
-    /// What a conflict is whose values one write took the place of. Of values that are not known nobody can say that
-    /// they were the same.
+    /// The state of a conflict whose values one write superseded. A conflict with unknown values is not benign.
     pub fn of_settled(values: &[ConflictValue]) -> Self {
         let is_same = |pair: &[ConflictValue]| match (&pair[0].known, &pair[1].known) {
             (Some((_, one)), Some((_, other))) => one == other,
@@ -101,17 +101,17 @@ impl ConflictState {
     }
 }
 
-/// Some conflicts. Values that are too long for one answer, or that would take too long to find, are left out, and are to
-/// be asked for one by one ([`ConflictValueQuery`]).
+/// A page of conflicts. Values that are too large for one response, or too slow to find, are omitted; request them
+/// individually with [`ConflictValueQuery`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConflictPage {
-    /// In the order that was asked for.
+    /// The conflicts, in the requested order.
     pub conflicts: Vec<ConflictView>,
-    /// Whether there are more that were asked for, beyond the limit. They are older than all that are told.
+    /// Whether more conflicts match than the limit allows. They are older than all returned conflicts.
     pub has_more: bool,
-    /// Where the ledger goes on; `None` at its end.
+    /// The ledger position of the next page; `None` at the end.
     pub next: Option<Bytes>,
-    /// A session that saw this passes it on.
+    /// The session token that covers this response.
     pub token: Bytes,
 }
 
@@ -122,94 +122,94 @@ pub struct ConflictView {
     pub keyspace: String,
     /// The key.
     pub key: Bytes,
-    /// The field, a JSON Pointer; empty for a value that is no document.
+    /// The field as a JSON Pointer; empty for a value that is not a document.
     pub field: FieldPath,
-    /// Where it stands.
+    /// The conflict's state.
     pub state: ConflictState,
-    /// The rule by which it is merged, if it is.
+    /// The merge rule that applies, if any.
     pub rule: Option<String>,
-    /// In order of their dots.
+    /// The values, ordered by dot.
     pub values: Vec<ConflictValue>,
-    /// Who is about to settle it: more than one where they did not know of each other.
+    /// The reviewers' claims. Concurrent claims give more than one.
     pub claims: Vec<Claim>,
-    /// The write that took the place of all of them.
+    /// The write that superseded all values.
     pub settled_by: Option<Settler>,
 }
 
 /// A value in a conflict.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConflictValue {
-    /// The write set that put it.
+    /// The write set that wrote the value.
     pub dot: Dot,
-    /// That write set's stamp and the value; `None` when they were left out, or this node no longer has them. Another one
-    /// may.
+    /// The write set's HLC timestamp and the value. `None` if they were omitted or this node no longer stores them;
+    /// another node may.
     pub known: Option<(Hlc, Bytes)>,
 }
 
-/// Which value of a conflict to tell.
+/// A request for one value of a conflict.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ConflictValueQuery {
     /// The keyspace's name, or its id as text.
     pub keyspace: String,
     /// The key.
     pub key: Bytes,
-    /// The field; empty for a value that is no document.
+    /// The field; empty for a value that is not a document.
     pub field: FieldPath,
-    /// The write set that put it.
+    /// The write set that wrote the value.
     pub dot: Dot,
 }
 
-/// The write that settled a conflict.
+/// The write that resolved a conflict.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settler {
-    /// Its stamp.
+    /// The write's HLC timestamp.
     pub hlc: Hlc,
     /// The write set.
     pub dot: Dot,
-    /// The client who settled it by a review ([`ReviewAction::Resolve`]); `None` for any other write.
+    /// The client that resolved the conflict with [`ReviewAction::Resolve`]; `None` for any other write.
     pub reviewer: Option<String>,
 }
 
-/// What a person does about the conflicts of one key.
+/// A reviewer's action on the conflicts of one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReviewRequest {
     /// The keyspace's name, or its id as text.
     pub keyspace: String,
     /// The key.
     pub key: Bytes,
-    /// What is done.
+    /// The action.
     pub action: ReviewAction,
 }
 
-/// See [`ReviewRequest`]. Variants are appended only.
+/// The action of a [`ReviewRequest`]. Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReviewAction {
-    /// Says that the client is about to settle them.
+    /// Claims the key's conflicts for this client.
     Claim {
-        /// For how long, in milliseconds.
+        /// The duration of the claim, in milliseconds.
         for_ms: u64,
-        /// Also where somebody else says so already.
+        /// Whether to claim the key even if another reviewer has claimed it.
         takes_over: bool,
     },
-    /// Takes a claim back.
+    /// Releases a claim.
     Release,
-    /// Changes the key, and notes who did.
+    /// Changes the key, and records the reviewer.
     Resolve {
         /// The change.
         action: Action,
-        /// What it takes the place of: in an `lww` keyspace, too, no more than this says.
+        /// The values to supersede. Even in an `lww` keyspace, no other value is superseded.
         supersede: Supersede,
     },
 }
 
 impl ConflictView {
-    /// The stamp of its latest write, as far as known here.
+    /// The HLC timestamp of the latest write known to this node.
     pub fn latest(&self) -> Hlc {
         let values = self.values.iter().filter_map(|value| value.known.as_ref().map(|(hlc, _)| *hlc));
         values.chain(self.settled_by.as_ref().map(|settler| settler.hlc)).max().unwrap_or_default()
     }
 
-    /// Whether it names values without having them.
+    /// Whether any of the conflict's values is missing.
     pub fn lacks_values(&self) -> bool {
         self.values.iter().any(|value| value.known.is_none())
     }

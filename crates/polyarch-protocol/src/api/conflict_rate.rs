@@ -1,8 +1,8 @@
 //! Conflict rates and their causes per keyspace: the response to
 //! [`Request::ConflictRates`](crate::api::Request::ConflictRates).
 //!
-//! A write is *in conflict* when it puts a value beside another, different one that it does not replace. Elements of
-//! sets and parts of counters never are, nor are fields of documents for which a merge rule decides.
+//! A write *conflicts* if its field has a different value that the write does not supersede. Set elements, counters and
+//! document fields with a merge rule never conflict.
 
 use std::fmt;
 use std::ops::Add;
@@ -13,41 +13,42 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::catalog::KeyspaceKind;
 use crate::codec;
+use crate::text::plural;
 
-/// How often writes of one keyspace conflict, as one node sees it: those that clients brought to it, and those that
-/// came from other members. So all members that keep up say about the same.
+/// The conflict rate of one keyspace on one node. It counts both client writes and replicated writes, so all members
+/// that are caught up report about the same rate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConflictRateView {
-    /// What requests call the keyspace: its name, or its id where an older one has the name.
+    /// The keyspace's name, or its id if an older keyspace has the same name.
     pub keyspace: String,
-    /// What it shows of concurrent writes.
+    /// The keyspace's kind.
     pub kind: KeyspaceKind,
-    /// In the last whole minute, or in the running one as soon as that has more conflicts.
+    /// The counts of the last complete minute, or of the current minute once it has more conflicts.
     pub minute: WriteCounts,
-    /// Since the process began.
+    /// The counts since the process started.
     pub total: WriteCounts,
-    /// Whether there are too many: `conflict-rate` in `docs/operations/alarms.md`.
+    /// Whether the rate exceeds the threshold of the `conflict-rate` alarm (`docs/operations/alarms.md`).
     pub is_alarm: bool,
-    /// The keys with the most conflicts in that minute, or else in the last that had any; the most first.
+    /// The keys with the most conflicts in that minute, or else in the last minute with conflicts, in descending order.
     #[serde(deserialize_with = "codec::hot_keys")]
     pub hot_keys: Vec<HotKey>,
-    /// Why there were any.
+    /// The likely cause of the conflicts.
     pub cause: ConflictCause,
 }
 
-/// How many of some writes are in conflict. A write counts once for each field that it changes.
+/// Counts of writes and conflicts. A write counts once for each field that it changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteCounts {
-    /// All of them.
+    /// All writes.
     pub writes: u64,
-    /// Those in conflict.
+    /// Writes that conflicted.
     pub conflicts: u64,
-    /// Those that put a value beside an equal one: nobody lost anything, and they count as no conflict.
+    /// Writes that were concurrent with an equal value. They do not count as conflicts.
     pub benign: u64,
 }
 
 impl WriteCounts {
-    /// Those in conflict, of a hundred; 0 where there are no writes.
+    /// The percentage of writes that conflicted; 0 if there are no writes.
     pub fn percent(self) -> f64 {
         100.0 * self.conflicts as f64 / self.writes.max(1) as f64
     }
@@ -67,7 +68,7 @@ impl Add for WriteCounts {
 
 impl fmt::Display for WriteCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of {} writes ({:.2} %)", self.conflicts, self.writes, self.percent())
+        write!(f, "{} of {} ({:.2} %)", self.conflicts, plural(self.writes, "write"), self.percent())
     }
 }
 
@@ -76,54 +77,53 @@ impl fmt::Display for WriteCounts {
 pub struct HotKey {
     /// The key.
     pub key: Bytes,
-    /// How many it had at least.
+    /// A lower bound on the key's conflicts.
     pub conflicts: u64,
 }
 
-/// Why writes of a keyspace conflict, as far as a node can tell, with what speaks for it. Variants are appended only.
+/// The likely cause of a keyspace's conflicts, with the evidence. Variants are appended only.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConflictCause {
-    /// Nothing stands out: several nodes take writes of the same keys.
+    /// No specific cause: several nodes accept writes to the same keys.
     #[default]
     Unclear,
     /// One key has more than half of the conflicts.
     HotKey(HotKey),
-    /// Nearly always the value is the later one whose server's clock is ahead of the other's by more than clocks may be
-    /// apart.
+    /// The later value nearly always comes from a server whose clock is ahead by more than the allowed offset.
     SkewedClock {
-        /// The member whose clock is ahead; that may be the right one.
+        /// The member whose clock is ahead. Its clock may be the correct one.
         ahead: u32,
-        /// The other.
+        /// The member whose clock is behind.
         behind: u32,
-        /// By so much, in milliseconds.
+        /// The offset, in milliseconds.
         ahead_ms: u64,
-        /// In so many conflicts.
+        /// The number of such conflicts.
         conflicts: u64,
     },
-    /// More than half were written beside a value that their node held, without the context of any read.
+    /// More than half of the conflicting writes had no context, although their node already had a value.
     WithoutContext {
-        /// So many.
+        /// The number of such conflicts.
         conflicts: u64,
     },
-    /// The same, with the context of a read that was out of date.
+    /// More than half of the conflicting writes had a stale context.
     StaleContext {
-        /// So many.
+        /// The number of such conflicts.
         conflicts: u64,
     },
-    /// One of these two: only the node that takes a write knows what its client gave.
+    /// A missing or a stale context. Only the node that accepted a write can distinguish the two.
     WithoutOrStaleContext {
-        /// So many.
+        /// The number of such conflicts.
         conflicts: u64,
     },
-    /// The keyspace is one of documents, and no merge rule decides for the fields in conflict.
+    /// No merge rule covers the conflicting fields of a document keyspace.
     MissingRule {
-        /// One of them.
+        /// One of the fields.
         field: FieldPath,
     },
 }
 
 impl ConflictCause {
-    /// What it is called, for scripts.
+    /// The cause's name in JSON output.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Unclear => "unclear",
@@ -140,32 +140,32 @@ impl ConflictCause {
 impl fmt::Display for ConflictCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unclear => f.write_str("unclear; several nodes take writes of the same keys at the same time"),
+            Self::Unclear => f.write_str("unclear; several nodes accept concurrent writes to the same keys"),
             Self::HotKey(HotKey { key, conflicts }) => {
                 write!(f, "a hot key; `{}` has {conflicts} of the conflicts", key.escape_ascii())
             }
             Self::SkewedClock { ahead, behind, ahead_ms, conflicts } => write!(
                 f,
-                "a skewed clock; that of member {ahead} is {ahead_ms} ms ahead of that of member {behind}, and won \
+                "a skewed clock; the clock of member {ahead} is {ahead_ms} ms ahead of member {behind}, and won \
                  {conflicts} of the conflicts"
             ),
             Self::WithoutContext { conflicts } => write!(
                 f,
-                "clients that write without the context of a read; {conflicts} of the conflicts are with a value that \
-                 the writer's own node held"
+                "clients that write without the context of a read; {conflicts} of the conflicts involved a value \
+                 that the writer's node already had"
             ),
             Self::StaleContext { conflicts } => write!(
                 f,
-                "clients that write with the context of a read that is out of date; {conflicts} of the conflicts are \
-                 with a value that the writer's own node held"
+                "clients that write with a stale context; {conflicts} of the conflicts involved a value that the \
+                 writer's node already had"
             ),
             Self::WithoutOrStaleContext { conflicts } => write!(
                 f,
-                "clients that write without the context of a read, or with one that is out of date; {conflicts} of the \
-                 conflicts are with a value that the writer's own node held"
+                "clients that write without a context or with a stale one; {conflicts} of the conflicts involved a \
+                 value that the writer's node already had"
             ),
             Self::MissingRule { field } => {
-                write!(f, "a missing merge rule; none decides for fields as `{}`", field.as_str().escape_debug())
+                write!(f, "a missing merge rule; no rule covers fields such as `{}`", field.as_str().escape_debug())
             }
         }
     }

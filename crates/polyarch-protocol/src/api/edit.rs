@@ -9,10 +9,10 @@ use crate::api::{Request, SiblingView, Supersede, WriteChange, WriteRequest};
 use crate::cluster::catalog::KeyspaceKind;
 use crate::codec;
 
-/// Changes that become visible together.
+/// Changes that are applied atomically.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EditRequest {
-    /// No two of them change the same field.
+    /// The edits. No two can change the same field.
     #[serde(deserialize_with = "codec::changes")]
     pub edits: Vec<Edit>,
 }
@@ -24,19 +24,19 @@ pub struct Edit {
     pub keyspace: String,
     /// The key.
     pub key: Bytes,
-    /// What to do.
+    /// The operation.
     pub action: Action,
-    /// What it replaces. Elements of sets and counters always go by what the node holds.
+    /// The values to supersede. Set and counter operations always apply to the node's current value.
     pub supersede: Supersede,
 }
 
-/// What is done to a key. Variants are appended only.
+/// An operation on a key. Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// Puts a value: in a `doc` keyspace a whole document as JSON, in a `set` keyspace one element, in a `counter`
     /// keyspace a number.
     Put(Bytes),
-    /// Deletes the key; of a counter, sets it to nothing.
+    /// Deletes the key, or resets a counter.
     Delete,
     /// Applies a JSON merge patch to a document (RFC 7396).
     Patch(Bytes),
@@ -46,24 +46,24 @@ pub enum Action {
     Add(#[serde(deserialize_with = "codec::changes")] Vec<Bytes>),
     /// Removes elements from a set.
     Remove(#[serde(deserialize_with = "codec::changes")] Vec<Bytes>),
-    /// Adds to a counter; a negative number takes away.
+    /// Adds to a counter; a negative number decrements it.
     Increment(i64),
 }
 
 impl Action {
-    /// What it is called when it is refused.
+    /// The action's name in error messages.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Put(_) => "a put",
             Self::Delete => "a delete",
             Self::Patch(_) => "a patch",
-            Self::SetFields(_) => "a change of fields",
-            Self::Add(_) | Self::Remove(_) => "a change of elements",
+            Self::SetFields(_) => "a field edit",
+            Self::Add(_) | Self::Remove(_) => "a set update",
             Self::Increment(_) => "an increment",
         }
     }
 
-    /// How many changes it is at least, known before anything is read.
+    /// A lower bound on the number of changes, known before any read.
     pub(crate) fn changes(&self) -> usize {
         match self {
             Self::Add(elements) | Self::Remove(elements) => elements.len(),
@@ -72,7 +72,7 @@ impl Action {
         }
     }
 
-    /// The bytes of the longest value that it brings.
+    /// The size of the action's largest value, in bytes.
     pub(crate) fn value_bytes(&self) -> usize {
         match self {
             Self::Put(value) | Self::Patch(value) => value.len(),
@@ -97,7 +97,7 @@ impl From<WriteRequest> for EditRequest {
 }
 
 impl From<EditRequest> for Request {
-    /// As nodes of every version understand it, if it can be said so.
+    /// Converts to the request form that all versions support, if possible.
     fn from(EditRequest { edits }: EditRequest) -> Self {
         if !edits.iter().all(|edit| matches!(edit.action, Action::Put(_) | Action::Delete)) {
             return Self::Edit(EditRequest { edits });
@@ -110,41 +110,42 @@ impl From<EditRequest> for Request {
     }
 }
 
-/// Why a key shows what it shows.
+/// An explanation of the value that a read of a key returns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
-    /// What its keyspace shows of concurrent writes.
+    /// The keyspace's kind.
     pub kind: KeyspaceKind,
-    /// Its fields, in order; of a value that is no document the one without a name.
+    /// The fields, in order. A value that is not a document has one field with an empty path.
     pub fields: Vec<ExplainedField>,
-    /// A session that saw this passes it on.
+    /// The session token that covers this response.
     pub token: Bytes,
 }
 
-/// Why a field shows what it shows.
+/// An explanation of the value that a read of a field returns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExplainedField {
     /// The field, a JSON Pointer.
     pub path: FieldPath,
-    /// All live values, in order of their dots: more than one were written concurrently.
+    /// All live values, ordered by dot. If there are several, they were written concurrently.
     pub siblings: Vec<SiblingView>,
-    /// What became of them.
+    /// The result of merging the siblings.
     pub outcome: FieldOutcome,
-    /// The rule that is for this field, if any.
+    /// The merge rule that matches this field, if any.
     pub rule: Option<String>,
 }
 
-/// What became of a field's siblings. Variants are appended only.
+/// The result of merging a field's siblings. Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FieldOutcome {
-    /// There is one, or all are the same.
+    /// There is one sibling, or all siblings are equal.
     Agreed(Bytes),
-    /// The rule made this of them.
+    /// The merge rule produced this value.
     Merged(Bytes),
-    /// All stay; the latest is shown, this one.
+    /// All siblings are kept, and reads return this value, the latest.
     Kept(Bytes),
-    /// Another shape of the document hides the field: something above or below it was written later.
+    /// The field is hidden by a later write to a field above or below it.
     Hidden,
-    /// The rule is not applied, for this reason. All stay; the latest is shown, this one.
+    /// The merge rule is not applied, for the given reason. All siblings are kept, and reads return this value, the
+    /// latest.
     NotMerged(Bytes, String),
 }

@@ -8,15 +8,20 @@ use crate::api::conflict_rate::WriteCounts;
 use crate::api::event::{Event, LostEpoch, SNAPSHOT_FAILURES_TOLD};
 use crate::api::refusal::listed;
 use crate::model::digest::of_all_buckets;
+use crate::text::plural;
 
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Linked { server_id } => write!(f, "link to member {server_id} is up"),
             Self::Unlinked { server_id } => write!(f, "link to member {server_id} is down"),
-            Self::Refused { server_id, reason } => write!(f, "refused member {server_id}: {reason}"),
+            Self::Refused { server_id, reason } => write!(f, "rejected member {server_id}: {reason}"),
             Self::Unreadable { server_id, reason } => {
-                write!(f, "member {server_id} sends what this version does not know ({reason}); upgrade this node")
+                write!(
+                    f,
+                    "member {server_id} sent a message that this version does not support ({reason}); upgrade this \
+                     node"
+                )
             }
             Self::EpochOpened { origin, predecessor: None } => {
                 write!(f, "opened epoch {origin}, the first of this server")
@@ -25,17 +30,23 @@ impl fmt::Display for Event {
             Self::EpochClosed { origin, had, peer_has } => {
                 write!(
                     f,
-                    "closed epoch {origin}: this process has {had} of its write sets, a peer has {peer_has}; was this machine set back?"
+                    "closed epoch {origin}: this process has {had} of its write sets, but a peer has {peer_has}; \
+                     this machine may have been rolled back"
                 )
             }
             Self::Fork { dot, server_id } => {
-                write!(f, "fork: member {server_id} holds another history up to {dot}; feed of that origin stopped")
+                write!(
+                    f,
+                    "fork: member {server_id} has a different history up to {dot}; the feed of that origin is \
+                     quarantined"
+                )
             }
-            Self::Poisoned { origin, reason } => write!(f, "feed of {origin} stopped: {reason}"),
+            Self::Poisoned { origin, reason } => write!(f, "the feed of {origin} is quarantined: {reason}"),
             Self::DigestMismatch { server_id, ours, theirs } => {
                 write!(
                     f,
-                    "applied the same as member {server_id} but digests differ ({ours:032x} here, {theirs:032x} there); `polyarch diff {server_id}` lists what differs"
+                    "this node and member {server_id} applied the same write sets, but their digests differ \
+                     ({ours:032x} here, {theirs:032x} there); `polyarch diff {server_id}` lists the differences"
                 )
             }
             Self::BucketsDiffer { server_id, buckets } => {
@@ -45,70 +56,76 @@ impl fmt::Display for Event {
             Self::KeysDiffer { server_id, count: 0, is_all: true, .. } => {
                 write!(
                     f,
-                    "the records of the buckets in which member {server_id} differs are the same; the digest that one of the two keeps is wrong. Stop it and run `polyarch verify`"
+                    "the digest of member {server_id} differs, but the records in those buckets are equal, so the \
+                     digest of one of the two nodes is wrong. Stop each node and run `polyarch verify`"
                 )
             }
             Self::KeysDiffer { server_id, keys, count, is_all } => {
                 let keys: Vec<String> = keys.iter().map(ToString::to_string).collect();
                 let rest = match is_all {
                     true => "",
-                    false => "; there are more in those buckets than were compared",
+                    false => "; not all keys in those buckets were compared",
                 };
                 let count_of = if *count == 1 { "1 key".to_owned() } else { format!("{count} keys") };
-                write!(f, "member {server_id} holds {count_of} otherwise: {}{rest}", shortened(&keys, *count))
+                write!(f, "member {server_id} differs in {count_of}: {}{rest}", shortened(&keys, *count))
             }
             Self::RecordsAltered { buckets } => {
                 write!(
                     f,
-                    "this node's records are not those that it applied, in buckets {}: its disk altered them, or a bug did. Stop it and run `polyarch verify`",
+                    "this node's records in buckets {} do not match the write sets that it applied, because of \
+                     disk corruption or a bug. Stop the node and run `polyarch verify`",
                     first_of(buckets)
                 )
             }
             Self::DigestsEqual { server_id } => {
-                write!(f, "member {server_id}, which differed, is equal to this node again")
+                write!(f, "the digest of member {server_id} matches this node's again")
             }
             Self::Twin { server_id, addresses } => {
                 write!(
                     f,
-                    "two living processes have server id {server_id}, at {}; neither takes writes until one is stopped",
+                    "two running processes have server id {server_id}, at {}; both reject writes until one is stopped",
                     addresses.join(" and ")
                 )
             }
-            Self::MemberChanged { server_id, from: None, to } => write!(f, "member {server_id} is new, and {to}"),
+            Self::MemberChanged { server_id, from: None, to } => write!(f, "new member {server_id} is {to}"),
             Self::MemberChanged { server_id, from: Some(from), to } => {
-                write!(f, "member {server_id} was {from} and is {to}")
+                write!(f, "member {server_id} changed from {from} to {to}")
             }
             Self::ToldRemoved { by } => {
-                write!(f, "member {by} says that this server was removed; it takes no writes until it rejoins")
+                write!(f, "member {by} reports that this server was removed; this node rejects writes until it rejoins")
             }
             Self::TopologyChanged { to } => write!(f, "the topology is {to}"),
             Self::TopologyLost { dot, topology } => {
                 write!(
                     f,
-                    "two topologies were set at the same time; {topology}, set by {dot}, lost. Set the one you want again"
+                    "two topologies were set concurrently, and {topology}, set by {dot}, lost. Set the intended \
+                     topology again"
                 )
             }
             Self::RuleNotApplied { rule, members } => {
                 write!(
                     f,
-                    "merge rule `{rule}` is not applied: members {} have it not, or in another version; the fields show all values until every member runs the same program",
+                    "merge rule `{rule}` is disabled: it is missing or has a different version on {}. Reads return \
+                     all conflicting values until every member runs the same version of the rule",
                     listed(members)
                 )
             }
             Self::FieldRulesLost { dot, keyspace } => {
                 write!(
                     f,
-                    "two sets of merge rules were given to keyspace {keyspace} at the same time; those of {dot} lost. Set those that you want again"
+                    "the merge rules of keyspace {keyspace} were set twice concurrently, and the rules set by \
+                     {dot} lost. Set the intended rules again"
                 )
             }
             Self::RuleFailed { rule, reason } => {
-                write!(f, "merge rule `{rule}` failed: {reason}. Mend the rule and raise its version")
+                write!(f, "merge rule `{rule}` failed: {reason}. Fix the rule and raise its version")
             }
-            Self::RuleApplied { rule } => write!(f, "merge rule `{rule}` is applied: all members have it"),
+            Self::RuleApplied { rule } => write!(f, "merge rule `{rule}` is enabled: all members have it"),
             Self::ManySiblings { keyspace, key } => {
                 write!(
                     f,
-                    "key {key:?} of keyspace {keyspace} has {} concurrent values in one field; do its writers pass on the context that they read? `polyarch explain` shows them",
+                    "key {key:?} of keyspace {keyspace} has {} concurrent values in one field. Check that its \
+                     writers pass the context of their reads; `polyarch explain` shows the values",
                     crate::limits::SIBLINGS_TOLD
                 )
             }
@@ -116,36 +133,52 @@ impl fmt::Display for Event {
                 let counts = WriteCounts { writes: *writes, conflicts: *conflicts, benign: 0 };
                 write!(
                     f,
-                    "within a minute {counts} of keyspace {keyspace} are in conflict; the likely cause: {cause}. `polyarch doctor` says what to do"
+                    "{counts} to keyspace {keyspace} conflicted within a minute; likely cause: {cause}. Run \
+                     `polyarch doctor` for the remedy"
                 )
             }
             Self::ConflictRateNormal { keyspace } => {
-                write!(f, "writes of keyspace {keyspace} are no longer in conflict more often than they may be")
+                write!(f, "the conflict rate of keyspace {keyspace} is below the alarm threshold again")
             }
             Self::NotFed { origin, server_id } => {
-                write!(f, "member {server_id} can no longer feed {origin} from its log")
+                write!(f, "member {server_id} can no longer replicate {origin} from its log")
             }
             Self::SnapshotBegun { from } => {
-                write!(f, "no member's log still has what this node lacks; fetching a snapshot from member {from}")
+                write!(
+                    f,
+                    "the write sets that this node is missing are no longer in any member's log; fetching a \
+                     snapshot from member {from}"
+                )
             }
             Self::SnapshotFailed { from, reason, failures } => {
-                write!(f, "no snapshot from member {from}: {reason}; nothing was changed, and it is tried again")?;
+                write!(
+                    f,
+                    "the snapshot from member {from} failed: {reason}; nothing was changed, and the node will retry"
+                )?;
                 match *failures >= SNAPSHOT_FAILURES_TOLD {
                     true => {
-                        write!(f, " ({failures} have failed; until one does not, this node lacks what others have)")
+                        write!(f, " ({failures} attempts have failed; this node is missing data until one succeeds)")
                     }
                     false => Ok(()),
                 }
             }
             Self::SnapshotJoined { from, origins } => {
-                let donor = from.map_or_else(String::new, |from| format!(" of member {from}"));
-                write!(f, "joined a snapshot{donor}: there is more of {origins} origins now")
+                let donor = from.map_or_else(String::new, |from| format!(" from member {from}"));
+                write!(
+                    f,
+                    "merged a snapshot{donor} with new write sets of {origins}",
+                    origins = plural(origins, "origin")
+                )
             }
             Self::LeftBehind { server_id } => {
-                write!(f, "the log no longer reaches back to where member {server_id} is; it will be sent a snapshot")
+                write!(
+                    f,
+                    "the log no longer contains the write sets that member {server_id} is missing; that member \
+                     will need a snapshot"
+                )
             }
             Self::StampAhead { dot, hlc, ahead_ms } => {
-                write!(f, "{dot} is stamped {hlc}, {ahead_ms} ms ahead of this clock")
+                write!(f, "{dot} has timestamp {hlc}, {ahead_ms} ms ahead of this node's clock")
             }
             Self::ClockOffset { server_id, offset_ms } => {
                 write!(f, "the clock of member {server_id} is off by {offset_ms} ms")
@@ -153,54 +186,68 @@ impl fmt::Display for Event {
             Self::ClockAhead { ahead_ms, of } => {
                 write!(
                     f,
-                    "this node's clock is {} s ahead of those of members {}, a majority; it takes no writes until its clock is right",
+                    "this node's clock is {} s ahead of a majority ({}); the node rejects writes until its clock \
+                     is corrected",
                     ahead_ms / 1_000,
                     listed(of)
                 )
             }
-            Self::ClockRight => write!(f, "this node's clock is no longer ahead of a majority; it takes writes again"),
+            Self::ClockRight => {
+                write!(f, "this node's clock is no longer ahead of a majority; the node accepts writes again")
+            }
             Self::OwnStampsAhead { hlc, ahead_ms } => {
                 write!(
                     f,
-                    "this server stamped writes up to {hlc}, {} s ahead of its clock, and goes on from there until that time has come; \
-                     was its clock wrong?",
+                    "this server issued timestamps up to {hlc}, {} s ahead of its clock, and continues from there \
+                     until the clock catches up; its clock may have been wrong",
                     ahead_ms / 1_000
                 )
             }
             Self::FeedsRetried { origins } => {
                 let origins: Vec<String> = origins.iter().map(Origin::to_string).collect();
-                write!(f, "an operator lets stopped feeds go on: {}", origins.join(", "))
+                write!(f, "an operator resumed quarantined feeds: {}", origins.join(", "))
             }
             Self::OwnWritesLost { from, epochs } => {
                 let lost: u64 = epochs.iter().map(|epoch| epoch.peer_has.saturating_sub(epoch.had)).sum();
-                write!(f, "this server had lost {lost} of its own write sets, {}; ", OfEpochs(epochs))?;
-                write!(f, "was it restored from an old image or backup, or started with an empty directory? ")?;
-                write!(f, "They are being fetched from member {from}")
+                write!(f, "this server lost {lost} of its own write sets ({}); ", OfEpochs(epochs))?;
+                write!(
+                    f,
+                    "it may have been restored from an old image or backup, or started with an empty directory. "
+                )?;
+                write!(f, "Fetching the write sets from member {from}")
             }
             Self::OwnWritesRegained { write_sets, epochs } => {
                 write!(
                     f,
-                    "all {write_sets} of this server's own write sets that were lost, of {epochs} epochs, are here again"
+                    "recovered all of this server's own lost writes: {write_sets} of {epochs}",
+                    write_sets = plural(write_sets, "write set"),
+                    epochs = plural(epochs, "epoch")
                 )
             }
-            Self::SalvageApplied => f.write_str("all write sets that a repair had left waiting are applied"),
+            Self::SalvageApplied => f.write_str("all write sets recovered by a repair are applied"),
             Self::SalvageStuck { write_sets, first } => write!(
                 f,
-                "{write_sets} write sets that a repair had found follow on others that no linked member has: {}; they \
-                 wait until one brings them, or `polyarch repair --abandon` writes them to a file",
-                Listed(first)
+                "cannot apply {write_sets} recovered by a repair, because no linked member has the dependencies: \
+                 {}. Connect a member that has them, or run `polyarch repair --abandon` to move the waiting write \
+                 sets to a file",
+                Listed(first),
+                write_sets = plural(write_sets, "write set")
             ),
             Self::SalvageUnreadable { reason } => write!(
                 f,
-                "the write sets that a repair had found cannot be read, and wait: {reason}; \
-                 stop the node and run `polyarch repair --force`, which takes what is whole of them"
+                "the write sets recovered by a repair cannot be read: {reason}; stop the node and run `polyarch \
+                 repair --force`, which keeps the intact ones"
             ),
-            Self::StorageFailed { reason } => write!(f, "storage failed, no more writes until a restart: {reason}"),
-            Self::StateFailed { reason } => write!(f, "this node has to be restarted, or writes will stop: {reason}"),
-            Self::DiskFull { reason } => {
-                write!(f, "the disk is full, no more writes until there is room on it: {reason}")
+            Self::StorageFailed { reason } => {
+                write!(f, "storage failed, and this node rejects writes until it is restarted: {reason}")
             }
-            Self::DiskHasRoom => f.write_str("the disk has room again; this node writes again"),
+            Self::StateFailed { reason } => {
+                write!(f, "the state store failed; restart this node, or writes will stop: {reason}")
+            }
+            Self::DiskFull { reason } => {
+                write!(f, "the disk is full, and this node rejects writes until space is freed: {reason}")
+            }
+            Self::DiskHasRoom => f.write_str("disk space is available again; this node accepts writes"),
         }
     }
 }
@@ -211,10 +258,10 @@ struct OfEpochs<'a>(&'a [LostEpoch]);
 impl fmt::Display for OfEpochs<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [first, others @ ..] = self.0 else { return Ok(()) };
-        write!(f, "of epoch {} those behind {} up to {}", first.origin, first.had, first.peer_has)?;
+        write!(f, "epoch {}, after {} up to {}", first.origin, first.had, first.peer_has)?;
         match others.len() {
             0 => Ok(()),
-            others => write!(f, ", and of {others} more epochs"),
+            others => write!(f, ", and {others}", others = plural(others, "more epoch")),
         }
     }
 }

@@ -4,142 +4,142 @@
 use polyarch_crdt::{Dot, Origin};
 use serde::{Deserialize, Serialize};
 
-/// What is out of the ordinary on a node.
+/// The abnormal conditions of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConditionView {
-    /// The origins whose feed is stopped here, in order.
+    /// The origins whose feed is quarantined on this node, in order.
     pub paused: Vec<PausedView>,
-    /// The epochs of this server of which its own write sets were lost here, in order.
+    /// The epochs of this server from which this node lost its own write sets, in order.
     pub regained: Vec<RegainedView>,
-    /// How many of those write sets are here again, since the process began.
+    /// The number of those write sets that were recovered since the process started.
     pub regained_write_sets: u64,
-    /// The snapshot that is on its way in, or being joined.
+    /// The snapshot that is being fetched or merged.
     pub snapshot: Option<SnapshotView>,
-    /// Linked members whose digest was not equal at an equal applied-set, in order.
+    /// Linked members whose digest differed at an equal applied-set, in order.
     pub different: Vec<DifferentView>,
-    /// What a repair left waiting.
+    /// Write sets recovered by a repair that are not yet applied.
     pub salvage: Option<SalvageView>,
-    /// Merge rules that are not applied, and those that were taken though they break the law.
+    /// Merge rules that are disabled, or that were set although they fail the convergence check.
     pub merge_rules: Vec<MergeRuleView>,
 }
 
-/// A merge rule of a keyspace that nodes may not agree by.
+/// A keyspace's merge rule under which nodes might not converge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MergeRuleView {
     /// The name that the keyspace was created under.
     pub keyspace: String,
     /// The rule's name.
     pub rule: String,
-    /// Whether it breaks the law.
+    /// Whether the rule fails the convergence check.
     pub is_unlawful: bool,
-    /// The members that have it not, or in another version, in order: while there are any it is not applied.
+    /// The members on which the rule is missing or has a different version, in order. The rule is disabled while there
+    /// are any.
     pub members: Vec<u32>,
 }
 
-/// Write sets that a repair found, and that wait for what they follow on.
+/// Write sets that a repair recovered and that wait for their dependencies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SalvageView {
-    /// How many wait, as far as is known.
+    /// The number of write sets known to be waiting.
     pub write_sets: u64,
-    /// The first of each origin that cannot be applied yet, in order; the first few.
+    /// The first blocked write set of each origin, in order; limited to the first few origins.
     pub first: Vec<Dot>,
 }
 
-/// A snapshot that a node gets.
+/// A snapshot that a node is receiving.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotView {
-    /// The donor.
+    /// The server id of the donor, the member that sends the snapshot.
     pub from: u32,
-    /// Whether all of it is here, and is being joined with what the node has.
+    /// Whether the transfer is complete and the snapshot is being merged.
     pub is_joining: bool,
-    /// Records that are here.
+    /// Records received.
     pub records: u64,
-    /// Bytes that are here.
+    /// Bytes received.
     pub bytes: u64,
 }
 
-/// A member that does not hold what this node holds, though both have applied the same.
+/// A member whose records differ from this node's although both have applied the same write sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DifferentView {
     /// The member.
     pub server_id: u32,
-    /// How many of the digest's buckets are equal; `None` while that is not known.
+    /// The number of equal digest buckets; `None` until it is known.
     pub equal_buckets: Option<u32>,
 }
 
-/// An origin whose feed is stopped on a node.
+/// An origin whose feed is quarantined on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PausedView {
     /// The origin.
     pub origin: Origin,
-    /// Why.
+    /// The cause.
     pub cause: PauseCause,
-    /// Since when, Unix milliseconds.
+    /// The start of the quarantine, in Unix milliseconds.
     pub since_ms: u64,
-    /// The last write set of it that is applied here; 0 for none.
+    /// The sequence number of the origin's last applied write set; 0 for none.
     pub applied: u64,
-    /// Write sets that linked members have of it and this node has not.
+    /// The origin's write sets that linked members have and this node is missing.
     pub behind: u64,
 }
 
-/// Why an origin's feed is stopped. Variants are appended only.
+/// The cause of a feed's quarantine. Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PauseCause {
-    /// Two members hold different histories of it.
+    /// Two members have different histories of the origin.
     Fork {
-        /// The last write set whose chain differs.
+        /// The last write set whose chain hash differs.
         dot: Dot,
-        /// What is known of other members' histories, in order of server ids.
+        /// The known histories of other members, ordered by server id.
         members: Vec<ForkMember>,
     },
-    /// A write set of it cannot be read here.
+    /// This node cannot read a write set of the origin.
     Poison {
         /// The write set.
         dot: Dot,
-        /// What is wrong with it.
+        /// The error.
         reason: String,
     },
-    /// Its next write set depends on an origin whose feed is stopped.
+    /// The origin's next write set depends on another quarantined origin.
     Waits {
-        /// That origin.
+        /// The other origin.
         on: Origin,
     },
 }
 
-/// Where a member stands in a fork.
+/// A member's side of a fork.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForkMember {
     /// The member.
     pub server_id: u32,
-    /// Which history it holds.
+    /// The history that the member has.
     pub side: ForkSide,
 }
 
-/// Which history of a forked origin a member holds, seen from the node that was asked. Variants are
-/// appended only.
+/// The history of a forked origin that a member has, relative to the responding node. Variants are appended only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ForkSide {
-    /// Another than this node: it said so.
+    /// The member reported a different history from this node's.
     Other,
-    /// It has stopped the origin too; which one it holds is not known here.
+    /// The member has also quarantined the origin; its history is unknown.
     Stopped,
 }
 
-/// An epoch of a server of which it had lost write sets that other members have.
+/// An epoch from which a server lost its own write sets, which other members still have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegainedView {
     /// The epoch.
     pub origin: Origin,
-    /// The last write set of it that was here when the loss was noticed; 0 for none.
+    /// The epoch's last sequence number on this node when the loss was detected; 0 for none.
     pub had: u64,
-    /// The last one that a member was seen to have.
+    /// The last sequence number that a member was seen to have.
     pub peer_has: u64,
     /// That member.
     pub from: u32,
-    /// The last one that is durably applied here now.
+    /// The last sequence number that is now durably applied on this node.
     pub applied: u64,
-    /// When the loss was noticed, Unix milliseconds.
+    /// When the loss was detected, in Unix milliseconds.
     pub noticed_ms: u64,
-    /// When all of it was here again, Unix milliseconds; `None` while some is missing.
+    /// When the recovery completed, in Unix milliseconds; `None` while write sets are missing.
     pub complete_ms: Option<u64>,
 }

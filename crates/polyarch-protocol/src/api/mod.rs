@@ -30,124 +30,124 @@ pub use status::{AlarmView, CountersView, EventView, FeedView, PeerView, StatusV
 /// One request, numbered by the client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientRequest {
-    /// Comes back with the answer.
+    /// The request id, which the response repeats.
     pub id: u64,
     /// How long the node may wait for [`ClientRequest::token`], in milliseconds.
     pub wait_ms: u32,
-    /// The session's token: the answer must include what the session has seen.
+    /// The session token. The response must reflect everything that the session has seen.
     pub token: Option<Bytes>,
-    /// What is asked.
+    /// The request.
     pub request: Request,
 }
 
-/// What a client asks. Variants are appended only.
+/// A client request. Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
-    /// One record.
+    /// Reads one record.
     Get {
         /// The keyspace's name, or its id as text.
         keyspace: String,
         /// The key.
         key: Bytes,
     },
-    /// All changes, atomically.
+    /// Applies all changes atomically.
     Write(WriteRequest),
-    /// Records in order of keys.
+    /// Reads records in key order.
     Scan(ScanRequest),
-    /// Defines a keyspace.
+    /// Creates a keyspace.
     CreateKeyspace {
-        /// 1 to 128 of letters, digits, `_`, `-` and `.`.
+        /// 1 to 128 letters, digits, `_`, `-` and `.`.
         name: String,
-        /// What it shows of concurrent writes.
+        /// The keyspace's kind.
         kind: KeyspaceKind,
     },
-    /// The keyspaces known here.
+    /// Lists the keyspaces known to this node.
     ListKeyspaces,
-    /// How the node is.
+    /// Returns the node's status.
     Status,
-    /// Takes the link to a member down until it is healed or this node restarts.
+    /// Cuts the link to a member until it is healed or this node restarts.
     CutLink {
         /// The member.
         server_id: u32,
     },
-    /// Lets the link to a member come up again.
+    /// Heals a cut link.
     HealLink {
         /// The member.
         server_id: u32,
     },
-    /// Says who should have links to whom, for the whole cluster.
+    /// Sets the cluster's topology.
     SetTopology(Topology),
-    /// Drains, removes or takes back a member.
+    /// Drains, removes or readmits a member.
     ChangeMember {
         /// The member.
         server_id: u32,
-        /// What is done to it.
+        /// The change.
         change: MemberChange,
     },
-    /// The last events that the node told its operator, the newest last.
+    /// Returns the node's most recent events, newest last.
     Events {
-        /// At most so many.
+        /// The maximum number of events.
         limit: u32,
     },
-    /// What is out of the ordinary on the node.
+    /// Returns the node's abnormal conditions.
     Condition,
-    /// Lets the stopped feed of an origin go on from where it stood.
+    /// Resumes an origin's quarantined feed from where it stopped.
     RetryOrigin {
-        /// Which; `None` for all that are stopped.
+        /// The origin; `None` for all quarantined origins.
         origin: Option<Origin>,
     },
-    /// The node's digest, bucket by bucket.
+    /// Returns the node's digest with all its buckets.
     Digest,
-    /// What the node holds in some buckets, of all keyspaces, the system's among them.
+    /// Returns record summaries for some digest buckets, from all keyspaces including the system keyspace.
     ScanBuckets(BucketScan),
-    /// The hash of an origin's chain up to one of its write sets, as the node's log has it: two nodes
-    /// that answer alike hold the same history up to there.
+    /// Returns an origin's chain hash up to one write set, from the node's log. Two nodes that return the same hash
+    /// have the same history up to that write set.
     ChainHash {
         /// The write set.
         dot: Dot,
     },
-    /// Changes of any kind, atomically.
+    /// Applies changes of any kind atomically.
     Edit(EditRequest),
-    /// Why a key shows what it shows.
+    /// Explains the value that a read of a key returns.
     Explain {
         /// The keyspace's name, or its id as text.
         keyspace: String,
         /// The key.
         key: Bytes,
     },
-    /// The merge rules of a keyspace of documents.
+    /// Returns the merge rules of a document keyspace.
     GetFieldRules {
         /// The keyspace's name, or its id as text.
         keyspace: String,
     },
-    /// Gives a keyspace of documents these merge rules in place of those that it has. They are checked before, with
-    /// values of the keyspace too.
+    /// Replaces the merge rules of a document keyspace. The rules are first checked for convergence, also with values
+    /// from the keyspace.
     SetFieldRules {
         /// The keyspace's name, or its id as text.
         keyspace: String,
-        /// In order.
+        /// The rules, in order.
         rules: FieldRules,
     },
-    /// Looks for a case in which a merge rule breaks the law.
+    /// Searches for a case in which a merge rule does not converge.
     CheckMergeRule {
         /// The rule's name.
         rule: String,
-        /// The keyspace to take values from too.
+        /// A keyspace from which to sample additional values.
         keyspace: Option<String>,
     },
-    /// What is wrong on the node.
+    /// Returns the node's alarms.
     Alarms,
-    /// What was written concurrently, as the node's ledger has it.
+    /// Lists conflicts from the node's ledger.
     Conflicts(ConflictQuery),
-    /// What a person does about them.
+    /// Claims, releases or resolves the conflicts of a key.
     Review(ReviewRequest),
-    /// How often writes conflict, by keyspaces, and why.
+    /// Returns the conflict rate and its likely cause for each keyspace.
     ConflictRates,
-    /// One value of a conflict, wherever the node has it.
+    /// Returns one value of a conflict, from wherever the node stores it.
     ConflictValue(ConflictValueQuery),
 }
 
-/// Changes that become visible together.
+/// Changes that are applied atomically.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteRequest {
     /// At most one per key.
@@ -164,65 +164,66 @@ pub struct WriteChange {
     pub key: Bytes,
     /// The new value; `None` deletes.
     pub put: Option<Bytes>,
-    /// What it replaces.
+    /// The values to supersede.
     pub supersede: Supersede,
 }
 
-/// What a client's change replaces. Variants are appended only.
+/// The values that a client's change supersedes. Variants are appended only.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Supersede {
-    /// Every sibling the node holds.
+    /// Every sibling that the node has.
     #[default]
     Held,
-    /// Nothing: the value joins the siblings.
+    /// No value: the new value becomes another sibling.
     Nothing,
-    /// What the client was shown with this context. In an `lww` keyspace, also all that the node holds.
+    /// The values returned by the read that issued this context. In an `lww` keyspace, also every sibling that the node
+    /// has.
     Shown(SealedContext),
 }
 
-/// A page of records.
+/// A request for a page of records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScanRequest {
     /// The keyspace's name, or its id as text.
     pub keyspace: String,
-    /// Only keys that begin with this.
+    /// Only keys with this prefix.
     pub prefix: Bytes,
-    /// Only keys behind this one.
+    /// Only keys after this key.
     pub after: Option<Bytes>,
-    /// At most so many records; a node may send fewer, and says where to go on.
+    /// The maximum number of records. A node can return fewer, with the position of the next page.
     pub limit: u32,
 }
 
-/// A page of what a node holds in some buckets.
+/// A request for a page of record summaries from some digest buckets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketScan {
-    /// The buckets; none means all.
+    /// The buckets; empty means all.
     #[serde(deserialize_with = "codec::buckets")]
     pub buckets: Vec<u16>,
-    /// The page begins with this [`RecordKey`], or the next that there is; empty for the first of all.
+    /// The page starts at this [`RecordKey`] or the next existing key; empty for the first page.
     pub from: Bytes,
-    /// At most so many records are looked at, whatever their bucket: at least 1, at most
-    /// [`wire::OUTLINES_MAX`]. A node may look at fewer, and says where to go on.
+    /// The maximum number of records to examine, in any bucket: 1 to [`wire::OUTLINES_MAX`]. A node can examine fewer,
+    /// and returns the position of the next page.
     pub limit: u32,
 }
 
-/// One answer.
+/// The response to one request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientResponse {
-    /// The request's number.
+    /// The request id.
     pub id: u64,
-    /// What came of it.
+    /// The result.
     pub result: Result<Response, Refusal>,
 }
 
-/// What a node answers. Variants are appended only.
+/// A node's response. Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
-    /// To [`Request::Get`]. No siblings: no such key here.
+    /// To [`Request::Get`]. A record without siblings means that the key does not exist on this node.
     Record {
-        /// What the keyspace's kind shows.
+        /// The record, rendered according to the keyspace's kind.
         record: RecordView,
-        /// A session that saw this passes it on.
+        /// The session token that covers this response.
         token: Bytes,
     },
     /// To [`Request::Write`] and [`Request::CreateKeyspace`].
@@ -231,29 +232,29 @@ pub enum Response {
     Page {
         /// Keys with live values, in order.
         records: Vec<(Bytes, RecordView)>,
-        /// Where to go on: [`ScanRequest::after`]; `None` when there is no more.
+        /// The [`ScanRequest::after`] of the next page; `None` at the end.
         next: Option<Bytes>,
-        /// A session that saw this passes it on.
+        /// The session token that covers this response.
         token: Bytes,
     },
     /// To [`Request::ListKeyspaces`].
     Keyspaces(Vec<KeyspaceView>),
     /// To [`Request::Status`].
     Status(Box<StatusView>),
-    /// Done; nothing to say.
+    /// Success, without a result.
     Done,
     /// To [`Request::Events`].
     Events(Vec<EventView>),
     /// To [`Request::Condition`].
     Condition(Box<ConditionView>),
-    /// To [`Request::RetryOrigin`]: the origins whose feed goes on, in order.
+    /// To [`Request::RetryOrigin`]: the origins whose feed resumed, in order.
     Retried(Vec<Origin>),
-    /// To [`Request::Digest`]. What was written and is not yet durable waits for that first.
+    /// To [`Request::Digest`]. The response waits until pending writes are durable.
     Digest(Box<PeerDigest>),
     /// To [`Request::ScanBuckets`].
     Buckets(BucketPage),
-    /// To [`Request::ChainHash`]; `None` when the node has not applied that write set, or its log does
-    /// not have it, nor begins right behind it.
+    /// To [`Request::ChainHash`]. `None` if the node has not applied the write set, or if its log neither contains the
+    /// write set nor starts directly after it.
     ChainHash(Option<ChainHash>),
     /// To [`Request::Explain`].
     Explained(Box<Explanation>),
@@ -263,14 +264,14 @@ pub enum Response {
     Alarms(Vec<AlarmView>),
     /// To [`Request::Conflicts`].
     Conflicts(Box<ConflictPage>),
-    /// To [`Request::ConflictRates`]: the keyspaces that were written to, in order of their ids.
+    /// To [`Request::ConflictRates`]: the keyspaces that had writes, ordered by id.
     ConflictRates(#[serde(deserialize_with = "codec::conflict_rates")] Vec<ConflictRateView>),
     /// To [`Request::ConflictValue`].
     ConflictValue {
-        /// Its write set's stamp and the value; `None` when the node does not have them, or no conflict of the key names
-        /// that write set.
+        /// The write set's HLC timestamp and the value. `None` if the node does not have them, or if no conflict of the
+        /// key includes that write set.
         known: Option<(Hlc, Bytes)>,
-        /// A session that saw this passes it on.
+        /// The session token that covers this response.
         token: Bytes,
     },
 }
@@ -278,82 +279,82 @@ pub enum Response {
 /// The merge rules of a keyspace, as a node sees them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FieldRulesView {
-    /// In order.
+    /// The rules, in order.
     pub rules: FieldRules,
-    /// The write set that set them; `None` where nobody has.
+    /// The write set that set the rules; `None` if they were never set.
     pub version: Option<Dot>,
-    /// The first 16 hex digits of their hash: nodes that say the same have the same.
+    /// The first 16 hex digits of the rules' hash. Nodes with the same hash have the same rules.
     pub hash: String,
-    /// Rules that are not applied, each with the members whose program has it not, or in another version.
+    /// The disabled rules, each with the members on which it is missing or has a different version.
     pub disagreements: Vec<(String, Vec<u32>)>,
     /// The names of all rules that the node knows, in order.
     pub known: Vec<String>,
-    /// How many fields, of all keyspaces, the node has shown as a rule made them, since its process began.
+    /// The number of fields, in all keyspaces, that reads have merged by a rule since the process started.
     pub merged: u64,
 }
 
-/// Records of some buckets, in order of keys.
+/// Record summaries from some digest buckets, in key order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketPage {
-    /// Those with live values.
+    /// The records with live values.
     #[serde(deserialize_with = "codec::outlines")]
     pub records: Vec<RecordOutline>,
-    /// How many records were looked at.
+    /// The number of records examined.
     pub examined: u32,
-    /// Where to go on: [`BucketScan::from`]; `None` when there is no more.
+    /// The [`BucketScan::from`] of the next page; `None` at the end.
     pub next: Option<Bytes>,
-    /// A session that saw this passes it on.
+    /// The session token that covers this response.
     pub token: Bytes,
 }
 
-/// What a node holds of a key, without the values.
+/// A summary of a record, without its values.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordOutline {
     /// The key, with its keyspace.
     pub key: RecordKey,
-    /// All live siblings of all fields, in order of fields and dots.
+    /// All live siblings of all fields, ordered by field and dot.
     pub siblings: Vec<SiblingOutline>,
 }
 
-/// A live value of a node, without the value.
+/// A summary of a sibling, with a hash instead of the value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SiblingOutline {
     /// The field; empty for an opaque value.
     pub field: FieldPath,
-    /// The write set that put it.
+    /// The write set that wrote the value.
     pub dot: Dot,
-    /// That write set's stamp.
+    /// The write set's HLC timestamp.
     pub hlc: Hlc,
-    /// The first 16 bytes of the value's BLAKE3: enough to compare by, and no way back to a secret.
+    /// The first 16 bytes of the value's BLAKE3 hash, which allows comparison without sending the value.
     pub value: [u8; 16],
 }
 
-/// What became of a write.
+/// The result of a write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Written {
-    /// Its write set; `None` when there was nothing to do, as for a delete of nothing.
+    /// The write set; `None` if nothing changed, as for a delete of a missing key.
     pub dot: Option<Dot>,
-    /// The write set's stamp.
+    /// The write set's HLC timestamp.
     pub hlc: Option<Hlc>,
-    /// A session that wrote this passes it on.
+    /// The session token that covers this write.
     pub token: Bytes,
 }
 
-/// One key as its keyspace shows it.
+/// A record, rendered according to its keyspace's kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordView {
-    /// In order of dots; at most one in an `lww` keyspace.
+    /// The siblings, ordered by dot; at most one in an `lww` keyspace.
     pub siblings: Vec<SiblingView>,
-    /// For the client's next write to this key.
+    /// The context for the client's next write to this key.
     pub context: Option<SealedContext>,
 }
 
 /// One live value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SiblingView {
-    /// The write set that put it.
+    /// The write set that wrote the value.
     pub dot: Dot,
-    /// That write set's stamp.
+    /// The write set's HLC timestamp.
     pub hlc: Hlc,
     /// The value.
     pub value: Bytes,
@@ -362,19 +363,19 @@ pub struct SiblingView {
 /// A keyspace as clients see it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyspaceView {
-    /// Its identity.
+    /// The keyspace's id.
     pub id: KeyspaceId,
-    /// The name it was created under.
+    /// The name that the keyspace was created under.
     pub name: String,
-    /// What it shows of concurrent writes.
+    /// The keyspace's kind.
     pub kind: KeyspaceKind,
-    /// Whether the name answers to this one; if not, an older keyspace has it and this one is
-    /// reached by its id.
+    /// Whether the name refers to this keyspace. If not, an older keyspace has the name, and this one is addressed by
+    /// its id.
     pub by_name: bool,
 }
 
 impl RecordOutline {
-    /// What to tell of a record.
+    /// Summarizes a record.
     pub fn of(key: RecordKey, record: &Record) -> Self {
         let siblings = record.fields().iter().flat_map(|field| {
             let outline = |sibling: &Sibling| SiblingOutline::of(field.path(), sibling);
@@ -393,21 +394,21 @@ impl SiblingOutline {
 }
 
 impl ClientRequest {
-    /// The bytes of its frame.
+    /// Encodes the request as a frame.
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(Kind::Request, self)
     }
 
-    /// The number of a request that may be of a kind unknown here, so that it can be refused.
+    /// Reads only the request id, so that a request of an unknown kind can be rejected.
     pub fn peek_id(bytes: &[u8]) -> Option<u64> {
         let body = codec::body(Kind::Request, bytes).ok()?;
         postcard::take_from_bytes(body).ok().map(|(id, _)| id)
     }
 
-    /// Reads a client's frame.
+    /// Decodes a client's frame.
     ///
     /// # Errors
-    /// When the bytes are no request known here.
+    /// If the bytes are not a request that this version supports.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let request: Self = codec::decode(Kind::Request, bytes)?;
         match request.token.as_ref().is_some_and(|token| token.len() > wire::TOKEN_BYTES_MAX) {
@@ -418,15 +419,15 @@ impl ClientRequest {
 }
 
 impl ClientResponse {
-    /// The bytes of its frame.
+    /// Encodes the response as a frame.
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(Kind::Response, self)
     }
 
-    /// Reads a node's frame.
+    /// Decodes a node's frame.
     ///
     /// # Errors
-    /// When the bytes are no response known here.
+    /// If the bytes are not a response that this version supports.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         codec::decode(Kind::Response, bytes)
     }

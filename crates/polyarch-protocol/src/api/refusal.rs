@@ -6,220 +6,239 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::catalog::{KeyspaceKind, MemberStatus};
 use crate::ledger::review::Claim;
+use crate::text::plural;
 
-/// Why a node did not do what it was asked. Nothing was written, except where a variant says
-/// otherwise. Variants are appended only.
+/// The reason that a node rejected a request. Nothing was written, unless the variant states otherwise. Variants are
+/// appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// No keyspace of that name or id.
+    /// No keyspace has this name or id.
     #[error(
-        "there is no keyspace `{0}` here; create it with `polyarch keyspace create`, or wait until this node has heard of it"
+        "keyspace `{}` does not exist on this node; create it with `polyarch keyspace create`, or wait until its \
+         creation has replicated here",
+        echoed(.0)
     )]
     UnknownKeyspace(String),
-    /// The name is taken.
-    #[error("keyspace `{0}` exists already")]
+    /// A keyspace with this name already exists.
+    #[error("keyspace `{0}` already exists")]
     KeyspaceExists(String),
-    /// Not a keyspace's name.
-    #[error("`{0}` cannot be a keyspace's name: 1 to 128 letters, digits, `_`, `-` and `.`, the first a letter")]
+    /// The keyspace name is invalid.
+    #[error(
+        "`{}` is not a valid keyspace name: use 1 to 128 letters, digits, `_`, `-` and `.`, starting with a letter",
+        echoed(.0)
+    )]
     KeyspaceName(String),
-    /// Too long a key.
-    #[error("key of {len} bytes, the limit is {max}")]
+    /// The key is too long.
+    #[error("key is {len} bytes, the limit is {max}")]
     KeyTooLong {
-        /// Its length.
+        /// The key's length, in bytes.
         len: u64,
         /// The limit.
         max: u64,
     },
-    /// An empty key.
-    #[error("a key has at least one byte")]
+    /// The key is empty.
+    #[error("a key must not be empty")]
     KeyEmpty,
-    /// Too long a value.
-    #[error("value of {len} bytes, the limit is {max}; store a reference instead")]
+    /// The value is too long.
+    #[error("value is {len} bytes, the limit is {max}; store a reference instead")]
     ValueTooLong {
-        /// Its length.
+        /// The value's length, in bytes.
         len: u64,
         /// The limit.
         max: u64,
     },
-    /// Too much for one atomic write.
+    /// An atomic write has too many changes.
     #[error("{len} changes in one write, the limit is {max}; split it")]
     TooManyChanges {
-        /// How many there are.
+        /// The number of changes.
         len: u64,
-        /// How many there may be.
+        /// The limit.
         max: u64,
     },
-    /// Too many bytes for one atomic write.
-    #[error("write of {len} bytes, the limit is {max}; split it")]
+    /// An atomic write is too large.
+    #[error("write is {len} bytes, the limit is {max}; split it")]
     WriteTooLong {
-        /// Its length.
+        /// The write's size, in bytes.
         len: u64,
         /// The limit.
         max: u64,
     },
     /// One write changes a key twice.
-    #[error("a write changes a key at most once")]
+    #[error("a write can change each key only once")]
     DuplicateKey,
     /// The context cannot be used.
     #[error("{0}")]
     Context(String),
-    /// Too many siblings.
+    /// The key has too many siblings.
     #[error(
-        "this key already has {siblings} siblings, the limit is {max}; write with the context of a read to settle them"
+        "this key already has {}, the limit is {max}; write with the context of a read to resolve them",
+        plural(siblings, "sibling")
     )]
     TooManySiblings {
-        /// How many it has.
+        /// The number of siblings.
         siblings: u64,
-        /// How many it may.
+        /// The limit.
         max: u64,
     },
-    /// The node has not yet heard from the cluster it joins.
-    #[error("this node has not yet heard from a member of its cluster; it takes no writes until then")]
+    /// The node has not yet contacted the cluster that it is joining.
+    #[error("this node has not yet contacted a member of its cluster, and rejects writes until it has")]
     NotJoined,
-    /// A write or sync of the log failed on this node: it writes no more until it is restarted.
-    /// Whether *this* write survives is not known.
+    /// A write or sync of the log failed, and the node rejects writes until it is restarted. The outcome of *this*
+    /// write is unknown.
     #[error(
-        "storage failed on this node ({0}); whether this write survives is not known. Restart the node, then read before you write again"
+        "storage failed on this node ({0}); the outcome of this write is unknown. Restart the node, then read \
+         before you write again"
     )]
     StorageFailed(String),
-    /// The node lacks what the session has seen.
-    #[error("this node is behind the session by {missing}; retry, or ask another node")]
+    /// The node has not applied everything that the session has seen.
+    #[error("this node is behind the session by {missing}; retry, or use another node")]
     Behind {
-        /// The GTIDs awaited.
+        /// The missing GTIDs.
         missing: String,
     },
-    /// The token cannot be read.
-    #[error("not a session token; start a new session")]
+    /// The session token is invalid.
+    #[error("invalid session token; start a new session")]
     Token,
-    /// The certificate's name lacks the role.
-    #[error("`{name}` may not {verb}; list it under [roles] in the node's configuration")]
+    /// The client's name does not have the required role.
+    #[error("`{name}` is not permitted to {verb}; list it under [roles] in the node's configuration")]
     Forbidden {
         /// The client's name.
         name: String,
-        /// What it wanted to do.
+        /// The operation that was denied.
         verb: String,
     },
     /// No such member.
-    #[error("member {0} is not known here, or is this node itself")]
+    #[error("member {0} is unknown to this node, or is this node itself")]
     UnknownMember(u32),
     /// The node is stopping.
-    #[error("this node is stopping; ask another")]
+    #[error("this node is stopping; use another node")]
     Stopping,
-    /// The request cannot be read, or not by this version.
-    #[error("the node does not understand this request: {0}")]
+    /// The request is invalid, or this version does not support it.
+    #[error("invalid or unsupported request: {0}")]
     Malformed(String),
     /// A record cannot be read from this node's disk.
-    #[error("this node cannot read that record: {0}")]
+    #[error("this node cannot read the record: {0}")]
     Unreadable(String),
-    /// The node's storage failed before this came.
+    /// The node's storage failed before this request arrived.
     #[error(
-        "this node's storage failed ({0}) and it takes no writes until it is restarted; nothing was written. Ask another"
+        "this node's storage failed ({0}), and it rejects writes until it is restarted; nothing was written. Use \
+         another node"
     )]
     WritesStopped(String),
-    /// The record does not fit a frame.
+    /// The record does not fit in a frame.
     #[error(
-        "this record has {len} bytes in its siblings, the limit is {max}; put or delete it without a context to settle it"
+        "this record's siblings total {len} bytes, the limit is {max}; put or delete the key without a context to \
+         resolve them"
     )]
     RecordTooLong {
-        /// Its length.
+        /// The record's size, in bytes.
         len: u64,
         /// The limit.
         max: u64,
     },
-    /// The member takes no writes where it stands.
+    /// The member's status does not allow writes.
     #[error(
-        "this member is {0}; ask another, or let it take writes again: tell another member with `polyarch node rejoin`"
+        "this member is {0} and rejects writes; use another node, or readmit this one by running `polyarch node \
+         rejoin` against another member"
     )]
     MemberIs(MemberStatus),
-    /// Another living process has this server id.
+    /// Another running process has this server id.
     #[error(
-        "two living processes have this server id, at {}; neither takes writes until one is stopped",
+        "two running processes have this server id, at {}; both reject writes until one is stopped",
         addresses.join(" and ")
     )]
     Twin {
-        /// Where a member saw them.
+        /// The addresses at which a member saw the two processes.
         addresses: Vec<String>,
     },
-    /// A member's status cannot change so.
+    /// The change is not valid for the member's status.
     #[error("member {server_id} is {status}: {instead}")]
     MemberChange {
         /// The member.
         server_id: u32,
-        /// Where it stands.
+        /// The member's status.
         status: MemberStatus,
-        /// What to do instead.
+        /// The remedy.
         instead: String,
     },
-    /// No topology for this cluster.
+    /// The topology is not valid for this cluster.
     #[error("{0}")]
     Topology(String),
-    /// The node's disk has no room. It takes writes again by itself once there is some.
-    #[error("this node's disk is full ({reason}); nothing was written. Ask another, or make room on this one")]
+    /// The node's disk is full. The node accepts writes again automatically once space is freed.
+    #[error(
+        "this node's disk is full ({reason}); nothing was written. Use another node, or free disk space on this one"
+    )]
     DiskFull {
-        /// What the disk said.
+        /// The I/O error.
         reason: String,
     },
-    /// The feed of this origin is not stopped.
-    #[error("the feed of {0} is not stopped on this node; `polyarch quarantine list` shows those that are")]
+    /// The feed of this origin is not quarantined.
+    #[error("the feed of {0} is not quarantined on this node; `polyarch quarantine list` shows the quarantined feeds")]
     NotPaused(Origin),
-    /// The node's wall clock is too far ahead to stamp writes.
+    /// The node's wall clock is too far ahead to issue timestamps.
     #[error(
-        "this node's clock is {} s ahead of those of members {}, a majority; it takes no writes until its clock is right. Set it, or ask another node",
+        "this node's clock is {} s ahead of a majority ({}), so the node rejects writes. Correct its clock, or use \
+         another node",
         ahead_ms / 1_000,
         listed(of)
     )]
     ClockAhead {
-        /// By this much at least, in milliseconds.
+        /// A lower bound on the offset, in milliseconds.
         ahead_ms: u64,
-        /// Of these members, in order.
+        /// The members whose clocks are behind, in order.
         of: Vec<u32>,
     },
-    /// The keyspace takes other changes.
-    #[error("{action} is nothing for keyspace `{keyspace}`, which is `{}`: it takes {}", kind.as_str(), kind.takes())]
+    /// The keyspace's kind does not support the operation.
+    #[error(
+        "{action} is not valid for keyspace `{keyspace}` of kind `{}`, which accepts {}",
+        kind.as_str(),
+        kind.takes()
+    )]
     WrongKind {
         /// The keyspace.
         keyspace: String,
-        /// What it is.
+        /// The keyspace's kind.
         kind: KeyspaceKind,
-        /// What was asked.
+        /// The requested operation.
         action: String,
     },
-    /// No document, or no change of one.
+    /// The document or document edit is invalid.
     #[error("{0}")]
     Document(String),
-    /// Too long an element of a set.
-    #[error("the element and its set's key have {len} bytes, the limit is {max}")]
+    /// A set element is too long.
+    #[error("the element and its set's key total {len} bytes, the limit is {max}")]
     ElementTooLong {
-        /// Their length.
+        /// The combined length of the element and the set's key, in bytes.
         len: u64,
         /// The limit.
         max: u64,
     },
-    /// Not a counter's value.
-    #[error("`{0}` is no whole number, or one beyond 2^126")]
+    /// The value is not valid for a counter.
+    #[error("`{0}` is not an integer, or its magnitude exceeds 2^126")]
     NotANumber(String),
-    /// A merge rule for which a case was found in which nodes would not agree.
+    /// A merge rule fails the convergence check.
     #[error("{0}")]
     Unlawful(String),
-    /// These cannot be a keyspace's merge rules.
+    /// The keyspace's merge rules are invalid.
     #[error("{0}")]
     FieldRules(String),
-    /// A record that a scan comes to does not fit a frame.
+    /// A scanned record does not fit in a frame.
     #[error(
-        "the record `{}` has {len} bytes in its siblings, a frame takes {max}; put or delete it without a context to settle it, and scan again",
+        "the siblings of record `{}` total {len} bytes, the frame limit is {max}; put or delete the key without a \
+         context to resolve them, and scan again",
         key.escape_ascii()
     )]
     RecordOfScanTooLong {
-        /// Its key.
+        /// The record's key.
         key: Bytes,
-        /// Its length.
+        /// The record's size, in bytes.
         len: u64,
         /// The limit.
         max: u64,
     },
-    /// Somebody else is about to settle the conflicts of this key.
-    #[error("{} is about to settle this key; take it over with `polyarch conflicts claim --take-over`", .0.by)]
+    /// Another reviewer has claimed the conflicts of this key.
+    #[error("{} has claimed this key; take over the claim with `polyarch conflicts claim --take-over`", .0.by)]
     Claimed(Claim),
 }
 
@@ -229,7 +248,32 @@ impl From<ContextError> for Refusal {
     }
 }
 
-/// Numbers in words, as in `2, 3`.
+/// Names members in a message, as in `member 2` or `members 2, 3`.
 pub(crate) fn listed(ids: &[u32]) -> String {
-    ids.iter().map(u32::to_string).collect::<Vec<_>>().join(", ")
+    let noun = if ids.len() == 1 { "member" } else { "members" };
+    format!("{noun} {}", ids.iter().map(u32::to_string).collect::<Vec<_>>().join(", "))
+}
+
+/// A client's keyspace name in a message: on one line, and cut off after the length of the longest valid name.
+fn echoed(name: &str) -> String {
+    const CHARS_MAX: usize = 128;
+    match name.char_indices().nth(CHARS_MAX) {
+        Some((end, _)) => format!("{}…", name[..end].escape_debug()),
+        None => name.escape_debug().to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_huge_keyspace_name_is_cut_off_in_the_message() {
+        for refusal in [Refusal::UnknownKeyspace, Refusal::KeyspaceName] {
+            let message = refusal("é".repeat(100_000)).to_string();
+            assert!(message.contains(&format!("`{}…`", "é".repeat(128))), "{} bytes", message.len());
+            assert!(refusal("a".repeat(128)).to_string().contains(&format!("`{}`", "a".repeat(128))));
+            assert!(refusal("a\nb".to_owned()).to_string().contains("`a\\nb`"));
+        }
+    }
 }

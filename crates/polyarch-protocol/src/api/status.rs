@@ -6,128 +6,127 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::catalog::MemberStatus;
 use crate::cluster::topology::Topology;
 
-/// How a node is.
+/// The status of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusView {
-    /// The cluster.
+    /// The cluster id.
     pub cluster_id: String,
-    /// The node.
+    /// The node's server id.
     pub server_id: u32,
-    /// Its version of polyarch.
+    /// The node's version of polyarch.
     pub version: String,
-    /// Whether it takes writes; if not, why.
+    /// The reason that the node rejects writes; `None` if it accepts them.
     pub writes_refused: Option<String>,
-    /// What people call it.
+    /// The node's display name.
     pub name: String,
-    /// Where it stands; `None` while it has not said that it is a member.
+    /// The node's member status; `None` until the node has announced its membership.
     pub status: Option<MemberStatus>,
-    /// Who should have links to whom.
+    /// The cluster's topology.
     pub topology: Topology,
-    /// What it has durably applied: the last GTID of each origin.
+    /// The durable applied-set: the last GTID of each origin.
     pub applied: Vec<Dot>,
-    /// The digest of that.
+    /// The digest at that applied-set.
     pub digest: String,
-    /// Each other member, in order; those too that were removed.
+    /// All other members in order, including removed members.
     pub peers: Vec<PeerView>,
-    /// Each origin that others have and this node may lack, in order.
+    /// The origins of which this node may be missing write sets, in order.
     pub feeds: Vec<FeedView>,
-    /// Totals since the process began.
+    /// Totals since the process started.
     pub counters: CountersView,
 }
 
-/// A member as another sees it.
+/// Another member, as a node sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerView {
-    /// The member.
+    /// The member's server id.
     pub server_id: u32,
-    /// What people call it.
+    /// The member's display name.
     pub name: String,
-    /// Where it stands.
+    /// The member's status.
     pub status: MemberStatus,
-    /// Where it is reached.
+    /// The member's addresses.
     pub addresses: Vec<String>,
     /// Whether a link is up.
     pub linked: bool,
-    /// Whether the topology wants a link to it.
+    /// Whether the topology plans a link to the member.
     pub planned: bool,
-    /// Whether it is reached at all, over whatever links.
+    /// Whether the member is reachable, directly or through other members.
     pub reachable: bool,
-    /// Whom it says it has links to, in order.
+    /// The members to which this member reports links, in order.
     pub links: Vec<u32>,
-    /// Whether an operator took the link down here.
+    /// Whether an operator cut the link on this node.
     pub cut: bool,
-    /// Write sets that it was last known to have and this node has not.
+    /// Write sets that the member last reported and this node is missing.
     pub behind: u64,
-    /// Write sets that this node has and it was last known not to have.
+    /// Write sets that this node has and the member was missing at its last report.
     pub ahead: u64,
     /// With equal applied-sets: whether the digests are equal. `None` when the sets differ.
     pub equal: Option<bool>,
-    /// Its wall clock less ours when it was last heard, in milliseconds.
+    /// The member's wall clock minus this node's at the last contact, in milliseconds.
     pub clock_offset_ms: Option<i64>,
 }
 
-/// How one origin comes to a node.
+/// The replication status of one origin on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedView {
     /// The origin.
     pub origin: Origin,
-    /// The member whose link feeds it.
+    /// The member from which this node replicates the origin.
     pub from: Option<u32>,
-    /// Write sets that linked members have of it and this node has not.
+    /// The origin's write sets that linked members have and this node is missing.
     pub behind: u64,
-    /// How long ago the oldest of them was first heard of, in milliseconds; 0 when none lacks.
+    /// Milliseconds since this node learned of the oldest missing write set; 0 if none is missing.
     pub behind_ms: u64,
-    /// Whether it was stopped, because of a fork or of what cannot be read.
+    /// Whether the feed is quarantined, because of a fork or an unreadable write set.
     pub paused: bool,
 }
 
-/// Something that a node told its operator.
+/// An entry of a node's event log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventView {
-    /// When, Unix milliseconds.
+    /// The time, in Unix milliseconds.
     pub time_ms: u64,
-    /// Whether someone should be woken.
+    /// Whether the event is an alarm.
     pub alarm: bool,
-    /// What happened.
+    /// The message.
     pub text: String,
 }
 
-/// Something that is wrong on a node, or was within a day and leaves nothing by which to see whether it
-/// still is.
+/// An active alarm, or an alarm of the last day whose cause the node cannot check again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlarmView {
-    /// Its name ([`Event::name`](crate::Event::name)), under which `docs/operations/alarms.md` says what to do.
+    /// The alarm's name ([`Event::name`](crate::Event::name)). `docs/operations/alarms.md` gives the remedy for each
+    /// name.
     pub name: String,
-    /// When the node told of it last, Unix milliseconds; `None` when its ledger of events does not go back
-    /// that far.
+    /// When the node last logged the alarm, in Unix milliseconds; `None` if the event log no longer has the entry.
     pub since_ms: Option<u64>,
-    /// What is wrong.
+    /// The message.
     pub text: String,
-    /// Whether its cause was there when the node was asked.
+    /// Whether the cause was present at the time of the request.
     pub holds: bool,
 }
 
-/// What a node counted since it began.
+/// A node's counters since its process started.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CountersView {
-    /// Write sets written here.
+    /// Write sets written on this node.
     pub written: u64,
     /// Write sets applied from peers.
     pub received: u64,
-    /// Write sets that came again and were skipped.
+    /// Duplicate write sets that were skipped.
     pub skipped: u64,
-    /// Of those, write sets that this server had written itself.
+    /// Skipped write sets that originated on this server.
     pub returned: u64,
-    /// Times a field came to hold concurrent values.
+    /// The number of times that a field gained concurrent values.
     pub conflicts: u64,
     /// Syncs of the log.
     pub syncs: u64,
     /// Bytes appended to the log.
     pub log_bytes: u64,
-    /// Checkpoints finished.
+    /// Checkpoints completed.
     pub checkpoints: u64,
-    /// Bytes sent on links to members, the headers of IP and UDP included.
+    /// Bytes sent on links to members, including IP and UDP headers.
     pub link_bytes_sent: u64,
-    /// Bytes received on links to members, counted alike.
+    /// Bytes received on links to members, including IP and UDP headers.
     pub link_bytes_received: u64,
 }

@@ -18,18 +18,18 @@ use crate::codec::{self, CodecError, Kind};
 use crate::model::chain::ChainHead;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 
-/// What a keyspace shows of values written concurrently. Variants are appended only.
+/// The kind of a keyspace, which determines how concurrent writes are merged. Variants are appended only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyspaceKind {
-    /// Last writer wins: one value.
+    /// Last writer wins: reads return one value.
     Lww,
-    /// Multi-value: all siblings.
+    /// Multi-value: reads return all siblings.
     Mv,
-    /// JSON documents, whose fields are merged one by one.
+    /// JSON documents, merged field by field.
     Doc,
-    /// Sets: an element that was added and removed concurrently stays.
+    /// Add-wins sets: an element that is added and removed concurrently is kept.
     Set,
-    /// Counters: all increments count.
+    /// Counters: concurrent increments are summed.
     Counter,
 }
 
@@ -45,13 +45,13 @@ impl KeyspaceKind {
         }
     }
 
-    /// What can be done to its keys, in words.
+    /// The supported operations, for error messages.
     pub fn takes(self) -> &'static str {
         match self {
-            Self::Lww | Self::Mv => "a put and a delete",
-            Self::Doc => "a put, a patch, changes of fields and a delete",
-            Self::Set => "elements to add and to remove, and a delete of all",
-            Self::Counter => "an increment, a put of a number and a delete, which sets it to nothing",
+            Self::Lww | Self::Mv => "put and delete",
+            Self::Doc => "put, patch, field edits and delete",
+            Self::Set => "add, remove and delete",
+            Self::Counter => "increment, put of a number, and delete, which resets the counter",
         }
     }
 }
@@ -75,31 +75,31 @@ pub enum SystemRecord {
     MemberRules(MemberRules),
 }
 
-/// The merge rules of a keyspace of documents.
+/// The merge rules of a document keyspace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FieldRules {
-    /// In order: of those that match a field the first is for it. Fields without one keep all values.
+    /// The rules, in order. The first matching rule applies to a field. A field without a rule keeps all values.
     #[serde(deserialize_with = "codec::changes")]
     pub rules: Vec<FieldRule>,
 }
 
 impl FieldRules {
-    /// 16 hex digits that two sets of rules share only when they are the same.
+    /// A hash of the rules, as 16 hex digits.
     pub fn hash(&self) -> String {
         let hash = blake3::hash(&SystemRecord::FieldRules(self.clone()).encode());
         hash.to_hex().chars().take(16).collect()
     }
 }
 
-/// Which rule is for which fields.
+/// The assignment of a merge rule to fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FieldRule {
     /// The fields: see [`PathPattern`].
     pub pattern: String,
     /// The rule's name.
     pub rule: String,
-    /// It breaks the law and an operator took it all the same: nodes may show different documents. In a request: take
-    /// it even then. The node that checks it takes the mark away where it finds no such case.
+    /// Whether an operator set the rule although it fails the convergence check, so that nodes may return different
+    /// documents. In a request, `true` accepts such a rule. The node clears the flag if the check passes.
     pub is_unlawful: bool,
 }
 
@@ -127,7 +127,7 @@ pub struct Member {
     pub status: MemberStatus,
 }
 
-/// Where a member stands. Variants are appended only.
+/// The status of a member. Variants are appended only.
 ///
 /// ```text
 ///   joining ──► active ──drain──► draining ──► down ──remove──► removed
@@ -135,38 +135,38 @@ pub struct Member {
 ///      │           └──────rejoin──────┘         │                  │
 ///      └────────────────rejoin──────────────────┴──────────────────┘
 /// ```
-/// The steps without a name the member takes itself: once it has caught up, and once another
-/// member, one that stays, has all that it had when it heard of the drain.
+/// A member makes the unlabelled transitions itself: when it has caught up, and when a remaining
+/// member has all write sets that it had when it learned of the drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberStatus {
-    /// Takes writes and has caught up with the cluster.
+    /// Accepts writes and has caught up with the cluster.
     Active,
-    /// New, or back: it takes writes, and has not yet caught up.
+    /// New or rejoining: accepts writes, and has not yet caught up.
     Joining,
-    /// Takes no more writes, and waits until another member has all that it has.
+    /// Rejects writes, and waits until another member has all its write sets.
     Draining,
-    /// Takes no writes; another member has all that it had. It may be stopped or removed.
+    /// Rejects writes; another member has all its write sets. It can be stopped or removed.
     Down,
-    /// No member any more: nobody has a link to it. What it wrote and others have stays.
+    /// No longer a member, and has no links. Its replicated writes are kept.
     Removed,
 }
 
-/// What an operator does to a member. Variants are appended only.
+/// An operator's change of a member's status. Variants are appended only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChange {
-    /// Let it take no more writes and hand over all it has.
+    /// Makes the member reject writes and hand off its write sets.
     Drain,
-    /// Take it out of the cluster.
+    /// Removes the member from the cluster.
     Remove {
         /// Also when it was not drained: what only it has is lost to the cluster until it rejoins.
         force: bool,
     },
-    /// Take a drain or a removal back.
+    /// Readmits a drained or removed member.
     Rejoin,
 }
 
 impl MemberStatus {
-    /// The word on the command line.
+    /// The name on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Active => "active",
@@ -177,15 +177,15 @@ impl MemberStatus {
         }
     }
 
-    /// Whether the member takes writes of clients.
+    /// Whether the member accepts client writes.
     pub fn takes_writes(self) -> bool {
         matches!(self, Self::Active | Self::Joining)
     }
 
-    /// Where a change leads from here.
+    /// The status after a change.
     ///
     /// # Errors
-    /// When it leads nowhere: what to do instead.
+    /// If the change is not valid for this status. The error is the remedy.
     pub fn changed(self, change: MemberChange) -> Result<Self, &'static str> {
         match (change, self) {
             (MemberChange::Drain, Self::Active) => Ok(Self::Draining),
@@ -195,18 +195,18 @@ impl MemberStatus {
             (MemberChange::Remove { .. }, Self::Down) => Ok(Self::Removed),
             (MemberChange::Remove { force: true }, Self::Active | Self::Joining | Self::Draining) => Ok(Self::Removed),
             (MemberChange::Remove { force: false }, Self::Joining) => {
-                Err("wait until it is active and drain it; if it is gone for good, remove it with --force")
+                Err("wait until it is active and drain it; if it is permanently lost, remove it with --force")
             }
             (MemberChange::Remove { force: false }, Self::Active | Self::Draining) => {
-                Err("drain it first; if it is gone for good, remove it with --force")
+                Err("drain it first; if it is permanently lost, remove it with --force")
             }
-            (MemberChange::Remove { force: false }, Self::Removed) => Err("it is removed already"),
+            (MemberChange::Remove { force: false }, Self::Removed) => Err("it is already removed"),
             // Written again, against a return that this node has not heard of.
             (MemberChange::Remove { force: true }, Self::Removed) => Ok(self),
             (MemberChange::Rejoin, Self::Draining) => Ok(Self::Active),
             (MemberChange::Rejoin, Self::Down | Self::Removed) => Ok(Self::Joining),
-            (MemberChange::Rejoin, Self::Active | Self::Joining) => Err("it is a member already"),
-            (MemberChange::Drain, Self::Removed) => Err("it is no member any more"),
+            (MemberChange::Rejoin, Self::Active | Self::Joining) => Err("it is already a member"),
+            (MemberChange::Drain, Self::Removed) => Err("it is no longer a member"),
         }
     }
 }

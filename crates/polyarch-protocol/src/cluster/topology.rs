@@ -16,18 +16,18 @@ use thiserror::Error;
 use crate::codec;
 use crate::limits::wire;
 
-/// A cluster's plan of links. Variants are appended only.
+/// The plan of a cluster's links. Variants are appended only.
 ///
-/// It prints as one word of a command line, `mesh`, `ring`, `star`, `star:1,2` (the hubs in order)
-/// or `custom:1-2,2-3`, and is read from the same.
+/// It is printed and parsed as one command-line word: `mesh`, `ring`, `star`, `star:1,2` (the hubs in order) or
+/// `custom:1-2,2-3`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Topology {
-    /// Every member with every other: one hop to everyone, links grow with the square of members.
+    /// Links every member to every other: one hop, but the number of links grows quadratically.
     #[default]
     Mesh,
-    /// Each with the next in order of server ids, the last with the first.
+    /// Links each member to the next in order of server ids, and the last to the first.
     Ring,
-    /// One hub with all others.
+    /// Links one hub to all other members.
     Star {
         /// Who may be the hub, best first: the first of them that can be reached is. Beyond them,
         /// or with none given, it is the smallest server id that can be reached.
@@ -42,7 +42,7 @@ pub enum Topology {
     },
 }
 
-/// A link between two members, whoever dialled: the smaller server id comes first.
+/// An undirected link between two members, with the smaller server id first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Edge(u32, u32);
 
@@ -57,13 +57,13 @@ pub enum TopologyError {
     #[error("hub {0} is given twice")]
     DuplicateHub(u32),
     /// A link from a member to itself.
-    #[error("member {0} cannot be linked with itself")]
+    #[error("member {0} cannot be linked to itself")]
     SelfEdge(u32),
     /// A link is given twice, perhaps the other way round.
     #[error("link {0}-{1} is given twice")]
     DuplicateEdge(u32, u32),
     /// More hubs or links than the format has room for.
-    #[error("it names {len} of them, the limit is {max}; a mesh, ring or star needs no list")]
+    #[error("the topology lists {len} hubs or links, the limit is {max}; a mesh, ring or star needs no list")]
     TooLong {
         /// How many it names.
         len: usize,
@@ -74,7 +74,7 @@ pub enum TopologyError {
     #[error("a custom topology needs at least one link")]
     NoEdges,
     /// Some members would never hear of each other.
-    #[error("no way leads from member {from} to member {to}; add a link that joins the two parts")]
+    #[error("there is no path from member {from} to member {to}; add a link that connects the two parts")]
     Disconnected {
         /// The smallest server id.
         from: u32,
@@ -83,9 +83,9 @@ pub enum TopologyError {
     },
 }
 
-/// The text names no topology.
+/// The text is not a topology.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("{0:?} is no topology; use mesh, ring, star, star:1,2 (hubs in order) or custom:1-2,2-3 (links)")]
+#[error("{0:?} is not a topology; use mesh, ring, star, star:1,2 (hubs in order) or custom:1-2,2-3 (links)")]
 pub struct ParseTopologyError(String);
 
 impl Topology {
@@ -120,14 +120,13 @@ impl Topology {
         }
     }
 
-    /// Whether it can serve these members.
+    /// Checks the topology against these members.
     ///
-    /// Members change after a topology was accepted, so nothing else relies on this: what it names
-    /// and is not there is left out, and members that its links do not reach find others to link
-    /// with.
+    /// Membership can change after a topology is accepted, so nothing else relies on this check. Unknown members are
+    /// ignored, and members that the topology does not connect find other members to link to.
     ///
     /// # Errors
-    /// When it names somebody unknown, something twice, or leaves a member without a way to another.
+    /// If the topology lists an unknown member or a duplicate, or leaves two members without a path.
     pub fn validate(&self, members: &BTreeSet<u32>) -> Result<(), TopologyError> {
         let (len, max) = (self.names(), wire::TOPOLOGY_NAMES_MAX);
         match self {
@@ -174,12 +173,12 @@ impl Edge {
         Self(one.min(other), one.max(other))
     }
 
-    /// Its ends, the smaller server id first.
+    /// The two ends, with the smaller server id first.
     pub fn ends(self) -> [u32; 2] {
         [self.0, self.1]
     }
 
-    /// Who is at the other end, if `id` is at one.
+    /// The other end, if `id` is one of the ends.
     pub fn other(self, id: u32) -> Option<u32> {
         match self {
             Self(one, two) if one == id => Some(two),
@@ -372,9 +371,9 @@ mod tests {
             ("star:9", "9 is not a member of this cluster"),
             ("star:1,2,1", "hub 1 is given twice"),
             ("custom:1-2,2-9", "9 is not a member of this cluster"),
-            ("custom:1-2,2-2", "member 2 cannot be linked with itself"),
+            ("custom:1-2,2-2", "member 2 cannot be linked to itself"),
             ("custom:1-2,2-3,2-1", "link 2-1 is given twice"),
-            ("custom:1-2,3-4", "no way leads from member 1 to member 3; add a link that joins the two parts"),
+            ("custom:1-2,3-4", "there is no path from member 1 to member 3; add a link that connects the two parts"),
         ] {
             let parsed: Topology = topology.parse().expect("it is one");
             let error = parsed.validate(&set(&[1, 2, 3, 4])).expect_err(topology);

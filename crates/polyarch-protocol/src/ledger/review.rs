@@ -20,12 +20,12 @@ pub enum Review {
     Claimed(Claim),
 }
 
-/// Somebody is about to settle the conflicts of a key.
+/// A reviewer's claim on the conflicts of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
-    /// The name in that client's certificate.
+    /// The name in the reviewer's client certificate.
     pub by: String,
-    /// Until when it holds, Unix milliseconds.
+    /// When the claim expires, in Unix milliseconds.
     pub until_ms: u64,
 }
 

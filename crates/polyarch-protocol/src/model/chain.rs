@@ -7,8 +7,8 @@ use std::sync::Arc;
 use polyarch_crdt::{AppliedSet, Base, ClosedEpoch, Dot, Origin};
 use serde::{Deserialize, Serialize};
 
-/// The BLAKE3 hash over an origin's write sets up to one of them: `hash(previous || bytes)`,
-/// beginning with 32 zero bytes. Two nodes that agree on it hold the same history of the origin.
+/// The BLAKE3 hash over an origin's write sets up to one of them: `hash(previous || bytes)`, starting with 32 zero
+/// bytes. Two nodes with the same hash have the same history of the origin.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ChainHash(pub [u8; 32]);
 

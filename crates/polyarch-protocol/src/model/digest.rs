@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128};
 use crate::limits::wire::DIGEST_BUCKETS;
 use crate::model::keyspace::RecordKey;
 
-/// So many buckets of all there are, for people: `4,093 of 4,096 buckets`.
+/// Formats a number of digest buckets, as in `4,093 of 4,096 buckets`.
 pub fn of_all_buckets(count: usize) -> String {
     let grouped = |number: usize| match number {
         0..1_000 => number.to_string(),
@@ -18,11 +18,11 @@ pub fn of_all_buckets(count: usize) -> String {
     format!("{} of {} buckets", grouped(count), grouped(DIGEST_BUCKETS))
 }
 
-/// A fingerprint of all live siblings, kept up to date write by write.
+/// A fingerprint of all live siblings, updated with each write.
 ///
-/// Each key falls in one of 4,096 buckets; a bucket is the wrapping 128-bit sum of the XXH3-128
-/// hashes of its live siblings. Sums do not depend on order, so nodes that applied the same write
-/// sets in different orders have equal digests. **Law: equal applied-sets imply equal digests.**
+/// Each key falls in one of 4,096 buckets. A bucket is the wrapping 128-bit sum of the XXH3-128 hashes of its live
+/// siblings. Sums do not depend on order, so nodes that applied the same write sets in different orders have equal
+/// digests. **Equal applied-sets imply equal digests.**
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digest {
     buckets: Vec<u128>,
@@ -41,21 +41,21 @@ impl Digest {
         (xxh3_64(key.as_bytes()) % DIGEST_BUCKETS as u64) as usize
     }
 
-    /// Takes in a sibling that became live.
+    /// Adds a sibling that became live.
     pub fn add(&mut self, key: &RecordKey, field: &FieldPath, sibling: &Sibling) {
         let (bucket, hash) = (Self::bucket_of(key), hash(key, field, sibling));
         self.buckets[bucket] = self.buckets[bucket].wrapping_add(hash);
         self.total = self.total.wrapping_add(hash);
     }
 
-    /// Takes out a sibling that is no longer live.
+    /// Removes a sibling that is no longer live.
     pub fn remove(&mut self, key: &RecordKey, field: &FieldPath, sibling: &Sibling) {
         let (bucket, hash) = (Self::bucket_of(key), hash(key, field, sibling));
         self.buckets[bucket] = self.buckets[bucket].wrapping_sub(hash);
         self.total = self.total.wrapping_sub(hash);
     }
 
-    /// The sum over all buckets: what heartbeats carry.
+    /// The sum over all buckets, which heartbeats carry.
     pub fn total(&self) -> u128 {
         self.total
     }
@@ -70,7 +70,7 @@ impl Digest {
         (0..DIGEST_BUCKETS).filter(|&at| self.buckets.get(at) != other.buckets.get(at)).collect()
     }
 
-    /// Whether the sums fit together; one read from a disk may not.
+    /// Whether the sums are consistent. A digest read from disk may not be.
     pub fn is_consistent(&self) -> bool {
         self.buckets.len() == DIGEST_BUCKETS
             && self.buckets.iter().fold(0u128, |sum, b| sum.wrapping_add(*b)) == self.total
@@ -102,7 +102,7 @@ pub(crate) mod packed {
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Digest, D::Error> {
         let bytes = Bytes::deserialize(deserializer)?;
         if bytes.len() != DIGEST_BUCKETS * BUCKET_BYTES {
-            return Err(D::Error::custom("not as many buckets as a digest has"));
+            return Err(D::Error::custom("wrong number of digest buckets"));
         }
         let (chunks, _) = bytes.as_chunks::<BUCKET_BYTES>();
         let buckets: Vec<u128> = chunks.iter().map(|chunk| u128::from_le_bytes(*chunk)).collect();

@@ -11,10 +11,9 @@ use polyarch_crdt::{Dot, Origin};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A keyspace's identity: the write set that created it and the place of its definition in it.
+/// A keyspace's id: the write set that created the keyspace, and the index of the defining change.
 ///
-/// Two keyspaces created under one name on two masters are thus two keyspaces. Printed as
-/// `3-9f2c01ab:42.0`.
+/// Keyspaces that two nodes create concurrently under one name are therefore distinct. Printed as `3-9f2c01ab:42.0`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyspaceId {
     /// The write set that created it.
@@ -24,19 +23,19 @@ pub struct KeyspaceId {
 }
 
 impl KeyspaceId {
-    /// The system keyspace: members, keyspace definitions, cluster keys. It was never created.
+    /// The built-in system keyspace: members, keyspace definitions and cluster keys.
     pub const SYSTEM: Self = Self { dot: Dot::new(Origin::new(0, 0), 0), index: 0 };
 
-    /// What people say of conflicts ([`crate::Review`]).
+    /// Claims and resolutions of conflicts ([`crate::Review`]).
     pub const REVIEWS: Self = Self { index: 1, ..Self::SYSTEM };
 
-    /// Of the conflict ledger: where to look for conflicts that are open. Behind all keyspaces that were created.
+    /// The conflict ledger's index of open conflicts. It sorts after all client keyspaces.
     pub const OPEN: Self = Self::of_the_ledger(0xfffe);
 
-    /// Of the conflict ledger: conflicts that were settled.
+    /// The conflict ledger's resolved conflicts.
     pub const SETTLED: Self = Self::of_the_ledger(0xffff);
 
-    /// What it takes at the beginning of a [`RecordKey`].
+    /// The id's size at the start of a [`RecordKey`].
     pub const BYTES: usize = 18;
 
     const fn of_the_ledger(index: u16) -> Self {
@@ -47,12 +46,12 @@ impl KeyspaceId {
         self.dot == Self::OPEN.dot
     }
 
-    /// Whether it was created, for clients to write to.
+    /// Whether this is a keyspace that clients write to.
     pub fn is_of_clients(self) -> bool {
         self.dot != Self::SYSTEM.dot && !self.is_of_the_ledger()
     }
 
-    /// What the bytes of its records' keys begin with.
+    /// The prefix of the keyspace's record keys.
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
         bytes[..4].copy_from_slice(&self.dot.origin.server_id.to_be_bytes());
@@ -92,8 +91,8 @@ impl FromStr for KeyspaceId {
     }
 }
 
-/// Where a record lies: its keyspace's id in 18 big-endian bytes, then the key. Byte order is
-/// the order of records in every store. A short one takes no allocation; clones of a long one share its memory.
+/// A record's storage key: the keyspace id in 18 big-endian bytes, then the key. Every store orders records by these
+/// bytes. A short key needs no allocation, and clones of a long key share memory.
 #[derive(Clone)]
 pub struct RecordKey(KeyBytes);
 
@@ -134,7 +133,7 @@ impl Hash for RecordKey {
 }
 
 impl RecordKey {
-    /// The place of `key` in `keyspace`.
+    /// The storage key of `key` in `keyspace`.
     pub fn new(keyspace: KeyspaceId, key: &[u8]) -> Self {
         Self::joined([&keyspace.to_bytes(), key])
     }
@@ -155,7 +154,7 @@ impl RecordKey {
         Self(KeyBytes::Short { len: len as u8, bytes })
     }
 
-    /// Reads what [`RecordKey::as_bytes`] gave; `None` when it is too short for one.
+    /// Parses the output of [`RecordKey::as_bytes`]; `None` if it is too short.
     pub fn from_bytes(bytes: impl AsRef<[u8]>) -> Option<Self> {
         let bytes = bytes.as_ref();
         (bytes.len() >= KeyspaceId::BYTES).then(|| Self::joined([bytes]))
@@ -186,7 +185,7 @@ impl RecordKey {
         }
     }
 
-    /// About how many bytes of memory it takes.
+    /// The approximate memory use, in bytes.
     pub fn memory_bytes(&self) -> usize {
         match &self.0 {
             KeyBytes::Short { .. } => size_of::<Self>(),

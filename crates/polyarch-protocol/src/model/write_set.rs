@@ -108,10 +108,10 @@ pub enum WriteSetError {
     #[error("not a write set (kind byte {0:#04x})")]
     Kind(u8),
     /// Written by a newer version: upgrade this node.
-    #[error("write set of format version {0}, which this version of polyarch does not know; upgrade this node")]
+    #[error("write set has format version {0}, which this version of polyarch does not support; upgrade this node")]
     Version(u8),
     /// Longer than any member may write.
-    #[error("write set of {len} bytes, the format's limit is {max}")]
+    #[error("write set is {len} bytes, the format's limit is {max}")]
     TooLong {
         /// Its length.
         len: usize,
@@ -140,8 +140,8 @@ impl WriteSet {
     pub fn decode(bytes: &[u8]) -> Result<Self, WriteSetError> {
         let write_set = match postcard::take_from_bytes::<Self>(body(bytes)?) {
             Ok((write_set, [])) => write_set,
-            Ok(_) => return Err(WriteSetError::Malformed("bytes behind its end")),
-            Err(_) => return Err(WriteSetError::Malformed("not in postcard's form")),
+            Ok(_) => return Err(WriteSetError::Malformed("trailing bytes")),
+            Err(_) => return Err(WriteSetError::Malformed("invalid postcard encoding")),
         };
         write_set.check()?;
         Ok(write_set)
@@ -160,16 +160,16 @@ impl WriteSet {
     pub(crate) fn check(&self) -> Result<(), WriteSetError> {
         let malformed = |what| Err(WriteSetError::Malformed(what));
         if self.dot.seq == 0 || self.dot.origin.server_id == 0 {
-            return malformed("a dot has a server id and a seq of at least 1");
+            return malformed("a dot's server id and sequence number must be at least 1");
         }
         if matches!(self.dependencies, Dependencies::Changed(_)) == (self.dot.seq == 1) {
-            return malformed("the first write set of an epoch, and only that, carries the whole applied-set");
+            return malformed("the first write set of an epoch, and no other, must carry the complete applied-set");
         }
         if self.dependencies.applied().seq(self.dot.origin) != 0 {
-            return malformed("it depends on its own origin, which goes without saying");
+            return malformed("it lists its own origin as a dependency");
         }
         if self.changes.is_empty() || self.changes.len() > wire::CHANGES_MAX {
-            return malformed("it has from 1 to 65,535 changes");
+            return malformed("it must have 1 to 65,535 changes");
         }
         if self
             .changes
@@ -179,7 +179,7 @@ impl WriteSet {
             return malformed("a key or field path is too long");
         }
         if self.changes.iter().any(|c| c.keyspace.is_of_the_ledger()) {
-            return malformed("a change of the conflict ledger, which each node writes by itself");
+            return malformed("it changes the conflict ledger, which is local to each node");
         }
         if self.changes.iter().any(|c| c.supersedes.contains(&self.dot)) {
             return malformed("a change supersedes its own write set");

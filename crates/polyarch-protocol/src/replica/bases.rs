@@ -59,7 +59,7 @@ impl<S: Storage> Replica<S> {
         unapplied
             .into_iter()
             .next()
-            .map(|dot| format!("it publishes a base that holds {dot}, which its server had not applied"))
+            .map(|dot| format!("the peer published a base that contains {dot}, which its server had not applied"))
     }
 
     /// Whether what is applied here is expressed by this base.

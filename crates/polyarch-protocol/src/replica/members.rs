@@ -115,7 +115,7 @@ impl<S: Storage> Replica<S> {
         let takes_writes = |other: &&Member| other.server_id != server_id && other.status.takes_writes();
         let is_last = change != MemberChange::Rejoin && !self.catalog.members().any(|other| takes_writes(&other));
         let changed = match member.status.changed(change) {
-            Ok(status) if is_last && status != member.status => Err("no other member would be left to take writes"),
+            Ok(status) if is_last && status != member.status => Err("no other member would be left to accept writes"),
             changed => changed,
         };
         match changed {

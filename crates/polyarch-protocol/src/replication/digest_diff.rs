@@ -22,12 +22,12 @@ const KEYS_BYTES_MAX: usize = 1 << 20;
 /// The room that a hash and a key's length take.
 const HASH_BYTES: usize = 22;
 
-/// A node's digest, and of what it is.
+/// A node's digest, with the applied-set that it covers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerDigest {
-    /// What the node had durably applied.
+    /// The node's durable applied-set.
     pub applied: AppliedSet,
-    /// The digest of exactly that: 64 KiB.
+    /// The digest at exactly that applied-set: 64 KiB.
     #[serde(with = "crate::model::digest::packed")]
     pub digest: Digest,
 }
@@ -156,7 +156,7 @@ impl fmt::Display for DifferingKey {
         let how = match self.held_by {
             HeldBy::Here => "only here",
             HeldBy::There => "only there",
-            HeldBy::Both => "not the same",
+            HeldBy::Both => "different",
         };
         write!(f, "{}/{}{more} ({how})", self.keyspace, shown.escape_ascii())
     }
@@ -314,6 +314,6 @@ mod tests {
             DifferingKey { keyspace: "k".to_owned(), key: Bytes::copy_from_slice(key), held_by }.to_string()
         };
         assert_eq!(shown(b"a\x1b[2J\xff", HeldBy::There), "k/a\\x1b[2J\\xff (only there)");
-        assert_eq!(shown(&[b'x'; 100], HeldBy::Both), format!("k/{}… (not the same)", "x".repeat(64)));
+        assert_eq!(shown(&[b'x'; 100], HeldBy::Both), format!("k/{}… (different)", "x".repeat(64)));
     }
 }

@@ -40,7 +40,7 @@ use crate::replication::peer::ClusterId;
 use crate::scan::{ScanBudget, ScanPage};
 use crate::storage::{LogPosition, LogSource};
 
-/// Names one walk of one donor. Random.
+/// The random id of one snapshot scan on one donor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SnapshotId(pub u128);
 
@@ -138,19 +138,19 @@ pub struct SnapshotRequest {
     pub resume: Option<Resume>,
 }
 
-/// Where a fetch broke off.
+/// The position at which an interrupted snapshot transfer resumes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resume {
-    /// Of which walk.
+    /// The snapshot scan.
     pub id: SnapshotId,
-    /// Which of its records the receiver has.
+    /// The records that the receiver already has.
     pub keys: KeysHeld,
 }
 
-/// How many of a walk's records a receiver has. Variants are appended only.
+/// The records of a snapshot scan that a receiver has. Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeysHeld {
-    /// Those up to this key, the bytes of a [`RecordKey`]; none at all.
+    /// The records up to this key, the bytes of a [`RecordKey`]; `None` for no records.
     Through(Option<Bytes>),
     /// All. The log is sent from V on, without [`SnapshotFetch::log_held`](crate::SnapshotFetch::log_held).
     All,
@@ -199,7 +199,7 @@ impl SnapshotPart {
 
 /// Two histories of one origin, of equal length, that are not the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the two sides hold different histories of {0}")]
+#[error("the two nodes have different histories of {0}")]
 pub struct ForkedOrigin(pub Origin);
 
 impl Frontier {
@@ -378,7 +378,7 @@ impl SnapshotSource {
             KeysHeld::Through(None) => Place::Records(None),
             KeysHeld::Through(Some(key)) => match RecordKey::from_bytes(key) {
                 Some(key) => Place::Records(Some(key)),
-                None => return (SnapshotStep::Failed("the key to go on from is none".to_owned()), Place::Done),
+                None => return (SnapshotStep::Failed("invalid resume key".to_owned()), Place::Done),
             },
             KeysHeld::All => Place::RecordsRead(self.log_end(donor)),
         };
@@ -433,7 +433,7 @@ impl SnapshotSource {
 
     fn piece(&mut self, key: RecordKey, mut pieces: std::vec::IntoIter<Record>) -> (SnapshotStep, Place) {
         let Some(piece) = pieces.next() else {
-            return (SnapshotStep::Failed("a record lost its pieces".to_owned()), Place::Done);
+            return (SnapshotStep::Failed("parts of a record are missing".to_owned()), Place::Done);
         };
         let cut = pieces.len() > 0;
         let place = match cut {
@@ -476,9 +476,9 @@ impl SnapshotSource {
         let batch = donor.read(from, self.part_bytes).map_err(|error| error.to_string())?;
         let next = if batch.write_sets.is_empty() { from } else { batch.next };
         for bytes in batch.write_sets {
-            let dot = WriteSet::peek_dot(&bytes).map_err(|_| "the log holds what is no write set".to_owned())?;
+            let dot = WriteSet::peek_dot(&bytes).map_err(|_| "the log contains an invalid write set".to_owned())?;
             if heads.applied().seq(dot.origin) + 1 != dot.seq {
-                return Err(format!("the log goes on with {dot}, which is not next"));
+                return Err(format!("the log continues with {dot}, which is out of sequence"));
             }
             heads.extend(dot, &bytes);
             if !self.log_held.includes(dot) {

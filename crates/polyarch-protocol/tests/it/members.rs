@@ -50,7 +50,7 @@ fn a_member_joins_and_is_active_by_itself() {
         .filter(|event| matches!(event, Event::MemberChanged { server_id: 2, .. }))
         .map(Event::to_string)
         .collect();
-    assert_eq!(steps, ["member 2 is new, and joining", "member 2 was joining and is active"]);
+    assert_eq!(steps, ["new member 2 is joining", "member 2 changed from joining to active"]);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn the_last_member_that_takes_writes_is_neither_drained_nor_removed() {
     let mut cluster = Cluster::of(2);
     let refused = |cluster: &mut Cluster, server_id, change| {
         let refusal = cluster.nodes[0].change_member(server_id, change).expect_err("it is the last").to_string();
-        assert!(refusal.ends_with("no other member would be left to take writes"), "{refusal}");
+        assert!(refusal.ends_with("no other member would be left to accept writes"), "{refusal}");
     };
     cluster.nodes[0].change_member(2, DRAIN).expect("1 is left");
     cluster.live_ms(2_000);
@@ -180,19 +180,19 @@ fn a_change_that_leads_nowhere_is_refused_with_what_to_do_instead() {
             assert_eq!(refusal, format!("member 2 is {status}: {words}"), "{change:?}");
         }
     };
-    let by_force = "drain it first; if it is gone for good, remove it with --force";
+    let by_force = "drain it first; if it is permanently lost, remove it with --force";
     assert_eq!(cluster.nodes[0].change_member(9, DRAIN), Err(Refusal::UnknownMember(9)));
-    refused(&mut cluster, "active", &[(REMOVE, by_force), (REJOIN, "it is a member already")]);
+    refused(&mut cluster, "active", &[(REMOVE, by_force), (REJOIN, "it is already a member")]);
     cluster.nodes[0].change_member(2, DRAIN).expect("it is active");
     refused(&mut cluster, "draining", &[(REMOVE, by_force)]);
     cluster.nodes[0].change_member(2, FORCE).expect("by force");
-    refused(&mut cluster, "removed", &[(DRAIN, "it is no member any more"), (REMOVE, "it is removed already")]);
+    refused(&mut cluster, "removed", &[(DRAIN, "it is no longer a member"), (REMOVE, "it is already removed")]);
     let again = cluster.nodes[0].change_member(2, FORCE).expect("by force");
     assert!(again.dot.is_some(), "it is written again, against a return that this node has not heard of");
     cluster.nodes[0].change_member(2, REJOIN).expect("it was removed");
     let wait = "wait until it is active, or remove it with --force";
-    let first = "wait until it is active and drain it; if it is gone for good, remove it with --force";
-    refused(&mut cluster, "joining", &[(DRAIN, wait), (REMOVE, first), (REJOIN, "it is a member already")]);
+    let first = "wait until it is active and drain it; if it is permanently lost, remove it with --force";
+    refused(&mut cluster, "joining", &[(DRAIN, wait), (REMOVE, first), (REJOIN, "it is already a member")]);
     cluster.nodes[0].change_member(2, FORCE).expect("by force");
     cluster.nodes[0].change_member(2, REJOIN).expect("it was removed");
     cluster.live_ms(2_000);

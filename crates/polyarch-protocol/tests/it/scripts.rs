@@ -64,7 +64,7 @@ const SCRIPTS: &[(&str, &str, &str)] = &[
         "a put i=1 j=1 l/k=1; a <-> b; b get i; b get j; b get l/k",
         "b i={1}; b j={1}; b l/k={1}",
     ),
-    ("a batch changes a key once", "a put k=1 k=2; a get k", "refused: a write changes a key at most once; a k={}"),
+    ("a batch changes a key once", "a put k=1 k=2; a get k", "refused: a write can change each key only once; a k={}"),
     (
         "what was not synced is lost in a crash, and what was is not",
         "a put k=1; a stage; a put k=2; a crash; a get k",

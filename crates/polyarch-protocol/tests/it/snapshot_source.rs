@@ -371,7 +371,7 @@ fn a_log_that_is_gone_unreadable_or_has_a_gap_ends_the_walk() {
         donor.feed(1, &[crate::support::foreign(Dot::new(two, 4), &[], "x")]);
         donor.sync();
     });
-    assert!(failed(gap).contains("not next"));
+    assert!(failed(gap).contains("out of sequence"));
     assert!(matches!(after_records(donor(), |_| {}), SnapshotStep::Part(_)), "and without any of that it goes on");
 }
 

@@ -138,7 +138,7 @@ fn a_topology_that_cannot_serve_its_members_is_refused_and_nothing_is_written() 
     let before = node.applied();
     for (topology, words) in [
         ("star:9", "9 is not a member of this cluster"),
-        ("custom:1-2", "no way leads from member 1 to member 3; add a link that joins the two parts"),
+        ("custom:1-2", "there is no path from member 1 to member 3; add a link that connects the two parts"),
     ] {
         assert_eq!(node.set_topology(topology), Err(Refusal::Topology(words.to_owned())));
     }

@@ -292,8 +292,15 @@ impl Pruned {
     fn tell(&self) {
         let Some(before_unix_ms) = self.before_ms else { return };
         match self.lacks_room() {
-            true => warn!("the conflict ledger is beyond a bound, and the disk has no room to shorten it; make some"),
-            false => info!(before_unix_ms, "the conflict ledger is at a bound, and forgets what was settled first"),
+            true => warn!(
+                "the conflict ledger exceeds a retention limit, and there is not enough disk space to prune it; \
+                 free disk space"
+            ),
+            false => info!(
+                before_unix_ms,
+                "the conflict ledger reached a retention limit; pruning the oldest \
+                resolved conflicts"
+            ),
         }
     }
 

@@ -269,7 +269,7 @@ impl<'a> Reader<'a> {
 }
 
 fn damaged() -> StateError {
-    StateError::Damaged("a run of the conflict ledger does not decode".into())
+    StateError::Damaged("cannot decode a run of the conflict ledger".into())
 }
 
 #[cfg(test)]

@@ -151,5 +151,5 @@ fn newest_of(runs: &[&Framed]) -> [u8; 8] {
 }
 
 fn damaged() -> StateError {
-    StateError::Damaged("a block of the conflict ledger does not decode".into())
+    StateError::Damaged("cannot decode a block of the conflict ledger".into())
 }

@@ -58,7 +58,7 @@ impl Drop for LogCheckThread {
     fn drop(&mut self) {
         drop(self.stop.take());
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
-            tracing::error!("the thread that checks the log panicked; run `polyarch verify` when the node is stopped");
+            tracing::error!("the log check thread panicked; stop the node and run `polyarch verify`");
         }
     }
 }

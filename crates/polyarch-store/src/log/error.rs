@@ -27,9 +27,9 @@ pub enum LogError {
     /// The log ends before a position that is known to have been synced: its end is gone. Nothing
     /// was changed on the disk.
     #[error(
-        "the log ends at {end}, but a checkpoint holds it up to {synced}: what lies between was synced here and is lost. \
-         Nothing was changed. Run `polyarch repair`, which keeps what is whole and gets the rest from the other \
-         members, or restore the data directory from a backup"
+        "the log ends at {end}, but a checkpoint covers it up to {synced}: synced write sets are lost. Nothing was \
+         changed. Run `polyarch repair`, which keeps intact data and fetches the rest from the other members, or \
+         restore the data directory from a backup"
     )]
     Lost {
         /// Where it ends.
@@ -39,9 +39,9 @@ pub enum LogError {
     },
     /// The log's first segments are gone, and nobody removed them. Nothing was changed on the disk.
     #[error(
-        "the log begins with {}, and its segments from {} on were not removed on purpose: they are missing. \
-         Nothing was changed. Put them back if they were moved; or run `polyarch repair`, which keeps what is whole \
-         and gets the rest from the other members; or restore the data directory from a backup",
+        "the log starts with {}, but the segments from {} on were never pruned and are missing. Nothing was \
+         changed. If they were moved, put them back. Otherwise run `polyarch repair`, which keeps intact data and \
+         fetches the rest from the other members, or restore the data directory from a backup",
         segment_name(*first),
         segment_name(*begins)
     )]
@@ -53,15 +53,18 @@ pub enum LogError {
     },
     /// There are segments of more than one log. Nothing was changed on the disk.
     #[error(
-        "the log's directory holds segments of more than one log: {}; move those away that are not this node's",
-        segments.iter().map(|of_one| of_one.join(", ")).collect::<Vec<_>>().join(" of one, and of another ")
+        "the log directory contains segments of more than one log: {}; move away the segments that do not belong \
+         to this node",
+        segments.iter().map(|of_one| of_one.join(", ")).collect::<Vec<_>>().join(" from one log, and from another ")
     )]
     TwoLogs {
         /// The files of each.
         segments: Vec<Vec<String>>,
     },
     /// A newer version of polyarch wrote this segment. Nothing was changed; upgrade this node.
-    #[error("{file} has log format version {version}, which this version of polyarch does not know; upgrade this node")]
+    #[error(
+        "{file} has log format version {version}, which this version of polyarch does not support; upgrade this node"
+    )]
     Version {
         /// The segment's file.
         file: String,
@@ -70,9 +73,7 @@ pub enum LogError {
     },
     /// A write or sync failed. What was staged may or may not be on the disk, and this log takes
     /// nothing more: stop the node, look at the disk, start the node again.
-    #[error(
-        "cannot {operation} {file}: {source}; the log takes nothing more, look at the disk and start the node again"
-    )]
+    #[error("cannot {operation} {file}: {source}; the log accepts no more writes. Check the disk and restart the node")]
     Write {
         /// What was tried.
         operation: &'static str,
@@ -94,10 +95,10 @@ pub enum LogError {
     },
     /// A write or sync failed before. It is not tried again, since a second sync would report
     /// success for what the first one lost. Look at the disk and start the node again.
-    #[error("the log takes nothing more since it failed to {0}")]
+    #[error("the log accepts no more writes because it failed to {0}")]
     Poisoned(String),
     /// The write set cannot be in a log. Nothing was changed.
-    #[error("write set of {len} bytes, the log takes from 1 to {max}")]
+    #[error("write set is {len} bytes, the log accepts 1 to {max}")]
     WriteSetLength {
         /// Its length.
         len: usize,
@@ -116,8 +117,8 @@ pub enum LogError {
 /// Where a log is damaged, and how that is known.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{}, but {evidence}. Nothing was changed. Run `polyarch repair`, which keeps what is whole and gets the \
-     rest from the other members, or restore the data directory from a backup",
+    "{}, but {evidence}. Nothing was changed. Run `polyarch repair`, which keeps intact data and fetches the rest \
+     from the other members, or restore the data directory from a backup",
     self.what()
 )]
 #[non_exhaustive]

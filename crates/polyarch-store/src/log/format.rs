@@ -151,7 +151,7 @@ impl SegmentHeader {
             return Err(Invalid("no segment header"));
         }
         match u32_at(fixed, 12) as usize {
-            heads if heads > HEADS_BYTES_MAX => Err(Invalid("a segment header with an impossible length")),
+            heads if heads > HEADS_BYTES_MAX => Err(Invalid("a segment header with an invalid length")),
             heads => Ok(SEGMENT_HEADER_BYTES + heads),
         }
     }
@@ -165,7 +165,7 @@ impl SegmentHeader {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, HeaderError> {
         let invalid = |what| Err(HeaderError::Invalid(Invalid(what)));
         if bytes.len() != Self::bytes_needed(bytes).map_err(HeaderError::Invalid)? {
-            return invalid("a segment header cut short");
+            return invalid("a truncated segment header");
         }
         let crc = u32_at(bytes, 36);
         if crc != Self::checksum(bytes) {
@@ -234,7 +234,7 @@ impl FrameHeader {
         }
         let len = u32_at(bytes, 0) as usize;
         if len == 0 || len > wire::WRITE_SET_BYTES_MAX {
-            return Err(Invalid("a frame with an impossible length"));
+            return Err(Invalid("a frame with an invalid length"));
         }
         Ok(Self {
             len,

@@ -133,7 +133,7 @@ impl Published {
         if position.segment < first.number {
             return Err(LogReadError::Removed(position.segment));
         }
-        let behind = || damaged(*position, "a position behind the durable end of the log");
+        let behind = || damaged(*position, "a position after the durable end of the log");
         let index = usize::try_from(position.segment - first.number).map_err(|_| behind())?;
         let mut segment = self.segments.get(index).ok_or_else(behind)?;
         // At a boundary lies a segment without frames.
@@ -306,7 +306,7 @@ impl<F: Files> LogReader<F> {
             segment = segment_name(at.segment),
             offset = at.offset,
             %error,
-            "the log cannot be read, and peers cannot be fed from there; stop the node, keep a copy of the data \
+            "cannot read the log, so peers cannot replicate from that position; stop the node, copy the data \
              directory and run `polyarch verify` on it"
         );
     }
@@ -421,7 +421,7 @@ impl Piece {
 }
 
 fn frame_header(bytes: &[u8], salt: u32, at: LogPosition) -> Result<FrameHeader, Invalid> {
-    let header = bytes.first_chunk().ok_or(Invalid("a frame cut short"))?;
+    let header = bytes.first_chunk().ok_or(Invalid("a truncated frame"))?;
     FrameHeader::decode(header, salt, at)
 }
 
@@ -429,7 +429,7 @@ fn frame_header(bytes: &[u8], salt: u32, at: LogPosition) -> Result<FrameHeader,
 fn write_set_in(bytes: &[u8], salt: u32, at: LogPosition) -> Result<usize, Invalid> {
     let header = frame_header(bytes, salt, at)?;
     let write_set = bytes.get(FRAME_HEADER_BYTES..FRAME_HEADER_BYTES + header.len);
-    header.check(write_set.ok_or(Invalid("a frame cut short"))?)?;
+    header.check(write_set.ok_or(Invalid("a truncated frame"))?)?;
     Ok(header.len)
 }
 

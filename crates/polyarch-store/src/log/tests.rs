@@ -85,7 +85,7 @@ fn a_length_beyond_the_limit_is_refused_before_anything_is_read() {
     let crc = crc32c::crc32c_append(5, &bytes[..32]);
     bytes[32..36].copy_from_slice(&crc.to_le_bytes());
     let header = FrameHeader::decode(bytes.first_chunk().unwrap(), 5, position(1, 48));
-    assert_eq!(header, Err(Invalid("a frame with an impossible length")));
+    assert_eq!(header, Err(Invalid("a frame with an invalid length")));
 
     let (_, mut bytes) = SegmentHeader::encode(1, 0, 0, 5, &ChainHeads::default()).unwrap();
     bytes[12..16].copy_from_slice(&u32::MAX.to_le_bytes());

@@ -75,7 +75,7 @@ impl<L: LogFile> Window<L> {
         };
         let write_set = self.bytes(at.offset + FRAME_HEADER_BYTES as u64, header.len)?;
         if write_set.len() != header.len {
-            return Ok(Err(Invalid("a frame cut short by the end of the file")));
+            return Ok(Err(Invalid("a frame truncated by the end of the file")));
         }
         Ok(header.check(write_set).map(|()| header))
     }
@@ -200,8 +200,8 @@ pub(crate) fn outline<F: Files>(files: &F, known_synced: Option<LogPosition>) ->
         let mut window = Window::open(files, number)?;
         match window.header()? {
             Ok(header) if header.number != number || salt.is_some_and(|salt| salt != header.salt) => {
-                let found = Invalid("the header of a segment of another place or log");
-                return Err(damaged(header_of(number), found, "the file's name says otherwise"));
+                let found = Invalid("a segment header of another position or log");
+                return Err(damaged(header_of(number), found, "the file name does not match it"));
             }
             Ok(header) => {
                 salt = Some(header.salt);
@@ -212,7 +212,7 @@ pub(crate) fn outline<F: Files>(files: &F, known_synced: Option<LogPosition>) ->
                 return Err(LogError::Version { file, version });
             }
             Err(HeaderError::Invalid(found)) if number < last => {
-                let evidence = format!("{} was begun only when this was synced", segment_name(number + 1));
+                let evidence = format!("{} was created only after this data was synced", segment_name(number + 1));
                 return Err(damaged(header_of(number), found, evidence));
             }
             // A log's first header is synced before the first frame is written.
@@ -234,7 +234,7 @@ pub(crate) fn segment_numbers<F: Files>(files: &F) -> Result<Vec<u64>, LogError>
     let names = match files.list() {
         // A node that has joined and was never started has none yet.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        names => names.map_err(LogError::io("list", "the log's directory"))?,
+        names => names.map_err(LogError::io("list", "the log directory"))?,
     };
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment_number(name)).collect();
     numbers.sort_unstable();
@@ -424,7 +424,7 @@ impl<F: Files> Walk<F> {
             });
         }
         if end.synced > end.at {
-            let evidence = format!("an earlier frame says that the log was synced to {}", end.synced);
+            let evidence = format!("an earlier frame records that the log was synced to {}", end.synced);
             return Err(damaged(end.at, found, evidence));
         }
         if self.leap {
@@ -438,7 +438,7 @@ impl<F: Files> Walk<F> {
         match witness {
             None => Ok(end),
             Some((at, header)) => {
-                let evidence = format!("the frame at {at} says that the log was synced to {}", header.synced);
+                let evidence = format!("the frame at {at} records that the log was synced to {}", header.synced);
                 Err(damaged(end.at, found, evidence))
             }
         }
@@ -450,7 +450,7 @@ fn header_of(segment: u64) -> LogPosition {
 }
 
 fn checkpoint_says(synced: LogPosition) -> String {
-    format!("the checkpoint says that the log was synced to {synced}")
+    format!("the checkpoint records that the log was synced to {synced}")
 }
 
 fn missing(segment: u64, evidence: String) -> LogError {

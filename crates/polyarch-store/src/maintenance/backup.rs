@@ -111,13 +111,13 @@ pub enum SurveyError {
     #[error("{BACKUP} is missing")]
     Missing,
     /// It ends before its end.
-    #[error("the snapshot ends before its end")]
+    #[error("the snapshot is truncated")]
     NotWhole,
     /// Its log holds what no node may have written.
-    #[error("its log holds no valid write set: {0}")]
+    #[error("the backup's log contains an invalid write set: {0}")]
     WriteSet(#[from] WriteSetError),
     /// Its log does not follow on its records.
-    #[error("its log goes on with {dot}, and the records are at seq {applied} of that origin")]
+    #[error("the backup's log continues with {dot}, but its records are at seq {applied} of that origin")]
     Gap {
         /// The write set.
         dot: Dot,
@@ -125,7 +125,7 @@ pub enum SurveyError {
         applied: u64,
     },
     /// Its log does not add up to what it ends with.
-    #[error("its records and its log do not add up to the history of {0} that it ends with")]
+    #[error("the backup's records and log do not match its final history of {0}")]
     OtherEnd(Origin),
 }
 
@@ -164,7 +164,7 @@ impl BackupManifest {
         let parsed = |error: toml::de::Error| one_line(error.message());
         match toml::from_str::<Versioned>(text).map_err(parsed)?.format {
             FORMAT => toml::from_str(text).map_err(parsed),
-            format => Err(format!("its format is {format}, this version of polyarch knows {FORMAT}")),
+            format => Err(format!("it has format version {format}, but this version of polyarch supports {FORMAT}")),
         }
     }
 
@@ -196,7 +196,9 @@ impl BackupManifest {
         let failed = SnapshotError::io("write the manifest of");
         let text = toml::to_string(&manifest).map_err(io::Error::other);
         let text = text.map(|text| {
-            format!("# A backup. It holds the key of the cluster: keep it as you keep a node's data.\n{text}")
+            format!(
+                "# A Polyarch backup. It contains the cluster key: protect it like a node's data directory.\n{text}"
+            )
         });
         text.and_then(|text| files.write_atomically(MANIFEST, text.as_bytes())).map_err(failed)?;
         Ok(manifest)
@@ -207,7 +209,7 @@ impl BackupManifest {
         let mut differences = Vec::new();
         let mut compare = |what: &str, said: String, found: String| {
             if said != found {
-                differences.push(format!("it says {what} {said}, and the file has {found}"));
+                differences.push(format!("the manifest has {what} {said}, but the file has {found}"));
             }
         };
         compare("cluster_id", self.cluster_id.clone(), survey.begin.cluster_id.to_string());
@@ -356,7 +358,7 @@ pub fn verify_backup(directory: &Path) -> Result<BackupReport, VerifyError> {
     }
     report.is_unfinished = report.manifest.is_none() && report.problems.is_empty();
     if report.is_unfinished {
-        report.add(MANIFEST, "it is missing: the backup was not finished");
+        report.add(MANIFEST, "it is missing: the backup is incomplete");
     }
     match BackupSurvey::of(directory) {
         Ok(survey) => {
@@ -385,10 +387,10 @@ pub struct BackupDirectory {
 #[non_exhaustive]
 pub enum BackupDirectoryError {
     /// It has a manifest.
-    #[error("{} holds a backup; use a new directory", .0.display())]
+    #[error("{} already contains a backup; use a new directory", .0.display())]
     Complete(PathBuf),
     /// It holds something else.
-    #[error("{} holds other files; use a new directory", .0.display())]
+    #[error("{} contains other files; use a new directory", .0.display())]
     Foreign(PathBuf),
     /// It cannot be read or made.
     #[error("{}: {source}", path.display())]

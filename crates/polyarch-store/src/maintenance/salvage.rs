@@ -139,7 +139,7 @@ impl<F: Files> SalvageWriter<F> {
     /// taken for that group's never having been synced; says how many write sets it has.
     pub(crate) fn finish(mut self) -> Result<u64, LogError> {
         let end = self.log.sync()?;
-        write_mark(&self.files, end).map_err(LogError::io("note the end of", SALVAGE))?;
+        write_mark(&self.files, end).map_err(LogError::io("record the end of", SALVAGE))?;
         Ok(self.write_sets)
     }
 }

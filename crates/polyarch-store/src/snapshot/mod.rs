@@ -116,25 +116,25 @@ pub enum SnapshotError {
         source: io::Error,
     },
     /// A sync failed before. Open the file again.
-    #[error("the snapshot takes nothing more since it could not be synced")]
+    #[error("the snapshot file accepts no more data because a sync failed")]
     Poisoned,
     /// What came is no part of a snapshot.
-    #[error("the donor sent no part of a snapshot: {0}")]
+    #[error("the donor sent an invalid snapshot part: {0}")]
     Codec(#[from] CodecError),
     /// What came is longer than any part.
     #[error("the donor sent a part of {0} bytes")]
     TooLong(usize),
     /// What came does not follow on what was there.
-    #[error("the donor sent a part that does not follow on the one before: {0}")]
+    #[error("the donor sent a snapshot part out of sequence: {0}")]
     Sequence(#[from] SequenceError),
     /// The donor cannot go on.
-    #[error("the donor has given up: {0}")]
+    #[error("the donor aborted the transfer: {0}")]
     GivenUp(String),
     /// The file is not what was written: fetch the snapshot again.
     #[error("the snapshot is damaged at byte {0}")]
     Damaged(u64),
     /// A newer version of polyarch wrote the file.
-    #[error("the snapshot has format version {0}, which this version of polyarch does not know")]
+    #[error("the snapshot has format version {0}, which this version of polyarch does not support")]
     Version(u32),
 }
 

@@ -13,31 +13,31 @@ const RECORD_BYTES_MAX: usize = 1 << 30;
 #[non_exhaustive]
 pub enum SequenceError {
     /// A snapshot begins with its beginning.
-    #[error("it is not the beginning of a snapshot")]
+    #[error("it is not the start of a snapshot")]
     NoBegin,
     /// And has one only.
-    #[error("a second beginning")]
+    #[error("a second start of the snapshot")]
     SecondBegin,
     /// Another walk goes on.
-    #[error("snapshot {0} goes on, which is another")]
+    #[error("it continues a different snapshot, {0}")]
     AnotherWalk(SnapshotId),
     /// Keys that are not behind those before.
-    #[error("the key {0:?} is not behind the one before")]
+    #[error("the key {0:?} is out of order")]
     KeyOrder(RecordKey),
     /// A cut record that does not go on.
-    #[error("the record {0:?} was to go on and does not")]
+    #[error("the continuation of record {0:?} is missing")]
     CutShort(RecordKey),
     /// A record of more bytes than can be.
     #[error("the record {0:?} is longer than {RECORD_BYTES_MAX} bytes")]
     RecordTooLong(RecordKey),
     /// Records behind the log.
-    #[error("records behind the log")]
+    #[error("records after the log")]
     RecordsBehindLog,
     /// Something behind the end.
-    #[error("it came behind the end")]
+    #[error("it came after the end of the snapshot")]
     BehindEnd,
     /// An end that lacks what the beginning had.
-    #[error("it ends with less than it began with")]
+    #[error("the final applied-set is behind the initial one")]
     EndsBeforeBeginning,
 }
 

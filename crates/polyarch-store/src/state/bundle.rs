@@ -53,7 +53,7 @@ impl<'a> Unpacked<'a> {
     /// Of what a [`Packer`] made.
     pub(super) fn of(packed: &'a [u8]) -> Result<Self, StateError> {
         let [COMPRESSED_VERSION, compressed @ ..] = packed else { return Ok(Self(packed.into())) };
-        let plain = decompress(compressed, usize::MAX).ok_or_else(|| damaged("does not decompress"))?;
+        let plain = decompress(compressed, usize::MAX).ok_or_else(|| damaged("cannot be decompressed"))?;
         Ok(Self(plain.into()))
     }
 
@@ -92,7 +92,7 @@ mod tests {
     fn entries_that_are_not_in_order_are_damage() {
         for rests in [[b"b", b"a"], [b"a", b"a"]] {
             let error = read(Packer::default().pack(&rests.map(|rest| (&rest[..], &b"record"[..])))).unwrap_err();
-            assert_eq!(error.to_string(), "the state is damaged: a bundle of records is not in order");
+            assert_eq!(error.to_string(), "the state store is damaged: a bundle of records is not in order");
         }
     }
 

@@ -76,7 +76,7 @@ impl Checkpoint {
     /// When the bytes are of a newer version, or no checkpoint.
     pub fn decode(bytes: &[u8]) -> Result<Self, StateError> {
         let damaged = |what: &str| StateError::Damaged(format!("its checkpoint {what}"));
-        let undecodable = || damaged("does not decode");
+        let undecodable = || damaged("cannot be decoded");
         let ((body, provenance), rest): ((Body<Frontier>, Provenance), &[u8]) = match bytes {
             [VERSION, body @ ..] => postcard::take_from_bytes(body).map_err(|_| undecodable())?,
             [VERSION_1, body @ ..] => {
@@ -91,13 +91,13 @@ impl Checkpoint {
             rest => read(rest).filter(|spilled: &AppliedSet| !spilled.is_empty()).ok_or_else(undecodable)?,
         };
         if !body.frontier.digest.is_consistent() {
-            return Err(damaged("holds a digest whose sums do not fit together"));
+            return Err(damaged("contains a digest with inconsistent sums"));
         }
         let absorbing = body.absorbing.into_iter().map(RecordKey::from_bytes).collect::<Option<_>>();
         Ok(Self {
             position: body.position,
             frontier: body.frontier,
-            absorbing: absorbing.ok_or_else(|| damaged("names a key that is too short"))?,
+            absorbing: absorbing.ok_or_else(|| damaged("contains a key that is too short"))?,
             provenance,
             spilled,
         })

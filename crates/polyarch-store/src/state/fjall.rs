@@ -177,7 +177,7 @@ impl StateStore for FjallState {
             self.read(|handles| Ok((handles.has_room_to_compact(), handles.records.l0_table_count())))?;
         if !has_room && waiting > WAITING_TABLES_MAX {
             // Nothing failed: with room it goes on.
-            let why = format!("the disk has no room to compact {waiting} of its tables");
+            let why = format!("not enough disk space to compact {waiting} of its tables");
             return Err(StateError::io("written")(io::Error::new(io::ErrorKind::StorageFull, why)));
         }
         self.write(|handles| {
@@ -225,7 +225,7 @@ fn check_files(dir: &Path) -> Result<(), StateError> {
     if trees.is_empty() {
         // Its making was cut short, if it was ever begun: fjall begins anew only where these are not.
         return [VERSION_FILE, JOURNAL].iter().try_for_each(|name| match fs::remove_file(dir.join(name)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(StateError::io("made anew")(error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(StateError::io("recreated")(error)),
             _ => Ok(()),
         });
     }

@@ -55,7 +55,8 @@ impl Health {
             tracing::error!(
                 directory = %self.dir.display(),
                 %error,
-                "the state failed and takes no more checkpoints until it is opened anew; the log has what is missing"
+                "the state store failed and accepts no checkpoints until the node restarts; the missing records \
+                 are in the log"
             );
         }
         self.panicked.fetch_or(matches!(error, StateError::Panicked(_)), Ordering::AcqRel);
@@ -79,7 +80,7 @@ impl Health {
             Ok(())
         });
         if let Err(error) = closed {
-            tracing::error!(directory = %self.dir.display(), %error, "the state did not close");
+            tracing::error!(directory = %self.dir.display(), %error, "cannot close the state store");
         }
     }
 }

@@ -215,7 +215,7 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(
     match value {
         [VERSION, body @ ..] => match postcard::take_from_bytes(body) {
             Ok((decoded, [])) => Ok(decoded),
-            _ => Err(damaged("does not decode")),
+            _ => Err(damaged("cannot be decoded")),
         },
         [version, ..] => Err(StateError::Version(*version)),
         [] => Err(damaged("is empty")),

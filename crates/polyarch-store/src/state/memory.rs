@@ -131,7 +131,7 @@ impl MemoryState {
 impl Place {
     fn count_write(&mut self) -> Result<(), StateError> {
         match &mut self.writes_left {
-            Some(0) => return Err(StateError::Stopped("it was told to".into())),
+            Some(0) => return Err(StateError::Stopped("injected failure".into())),
             Some(left) => *left -= 1,
             None => {}
         }
@@ -270,7 +270,7 @@ impl StateOpener for MemoryOpener {
         let images = Arc::clone(&self.state.place.read().current);
         self.state.place.write().next = None;
         match images.read().damaged {
-            true => Err(StateError::Damaged("so it was told to be".into())),
+            true => Err(StateError::Damaged("injected damage".into())),
             false => Ok(self.state.opened(&images)),
         }
     }

@@ -216,7 +216,7 @@ struct NoSuccession;
 
 impl<S> Succession<S> for NoSuccession {
     fn begin(&self) -> Result<S, StateError> {
-        Err(StateError::io("begun anew beside itself")(io::ErrorKind::Unsupported.into()))
+        Err(StateError::io("recreated while in use")(io::ErrorKind::Unsupported.into()))
     }
 
     fn adopt(&self) -> Result<(), StateError> {
@@ -238,7 +238,7 @@ impl<S> Succession<S> for NoSuccession {
 #[non_exhaustive]
 pub enum StateError {
     /// The disk does not answer, or the backend found what it read damaged.
-    #[error("the state cannot be {doing}: {source}")]
+    #[error("the state store cannot be {doing}: {source}")]
     Io {
         /// What was tried: "read", "written".
         doing: &'static str,
@@ -246,17 +246,18 @@ pub enum StateError {
         source: io::Error,
     },
     /// What was read is not what was written.
-    #[error("the state is damaged: {0}")]
+    #[error("the state store is damaged: {0}")]
     Damaged(String),
     /// Written by a newer version: upgrade this node. The state is as it was.
     #[error(
-        "the state has a value of format version {0}, which this version of polyarch does not know; upgrade this node"
+        "the state store contains a value of format version {0}, which this version of polyarch does not support; \
+         upgrade this node"
     )]
     Version(u8),
     /// It was made in another backend than the configuration asks for. The state is as it was.
     #[error(
-        "the state is kept in {found}, and the configuration asks for {wanted}: a state stays in what it was made in. \
-         Set `storage.state_backend = \"{found}\"`, or begin with an empty data directory"
+        "the state store uses {found}, but the configuration specifies {wanted}; a state store cannot change its \
+         backend. Set `storage.state_backend = \"{found}\"`, or start with an empty data directory"
     )]
     OtherBackend {
         /// What it was made in.
@@ -265,23 +266,23 @@ pub enum StateError {
         wanted: StateBackend,
     },
     /// This program was built without the backend. The state is as it was.
-    #[error(
-        "the state is kept in {0}, which this polyarch was built without; use one that was built with `--features {0}`"
-    )]
+    #[error("the state store uses {0}, which this binary was built without; use a binary built with `--features {0}`")]
     NotBuilt(StateBackend),
     /// The backend panicked. It is not used any more in this process.
-    #[error("the state's backend panicked: {0}")]
+    #[error("the state store's backend panicked: {0}")]
     Panicked(String),
     /// The backend did not come back. A thread of it may be left running until the process ends.
-    #[error("the state did not answer within {}", seconds(*.0))]
+    #[error("the state store did not respond within {}", seconds(*.0))]
     Hung(Duration),
     /// It failed before, with what is said here: it takes no more writes, and what it reads from the
     /// disk may fail too. The log has what is missing.
-    #[error("the state takes no more writes since it failed ({0}); look at the disk and restart the node")]
+    #[error("the state store accepts no more writes because it failed ({0}); check the disk and restart the node")]
     Stopped(String),
     /// It found the disk full before, with what is said here: it takes no more writes, and what it reads
     /// from the disk may fail too. The log has what is missing.
-    #[error("the state takes no more writes since the disk was full ({0}); make room and restart the node")]
+    #[error(
+        "the state store accepts no more writes because the disk was full ({0}); free disk space and restart the node"
+    )]
     StoppedFull(String),
 }
 

@@ -58,16 +58,16 @@ impl<F: Files> RunFiles<F> {
     /// When the file cannot be read, or has something else there. Nothing but this run need be amiss.
     pub(super) fn read(&self, pointer: &Pointer) -> Result<Option<Vec<u8>>, StateError> {
         let name = name_of(pointer.file);
-        let remedy = "move that file away, and this node lacks nothing but the settled conflicts in it";
+        let remedy = "move that file away; this node then loses only the resolved conflicts in it";
         match self.read_unchecked(&name, pointer) {
             Ok(value) if xxh3_64(&value) == pointer.hash => Ok(Some(value)),
             Ok(_) => Err(StateError::Damaged(format!(
-                "its file {RUNS}/{name} has not what was written at byte {}; {remedy}",
+                "its file {RUNS}/{name} is corrupt at byte {}; {remedy}",
                 pointer.offset
             ))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => {
-                let what = format!("its file {RUNS}/{name}: {error}; if that lasts, {remedy}");
+                let what = format!("its file {RUNS}/{name}: {error}; if the error persists, {remedy}");
                 Err(StateError::io("read")(io::Error::new(error.kind(), what)))
             }
         }

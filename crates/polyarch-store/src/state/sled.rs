@@ -329,8 +329,8 @@ impl StateStore for SledState {
         if let Some(bytes) = self.outgrown_bytes() {
             tracing::warn!(
                 written_mib = bytes >> 20,
-                "sled keeps all that it has written in memory, beyond `storage.state_cache_mib`, until a restart; for more \
-                 data than memory: docs/configuration.md#the-state-in-fjall"
+                "sled keeps everything that it has written in memory until a restart, regardless of \
+                 `storage.state_cache_mib`; for data larger than memory, see docs/configuration.md#the-state-in-fjall"
             );
         }
         Ok(())
@@ -374,7 +374,9 @@ impl Drop for SledState {
 }
 
 fn unless_failed<T>(reclaimed: io::Result<T>) -> Option<T> {
-    let warn = |error: &io::Error| tracing::warn!(%error, "forgotten conflicts still take room; the next checkpoint tries again");
+    let warn = |error: &io::Error| {
+        tracing::warn!(%error, "pruned conflicts still use disk space; the next checkpoint retries their removal");
+    };
     reclaimed.inspect_err(warn).ok()
 }
 
@@ -428,8 +430,8 @@ mod tests {
             said(
                 "sled:/home/u/.cargo/sled-1.0.0/src/heap.rs:875 -> sled:/home/u/.cargo/src/heap.rs:523 -> crc mismatch"
             ),
-            "the state cannot be read: crc mismatch"
+            "the state store cannot be read: crc mismatch"
         );
-        assert_eq!(said("a -> b"), "the state cannot be read: a -> b");
+        assert_eq!(said("a -> b"), "the state store cannot be read: a -> b");
     }
 }

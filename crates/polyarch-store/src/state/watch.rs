@@ -47,7 +47,7 @@ impl Watch {
             }
         });
         if let Err(error) = spawned {
-            tracing::warn!(%error, "there is no thread to watch whether the state answers");
+            tracing::warn!(%error, "cannot start the state store's watchdog thread");
         }
         watch
     }
@@ -79,12 +79,12 @@ impl Watch {
         beats.retain(|beat| beat.strong_count() > 0);
         let began = beats.iter().filter_map(Weak::upgrade).map(|beat| beat.load(Ordering::Relaxed));
         if began.filter(|began| *began > 0).any(|began| now - began > TICKS_MAX) {
-            let why = format!("it did not answer within {} s", self.patience.as_secs_f32());
+            let why = format!("it did not respond within {} s", self.patience.as_secs_f32());
             tracing::error!(
                 directory = %self.dir.display(),
-                "the state did not answer within {} s: its pages are damaged, or the disk stands still. It is read no more. \
-                 Restart the node, which rebuilds it from the log; where the log does not go back so far, `polyarch repair` \
-                 counts it and keeps it if it is whole",
+                "the state store did not respond within {} s and is no longer read: its pages are damaged, or the \
+                 disk has stalled. Restart the node to rebuild the state store from the log. If the log was pruned, \
+                 run `polyarch repair`, which checks the state store and keeps it if it is intact",
                 self.patience.as_secs_f32()
             );
             suspect(&self.dir, &why);

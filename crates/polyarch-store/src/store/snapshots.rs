@@ -110,7 +110,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
         self.checkpointer = Checkpointer::new(self.checkpointer.config().clone(), published, held);
         self.staged_records.adopt(state);
         if let Err(error) = snapshot.joined() {
-            tracing::warn!(%error, "a snapshot that was joined cannot be removed; the next start does");
+            tracing::warn!(%error, "cannot remove a merged snapshot; the next start removes it");
         }
         Ok(joined)
     }
@@ -158,23 +158,23 @@ impl<F: Files, S: StateStore> Store<F, S> {
 pub enum AdoptError {
     /// The rest of the own log could not be applied to it. The store goes on as it was, and the
     /// snapshot may be joined once more.
-    #[error("the joined state was not adopted, and nothing has changed: {0}")]
+    #[error("the merged state store was not installed, and nothing was changed: {0}")]
     Join(#[from] JoinError),
     /// The disk has no room for the log's next segments. The store goes on as it was, and the snapshot
     /// may be joined once more when there is.
-    #[error("the joined state was not adopted, and nothing has changed: {0}")]
+    #[error("the merged state store was not installed, and nothing was changed: {0}")]
     NoRoom(LogError),
     /// Whether it became the current state is unknown. The store takes nothing more; start the node
     /// again.
-    #[error("the joined state may not be the current one: {0}; look at the disk and start the node again")]
+    #[error("the merged state store may not have been installed: {0}; check the disk and restart the node")]
     State(StateError),
     /// The log failed. Whether it is the current state is found by the next start; the store takes
     /// nothing more.
-    #[error("the log failed while a joined state was adopted: {0}; start the node again")]
+    #[error("the log failed while a merged state store was installed: {0}; restart the node")]
     Log(#[from] LogError),
     /// It is the current state, and `checkpoint.toml` does not say so. The store takes nothing more;
     /// start the node again.
-    #[error("the joined state was adopted, and its mark in {CHECKPOINT} was not written: {0}; start the node again")]
+    #[error("the merged state store was installed, but {CHECKPOINT} could not be updated: {0}; restart the node")]
     Mark(io::Error),
 }
 

@@ -302,7 +302,10 @@ fn a_segment_that_does_not_fit_is_told_and_ends_the_comparison() {
     append(&second, &frontier.heads);
     let report = verify_parts(&disk.into(), &mut MemoryOpener::default(), 10).unwrap();
     let what: Vec<_> = report.problems.iter().map(|problem| problem.what.as_str()).collect();
-    assert!(matches!(what[..], [only] if only.starts_with("the segment's header does not fit the frames")), "{what:?}");
+    assert!(
+        matches!(what[..], [only] if only.starts_with("the segment header does not match the preceding frames")),
+        "{what:?}"
+    );
 }
 
 fn put(number: u32, origin: u32, sees: Sees) -> Write {
@@ -512,7 +515,7 @@ fn a_state_ahead_of_the_log_stops_the_node_and_nothing_is_changed() {
         let (before, records) = (contents(&disk), ahead.state.len());
         let refused = refused(&disk, &ahead.state);
         let synced = ahead.node.store.checkpointed();
-        let expected = format!("the log ends at {end}, but a checkpoint holds it up to {synced}:");
+        let expected = format!("the log ends at {end}, but a checkpoint covers it up to {synced}:");
         assert!(refused.to_string().starts_with(&expected), "{refused}");
         assert!(refused.to_string().contains("backup"), "{refused}");
         assert_eq!((contents(&disk), ahead.state.len()), (before, records));
@@ -550,7 +553,7 @@ fn a_first_segment_that_nobody_removed_is_missed() {
         let refused = refused(&disk, &state);
         assert!(matches!(refused, OpenError::Log(LogError::BeginsLate { .. })), "{refused}");
         let report = verify_parts(&disk.into(), &mut MemoryOpener::new(state), 10).unwrap();
-        assert!(report.problems[0].what.contains("they are missing"), "{report:#?}");
+        assert!(report.problems[0].what.contains("were never pruned and are missing"), "{report:#?}");
     }
 }
 

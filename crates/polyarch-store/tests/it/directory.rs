@@ -134,7 +134,7 @@ fn a_missing_segment_is_called_missing() {
     let (dir, path) = data();
     fs::remove_file(path.join("log/0000000001.log")).unwrap();
     let report = verified(&dir, &path).unwrap();
-    assert!(report.problems[0].what.starts_with("the log begins with 0000000002.log"), "{report:#?}");
+    assert!(report.problems[0].what.starts_with("the log starts with 0000000002.log"), "{report:#?}");
     fs::remove_file(path.join("log/0000000003.log")).unwrap();
     let report = verified(&dir, &path).unwrap();
     assert!(report.problems[0].what.starts_with("0000000003.log is missing, but"), "{report:#?}");

@@ -265,7 +265,7 @@ fn a_reader_meets_a_flipped_byte(backend: StateBackend) {
             let met = (0..RECORDS + 500).any(|number| reader.get(&key(number)).is_err());
             let job = node.store.begin_checkpoint_now(&node.frontier).expect("nothing is staged or running");
             let failed = job.run().err().map(|error| error.to_string()).unwrap_or_default();
-            assert_eq!(met, failed.contains("takes no more writes since it failed (the state"), "{failed}");
+            assert_eq!(met, failed.contains("accepts no more writes because it failed (the state"), "{failed}");
             assert!(!failed.contains(".rs"), "no places of a source: {failed}");
             met
         }
@@ -418,7 +418,7 @@ fn an_open_that_hangs_is_given_up_and_the_state_rebuilt() {
         DiskState::open(dir, &config().state)
     });
     let (store, frontier, report) = open_with(&data.path(), state).unwrap();
-    assert!(matches!(&report.state, StateReport::Rebuilt { why, .. } if why.contains("did not answer")));
+    assert!(matches!(&report.state, StateReport::Rebuilt { why, .. } if why.contains("did not respond")));
     data.check(&Node { store, frontier, report });
     assert!(matches!(data.comes_back(&config()), StateReport::Behind { .. }), "no checkpoint was made since");
 }

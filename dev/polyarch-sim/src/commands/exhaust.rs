@@ -16,31 +16,31 @@ const WITHOUT: [&str; 6] = ["deletes", "ends", "unsynced", "set-back", "checkpoi
 
 #[derive(clap::Args)]
 pub(crate) struct ExhaustArguments {
-    /// Events of an order, at most.
+    /// Maximum number of events in an ordering.
     #[arg(long, default_value_t = 4)]
     events: usize,
-    /// Keys that clients write.
+    /// Number of keys that clients write.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=2))]
     keys: u8,
-    /// The keyspace is of kind `lww`.
+    /// Use a keyspace of kind `lww`.
     #[arg(long)]
     lww: bool,
-    /// Each key has a value on all nodes in the beginning.
+    /// Start with a value for each key on all nodes.
     #[arg(long)]
     values: bool,
-    /// Leave these out, with commas.
+    /// Event kinds to exclude, separated by commas.
     #[arg(long, value_delimiter = ',', value_parser = WITHOUT)]
     without: Vec<String>,
-    /// Run this one, as an order that broke something is printed.
+    /// Run only this ordering, written as a failure prints it.
     #[arg(long)]
     order: Option<Order>,
-    /// Run also those orders that come to the same as another.
+    /// Also run orderings that are equivalent to another.
     #[arg(long)]
     alike: bool,
-    /// Threads [default: one for each processor].
+    /// Number of threads [default: one per CPU].
     #[arg(long)]
     jobs: Option<usize>,
-    /// A bug to switch on.
+    /// A seeded bug to enable.
     #[arg(long, value_parser = parse_bug)]
     bug: Option<Bug>,
 }

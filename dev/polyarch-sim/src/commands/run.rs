@@ -12,34 +12,34 @@ use polyarch_sim::run::{Plan, TWICE_EACH, Totals, take_panics};
 
 use super::{cases, clear_progress, outside, processors, show_progress};
 
-/// Which seeds are run, and what becomes of them.
+/// The seeds to run, and the handling of results.
 #[derive(Args)]
 pub(crate) struct Seeds {
-    /// Which, as FIRST..END.
+    /// The seeds, as FIRST..END.
     #[arg(long, value_parser = crate::parse_range, default_value = "0..200")]
     seeds: Range<u64>,
-    /// Seeds that were most likely never run, from one on that the clock gives. It is printed.
+    /// Run new seeds, starting at a number derived from the clock. The first seed is printed.
     #[arg(long, conflicts_with = "seeds", requires = "minutes")]
     fresh: bool,
-    /// Minutes after which no other seed is begun.
+    /// Start no new seed after this many minutes.
     #[arg(long)]
     minutes: Option<f64>,
-    /// Threads [default: one for each processor].
+    /// Number of threads [default: one per CPU].
     #[arg(long)]
     jobs: Option<usize>,
-    /// A bug to switch on.
+    /// A seeded bug to enable.
     #[arg(long, value_parser = crate::parse_bug)]
     bug: Option<Bug>,
-    /// Failures after which to stop.
+    /// Stop after this many failures.
     #[arg(long, default_value_t = 5)]
     failures: usize,
-    /// Seconds for shrinking each seed that fails; 0 leaves it as it is.
+    /// Seconds to spend shrinking each failing seed; 0 disables shrinking.
     #[arg(long, default_value_t = 60)]
     shrink_seconds: u64,
-    /// Print a JSON object instead.
+    /// Print a JSON object instead of text.
     #[arg(long)]
     json: bool,
-    /// Append a line to this table.
+    /// Append a row with the results to the table in this file.
     #[arg(long)]
     ledger: Option<PathBuf>,
 }

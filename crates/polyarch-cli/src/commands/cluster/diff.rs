@@ -16,6 +16,7 @@ use polyarch_client::{
     BucketScan, Client, DIGEST_BUCKETS, Dot, KeyspaceId, NodeAddress, PeerDigest, RecordKey, RecordOutline,
     SiblingOutline, StatusView, of_all_buckets,
 };
+use polyarch_protocol::plural;
 
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
@@ -32,20 +33,26 @@ const SYSTEM: &str = "system";
 /// What is said of conflicts under review.
 const REVIEWS: &str = "reviews";
 
-/// Compare what two nodes hold, and list the keys that they hold differently
+/// Compare the records of two nodes and list the keys that differ
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Compares the node that is asked (any of the profile, or --node) with PEER. First the digests, which the two keep of all
-keyspaces, at a moment at which both have applied the same; then, of the buckets of the digest that differ, the records.
-Both nodes read all their records for that, about a second for each 500,000, and send only those that are in the buckets.
-A digest is kept up write by write and does not see what a disk alters by itself: --all compares all records instead, and
-waits for no such moment. Nothing is changed. A line for each key: keyspace, key, and which write sets have a value where.
-With --json:
-  {\"keyspace\", \"keyspace_id\", \"key\", \"here\": [{\"field\", \"gtid\", \"hlc\", \"value_hash\"}], \"there\": [..]}
-and last {\"here\": ID, \"there\": ID, \"equal\", \"buckets_equal\", \"keys\", \"more\", \"unsettled\"}: \"unsettled\" counts keys that
-were written too fast to be told. A key that is not UTF-8 is \"key_base64\".
+Compares a node (any node of the profile, or --node) with PEER, and changes nothing. The command waits until both \
+nodes have applied the same write sets, compares their digests, and then compares the records in the digest buckets \
+that differ. Each node scans all its records, at about 500,000 per second, and sends only the records in those \
+buckets.
 
-Exit status: 0 equal, 1 different, 4 when the two did not have the same applied-set within --wait, or one is not reached.
+A digest is updated with each write, so it does not detect corruption on disk. --all compares all records instead, \
+and does not wait for equal applied-sets.
+
+Prints one line per key: the keyspace, the key, and the GTIDs of the values on each node. With --json:
+  {\"keyspace\", \"keyspace_id\", \"key\",
+   \"here\": [{\"field\", \"gtid\", \"hlc\", \"value_hash\"}], \"there\": \
+[..]}
+The last line is a summary:
+  {\"here\": ID, \"there\": ID, \"equal\", \"buckets_equal\", \"keys\", \"more\", \"unsettled\"}
+\"unsettled\" counts the keys that changed too often to be compared. A key that is not UTF-8 is in \"key_base64\".
+
+Exit status: 0 equal, 1 different, 4 if a node is unreachable or the applied-sets were not equal within --wait.
 
 Examples:
   polyarch diff 2 --node 127.0.0.1:7401
@@ -53,16 +60,16 @@ Examples:
 pub(crate) struct Diff {
     /// The other node: a member's server id, or its address
     peer: Peer,
-    /// Only this keyspace: its name or id, or `system`
+    /// Compare only this keyspace: a name, an id or `system`
     #[arg(long)]
     keyspace: Option<String>,
-    /// List at most so many keys
+    /// Maximum number of keys to list
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..))]
     limit: u64,
-    /// Compare all records, not only those of buckets that differ
+    /// Compare all records, not only the records in digest buckets that differ
     #[arg(long)]
     all: bool,
-    /// How long to wait for a moment at which both have applied the same
+    /// Seconds to wait for both nodes to have applied the same write sets
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]
     wait: u64,
     /// Print JSON lines
@@ -83,7 +90,7 @@ impl FromStr for Peer {
     fn from_str(text: &str) -> Result<Self, String> {
         match text.parse::<u32>() {
             Ok(server_id @ 1..) => Ok(Self::Member(server_id)),
-            Ok(0) => Err("a server id is at least 1".to_owned()),
+            Ok(0) => Err("a server id must be at least 1".to_owned()),
             Err(_) => {
                 text.parse().map(Self::At).map_err(|error| format!("neither a server id nor an address: {error}"))
             }
@@ -174,7 +181,7 @@ impl Diff {
         }
         let unsettled = match found.unsettled {
             0 => String::new(),
-            keys => format!("; {keys} keys were written too fast to be told"),
+            keys => format!("; {keys} changed too often to be compared", keys = plural(keys, "key")),
         };
         if found.is_equal() {
             let of_what = match found.buckets {
@@ -192,13 +199,16 @@ impl Diff {
             None => String::new(),
         };
         let keys = match (found.keys, found.more) {
-            (keys, true) => format!("{keys} keys and more"),
+            (keys, true) => format!("at least {keys}", keys = plural(keys, "key")),
             (1, false) => "1 key".to_owned(),
             (keys, false) => format!("{keys} keys"),
         };
         let failure = Failure::different(format_args!("nodes {here} and {there} differ: {keys}{buckets}{unsettled}"));
         Err(match found.keys == 0 && found.unsettled == 0 && self.keyspace.is_none() {
-            true => failure.hint("the records are the same, so the digest that one of the two keeps is wrong; stop each and run `polyarch verify`"),
+            true => failure.hint(
+                "the records are equal, so the digest of one of the two nodes is wrong; stop each node and run \
+                 `polyarch verify`",
+            ),
             false => failure,
         })
     }
@@ -256,11 +266,11 @@ impl Pair {
         for candidate in addresses(peer, &status)? {
             match connection.client.status_of(&candidate).await {
                 Ok(other) if other.cluster_id != status.cluster_id => {
-                    return Err(Failure::usage(format_args!("{candidate} is a node of another cluster")));
+                    return Err(Failure::usage(format_args!("{candidate} belongs to another cluster")));
                 }
                 Ok(other) if other.server_id == status.server_id => {
                     return Err(Failure::usage(format_args!("{candidate} is node {} itself", status.server_id))
-                        .hint("--node names the node that another is compared with"));
+                        .hint("use --node to choose the first node of the comparison"));
                 }
                 Ok(other) => {
                     let [here, there] = [node(status.server_id, &address), node(other.server_id, &candidate)];
@@ -269,7 +279,7 @@ impl Pair {
                 Err(error) => unreached = Some(error),
             }
         }
-        Err(unreached.map_or_else(|| Failure::refused("that member has told no address"), Failure::from))
+        Err(unreached.map_or_else(|| Failure::refused("that member has no known address"), Failure::from))
     }
 
     /// The buckets that differ, at a moment at which both have applied the same.
@@ -291,16 +301,17 @@ impl Pair {
             missing.iter().map(|dot| dot.seq - one.applied.seq(dot.origin)).sum()
         };
         Err(Failure::unreachable(format_args!(
-            "nodes {} and {} had not applied the same at any moment of {} s: {} lacks {} write sets of the other, {} lacks {}",
+            "nodes {} and {} did not reach the same applied-set within {} s: node {} is missing {} of the other, \
+             node {} is missing {}",
             self.here.server_id,
             self.there.server_id,
             at_most.as_secs(),
             self.here.server_id,
-            lacks(&here, &there),
+            plural(lacks(&here, &there), "write set"),
             self.there.server_id,
-            lacks(&there, &here),
+            lacks(&there, &here)
         ))
-        .hint("--wait waits longer; --all compares all records without such a moment"))
+        .hint("raise --wait, or use --all to compare all records without waiting"))
     }
 
     async fn look_again(&self, key: &RecordKey) -> Result<Look, Failure> {
@@ -326,11 +337,11 @@ fn addresses(peer: &Peer, status: &StatusView) -> Result<Vec<NodeAddress>, Failu
         Peer::Member(server_id) => *server_id,
     };
     if server_id == status.server_id {
-        return Err(Failure::usage(format_args!("node {server_id} is the one that is asked"))
-            .hint("--node names the node that another is compared with"));
+        return Err(Failure::usage(format_args!("node {server_id} cannot be compared with itself"))
+            .hint("use --node to choose the first node of the comparison"));
     }
     let member = status.peers.iter().find(|peer| peer.server_id == server_id);
-    let member = member.ok_or_else(|| Failure::refused(format_args!("member {server_id} is not known here")))?;
+    let member = member.ok_or_else(|| Failure::refused(format_args!("member {server_id} is unknown to this node")))?;
     Ok(member.addresses.iter().filter_map(|address| address.parse().ok()).collect())
 }
 
@@ -367,7 +378,7 @@ impl<'a> Side<'a> {
             let scan = BucketScan { buckets: self.buckets.to_vec(), from, limit: PAGE_RECORDS };
             let page = self.client.scan_buckets(scan).await?;
             self.examined += u64::from(page.examined);
-            progress.set_message(format!("{} records looked at", self.examined));
+            progress.set_message(format!("{} scanned", plural(self.examined, "record")));
             progress.tick();
             let is_within = |key: &RecordKey| self.only.is_none_or(|only| key.keyspace() == only);
             let next_keyspace = page.next.as_ref().and_then(|next| RecordKey::from_bytes(next.clone()));
@@ -417,8 +428,7 @@ impl Keyspaces {
         let is_it = |wanted: &str, id: &KeyspaceId, name: &str| name == wanted || id.to_string() == wanted;
         // A keyspace of users that is called `system` goes before the system's own.
         let find = |wanted: &str| names.iter().rev().find(|(id, name)| is_it(wanted, id, name)).map(|(id, _)| *id);
-        let unknown =
-            |wanted: &str| Failure::refused(format_args!("there is no keyspace `{wanted}` at the node that was asked"));
+        let unknown = |wanted: &str| Failure::refused(format_args!("keyspace `{wanted}` does not exist on this node"));
         let only = only.map(|wanted| find(wanted).ok_or_else(|| unknown(wanted))).transpose()?;
         Ok(Self { names, only })
     }
@@ -437,13 +447,13 @@ fn described([(here, ours), (there, theirs)]: [(u32, &Vec<SiblingOutline>); 2]) 
     };
     let in_both = |sibling: &&SiblingOutline| theirs_at.contains(&place(sibling));
     let parts = [
-        (format!("only at {here}"), only_in(ours, &theirs_at)),
-        (format!("only at {there}"), only_in(theirs, &ours_at)),
+        (format!("only on {here}"), only_in(ours, &theirs_at)),
+        (format!("only on {there}"), only_in(theirs, &ours_at)),
         (
-            "another value of".to_owned(),
+            "different values for".to_owned(),
             listed(ours.iter().filter(in_both).filter(|sibling| !theirs.contains(sibling))),
         ),
-        ("at both".to_owned(), listed(ours.iter().filter(|sibling| theirs.contains(sibling)))),
+        ("on both".to_owned(), listed(ours.iter().filter(|sibling| theirs.contains(sibling)))),
     ];
     let parts =
         parts.iter().filter(|(_, what)| !what.is_empty()).map(|(where_it_is, what)| format!("{where_it_is}: {what}"));
@@ -483,11 +493,11 @@ mod tests {
         let said = |ours: &[SiblingOutline], theirs: &[SiblingOutline]| {
             described([(1, &ours.to_vec()), (2, &theirs.to_vec())])
         };
-        assert_eq!(said(&[sibling(1, 0)], &[]), "only at 1: 1-00000007:1");
+        assert_eq!(said(&[sibling(1, 0)], &[]), "only on 1: 1-00000007:1");
         assert_eq!(
             said(&[sibling(1, 0), sibling(2, 0)], &[sibling(2, 0), sibling(3, 0)]),
-            "only at 1: 1-00000007:1; only at 2: 1-00000007:3; at both: 1-00000007:2"
+            "only on 1: 1-00000007:1; only on 2: 1-00000007:3; on both: 1-00000007:2"
         );
-        assert_eq!(said(&[sibling(1, 0)], &[sibling(1, 1)]), "another value of: 1-00000007:1");
+        assert_eq!(said(&[sibling(1, 0)], &[sibling(1, 1)]), "different values for: 1-00000007:1");
     }
 }

@@ -9,26 +9,28 @@ use crate::fan_out::FanOut;
 use crate::json::EventObject;
 use crate::terminal::{Output, moment};
 
-/// Show what a node has told its operator: links, members, settings, alarms
+/// Show a node's event log: links, members, settings and alarms
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each node keeps its own ledger, of what it saw itself, also over restarts: the last 1,000 are shown at most. The same
-alarm is noted once a minute. \"this node\" in it is the one that answers: name it with --node. Newest last; with --json:
+Each node keeps its own event log, which survives restarts. The command prints at most the last 1,000 events, \
+newest last. A repeated alarm is logged once a minute. \"this node\" in an event is the node that responded; choose \
+it with --node. With --json:
   {\"time_ms\", \"alarm\", \"text\"}
-With --all-nodes the ledgers of all members are merged by time, as their clocks have it, with the server id in front,
-which is \"server_id\" with --json. What is wrong now is in `polyarch alarms`.
+
+--all-nodes merges the event logs of all members by their local times, and starts each line with the server id \
+(\"server_id\" with --json). `polyarch alarms` lists the alarms that are active now.
 
 Examples:
   polyarch events --node 127.0.0.1:7401 --limit 20
   polyarch events --all-nodes --alarms")]
 pub(crate) struct Events {
-    /// At most so many, the newest
+    /// Maximum number of events; the newest are shown
     #[arg(long, value_name = "N", default_value_t = 50)]
     limit: u32,
-    /// Only those that should wake someone
+    /// Show only alarms
     #[arg(long)]
     alarms: bool,
-    /// Those of all members, merged by time
+    /// Show the events of all members, merged by time
     #[arg(long, conflicts_with = "node")]
     all_nodes: bool,
     /// Print JSON lines
@@ -55,7 +57,7 @@ impl Events {
         match fan_out.silent.first() {
             None => Ok(()),
             Some(silent) => {
-                let message = format!("the events of member {} are not among them: {}", silent.server_id, silent.why);
+                let message = format!("the events of member {} are not included: {}", silent.server_id, silent.why);
                 Err(Failure::unreachable(message))
             }
         }

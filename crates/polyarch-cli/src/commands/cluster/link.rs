@@ -8,17 +8,17 @@ use crate::failure::Failure;
 use crate::terminal::note;
 use crate::waiting::wait_until;
 
-/// Take the link to a member down, and let it come up again.
+/// Cut and heal the link to a member.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Link {
-    /// Take the link of the node to a member down, until it is healed or the node restarts
+    /// Cut a node's link to a member, until the link is healed or the node restarts
     #[command(after_help = "Example:\n  polyarch link cut 2 --node 127.0.0.1:7401")]
     Cut(Peer),
-    /// Let a link that was cut come up again, and wait until it has
+    /// Heal a cut link and wait until it is up
     #[command(
-        after_help = "Waits as long as --timeout or the profile says. A link that is not up by then, since its\n\
-        other end is cut or the member is gone, is told on stderr and no failure: exit status 0.\n\n\
-        Example:\n  polyarch link heal 2 --node 127.0.0.1:7401"
+        after_help = "Waits for the timeout given by --timeout or the profile. The link stays down if its other \
+            end is also cut or the member is offline. The command then prints a note on stderr and exits with \
+            status 0.\n\nExample:\n  polyarch link heal 2 --node 127.0.0.1:7401"
     )]
     Heal {
         #[command(flatten)]
@@ -63,8 +63,8 @@ async fn wait_until_linked(connection: &Connection, node: &NodeAddress, server_i
     });
     if !is_linked.await? {
         note(&format!(
-            "the link to member {server_id} is healed at this end and not up yet; is its other end cut too, or the member \
-             gone? `polyarch status --node {node}` shows when it is up"
+            "the link to member {server_id} is healed at this end but not up yet; its other end may be cut, or the \
+             member offline. `polyarch status --node {node}` shows when the link is up"
         ));
     }
     Ok(())
@@ -76,8 +76,8 @@ fn picked(connection: &Connection) -> Result<&NodeAddress, Failure> {
         Some(node) => Ok(node),
         None => {
             let nodes: Vec<String> = connection.nodes.iter().map(ToString::to_string).collect();
-            Err(Failure::usage("say with --node which node's link is meant")
-                .hint(format_args!("the profile knows {}", nodes.join(", "))))
+            Err(Failure::usage("use --node to choose the node at this end of the link")
+                .hint(format_args!("the profile lists {}", nodes.join(", "))))
         }
     }
 }

@@ -18,20 +18,21 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// How often it says so.
 const SAY_EVERY: u32 = 25;
 
-/// List, drain, remove and take back members.
+/// List, drain, remove and readmit members.
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
-    /// List the members as a node knows them
+    /// List the members that a node knows of
     #[command(after_help = "\
-joining    new or back, and not yet caught up; takes writes
-active     takes writes
-draining   takes no writes, and hands over what it has
-down       another member has all that it had; it may be stopped
-removed    no member any more; nobody has a link to it
+Member statuses:
+  joining    new or rejoining, and still catching up; accepts writes
+  active     accepts writes
+  draining   rejects writes and hands off its write sets
+  down       another member has all its write sets; safe to stop
+  removed    no longer a member; has no links
 
-Each line: server id, name, status, how the node that answers reaches it, addresses. With --json:
+Each line has the server id, name, status, reachability from the responding node, and addresses. With --json:
   {\"server_id\", \"name\", \"status\", \"reachable\", \"linked\", \"addresses\": [ADDR..]}
-\"linked\" is null for the node that answers; \"addresses\" of that one is where it answered.
+For the responding node, \"linked\" is null and \"addresses\" has the address that the command connected to.
 
 Example:
   polyarch node list --node 127.0.0.1:7401")]
@@ -40,40 +41,41 @@ Example:
         #[arg(long)]
         json: bool,
     },
-    /// Make an empty data directory that of a new member; the same as `polyarch join`
+    /// Initialize a data directory as a new member; the same as `polyarch join`
     #[command(after_help = "Example:\n  polyarch node join --config certs/node-4.toml")]
     Join(Found),
-    /// Let a member take no more writes, and wait until another one has all that it has
+    /// Make a member reject writes, and wait until another member has all its write sets
     #[command(after_help = "\
-When this ends with exit status 0, the member may be stopped and removed, and nothing is lost with it.
-`polyarch node rejoin` takes a drain back.
+After exit status 0, the member can be stopped and removed without data loss. `polyarch node rejoin` undoes a drain.
 
 Example:
   polyarch node drain 3")]
     Drain {
         #[command(flatten)]
         member: Which,
-        /// Do not wait
+        /// Do not wait for the handoff
         #[arg(long)]
         no_wait: bool,
     },
-    /// Take a drained member out of the cluster
+    /// Remove a drained member from the cluster
     #[command(after_help = "\
-What it wrote and others have stays. Others close their links to it, and it takes no writes once it knows.
+The member's replicated writes are kept. The other members close their links to it, and it rejects writes once it \
+learns of the removal.
 
 Example:
   polyarch node remove 3")]
     Remove {
         #[command(flatten)]
         member: Which,
-        /// Also when it was not drained: what only it has is lost to the cluster until it rejoins. Also when it is
-        /// removed already: the removal is written again, against a return that this node has not heard of
+        /// Remove a member that was not drained; its unreplicated writes are unavailable until it rejoins. If the
+        /// member is already removed, write the removal again, to override a rejoin that this node has not yet received
         #[arg(long)]
         force: bool,
     },
-    /// Take a member back that was drained or removed; what only it has is handed on then
+    /// Readmit a drained or removed member; its unreplicated writes are then replicated
     #[command(after_help = "\
-One that was removed has no links: this has to be told to another member, and is where the profile names one.
+A removed member has no links, so the request must go to another member. The command uses one if the profile lists \
+one.
 
 Example:
   polyarch node rejoin 3")]
@@ -142,9 +144,8 @@ async fn told_of_rejoin(connection: &Connection, server_id: u32) -> Result<Clien
 
 fn not_changed(error: Error) -> Failure {
     match error {
-        Error::Refused(Refusal::MemberIs(MemberStatus::Removed)) => {
-            Failure::from(error).hint("the others do not hear a member that was removed: name another one with --node")
-        }
+        Error::Refused(Refusal::MemberIs(MemberStatus::Removed)) => Failure::from(error)
+            .hint("a removed member cannot reach the other members; choose another member with --node"),
         _ => error.into(),
     }
 }
@@ -157,7 +158,7 @@ async fn until_down(client: &Client, server_id: u32) -> Result<(), Failure> {
         match status_of(&status, server_id) {
             Some(MemberStatus::Down | MemberStatus::Removed) if is_known_elsewhere(&status, server_id) => break,
             Some(MemberStatus::Active | MemberStatus::Joining) if looked > 0 => {
-                return Err(Failure::refused(format_args!("member {server_id} was taken back while it was drained")));
+                return Err(Failure::refused(format_args!("member {server_id} was readmitted during the drain")));
             }
             _ if looked % SAY_EVERY == SAY_EVERY - 1 => {
                 let _ = writeln!(io::stderr(), "{}", waited_for(&status, server_id));
@@ -182,10 +183,14 @@ fn takes_writes(status: MemberStatus) -> bool {
 fn waited_for(status: &StatusView, server_id: u32) -> String {
     let is_reached = |peer: &PeerView| peer.server_id == server_id && peer.reachable;
     match status.server_id == server_id || status.peers.iter().any(is_reached) {
-        true => format!("waiting for another member to have all that {server_id} has; Ctrl-C ends only the waiting"),
+        true => format!(
+            "waiting until another member has all write sets of member {server_id}; Ctrl-C stops waiting, and the \
+             drain continues"
+        ),
         false => format!(
-            "waiting for member {server_id}, which is not reached and hands over once it is; Ctrl-C ends only the waiting. \
-             If it is gone for good: `polyarch node remove {server_id} --force`"
+            "waiting for member {server_id}, which is unreachable and hands off its write sets when it reconnects; \
+             Ctrl-C stops waiting, and the drain continues. If the member is permanently lost, run `polyarch node \
+             remove {server_id} --force`"
         ),
     }
 }

@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use polyarch_client::{Dot, ForkMember, ForkSide, NodeAddress, Origin, PauseCause, PausedView};
+use polyarch_protocol::plural;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -11,17 +12,19 @@ use crate::failure::Failure;
 use crate::json::{PausedObject, RetriedObject};
 use crate::terminal::Output;
 
-/// Show the feeds that a node has stopped, and let them go on.
+/// List and retry the feeds that a node has quarantined.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Quarantine {
-    /// List the origins whose feed a node has stopped: why, since when, what is missing, what to do
+    /// List a node's quarantined feeds, each with its cause, start time, missing write sets and remedy
     #[command(after_help = "\
-Asks any node of the profile, or the one of --node; each node stops feeds of its own. With --json, a line for each:
-  {\"origin\", \"cause\": \"fork\"|\"poison\"|\"waits\", \"gtid\", \"reason\", \"on\", \"members\": [{\"server_id\", \"side\"}],
-   \"since_ms\", \"applied\", \"behind\", \"to_do\"}
-\"gtid\" is where it stopped: the last write set whose history differs, or the one that cannot be read. \"on\" is the
-origin it waits for. \"side\" is \"other\" for a member that holds another history than this node, \"stopped\" for one that
-has stopped the origin too. What does not apply is null, or empty.
+Each node quarantines feeds independently. The command queries any node of the profile, or --node. With --json, one \
+line per origin:
+  {\"origin\", \"cause\": \"fork\"|\"poison\"|\"waits\", \"gtid\", \"reason\", \"on\",
+   \"members\": [{\"server_id\", \"side\"}], \"since_ms\", \"applied\", \"behind\", \"to_do\"}
+\"gtid\" is where the feed stopped: the last write set whose history differs, or the write set that cannot be read. \
+\"on\" is the origin that the feed waits for. \"side\" is \"other\" for a member that has a different history from \
+this node, and \"stopped\" for a member that has also quarantined the origin. Fields that do not apply are null or \
+empty.
 
 Examples:
   polyarch quarantine list --node 127.0.0.1:7401
@@ -31,11 +34,13 @@ Examples:
         #[arg(long)]
         json: bool,
     },
-    /// Let stopped feeds of a node go on from where they stood
+    /// Resume a node's quarantined feeds from where they stopped
     #[command(after_help = "\
-For when the cause is gone: after an upgrade, or with a limit raised. Without ORIGIN, all go on. One that waits for
-another goes on with that other, and takes all along that wait for it. Nothing is skipped: if the cause is still there the feed
-stops again, with an alarm. Needs the role admin. With --json: {\"origins\": [ORIGIN..]}
+Run this command after fixing the cause, for example by an upgrade or a higher limit. Without ORIGIN, all \
+quarantined feeds resume. A feed resumes together with the feed that it waits for, and with all feeds that wait for \
+it. No write set is skipped: if the cause remains, the feed is quarantined again and an alarm is raised.
+
+Requires the admin role. With --json: {\"origins\": [ORIGIN..]}
 
 Examples:
   polyarch quarantine retry 3-9f2c01ab --node 127.0.0.1:7401
@@ -45,7 +50,7 @@ Examples:
 
 #[derive(Debug, Args)]
 pub(crate) struct Retry {
-    /// The origin, as `quarantine list` prints it; all without it
+    /// The origin, as `quarantine list` prints it [default: all]
     #[arg(value_name = "ORIGIN", value_parser = parse_origin)]
     origin: Option<Origin>,
     /// Print JSON
@@ -64,8 +69,8 @@ impl Quarantine {
 
 async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
     let Some(condition) = connection.client.condition().await? else {
-        return Err(Failure::refused("this node's version does not know why feeds are stopped")
-            .hint("`polyarch status` shows which are, and its log says why"));
+        return Err(Failure::refused("this node's version does not report why feeds are quarantined")
+            .hint("`polyarch status` lists the quarantined feeds, and the node's log has the causes"));
     };
     let mut output = Output::stdout();
     for paused in &condition.paused {
@@ -78,7 +83,7 @@ async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
         }
     }
     if condition.paused.is_empty() && !json {
-        output.line("no feed is stopped on this node")?;
+        output.line("no feed is quarantined on this node")?;
     }
     output.flush()
 }
@@ -89,10 +94,12 @@ impl Retry {
         let mut output = Output::stdout();
         match self.json {
             true => output.json(&RetriedObject::from(&retried[..]))?,
-            false if retried.is_empty() => output.line("no feed was stopped on this node")?,
+            false if retried.is_empty() => output.line("no feed was quarantined on this node")?,
             false => {
-                retried.iter().try_for_each(|origin| output.line(format_args!("{origin} goes on")))?;
-                output.line("if the cause is still there it stops again: `polyarch quarantine list`")?;
+                retried.iter().try_for_each(|origin| output.line(format_args!("{origin} resumed")))?;
+                output.line(
+                    "if the cause remains, the feed is quarantined again; check with `polyarch quarantine list`",
+                )?;
             }
         }
         output.flush()
@@ -105,31 +112,31 @@ fn picked(connection: &Connection) -> Result<&NodeAddress, Failure> {
         .nodes
         .first()
         .filter(|_| connection.is_picked)
-        .ok_or_else(|| Failure::usage("say with --node which node's feeds are meant"))
+        .ok_or_else(|| Failure::usage("use --node to choose the node whose feeds to resume"))
 }
 
 /// An origin as nodes print it: `SERVER_ID-EPOCH`.
 pub(in crate::commands) fn parse_origin(text: &str) -> Result<Origin, String> {
     let first: Result<Dot, _> = format!("{text}:1").parse();
-    first
-        .map(|dot| dot.origin)
-        .map_err(|_| format!("`{text}` is not an origin; one looks like 3-9f2c01ab (server id, epoch as 8 hex digits)"))
+    first.map(|dot| dot.origin).map_err(|_| {
+        format!("`{text}` is not an origin; expected a server id and an epoch of 8 hex digits, such as 3-9f2c01ab")
+    })
 }
 
 /// Why a feed is stopped, since when, and what that costs, in a line.
 pub(crate) fn described(paused: &PausedView) -> String {
     let why = match &paused.cause {
         PauseCause::Fork { dot, members } => format!("FORK at {dot}{}", described_sides(members)),
-        PauseCause::Poison { dot, reason } => format!("{dot} cannot be read here: {reason}"),
-        PauseCause::Waits { on } => format!("depends on {on}, whose feed is stopped"),
+        PauseCause::Poison { dot, reason } => format!("{dot} cannot be read on this node: {reason}"),
+        PauseCause::Waits { on } => format!("depends on {on}, whose feed is quarantined"),
     };
-    format!("{why}; since {}, {} write sets missing", moment(paused.since_ms), paused.behind)
+    format!("{why}; since {}, {} missing", moment(paused.since_ms), plural(paused.behind, "write set"))
 }
 
 fn described_sides(members: &[ForkMember]) -> String {
     let side = |member: &ForkMember| match member.side {
-        ForkSide::Other => format!("member {} holds another history", member.server_id),
-        ForkSide::Stopped => format!("member {} has stopped it too", member.server_id),
+        ForkSide::Other => format!("member {} has a different history", member.server_id),
+        ForkSide::Stopped => format!("member {} has also quarantined the feed", member.server_id),
     };
     let sides: Vec<String> = members.iter().map(side).collect();
     if sides.is_empty() { String::new() } else { format!(" ({})", sides.join(", ")) }
@@ -167,13 +174,13 @@ mod tests {
         let fork = paused(PauseCause::Fork { dot: Dot::new(O, 41), members });
         assert_eq!(
             described(&fork),
-            "FORK at 3-9f2c01ab:41 (member 1 holds another history, member 2 has stopped it too); \
+            "FORK at 3-9f2c01ab:41 (member 1 has a different history, member 2 has also quarantined the feed); \
              since 2025-12-05T16:00:00Z, 7 write sets missing"
         );
         let waits = paused(PauseCause::Waits { on: Origin::new(1, 7) });
         assert_eq!(quarantine_remedy(&waits), "see to 1-00000007; this one goes on with it");
         let poison = paused(PauseCause::Poison { dot: Dot::new(O, 42), reason: "malformed".to_owned() });
-        assert!(described(&poison).contains("3-9f2c01ab:42 cannot be read here: malformed"));
+        assert!(described(&poison).contains("3-9f2c01ab:42 cannot be read on this node: malformed"));
         assert!(quarantine_remedy(&poison).contains("polyarch quarantine retry"));
     }
 }

@@ -2,19 +2,21 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 use polyarch_client::{Edge, MemberStatus, StatusView, Topology};
+use polyarch_protocol::plural;
 
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::{Shape, TopologyObject, WrittenObject};
 use crate::terminal::Output;
 
-/// Show and choose who has links to whom.
+/// Show and set the cluster's topology.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopologyCommand {
-    /// Choose the topology of the whole cluster, while it runs
+    /// Set the topology of the running cluster
     #[command(after_help = "\
-Any node may be told; the others follow once they have heard of it: new links come up, then data goes over them, and
-links that are of no use any more are closed some seconds later. `polyarch topology show` shows how far that is.
+Any node accepts the change, and the other nodes apply it when it reaches them. New links come up first, \
+replication moves to them, and unused links close a few seconds later. `polyarch topology show` shows the progress.
+
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Examples:
@@ -23,12 +25,12 @@ Examples:
   polyarch topology set star --hubs 1,2
   polyarch topology set custom --edges 1-2,2-3,3-1")]
     Set(Set),
-    /// Draw the links as a node sees them
+    /// Show the links between members, as one node sees them
     #[command(after_help = "\
-A line and a column for each member, with # where two have a link. Of members that are not reached no links are known;
-they are planned for again once they are reached.
-With --json: {\"topology\", \"members\": [{\"server_id\", \"name\", \"status\", \"reachable\"}],
-\"links\": [{\"ends\": [ID, ID], \"planned\", \"up\"}]}
+Prints a matrix with a row and a column for each member; # marks a link. The links of unreachable members are \
+unknown, and are planned again when those members become reachable. With --json:
+  {\"topology\", \"members\": [{\"server_id\", \"name\", \"status\", \"reachable\"}],
+   \"links\": [{\"ends\": [ID, ID], \"planned\", \"up\"}]}
 
 Example:
   polyarch topology show")]
@@ -41,10 +43,10 @@ Example:
 
 #[derive(Debug, Args)]
 pub(crate) struct Set {
-    /// Which links there shall be
+    /// The kind of topology
     #[arg(value_enum)]
     kind: Kind,
-    /// For star: who may be the hub, best first [default: the smallest server id that is reached]
+    /// For star: the hub candidates, in order of preference [default: the reachable member with the lowest server id]
     #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..))]
     hubs: Vec<u32>,
     /// For custom: the links, as pairs of server ids
@@ -57,29 +59,29 @@ pub(crate) struct Set {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Kind {
-    /// Every member with every other
+    /// Link every member to every other member
     Mesh,
-    /// Each with the next in order of server ids
+    /// Link each member to the next, in order of server ids
     Ring,
-    /// One hub with all others
+    /// Link one hub to all other members
     Star,
-    /// The links of --edges
+    /// Use the links given by --edges
     Custom,
 }
 
 fn edge(text: &str) -> Result<(u32, u32), String> {
     let parsed = text.split_once('-').and_then(|(one, two)| Some((one.trim().parse().ok()?, two.trim().parse().ok()?)));
-    parsed.ok_or_else(|| format!("`{text}` is no pair of server ids, such as 1-2"))
+    parsed.ok_or_else(|| format!("`{text}` is not a pair of server ids, such as 1-2"))
 }
 
 impl Set {
     fn topology(&self) -> Result<Topology, Failure> {
         if !self.hubs.is_empty() && self.kind != Kind::Star {
-            return Err(Failure::usage("--hubs is for a star"));
+            return Err(Failure::usage("--hubs applies only to a star topology"));
         }
         match (self.kind == Kind::Custom, self.edges.is_empty()) {
-            (true, true) => return Err(Failure::usage("custom needs --edges, the links, such as 1-2,2-3")),
-            (false, false) => return Err(Failure::usage("--edges is for custom")),
+            (true, true) => return Err(Failure::usage("a custom topology needs --edges, such as --edges 1-2,2-3")),
+            (false, false) => return Err(Failure::usage("--edges applies only to a custom topology")),
             _ => {}
         }
         Ok(match self.kind {
@@ -124,11 +126,14 @@ fn draw(shape: &Shape, status: &StatusView, output: &mut Output) -> Result<(), F
     let missing = shape.planned.difference(&shape.up).count();
     let beside = shape.up.difference(&shape.planned).count();
     output.line(format_args!(
-        "{}, as node {} sees it: {members} members, {up} links up, {missing} planned and not up, {beside} beside the plan",
-        status.topology, status.server_id
+        "{}, as node {} sees it: {members}, {up} up, {missing} planned but down, {beside} unplanned",
+        status.topology,
+        status.server_id,
+        members = plural(members, "member"),
+        up = plural(up, "link")
     ))?;
     if status.status == Some(MemberStatus::Removed) {
-        output.line("this member was removed: it has no links, and does not see those of the others")?;
+        output.line("this member was removed: it has no links and cannot see the links of other members")?;
     }
     let width = shape.members.keys().map(|id| id.to_string().len()).max().unwrap_or(1);
     let heads: Vec<String> = shape.members.keys().map(|id| format!("{id:>width$}")).collect();
@@ -136,11 +141,11 @@ fn draw(shape: &Shape, status: &StatusView, output: &mut Output) -> Result<(), F
     for (id, member) in &shape.members {
         let cells: Vec<String> =
             shape.members.keys().map(|other| format!("{:>width$}", cell(shape, *id, *other))).collect();
-        let status = member.status.map_or("no member yet", MemberStatus::as_str);
-        let reached = if member.reachable { "" } else { ", not reached" };
+        let status = member.status.map_or("not yet a member", MemberStatus::as_str);
+        let reached = if member.reachable { "" } else { ", unreachable" };
         output.line(format_args!("  {id:>width$}  {}   {} ({status}{reached})", cells.join(" "), member.name))?;
     }
-    output.line("\n  # link, o planned and not up, + up beside the plan")
+    output.line("\n  # link, o planned but down, + up but unplanned")
 }
 
 fn cell(shape: &Shape, one: u32, two: u32) -> char {

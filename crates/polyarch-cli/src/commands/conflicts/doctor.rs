@@ -22,19 +22,22 @@ const ALARM: &str = "conflict-rate";
 /// Keys that are named of a keyspace.
 const HOT_KEYS_SHOWN: usize = 3;
 
-/// Say which keyspaces have conflicts, why, and what to do about it
+/// Diagnose conflicts: the affected keyspaces, the likely cause and the remedy
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Asks all members that the profile leads to, or only the one of --node. Two writes of one field conflict when neither
-replaced the other's value and the two differ; equal ones are benign, and counted apart. Of each keyspace that has had
-any conflict since the nodes started it says how many, in the last minute and since the start of the node that counted
-the most, the keys with the most, the likely cause with what speaks for it, and what to do. With --json, a line for each
-node and keyspace:
+Queries all members that are reachable through the profile, or only --node. Two writes to a field conflict if \
+neither superseded the other and their values differ. Concurrent writes of equal values are benign and are counted \
+separately.
+
+For each keyspace with conflicts since the nodes started, the command prints the number of conflicts, the hot keys, \
+the likely cause with its evidence, and the remedy. The numbers are those of the node that counted the most, for \
+the last minute and since that node started. With --json, one line per node and keyspace:
   {\"server_id\", \"keyspace\", \"kind\", \"alarm\", \"minute\": {\"writes\", \"conflicts\", \"benign\"},
    \"total\": {\"writes\", \"conflicts\", \"benign\"}, \"hot_keys\": [{\"key\", \"conflicts\"}],
    \"cause\", \"evidence\", \"to_do\": [..]}
-\"cause\" is hot-key, skewed-clock, without-context, stale-context, without-or-stale-context, missing-rule or unclear. What
-was written concurrently is in `polyarch explain`; how many conflicts are an alarm is set in a node's configuration.
+\"cause\" is hot-key, skewed-clock, without-context, stale-context, without-or-stale-context, missing-rule or unclear.
+
+`polyarch explain` shows the concurrent values of a key. The alarm threshold is set in the node's configuration.
 
 Examples:
   polyarch doctor
@@ -54,13 +57,13 @@ impl Doctor {
                 match answered.client.conflict_rates().await? {
                     Some(told) => rates.extend(told.into_iter().map(|rate| (*server_id, rate))),
                     None => note(&format!(
-                        "node {server_id} runs version {}, which does not say how often writes conflict",
+                        "node {server_id} runs version {}, which does not report conflict rates",
                         answered.status.version
                     )),
                 }
             }
             for silent in &fan_out.silent {
-                note(&format!("member {} does not answer: {}", silent.server_id, silent.why));
+                note(&format!("member {} does not respond: {}", silent.server_id, silent.why));
             }
             rates.retain(|(_, rate)| rate.total.conflicts > 0);
             self.print(&rates)
@@ -113,7 +116,7 @@ fn diagnosed(rates: &[(u32, ConflictRateView)]) -> Vec<(u32, ConflictRateView)> 
 fn described(server_id: u32, rate: &ConflictRateView) -> String {
     let ConflictRateView { keyspace, minute, total, hot_keys, cause, .. } = rate;
     let mut lines = vec![
-        format!("keyspace {keyspace}, at node {server_id}"),
+        format!("keyspace {keyspace}, on node {server_id}"),
         format!("  conflicts     {minute} in the last minute, {total} since the node started"),
     ];
     if rate.is_alarm {
@@ -169,7 +172,7 @@ mod tests {
         let missing = ConflictCause::MissingRule { field: "/stock".into() };
         let text = described(2, &rate("shop", KeyspaceKind::Doc, 40, missing));
         for part in [
-            "keyspace shop, at node 2\n",
+            "keyspace shop, on node 2\n",
             "40 of 20000 writes (0.20 %) in the last minute, 40 of 40000 writes (0.10 %) since",
             "docs/operations/alarms.md#conflict-rate",
             "hot keys      k\\n (40)",

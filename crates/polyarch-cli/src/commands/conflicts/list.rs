@@ -4,6 +4,7 @@ use bytes::Bytes;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use polyarch_client::{Client, ConflictOrder, ConflictQuery, ConflictState, ConflictValue, ConflictView};
+use polyarch_protocol::plural;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -19,43 +20,45 @@ const PAGE_CONFLICTS: u32 = 1_000;
 const VALUES_SHOWN: usize = 3;
 const VALUE_CHARS_MAX: usize = 24;
 
-/// List what was written concurrently, the newest first
+/// List conflicts, newest first
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A conflict is two values of one field whose writers had not seen each other's. All nodes that have applied the same list
-the same ones, under the same names.
-  open      the values are all there, and somebody has to decide
-  claimed   the same, and somebody is about to
-  merged    the values are all there, and a rule says what is shown: in an lww keyspace the latest
-  settled   a later write took the place of all; the ledger keeps them for a while
-  benign    the same, and the values were equal: listed only if asked for
-With --json, a line for each:
+A conflict is two or more values of one field that were written concurrently. Nodes that have applied the same \
+write sets list the same conflicts under the same names. The states are:
+  open      all values are live, and a decision is needed
+  claimed   open, and claimed by a reviewer
+  merged    all values are live, and a merge rule decides what reads return (lww: the latest)
+  settled   a later write superseded all values; the ledger retains them for a limited time
+  benign    settled, and the values were equal; listed only on request
+
+With --json, one line per conflict:
   {\"keyspace\", \"key\", \"field\", \"state\", \"rule\", \"values\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}],
    \"claims\": [{\"by\", \"until_ms\"}], \"settled_by\": {\"gtid\", \"hlc\", \"server_id\", \"reviewer\"}}
-A value that the node lacks is asked of the other members, also with --node. If none that answers has it, it is left out,
-and its \"hlc\" is null. What does not apply is null, or empty.
+A value that the node does not have is requested from the other members, even with --node. If no responding member \
+has the value, it is omitted and its \"hlc\" is null. Fields that do not apply are null or empty.
 
 Examples:
   polyarch conflicts list --state open
   polyarch conflicts list --keyspace settings --since 2h
   polyarch conflicts list --all > conflicts.jsonl")]
 pub(crate) struct List {
-    /// Only of this keyspace: its name or id
+    /// List only this keyspace: a name or an id
     #[arg(long)]
     keyspace: Option<String>,
-    /// Only of this key, as it is listed
+    /// List only this key, written as the list prints it
     #[arg(long, requires = "keyspace", value_parser = OsStringValueParser::new().try_map(parse_key))]
     key: Option<Bytes>,
-    /// Only those in these states, with commas: open, claimed, merged, settled, benign [default: all but benign]
+    /// List only these states, separated by commas: open, claimed, merged, settled, benign [default: all but benign]
     #[arg(long, value_name = "STATES", value_delimiter = ',', value_parser = parse_state)]
     state: Vec<ConflictState>,
-    /// Only those written to since then: how long ago, as in 2h or 3d, or a moment, as in 2025-12-05T16:00:00Z
+    /// List only conflicts with a write since this time: an age such as 2h or 3d, or a timestamp such as
+    /// 2025-12-05T16:00:00Z
     #[arg(long, value_name = "TIME", value_parser = parse_since)]
     since: Option<u64>,
-    /// At most so many
+    /// Maximum number of conflicts to list
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
-    /// Go through the whole ledger, benign ones too, and print JSON lines in its order
+    /// Export the whole ledger in storage order as JSON lines, including benign conflicts
     #[arg(long, conflicts_with = "limit")]
     all: bool,
     /// Print JSON lines
@@ -65,7 +68,7 @@ pub(crate) struct List {
 
 fn parse_state(text: &str) -> Result<ConflictState, String> {
     let state = ConflictState::ALL.into_iter().find(|state| state.as_str() == text);
-    state.ok_or_else(|| format!("a conflict is {}", ConflictState::ALL.map(ConflictState::as_str).join(", ")))
+    state.ok_or_else(|| format!("expected one of {}", ConflictState::ALL.map(ConflictState::as_str).join(", ")))
 }
 
 /// Unix milliseconds.
@@ -77,7 +80,9 @@ fn parse_since(text: &str) -> Result<u64, String> {
     }
     let parse = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
     let moment = parse(text).or_else(|| parse(&format!("{text}T00:00:00Z")));
-    moment.map(unix_ms).ok_or_else(|| "say how long ago, as in 2h or 3d, or when: 2025-12-05T16:00:00Z".to_owned())
+    moment
+        .map(unix_ms)
+        .ok_or_else(|| "expected an age such as 2h or 3d, or a timestamp such as 2025-12-05T16:00:00Z".to_owned())
 }
 
 impl List {
@@ -128,13 +133,13 @@ impl List {
             (true, conflicts) => {
                 conflicts.iter().try_for_each(|conflict| output.json(&ConflictObject::from(conflict)))?;
             }
-            (false, []) => output.line("this node knows of no such conflict")?,
+            (false, []) => output.line("no matching conflicts on this node")?,
             (false, conflicts) => print_table(conflicts, &mut output)?,
         }
         output.flush()?;
         note_lacking(count_lacking(&page.conflicts));
         if page.has_more {
-            note("there are more: --limit says how many are listed, and --all lists the whole ledger");
+            note("there are more conflicts; raise --limit, or use --all to list the whole ledger");
         }
         Ok(())
     }
@@ -147,7 +152,9 @@ fn count_lacking(conflicts: &[ConflictView]) -> usize {
 fn note_lacking(conflicts: usize) {
     if conflicts > 0 {
         note(&format!(
-            "{conflicts} of these lack a value that no answering member has; `polyarch status --all` says who is away"
+            "no responding member has all values of {conflicts}; `polyarch status --all` shows which members are \
+             unreachable",
+            conflicts = plural(conflicts, "listed conflict")
         ));
     }
 }

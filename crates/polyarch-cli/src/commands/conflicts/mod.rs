@@ -33,24 +33,28 @@ use crate::connection::{ConnectionArguments, parse_duration};
 use crate::failure::Failure;
 use crate::terminal::{escaped, has_colours, unescaped};
 
-/// List, show, restore and settle what was written concurrently.
+/// List, show and resolve conflicts, and restore superseded values.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Conflicts {
     List(List),
-    /// Show all conflicts of a key: every value, who wrote it and when, and what took its place
+    /// Show all conflicts of a key: each value, its writer and time, and the resolving write
     #[command(after_help = "\
-Those whose values are all there come first, then those that were settled, the newest first. Each value has the GTID
-that `conflicts restore` and `conflicts resolve` know it by. What the node lacks is asked of the other members.
-With --json: lines as those of `polyarch conflicts list`. A key that was in no conflict: exit status 1.
+Unresolved conflicts come first, then resolved conflicts, newest first. Each value is printed with the GTID that \
+`conflicts restore` and `conflicts resolve` accept. Values that the node does not have are requested from the other \
+members.
+
+With --json, the lines are those of `polyarch conflicts list`. The exit status is 1 if the key has had no conflict.
 
 Example:
   polyarch conflicts show settings/rate-limit")]
     Show(Which),
-    /// Bring back a value that lost, in place of what is there now
+    /// Restore a value that lost a conflict, replacing the current value
     #[command(after_help = "\
-The value is written anew, in place of what a fresh read shows, and so gets to all nodes. Of a document only the fields
-are changed in which that write was in conflict, or the one of --field. When no member that answers has the value:
-exit status 1. Where somebody else has claimed the key: exit status 3.
+The value is written again with the context of a fresh read, and replicates like any other write. In a document, \
+only the fields in which that write conflicted are changed, or only the field given by --field.
+
+Exit status: 1 if no responding member has the value, 3 if another reviewer has claimed the key.
+
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Example:
@@ -58,17 +62,20 @@ Example:
     Restore {
         #[command(flatten)]
         which: Which,
-        /// The value: the GTID of its write, as `conflicts show` prints it
+        /// The GTID of the value to restore, as `conflicts show` prints it
         #[arg(long, value_name = "GTID")]
         sibling: Dot,
-        /// Only in this field of the document, a JSON Pointer
+        /// Restore only this document field, given as a JSON Pointer
         #[arg(long, value_name = "POINTER", value_parser = parse_field)]
         field: Option<FieldPath>,
     },
-    /// Say that you are about to settle the conflicts of a key, so that nobody else does
+    /// Claim a key's conflicts, so that no other reviewer resolves them
     #[command(after_help = "\
-A claim keeps other people from settling the key, not programs from writing it. It ends by itself. Where somebody else
-has claimed the key: exit status 3; where the node knows of no conflict of it: 1. `polyarch review` claims what it shows.
+A claim prevents other reviewers from resolving the key. It does not block ordinary writes, and it expires \
+automatically. `polyarch review` claims each conflict that it shows.
+
+Exit status: 1 if the node has no conflict for the key, 3 if another reviewer has claimed the key.
+
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Example:
@@ -76,14 +83,14 @@ Example:
     Claim {
         #[command(flatten)]
         which: Which,
-        /// For how long, as in 90s, 15m or 2h; no claim lasts longer than 24h
+        /// Duration of the claim, such as 90s, 15m or 2h; at most 24h
         #[arg(long = "for", value_name = "TIME", default_value = "15m", value_parser = parse_duration)]
         time: Duration,
-        /// Also where somebody else has claimed it
+        /// Claim the key even if another reviewer has claimed it
         #[arg(long)]
         take_over: bool,
     },
-    /// Take a claim back
+    /// Release a claim
     #[command(after_help = "\
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
@@ -93,10 +100,10 @@ Example:
     Resolve(Resolve),
 }
 
-/// Which conflict.
+/// The conflict that a command applies to.
 #[derive(Debug, Args)]
 pub(crate) struct Which {
-    /// The conflict, as `polyarch conflicts list` names it
+    /// The conflict's name, as `polyarch conflicts list` prints it
     #[arg(value_name = "KEYSPACE/KEY", value_parser = OsStringValueParser::new().try_map(ConflictId::parse))]
     id: ConflictId,
     /// Print JSON
@@ -119,7 +126,7 @@ impl ConflictId {
             Some(Self { keyspace, key: unescaped(&text[at + 1..])?.into() })
         });
         let is_whole = |id: &Self| !id.keyspace.is_empty() && !id.key.is_empty();
-        parsed.filter(is_whole).ok_or("a conflict is named KEYSPACE/KEY, as in carts/ada, with each backslash twice")
+        parsed.filter(is_whole).ok_or("expected KEYSPACE/KEY, such as carts/ada, with each backslash doubled")
     }
 
     /// Fails unless the node knows of a conflict of this key, which may be settled.
@@ -140,7 +147,7 @@ impl ConflictId {
     }
 
     fn unknown(&self) -> Failure {
-        Failure::not_found(format_args!("this node knows of no conflict of `{self}`"))
+        Failure::not_found(format_args!("this node has no conflict for `{self}`"))
     }
 
     /// What a person does about it, as a node is asked to.
@@ -163,13 +170,13 @@ impl fmt::Display for ConflictId {
 
 /// A key as it was printed.
 fn parse_key(text: OsString) -> Result<Bytes, &'static str> {
-    unescaped(&text.into_vec()).map(Bytes::from).ok_or("a backslash is typed twice")
+    unescaped(&text.into_vec()).map(Bytes::from).ok_or("a backslash must be doubled")
 }
 
 /// A field as it was printed.
 fn parse_field(text: &str) -> Result<FieldPath, String> {
     let text = unescaped(text.as_bytes()).and_then(|text| String::from_utf8(text).ok());
-    let path = FieldPath::from(text.ok_or("a backslash is typed twice")?.as_str());
+    let path = FieldPath::from(text.ok_or("a backslash must be doubled")?.as_str());
     path.check_pointer().map_err(|error| error.to_string())?;
     Ok(path)
 }

@@ -12,13 +12,17 @@ use crate::commands::print_written;
 use crate::failure::Failure;
 use crate::terminal::note;
 
-/// Settle a conflict: with one of its values, another one, a patch, or by deleting
+/// Resolve a conflict with one of its values, a new value, a patch or a delete
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The ledger notes who settled it. Only what this command has read is replaced: what is written at the same time stays,
-and the conflict is open again; in an lww keyspace the later value is shown, and the other is in the ledger.
-Of a document --value is the whole, or with --field that field: as JSON, or else as text. A key that is in no conflict:
-exit status 1; one that somebody else has claimed: 3.
+The ledger records who resolved the conflict. The command supersedes only the values that it read. A concurrent \
+write is kept and reopens the conflict; in an lww keyspace, reads return the later value and the ledger has the other.
+
+For a document, --value is the whole document, or one field with --field. It is parsed as JSON if possible, and is \
+otherwise a string.
+
+Exit status: 1 if the key has no conflict, 3 if another reviewer has claimed the key.
+
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Examples:
@@ -31,25 +35,25 @@ pub(crate) struct Resolve {
     which: Which,
     #[command(flatten)]
     decision: Decision,
-    /// Only this field of the document, a JSON Pointer
+    /// Resolve only this document field, given as a JSON Pointer
     #[arg(long, value_name = "POINTER", value_parser = parse_field)]
     field: Option<FieldPath>,
 }
 
-/// What the conflict comes to.
+/// The resolution of the conflict.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct Decision {
-    /// One of the values: the GTID of its write, as `conflicts show` prints it
+    /// Keep the value with this GTID, as `conflicts show` prints it
     #[arg(long, value_name = "GTID")]
     sibling: Option<Dot>,
-    /// Another value, or `-` to read it from standard input
+    /// Write a new value; `-` reads it from standard input
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     value: Option<OsString>,
-    /// A JSON merge patch of the document, or `-` to read it from standard input
+    /// Apply a JSON merge patch to the document; `-` reads it from standard input
     #[arg(long, value_name = "JSON", conflicts_with = "field")]
     patch: Option<OsString>,
-    /// No value: the key is deleted, or the field
+    /// Delete the key, or the field
     #[arg(long)]
     delete: bool,
 }
@@ -62,14 +66,17 @@ impl Resolve {
         let contested = reading.contested(field.as_ref());
         if contested.is_empty() {
             let within = if field.is_some() { "that field of " } else { "" };
-            return Err(Failure::not_found(format_args!("{within}`{id}` is in no conflict at this node"))
-                .hint("`polyarch conflicts show` prints what was settled, and `conflicts restore` brings it back"));
+            return Err(Failure::not_found(format_args!("{within}`{id}` has no unresolved conflict on this node"))
+                .hint(
+                    "`polyarch conflicts show` lists resolved conflicts, and `conflicts restore` restores a \
+                     superseded value",
+                ));
         }
         let written = decision.write(&reading, &contested, field).await?;
         print_written(&written, json)?;
         // It is written, whether or not this read succeeds.
         if Reading::of(&session, &id).await.is_ok_and(|after| after.is_open()) {
-            note(&format!("`{id}` is still in conflict; `polyarch conflicts show` says between which values"));
+            note(&format!("`{id}` is still in conflict; `polyarch conflicts show` lists the values"));
         }
         Ok(())
     }
@@ -104,8 +111,8 @@ impl Decision {
 fn chosen(contested: &[&ExplainedField], dot: Dot) -> Result<Vec<FieldEdit>, Failure> {
     let edits = written_by(dot, contested);
     match edits.is_empty() {
-        true => Err(Failure::not_found(format_args!("no value that is in conflict was written by {dot}"))
-            .hint("`polyarch conflicts restore` brings back one that was replaced")),
+        true => Err(Failure::not_found(format_args!("none of the conflicting values was written by {dot}"))
+            .hint("`polyarch conflicts restore` restores a superseded value")),
         false => Ok(edits),
     }
 }

@@ -41,13 +41,13 @@ fn value(ConflictValue { dot, known }: &ConflictValue) -> String {
     let by = format!("by server {}", dot.origin.server_id);
     match known {
         Some((hlc, value)) => format!("  {}  {by} at {}  {dot}", escaped(value), moment(hlc.millis())),
-        None => format!("  known to no member that answers  {by}  {dot}"),
+        None => format!("  not stored on any responding member  {by}  {dot}"),
     }
 }
 
 fn settler(Settler { hlc, dot, reviewer }: &Settler) -> String {
     let who = reviewer.as_ref().map(|reviewer| format!(" by {reviewer}")).unwrap_or_default();
-    format!("  settled{who} at server {} at {}  {dot}", dot.origin.server_id, moment(hlc.millis()))
+    format!("  resolved{who} on server {} at {}  {dot}", dot.origin.server_id, moment(hlc.millis()))
 }
 
 #[cfg(test)]
@@ -77,9 +77,9 @@ mod tests {
         let expected = [
             "carts/ada  /fruit  settled by rule `review`",
             "  apples  by server 1 at 2025-12-05T12:00:00.000Z  1-00000007:1",
-            "  known to no member that answers  by server 2  2-00000007:1",
+            "  not stored on any responding member  by server 2  2-00000007:1",
             "  claimed by bob until 2025-12-05T12:00:00.000Z",
-            "  settled by ada at server 3 at 2025-12-05T12:00:00.000Z  3-00000007:1",
+            "  resolved by ada on server 3 at 2025-12-05T12:00:00.000Z  3-00000007:1",
         ];
         assert_eq!(described(&conflict), expected);
     }

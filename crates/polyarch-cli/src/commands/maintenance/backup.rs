@@ -6,7 +6,7 @@ use bytes::Bytes;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use polyarch_client::{Client, NodeAddress, SnapshotStream, StatusView};
-use polyarch_protocol::SnapshotPart;
+use polyarch_protocol::{SnapshotPart, plural};
 use polyarch_store::files::Directory;
 use polyarch_store::{BackupDirectory, BackupManifest, BackupOrigin, SnapshotReceiver};
 use time::OffsetDateTime;
@@ -23,27 +23,28 @@ use crate::terminal::{Output, note, shell_word};
 /// Frames that are read before they are on their way to the disk.
 const FRAMES_AHEAD: usize = 8;
 
-/// Write all that a node has into a new directory, while it serves
+/// Back up a running node into a new directory
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The node that answers is backed up: its records at one moment and the write sets that came while they
-were read. Writers do not wait. The directory is made, and holds manifest.toml once the backup is
-complete; without it, the same command goes on with what is there, or begins anew when the node has
-let go of it (10 min after it broke off, and whenever the node was restarted). Needs the role admin.
+Backs up the responding node: a snapshot of its records, plus the write sets that it applied while the records were \
+read. Writes are not blocked. Requires the admin role.
 
-The backup holds the key of the cluster, with which contexts can be forged: its files are for their
-owner only, and it is to be kept as a node's data are.
+The command creates the directory, and writes manifest.toml when the backup is complete. Run the same command again \
+to resume an interrupted backup. The backup starts over if the node has restarted or more than 10 minutes have passed.
+
+The backup contains the cluster key, which can be used to forge contexts. Its files are readable only by their \
+owner. Protect it like a node's data directory.
 
 With --json:
   {\"directory\", \"cluster\", \"cluster_id\", \"donor\", \"version\", \"time\", \"records\", \"write_sets\",
    \"bytes\", \"blake3\", \"began_with\": [GTID..], \"holds\": [GTID..], \"log_end\": SEGMENT:OFFSET,
-   \"authority\": SHA-256 of the ca}
+   \"authority\": SHA-256 of the CA certificate}
 
 Examples:
   polyarch backup monday --node 127.0.0.1:7401
   polyarch verify monday && polyarch restore monday --config certs/node-1.toml")]
 pub(crate) struct Backup {
-    /// The directory to make
+    /// The directory to create
     directory: PathBuf,
     /// Print one JSON object
     #[arg(long)]
@@ -79,8 +80,8 @@ fn not_complete(failure: Failure, directory: &Path) -> Failure {
     }
     let word = shell_word(directory);
     failure
-        .after("the backup is not complete")
-        .or_hint(format_args!("`polyarch backup {word}` goes on with it; to give it up, remove {word}"))
+        .after("the backup is incomplete")
+        .or_hint(format_args!("run `polyarch backup {word}` to resume it, or remove {word} to discard it"))
 }
 
 async fn back_up(
@@ -100,10 +101,10 @@ async fn back_up(
         Some(begun) if begun.is_whole() => directory,
         begun => fetch(&connection.client, &node, directory, begun, progress).await?,
     };
-    progress.set_message("reading it once more");
+    progress.set_message("verifying the backup");
     let completed =
         spawn_blocking(move || directory.complete(BackupOrigin { time: now()?, ..origin }).map_err(Failure::from));
-    completed.await.map_err(|error| Failure::refused(format_args!("the backup ended: {error}")))?
+    completed.await.map_err(|error| Failure::refused(format_args!("the backup was interrupted: {error}")))?
 }
 
 /// The node to back up: the one that answers; for a backup that was begun, the one that it is of.
@@ -124,9 +125,9 @@ async fn donor(connection: &Connection, begun: Option<&Incoming>) -> Result<(Nod
     }
     let donor = begun.donor;
     Err(Failure::refused(format_args!(
-        "the directory holds the beginning of a backup of server {donor}, which does not answer here"
+        "the directory contains an incomplete backup of server {donor}, which is not the responding node"
     ))
-    .hint("name that node with --node, or use a new directory"))
+    .hint("choose that node with --node, or use a new directory"))
 }
 
 /// Fetches what is missing. Gives the directory back, in which the file is whole then.
@@ -145,7 +146,7 @@ async fn fetch(
     let shown = progress.clone();
     let taking = spawn_blocking(move || take(directory, begun, incoming, &shown));
     let sent = send(&mut stream, frames).await;
-    let taken = taking.await.map_err(|error| Failure::refused(format_args!("the backup ended: {error}")))?;
+    let taken = taking.await.map_err(|error| Failure::refused(format_args!("the backup was interrupted: {error}")))?;
     // What the disk said goes first: then the node was not heard to its end.
     let directory = taken?;
     sent.map(|()| directory)
@@ -180,7 +181,7 @@ fn take(
     while let Some(frame) = incoming.blocking_recv() {
         receiver.push(&frame)?;
         let so_far = receiver.progress();
-        progress.set_message(format!("{} records", so_far.records));
+        progress.set_message(plural(so_far.records, "record"));
         progress.set_position(so_far.bytes);
     }
     Ok(directory)
@@ -189,7 +190,7 @@ fn take(
 fn now() -> Result<String, Failure> {
     let now = OffsetDateTime::now_utc();
     let now = now.replace_nanosecond(0).unwrap_or(now);
-    now.format(&Rfc3339).map_err(|error| Failure::usage(format_args!("the clock's time cannot be written: {error}")))
+    now.format(&Rfc3339).map_err(|error| Failure::usage(format_args!("cannot format the current time: {error}")))
 }
 
 /// Shown on stderr, and only on a terminal. How much there will be nobody knows.
@@ -205,10 +206,12 @@ fn print(directory: &Path, manifest: &BackupManifest, json: bool) -> Result<(), 
     } else {
         let BackupManifest { donor, cluster, records, write_sets, bytes, .. } = manifest;
         output.line(format_args!(
-            "backed up server {donor} of cluster {cluster} into {}: {records} records and {write_sets} write sets, {bytes} bytes",
-            directory.display()
+            "backed up server {donor} of cluster {cluster} into {}: {records} and {write_sets}, {bytes} bytes",
+            directory.display(),
+            records = plural(records, "record"),
+            write_sets = plural(write_sets, "write set")
         ))?;
-        note("it holds the key of the cluster: keep it as you keep a node's data");
+        note("the backup contains the cluster key; protect it like a node's data directory");
     }
     output.flush()
 }

@@ -11,6 +11,7 @@ use clap::{Args, Subcommand};
 use polyarch_client::{ChainHash, Client, Dot, Origin};
 use polyarch_crdt::AppliedSet;
 use polyarch_node::{NodeConfig, RepairDataError, repair, resume_repair};
+use polyarch_protocol::plural;
 use polyarch_store::{Parting, RepairError, RepairReport, chain_heads};
 
 use super::dropped_writes::DroppedWritesFile;
@@ -23,23 +24,23 @@ use crate::json::{ForkObject, KeptObject};
 use crate::signals::stoppable;
 use crate::terminal::{Output, shell_word};
 
-/// Show where two histories of one origin part, and go over to one of them.
+/// Show where an origin's history diverged, and choose the branch to keep.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Fork {
     Show(Show),
     Keep(Keep),
 }
 
-/// Say how far two nodes hold the same history of an origin
+/// Show where an origin's history diverges between two nodes
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Compares the node that is asked (any of the profile, or --node) with PEER. Needs the role admin. With --json:
+Compares a node (any node of the profile, or --node) with PEER. Requires the admin role. With --json:
   {\"origin\", \"here\": ID, \"there\": ID, \"equal\", \"common\", \"differs\", \"applied_here\", \"applied_there\"}
-\"common\" is the last write set that both are known to have in common, \"differs\" the first that is known not to be
-the same on both. Between the two lies what one of the nodes no longer has in its log. What was written behind
-it stands in the log of each: `polyarch log dump` prints it.
+\"common\" is the last write set known to be equal on both nodes, and \"differs\" is the first known to differ. Any \
+write sets between the two are no longer in both logs. `polyarch log dump` prints the write sets after the \
+divergence from each node's log.
 
-Exit status: 0 the same as far as both go, 1 they part.
+Exit status: 0 if the histories are equal as far as both go, 1 if they diverge.
 
 Examples:
   polyarch quarantine list --node 127.0.0.1:7401
@@ -55,31 +56,37 @@ pub(crate) struct Show {
     json: bool,
 }
 
-/// Make a node that is not running go over to the history that another member holds
+/// Switch a stopped node to the branch that another member has
 #[derive(Debug, Args)]
 #[command(after_help = "\
-For each member that holds the side of a fork that is to be given up, when it is stopped; --node names a running
-member that holds the side to be kept. The write sets of the origin behind the place at which the two part, and
-those that build on them, are written to the file of --left-out, as JSON lines (see `polyarch repair --help`), for a
-person to look at: the first write set of an epoch builds on all that its process had seen, so whatever processes wrote
-that began when they had the other side is among them. All else that the node has is kept: it begins without records,
-gets from the others what they have, and applies the rest of its own log. Where only its records have what is to be
-kept, since its log is cut, nothing is done. Nothing is deleted: the old log and records stay beside the new ones.
+Stop every member that has the branch to discard, and run this command for each of them. --node names a running \
+member that has the branch to keep.
 
-Stop all members that hold the other side before the first of them is served again, or it is fed that side by them.
-Afterwards serve the node, look with `polyarch fork show`, and on the members that hold the side that was kept run
-`polyarch quarantine retry ORIGIN`. With --json: {\"origin\", \"common\", \"left_out\", \"waiting\", \"set_aside\": [..]}
+The origin's write sets after the divergence, and all write sets that depend on them, are written to the --left-out \
+file as JSON lines for review (`polyarch repair --help` has the format). The first write set of an epoch depends on \
+everything that its process had applied. The file therefore includes all writes of processes that started with the \
+discarded branch.
 
-Examples:
-  polyarch fork keep 3-9f2c01ab --config certs/node-3.toml --left-out lost.jsonl --node 127.0.0.1:7401")]
+All other data is kept: the node starts with an empty state store, fetches what the other members have, and applies \
+the rest of its own log. If data to keep exists only in the node's state store, because the log was pruned, the \
+command changes nothing. The old log and state store are set aside, not deleted.
+
+Do not restart any of these members until all of them are stopped, or they replicate the discarded branch to it \
+again. Then start the node, check it with `polyarch fork show`, and run `polyarch quarantine retry ORIGIN` on the \
+members that have the kept branch.
+
+With --json: {\"origin\", \"common\", \"left_out\", \"waiting\", \"set_aside\": [..]}
+
+Example:
+  polyarch fork keep 3-9f2c01ab --config node-3.toml --left-out lost.jsonl --node 127.0.0.1:7401")]
 pub(crate) struct Keep {
     /// The origin, as `quarantine list` prints it
     #[arg(value_parser = parse_origin)]
     origin: Origin,
-    /// The configuration of the stopped node that goes over, TOML
+    /// The stopped node's configuration file (TOML)
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Where the write sets go that it gives up; the file must not exist
+    /// The file to create for the discarded write sets; it must not exist
     #[arg(long, value_name = "FILE")]
     left_out: PathBuf,
     /// Print JSON
@@ -176,18 +183,24 @@ impl Show {
 
 fn described(object: &ForkObject, compared: Compared) -> String {
     let ForkObject { origin, here, there, applied_here, applied_there, .. } = object;
-    let both = format!("node {here} has {applied_here} write sets of {origin}, node {there} has {applied_there}");
+    let both = format!(
+        "node {here} has {applied_here} of {origin}, node {there} has {applied_there}",
+        applied_here = plural(applied_here, "write set")
+    );
     match compared {
-        Compared::Equal => format!("{both}; they are the same as far as both go"),
-        Compared::Unknown => format!("{both}; where they part cannot be told"),
+        Compared::Equal => format!("{both}; the histories are equal as far as both go"),
+        Compared::Unknown => format!("{both}; the point of divergence is unknown"),
         Compared::Parted { common: Some(common), differs } if common + 1 == differs => format!(
-            "{both}; they part behind {origin}:{common}: {} on node {here}, {} on node {there}",
+            "{both}; the histories diverge after {origin}:{common}: {} on node {here}, {} on node {there}",
             applied_here - common,
             applied_there - common
         ),
         Compared::Parted { common, differs } => format!(
-            "{both}; they are the same up to {}, and not at {origin}:{differs}",
-            common.map_or_else(|| "a place that is no longer in both logs".to_owned(), |seq| format!("{origin}:{seq}")),
+            "{both}; the histories are equal up to {} and differ at {origin}:{differs}",
+            common.map_or_else(
+                || "a position that is no longer in both logs".to_owned(),
+                |seq| format!("{origin}:{seq}")
+            ),
         ),
     }
 }
@@ -202,20 +215,20 @@ async fn applied_by(client: &Client) -> Result<AppliedSet, Failure> {
 }
 
 fn log_is_gone(origin: Origin) -> Failure {
-    Failure::refused(format_args!("one of the two logs no longer has what both have applied of {origin}"))
+    Failure::refused(format_args!(
+        "one of the two logs no longer contains the write sets of {origin} that both nodes have applied"
+    ))
 }
 
 impl Keep {
     async fn run(&self, connection: &Connection) -> Result<(), Failure> {
         if !connection.is_picked {
-            return Err(Failure::usage("say with --node which member holds the history that is to be kept"));
+            return Err(Failure::usage("use --node to choose a member that has the branch to keep"));
         }
         let config = NodeConfig::load(&self.config)?;
         if resume_repair(&config)?.is_some() {
             let mut output = Output::stdout();
-            output.line(
-                "ended what had been cut short when all was made; its --left-out file is whole. Serve the node",
-            )?;
+            output.line("completed an interrupted run, whose --left-out file is complete; start the node")?;
             return output.flush();
         }
         let kept = applied_by(&connection.client).await?;
@@ -248,10 +261,10 @@ impl Keep {
         let theirs = applied(keeper, self.origin).await?;
         let Some(last) = ours.keys().copied().rfind(|seq| *seq <= theirs) else {
             return Err(Failure::refused(format_args!(
-                "this node and that member have nothing of {} to compare",
+                "this node and that member have no write sets of {} to compare",
                 self.origin
             ))
-            .hint("--node names a member that holds the other history"));
+            .hint("use --node to choose a member that has the other branch"));
         };
         let compared = compare(last, async |seq| {
             let Some(ours) = ours.get(&seq) else { return Ok(None) };
@@ -260,10 +273,10 @@ impl Keep {
         });
         match compared.await? {
             Compared::Equal => Err(Failure::refused(format_args!(
-                "this node and that member hold the same history of {}",
+                "this node and that member have the same history of {}",
                 self.origin
             ))
-            .hint("nothing was changed; `polyarch quarantine retry` lets a feed go on that was stopped")),
+            .hint("nothing was changed; `polyarch quarantine retry` resumes a quarantined feed")),
             Compared::Unknown => Err(log_is_gone(self.origin)),
             // What lies before the first that is known to be common may differ.
             Compared::Parted { common, .. } => Ok(common.unwrap_or(0)),
@@ -279,15 +292,19 @@ impl Keep {
             output.json(&KeptObject { origin, common, left_out, waiting, set_aside })?;
         } else {
             output.line(format_args!(
-                "left out  {left_out} write sets behind {}:{common} and what builds on them: {}",
+                "discarded {left_out} after {}:{common}, dependents included: {}",
                 self.origin,
-                self.left_out.display()
+                self.left_out.display(),
+                left_out = plural(left_out, "write set")
             ))?;
-            output.line(format_args!("waiting   {waiting} write sets, which the node applies when it serves"))?;
-            set_aside.iter().try_for_each(|path| output.line(format_args!("aside     {path}")))?;
             output.line(format_args!(
-                "now run `polyarch serve --config {}`, and on the members that hold the history which was kept\n\
-                 `polyarch quarantine retry {}`",
+                "waiting   {waiting}, to be applied after the node starts",
+                waiting = plural(waiting, "write set")
+            ))?;
+            set_aside.iter().try_for_each(|path| output.line(format_args!("set aside {path}")))?;
+            output.line(format_args!(
+                "now run `polyarch serve --config {}`, and on the members that have the kept branch\n`polyarch \
+                 quarantine retry {}`",
                 shell_word(&self.config),
                 self.origin
             ))?;

@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use polyarch_protocol::{Effect, LogPosition, WriteSet};
+use polyarch_protocol::{Effect, LogPosition, WriteSet, plural};
 use polyarch_store::{LogEntry, dump};
 
 use crate::failure::Failure;
 use crate::json::LogEntryObject;
 use crate::terminal::{Output, escaped};
 
-/// Look into the log of a node that is not running.
+/// Inspect the write-ahead log of a stopped node.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Log {
     /// Print the write sets of a log in the order in which they were applied
@@ -20,12 +20,12 @@ pub(crate) enum Log {
 /// Print the write sets of a log in the order in which they were applied.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-With --json, a line for each write set:
+With --json, one line per write set:
   {\"start\", \"end\", \"known_synced\", \"bytes\", \"gtid\", \"hlc\",
    \"dependencies\": {\"whole\", \"predecessor\", \"applied\": [GTID..]},
    \"changes\": [{\"op\", \"keyspace\", \"key\", \"field\", \"supersedes\": [GTID..], \"value\"}]}
-\"keyspace\" is an id, \"op\" is put or delete. Bytes that are no write set have an \"error\" instead of
-a gtid. The cluster's secret keys are in the log and are not printed: their changes have no value.
+\"keyspace\" is an id, and \"op\" is put or delete. A frame that is not a valid write set has \"error\" instead of \
+\"gtid\". The log contains the cluster's secret keys; their changes are printed without a value.
 
 Examples:
   polyarch log dump certs/data/node-1
@@ -33,10 +33,10 @@ Examples:
 pub(crate) struct Dump {
     /// The node's data directory
     dir: PathBuf,
-    /// Begin at this position: SEGMENT:OFFSET
+    /// Start at this log position, given as SEGMENT:OFFSET
     #[arg(long, value_name = "POS", value_parser = parse_position)]
     from: Option<LogPosition>,
-    /// At most so many write sets
+    /// Maximum number of write sets to print
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
     /// Print JSON lines
@@ -89,11 +89,12 @@ fn print_changes(write_set: &WriteSet, output: &mut Output) -> Result<(), Failur
             field => format!(" field {}", escaped(field.as_bytes())),
         };
         let effect = match &change.effect {
-            Effect::Put(value) => format!("put {} bytes", value.len()),
+            Effect::Put(value) => format!("put {}", plural(value.len(), "byte")),
             Effect::Delete => "delete".to_owned(),
         };
         let replaced: Vec<String> = change.supersedes.iter().map(|dot| dot.to_string()).collect();
-        let replaced = if replaced.is_empty() { String::new() } else { format!(", replaces {}", replaced.join(", ")) };
+        let replaced =
+            if replaced.is_empty() { String::new() } else { format!(", supersedes {}", replaced.join(", ")) };
         output.line(format_args!("    {keyspace} {key}{field}: {effect}{replaced}"))?;
     }
     Ok(())
@@ -103,5 +104,5 @@ fn parse_position(text: &str) -> Result<LogPosition, String> {
     let parsed = text.split_once(':').and_then(|(segment, offset)| {
         Some(LogPosition { segment: segment.parse().ok()?, offset: offset.parse().ok()? })
     });
-    parsed.ok_or_else(|| "a position looks like 1:48, SEGMENT:OFFSET".to_owned())
+    parsed.ok_or_else(|| "expected SEGMENT:OFFSET, such as 1:48".to_owned())
 }

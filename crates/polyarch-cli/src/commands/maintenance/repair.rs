@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use polyarch_node::{NodeConfig, RepairDataError, abandon_salvage, repair, survey};
+use polyarch_protocol::plural;
 use polyarch_store::{Problem, RepairError, RepairReport};
 use tokio::runtime::Builder;
 
@@ -15,38 +16,39 @@ use crate::json::{AbandonedObject, RepairedObject};
 use crate::signals::{StopSignal, stoppable};
 use crate::terminal::{Output, note, shell_word};
 
-/// Rebuild the damaged data directory of a node that is not running, and keep what only it has
+/// Rebuild a stopped node's corrupt data directory, keeping all intact data
 #[derive(Debug, Args)]
 #[command(after_help = "\
-First the directory is verified; when nothing is wrong nothing is done. Then every whole write set is
-taken out of the log, whatever lies between; the records are kept if they are whole, and otherwise set
-aside, and the node begins with none; and a new log begins. Nothing is deleted: the old log, and the
-old records, stay beside the new ones as log.damaged-N and state.damaged-N.
+The command verifies the directory first, and changes nothing if it finds no problem. Otherwise it recovers every \
+intact write set from the log and starts a new log. An intact state store is kept; a corrupt one is replaced with \
+an empty one. Nothing is deleted: the old files are kept as log.damaged-N and state.damaged-N.
 
-When the node serves again it gets from the other members what it lacks, and applies what was taken out
-of its log as soon as all that it follows on is there: `polyarch status` shows how much waits. So what
-only this node had comes back, but for what lay in the damaged places and was nowhere else.
+After a restart, the node fetches missing write sets from the other members, and applies each recovered write set \
+once its dependencies are applied. `polyarch status` shows how many are waiting. Only write sets that were corrupt \
+and had not been replicated are lost.
 
-What follows on write sets that are nowhere any more waits for ever, and the node says so after a while.
---abandon FILE writes it, as JSON lines, to a file, for a person to look at, and ends the waiting:
-  {\"gtid\", \"hlc\", \"dependencies\", \"changes\": [{\"op\", \"keyspace\", \"key\", \"field\", \"supersedes\", \"value\"}]}
+A recovered write set that depends on a lost one waits indefinitely, and the node raises an alarm. --abandon FILE \
+removes the waiting write sets and writes them to FILE as JSON lines for review:
+  {\"gtid\", \"hlc\", \"dependencies\",
+   \"changes\": [{\"op\", \"keyspace\", \"key\", \"field\", \"supersedes\", \"value\"}]}
 
-A repair that is interrupted is done anew, or ended, by the same command. With --json:
-  {\"problems\": [{\"place\", \"what\"}], \"repaired\", \"resumed\", \"segments\", \"write_sets\", \"damaged_places\",
-   \"waiting\", \"state_lost\", \"set_aside\": [..]}
-and with --abandon {\"abandoned\": COUNT}
+If a repair is interrupted, run the same command again. With --json:
+  {\"problems\": [{\"place\", \"what\"}], \"repaired\", \"resumed\", \"segments\", \"write_sets\",
+   \"damaged_places\", \"waiting\", \"state_lost\", \"set_aside\": [..]}
+With --json and --abandon: {\"abandoned\": COUNT}
 
 Examples:
   polyarch repair --config certs/node-1.toml && polyarch serve --config certs/node-1.toml
   polyarch repair --config certs/node-1.toml --abandon left-out.jsonl")]
 pub(crate) struct Repair {
-    /// The node's configuration, TOML
+    /// The node's configuration file (TOML)
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Repair without verifying first, also where nothing is wrong
+    /// Repair without verifying first, even if the directory is intact
     #[arg(long)]
     force: bool,
-    /// Do not repair: write what an earlier repair left waiting to this file, which must not exist
+    /// Instead of repairing, move the write sets that still wait from an earlier repair to this file, which must not
+    /// exist
     #[arg(long, value_name = "FILE", conflicts_with = "force")]
     abandon: Option<PathBuf>,
     /// Print one JSON object
@@ -86,19 +88,19 @@ impl Repair {
             said.push(format!("problem  and {} more", problems.len() - LISTED_MAX));
         }
         if report.is_resumed {
-            said.push("ended a repair that had been cut short".to_owned());
+            said.push("completed an interrupted repair".to_owned());
         } else {
             said.push(format!(
-                "log      segments: {}, whole write sets: {}, damaged places: {}",
+                "log      segments: {}, intact write sets: {}, damaged regions: {}",
                 report.log.segments, report.log.frames, report.log.damaged_places
             ));
             said.push(match &report.state_lost {
                 None => "records  kept".to_owned(),
                 Some(why) => format!("records  not kept: {why}"),
             });
-            said.push(format!("waiting  {} write sets, which the node applies when it serves", report.waiting));
+            said.push(format!("waiting  {}, to be applied after the node starts", plural(report.waiting, "write set")));
         }
-        said.extend(report.set_aside.iter().map(|path| format!("aside    {}", path.display())));
+        said.extend(report.set_aside.iter().map(|path| format!("moved    {}", path.display())));
         said.push(format!("now run `polyarch serve --config {}`", shell_word(&self.config)));
         said
     }
@@ -107,7 +109,7 @@ impl Repair {
         let mut output = Output::stdout();
         match self.json {
             true => output.json(object)?,
-            false if lines.is_empty() => output.line("nothing is wrong, and nothing was done")?,
+            false if lines.is_empty() => output.line("no problems found; nothing was changed")?,
             false => lines.iter().try_for_each(|line| output.line(line))?,
         }
         output.flush()
@@ -123,12 +125,12 @@ impl Repair {
                 output.flush()
             }
             Ok(Some(count)) => {
-                note(&format!("{count} write sets are in {} and wait no longer", file.display()));
+                note(&format!("moved {count} to {}", file.display(), count = plural(count, "waiting write set")));
                 Ok(())
             }
             Ok(None) => {
                 left_out.remove();
-                Err(Failure::refused("nothing waits: no repair left anything, or all of it is applied"))
+                Err(Failure::refused("no recovered write sets are waiting"))
             }
             Err(error) => {
                 left_out.remove();

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use polyarch_node::{NodeConfig, RestoreSource, Restored, restore};
+use polyarch_protocol::plural;
 use tokio::runtime::Builder;
 
 use crate::failure::Failure;
@@ -13,31 +14,32 @@ use crate::json::RestoredObject;
 use crate::signals::stoppable;
 use crate::terminal::{Output, shell_word};
 
-/// Make an empty data directory that of a node again, from a backup
+/// Restore a backup into an empty data directory
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The data directory that the configuration names must be empty or missing, and becomes that of the
-server id in the certificate, whatever node the backup was made of; the backup is only read, and
-verified first. A node that is restored while others live is fed all it lacks when it serves, its own
-later writes included, so nothing is lost. When all nodes are restored, what was written since the
-backups is gone: docs/operations.md says what that means for clients.
+The configured data directory must be empty or absent. It is restored for the server id in the node's certificate, \
+whichever node the backup was taken from. The backup is verified first and is never modified.
 
-A backup knows the authority of its cluster by its fingerprint: one of another cluster of the same name
-is refused. So is one from before the authority was replaced, unless --other-ca says that this is so.
+If other members are running, the restored node fetches all missing write sets from them, including its own later \
+writes, so nothing is lost. If all nodes are restored, writes made after the backups are lost; \
+docs/operations.md describes the effect on clients.
 
-A restore that was interrupted is done anew by the same command; until then the directory is refused.
+A backup records the fingerprint of its cluster's certificate authority (CA), so a backup of another cluster with \
+the same name is rejected. To restore a backup that was taken before the CA was replaced, use --other-ca.
+
+If a restore is interrupted, run the same command again. Until then, the node does not start with the directory.
 
 With --json: {\"cluster\", \"cluster_id\", \"server_id\", \"backup\": {as `polyarch backup --json`}}
 
 Example:
   polyarch restore monday --config certs/node-1.toml && polyarch serve --config certs/node-1.toml")]
 pub(crate) struct Restore {
-    /// The directory of the backup
+    /// The backup directory
     backup: PathBuf,
-    /// The node's configuration, TOML
+    /// The node's configuration file (TOML)
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Take the backup though it was made while the cluster had another authority than `ca`
+    /// Accept a backup that was taken under a different CA from the configured `ca`
     #[arg(long)]
     other_ca: bool,
     /// Print one JSON object
@@ -69,8 +71,8 @@ impl Restore {
         .await?;
         match (ended, signal) {
             (Err(error), Some(signal)) if error.is_stopped() => {
-                Err(Failure::stopped(signal, format_args!("the restore is not complete: {}", signal.name()))
-                    .hint("the same command does it anew; until then the data directory is refused"))
+                Err(Failure::stopped(signal, format_args!("the restore is incomplete: {}", signal.name()))
+                    .hint("run the same command again; until then, the node does not start with this data directory"))
             }
             (ended, _) => Ok(ended?),
         }
@@ -83,8 +85,12 @@ impl Restore {
             output.json(&RestoredObject::of(&self.backup, restored))?;
         } else {
             output.line(format_args!(
-                "restored server {} of cluster {} from a backup of server {} of {}: {} records",
-                identity.server_id, identity.cluster, manifest.donor, manifest.time, manifest.records
+                "restored server {} of cluster {} from a backup of server {} taken at {}: {}",
+                identity.server_id,
+                identity.cluster,
+                manifest.donor,
+                manifest.time,
+                plural(manifest.records, "record")
             ))?;
             output.line(format_args!("now run `polyarch serve --config {}`", shell_word(&self.config)))?;
         }

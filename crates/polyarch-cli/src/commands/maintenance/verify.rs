@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use polyarch_node::{NodeIdentity, StartError, restore_is_unfinished};
-use polyarch_protocol::ChainHeads;
+use polyarch_protocol::{ChainHeads, plural};
 use polyarch_store::{
     BackupManifest, BackupReport, BackupSurvey, Problem, VerifyConfig, VerifyReport, verify, verify_backup,
 };
@@ -17,28 +17,29 @@ use crate::terminal::{Output, shell_word};
 
 const IDENTITY: &str = "identity.toml";
 
-/// Check the data directory of a node that is not running, or a backup, and change nothing
+/// Check a stopped node's data directory, or a backup, without changing it
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Reads the log with its checksums, chains and positions, a copy of the state, and compares them. The directory need
-not be writable. Exit status 0 when all is well, 3 when something is wrong or a node has the directory, 2 when it is
-no data directory or cannot be read.
-
-A backup is known by its manifest.toml: its checksum, all records and write sets that it holds, and that
-the manifest says the same. One without a manifest was not finished, which is said apart. With --json it is
-  {\"clean\", \"backup\": {as `polyarch backup --json`}, \"chain_heads\": [{\"gtid\", \"hash\"}],
-   \"problems\": [{\"place\", \"what\"}]}
-and a data directory
+For a data directory, checks the log's checksums, hash chains and positions, and compares the log with a copy of \
+the state store. The directory can be read-only. With --json:
   {\"clean\", \"segments\", \"write_sets\", \"log_end\", \"unsynced_bytes\", \"from_the_beginning\",
    \"state_position\", \"state_records\", \"applied\": [GTID..], \"digest\",
    \"chain_heads\": [{\"gtid\", \"hash\"}], \"problems\": [{\"place\", \"what\"}],
    \"problems_unlisted\"}
 
+For a backup, checks the checksum, all records and write sets, and that manifest.toml matches them. A backup \
+without a manifest is reported as incomplete. With --json:
+  {\"clean\", \"backup\": {as `polyarch backup --json`}, \"chain_heads\": [{\"gtid\", \"hash\"}],
+   \"problems\": [{\"place\", \"what\"}]}
+
+Exit status: 0 if no problems are found, 3 if there are problems or a node is using the directory, 2 if the \
+directory is not a data directory or cannot be read.
+
 Examples:
   polyarch verify certs/data/node-1
   polyarch verify monday")]
 pub(crate) struct Verify {
-    /// The node's data directory, or the directory of a backup
+    /// A node's data directory, or a backup directory
     dir: PathBuf,
     /// Print one JSON object
     #[arg(long)]
@@ -63,8 +64,8 @@ impl Verify {
         output.flush()?;
         if report.is_unfinished {
             let word = shell_word(&self.dir);
-            return Err(Failure::refused(format_args!("{} is a backup that was not finished", self.dir.display()))
-                .hint(format_args!("`polyarch backup {word}` goes on with it; to give it up, remove {word}")));
+            return Err(Failure::refused(format_args!("{} is an incomplete backup", self.dir.display()))
+                .hint(format_args!("run `polyarch backup {word}` to resume it, or remove {word} to discard it")));
         }
         self.ended(report.problems.len() as u64)
     }
@@ -84,7 +85,10 @@ impl Verify {
     fn ended(&self, problems: u64) -> Result<(), Failure> {
         match problems {
             0 => Ok(()),
-            _ => Err(Failure::refused(format_args!("{} is not well; problems found: {problems}", self.dir.display()))),
+            _ => Err(Failure::refused(format_args!(
+                "{} failed verification; problems found: {problems}",
+                self.dir.display()
+            ))),
         }
     }
 }
@@ -95,11 +99,12 @@ fn check_identity(directory: &Path, report: &mut VerifyReport) -> Result<(), Fai
     let is_unfinished = restore_is_unfinished(directory).unwrap_or(false);
     let problem = match fs::metadata(&path).and_then(|_| fs::File::open(&path)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound && is_unfinished => {
-            "it is missing: a restore into this directory did not end. Run `polyarch restore` again".to_owned()
+            "the file is missing because a restore into this directory was interrupted. Run `polyarch restore` again"
+                .to_owned()
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            "it is missing, and nothing else says whose data this is; restore it from a backup of this directory. Do \
-             not run `polyarch init` or `polyarch join` here"
+            "the file is missing, and no other file identifies the owner of this data; restore it from a backup of \
+             this directory. Do not run `polyarch init` or `polyarch join` here"
                 .to_owned()
         }
         Err(error) => return Err(Failure::file(&path, &error)),
@@ -117,12 +122,16 @@ fn print_backup(report: &BackupReport, output: &mut Output) -> Result<(), Failur
     if let Some(manifest) = &report.manifest {
         let BackupManifest { cluster, cluster_id, donor, version, time, .. } = manifest;
         output.line(format_args!("backup  of server {donor} of cluster {cluster} ({cluster_id})"))?;
-        output.line(format_args!("        complete at {time}; the server ran polyarch {version}"))?;
+        output.line(format_args!("        completed at {time}; the server ran polyarch {version}"))?;
     }
     if let Some(BackupSurvey { begin, end, records, write_sets, log_end, bytes, .. }) = &report.survey {
         let gtids =
             |heads: &ChainHeads| heads.applied().iter().map(|dot| dot.to_string()).collect::<Vec<_>>().join(", ");
-        output.line(format_args!("holds   {records} records, {write_sets} write sets, {bytes} bytes"))?;
+        output.line(format_args!(
+            "holds   {records}, {write_sets}, {bytes} bytes",
+            records = plural(records, "record"),
+            write_sets = plural(write_sets, "write set")
+        ))?;
         output.line(format_args!("began   with {}", gtids(&begin.start.heads)))?;
         output.line(format_args!("applied {}", gtids(end)))?;
         if let Some(log_end) = log_end {
@@ -131,35 +140,39 @@ fn print_backup(report: &BackupReport, output: &mut Output) -> Result<(), Failur
     }
     report.problems.iter().try_for_each(|problem| output.line(format_args!("problem {problem}")))?;
     if report.is_clean() {
-        output.line("all is well")?;
+        output.line("no problems found")?;
     }
     Ok(())
 }
 
 fn print(report: &VerifyReport, output: &mut Output) -> Result<(), Failure> {
     output.line(format_args!(
-        "log     {} write sets, {} segment{}, up to {}{}",
-        report.write_sets,
+        "log     {}, {} segment{}, up to {}{}",
+        plural(report.write_sets, "write set"),
         report.segments,
         if report.segments == 1 { "" } else { "s" },
         report.log_end,
         match report.from_the_beginning || report.segments == 0 {
             true => "",
-            false => "; what came before is not there",
-        },
+            false => "; earlier write sets are not in the log",
+        }
     ))?;
     if report.unsynced_bytes > 0 {
         output.line(format_args!(
-            "        {} bytes behind it were never synced, or are damaged; the next start removes them",
-            report.unsynced_bytes
+            "        {} of unsynced or damaged data after that position; the next start truncates the log there",
+            plural(report.unsynced_bytes, "byte")
         ))?;
     }
     if let Some(number) = report.unborn_segment {
-        output.line(format_args!("        segment {number} was begun and never synced; the next start removes it"))?;
+        output
+            .line(format_args!("        segment {number} was created but never synced; the next start removes it"))?;
     }
     match report.state_position {
         Some(position) => {
-            output.line(format_args!("state   {} records, up to {position} of the log", report.state_records))?;
+            output.line(format_args!(
+                "state   {}, up to log position {position}",
+                plural(report.state_records, "record")
+            ))?;
         }
         None => output.line("state   none; the next start rebuilds it from the log")?,
     }
@@ -173,7 +186,7 @@ fn print(report: &VerifyReport, output: &mut Output) -> Result<(), Failure> {
         output.line(format_args!("        and {} more", report.problems_unlisted))?;
     }
     if report.is_clean() {
-        output.line("all is well")?;
+        output.line("no problems found")?;
     }
     Ok(())
 }
@@ -188,7 +201,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut report = VerifyReport::default();
         check_identity(dir.path(), &mut report).unwrap();
-        assert!(report.problems[0].to_string().starts_with("identity.toml: it is missing"), "{report:?}");
+        assert!(report.problems[0].to_string().starts_with("identity.toml: the file is missing"), "{report:?}");
         fs::write(dir.path().join("restoring.toml"), "").unwrap();
         report = VerifyReport::default();
         check_identity(dir.path(), &mut report).unwrap();

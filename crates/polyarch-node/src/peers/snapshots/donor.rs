@@ -60,7 +60,7 @@ impl Donor {
             Err(error) => return give_up(&mut writer, error.to_string()).await,
         };
         let Ok(_permit) = self.transfers.clone().try_acquire_owned() else {
-            return give_up(&mut writer, format!("it sends {WALKS_MAX} snapshots already")).await;
+            return give_up(&mut writer, format!("the donor is already sending {WALKS_MAX} snapshots")).await;
         };
         let (walk, source) = match self.walk(request).await {
             Ok(walk) => walk,
@@ -75,7 +75,7 @@ impl Donor {
                 self.walks.release(id);
             }
             Err(reason) => {
-                warn!(%to, %id, %reason, "a snapshot was not sent to its end");
+                warn!(%to, %id, %reason, "a snapshot transfer was interrupted");
                 writer.reset(CloseCode::NONE);
                 self.walks.hold(walk);
             }
@@ -107,7 +107,7 @@ impl Donor {
     async fn pin(&self) -> Result<Pinned, String> {
         let (sender, pinned) = oneshot::channel();
         let _ = self.driver.send(ToDriver::Pin(sender));
-        pinned.await.map_err(|_| "its log takes nothing more".to_owned())
+        pinned.await.map_err(|_| "the donor's log no longer accepts writes".to_owned())
     }
 
     /// Reads on a thread of its own and sends what comes, at the receiver's pace. Says how many
@@ -152,13 +152,13 @@ impl Donor {
         let records = DonorRecords { records: &self.view.records, log: &self.log, published_end };
         loop {
             if !walk.pin.is_valid() {
-                return Err("it joined a snapshot itself".to_owned());
+                return Err("the donor merged another snapshot during the transfer".to_owned());
             }
             match source.poll(&records) {
                 SnapshotStep::Part(part) => {
                     let part = if compresses { compress_part(part) } else { part };
                     if parts.blocking_send(part).is_err() {
-                        return Err("the receiver is gone".to_owned());
+                        return Err("the receiver disconnected".to_owned());
                     }
                 }
                 SnapshotStep::AwaitDurable => self.sync()?,
@@ -172,7 +172,7 @@ impl Donor {
     fn sync(&self) -> Result<(), String> {
         let (sender, pinned) = oneshot::channel();
         let _ = self.driver.send(ToDriver::Pin(sender));
-        pinned.blocking_recv().map(drop).map_err(|_| "its log takes nothing more".to_owned())
+        pinned.blocking_recv().map(drop).map_err(|_| "the donor's log no longer accepts writes".to_owned())
     }
 }
 

@@ -47,7 +47,7 @@ impl Fetch {
         let held = tokio::task::spawn_blocking(move || Incoming::open(opened)).await;
         // One that cannot be read is begun anew.
         let held = held.map_err(|error| error.to_string())?.unwrap_or_else(|error| {
-            warn!(%error, "a snapshot that was on its way in cannot be gone on with");
+            warn!(%error, "cannot resume a partially received snapshot");
             None
         });
         let is_first = held.is_none();
@@ -104,7 +104,7 @@ struct Taking {
 
 impl Taking {
     fn all(&mut self, mut incoming: mpsc::Receiver<Bytes>) -> Result<Incoming, String> {
-        let Some(first) = incoming.blocking_recv() else { return Err("the donor said nothing".to_owned()) };
+        let Some(first) = incoming.blocking_recv() else { return Err("the donor sent no data".to_owned()) };
         let held_id = self.held.as_ref().map(Incoming::id);
         let mut receiver = self.begin(&decompress_part(first).map_err(|error| error.to_string())?)?;
         let begun_at = receiver.fetch_rest();
@@ -112,7 +112,10 @@ impl Taking {
             if let Some(free) = self.files.free_bytes().filter(|free| *free < self.floor_bytes) {
                 // What is there would take that room for as long as nobody makes more.
                 receiver.remove().map_err(|error| error.to_string())?;
-                return Err(format!("it leaves {free} bytes free on the disk, fewer than {}", self.floor_bytes));
+                return Err(format!(
+                    "the snapshot leaves {free} bytes of free disk space, below the minimum of {}",
+                    self.floor_bytes
+                ));
             }
             let part = decompress_part(frame).map_err(|error| error.to_string())?;
             receiver.push(&part).map_err(|error| error.to_string())?;
@@ -123,7 +126,7 @@ impl Taking {
         self.has_advanced = (self.is_first || held_id == Some(receiver.id())) && receiver.fetch_rest() != begun_at;
         match receiver.is_whole() {
             true => Ok(receiver),
-            false => Err("it ended before its end".to_owned()),
+            false => Err("the transfer ended before the snapshot was complete".to_owned()),
         }
     }
 
@@ -131,12 +134,13 @@ impl Taking {
     fn begin(&mut self, frame: &Bytes) -> Result<Incoming, String> {
         match SnapshotPart::decode(frame).map_err(|error| error.to_string())? {
             SnapshotPart::Begin(begin) if begin.cluster_id != self.cluster_id || begin.donor != self.donor => {
-                Err(format!("it is of server {} of cluster {}", begin.donor, begin.cluster_id))
+                Err(format!("the snapshot is from server {} of cluster {}", begin.donor, begin.cluster_id))
             }
             SnapshotPart::Begin(_) => Incoming::begin(self.files.clone(), frame).map_err(|error| error.to_string()),
             SnapshotPart::GivenUp(reason) => Err(reason),
             _ => {
-                let mut held = self.held.take().ok_or_else(|| "it goes on with what was not asked for".to_owned())?;
+                let mut held =
+                    self.held.take().ok_or_else(|| "the donor resumed a transfer that was not requested".to_owned())?;
                 held.push(frame).map_err(|error| error.to_string())?;
                 Ok(held)
             }

@@ -287,7 +287,7 @@ impl<S: Storage> Replica<S> {
             return false;
         }
         if dot.seq != last + 1 {
-            self.close(link, "its feed has a gap");
+            self.close(link, "the peer's feed has a gap");
             self.replan(now);
             return true;
         }

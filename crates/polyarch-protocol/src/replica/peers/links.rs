@@ -24,7 +24,7 @@ const LINK_STATES_AT_ONCE: usize = 64;
 const TWIN_ADDRESSES_MAX: usize = 4;
 const TWIN_ADDRESS_CHARS_MAX: usize = 256;
 /// Where a twin is that only its link state told of.
-const ELSEWHERE: &str = "an address not known here";
+const ELSEWHERE: &str = "an unknown address";
 /// Processes of one server that another took the place of, at most, kept to know them again.
 const DISPLACED_MAX: usize = 8;
 
@@ -101,7 +101,7 @@ impl<S: Storage> Replica<S> {
                     }
                 }
                 Taken::Unsound => {
-                    self.close(from, "it sends link states that cannot be");
+                    self.close(from, "the peer sent invalid link states");
                     break;
                 }
             }
@@ -198,7 +198,7 @@ impl<S: Storage> Replica<S> {
         if self.peers.twins.told.insert(server_id, now.mono_ms.saturating_add(TOLD_HOLD_MS)).is_none() {
             self.event(Event::Twin { server_id, addresses: addresses.clone() });
         }
-        let reason = format!("two living processes have server id {server_id}, at {}", addresses.join(" and "));
+        let reason = format!("two running processes have server id {server_id}, at {}", addresses.join(" and "));
         for link in [other, link] {
             let twin = Twin { addresses: addresses.clone() };
             self.send(link, PeerMessage::Twin(twin));
@@ -254,7 +254,7 @@ impl<S: Storage> Replica<S> {
         self.peers.links_due = true;
         let links: Vec<LinkId> =
             self.peers.sessions.iter().filter(|(_, s)| s.server_id == server_id).map(|(link, _)| *link).collect();
-        links.into_iter().for_each(|link| self.close(link, "the link is cut by an operator"));
+        links.into_iter().for_each(|link| self.close(link, "the link was cut by an operator"));
         self.answer(tag, Ok(Response::Done));
     }
 

@@ -81,7 +81,7 @@ impl<S: Storage> Replica<S> {
                 ProgressTaken::Newer => newer.push(entry),
                 ProgressTaken::Nothing => {}
                 ProgressTaken::Unsound => {
-                    self.close(from, "it sends progress that cannot be");
+                    self.close(from, "the peer sent invalid progress reports");
                     break;
                 }
             }

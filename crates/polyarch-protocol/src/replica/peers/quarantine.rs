@@ -48,7 +48,7 @@ impl Cause {
             }
             Self::Poison { reason, .. } => Event::Poisoned { origin, reason: reason.clone() },
             Self::Waits { on } => {
-                Event::Poisoned { origin, reason: format!("it depends on {on}, whose feed is stopped") }
+                Event::Poisoned { origin, reason: format!("it depends on {on}, whose feed is quarantined") }
             }
         }
     }

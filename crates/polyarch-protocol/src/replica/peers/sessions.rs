@@ -170,10 +170,10 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn link_up(&mut self, link: LinkId, session: PeerSession, now: Now) {
         // Without a hello, so that the other side does not take it for a link each time it dials.
         if self.peers.cut.contains(&session.server_id) {
-            return self.close(link, "the link is cut by an operator");
+            return self.close(link, "the link was cut by an operator");
         }
         if self.peers.is_unreadable(session.server_id, now) {
-            return self.close(link, "it sent what this version does not know, a short while ago");
+            return self.close(link, "the peer recently sent a message that this version does not support");
         }
         let returned =
             self.membership.outdated_removal(session.server_id).filter(|_| session.version >= PeerVersion::V2).cloned();
@@ -211,7 +211,11 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn message(&mut self, link: LinkId, message: PeerMessage, now: Now) {
         let Some(session) = self.peers.sessions.get_mut(&link) else { return };
         if message.since() > session.version {
-            return self.unreadable(link, "a message of a later version than was agreed for the link", now);
+            return self.unreadable(
+                link,
+                "the peer sent a message of a later protocol version than the link negotiated",
+                now,
+            );
         }
         match message {
             PeerMessage::Hello(hello) => self.hello(link, &hello, now),
@@ -223,11 +227,11 @@ impl<S: Storage> Replica<S> {
             }
             PeerMessage::Base(name) => self.note_base_of(link, name),
             PeerMessage::Returned(because) => session.outlived = because,
-            _ if session.established.is_none() => self.close(link, "a message came before the hello"),
+            _ if session.established.is_none() => self.close(link, "the peer sent a message before its hello"),
             PeerMessage::Heartbeat(heartbeat) => self.heartbeat(link, heartbeat, now),
             PeerMessage::BasedHeartbeat(based) => match based.resolve(self.catalog.bases()) {
                 Some(heartbeat) => self.heartbeat(link, heartbeat, now),
-                None => self.close(link, "its heartbeat names a base that this node does not have"),
+                None => self.close(link, "the peer's heartbeat refers to a base that this node does not have"),
             },
             PeerMessage::Subscribe(subscribe) => self.serve(link, subscribe),
             PeerMessage::Refuse(refuse) => self.refused(link, &refuse, now),
@@ -260,7 +264,7 @@ impl<S: Storage> Replica<S> {
             self.event(Event::Unreadable { server_id, reason: reason.to_owned() });
         }
         self.peers.links_due = true;
-        self.close(link, &format!("it sends what this version does not know: {reason}"));
+        self.close(link, &format!("the peer sent a message that this version does not support: {reason}"));
         self.replan(now);
     }
 
@@ -270,22 +274,22 @@ impl<S: Storage> Replica<S> {
         let reason = match hello.cluster_id {
             // A node about to join only wants to learn the cluster's id.
             None => return,
-            _ if session.established.is_some() => "a second hello".to_owned(),
+            _ if session.established.is_some() => "the peer sent a second hello".to_owned(),
             Some(theirs) if theirs != self.config.cluster_id => {
-                format!("it belongs to cluster {theirs}, this node to {}", self.config.cluster_id)
+                format!("the peer belongs to cluster {theirs}, this node to {}", self.config.cluster_id)
             }
             _ if hello.server_id != server_id => {
-                format!("its certificate says {server_id}, its hello {}", hello.server_id)
+                format!("the peer's certificate has server id {server_id}, but its hello has {}", hello.server_id)
             }
             // This node has dialled itself.
             _ if server_id == own_id && hello.boot_id == self.config.boot_id => {
-                return self.close(link, "a node needs no link to itself");
+                return self.close(link, "a node cannot link to itself");
             }
             _ if server_id == own_id => {
                 let addresses = vec![self.config.addresses.join(", "), session.address.clone()];
                 self.hold_as_twin(&addresses, now);
                 self.send(link, PeerMessage::Twin(Twin { addresses }));
-                return self.close(link, "it has this node's own server id; stop one of the two");
+                return self.close(link, "the peer has the same server id as this node; stop one of the two");
             }
             Some(_) => {
                 if !self.refuse_removed(link) && !self.refuse_twin(link, hello.boot_id, now) {

@@ -61,7 +61,9 @@ impl<S: Storage> Replica<S> {
         let place = Place::new(keyspace, key);
         if matches!(kind, KeyspaceKind::Set | KeyspaceKind::Counter) && matches!(supersede, Supersede::Shown(_)) {
             let kind = kind.as_str();
-            return Err(Refusal::Context(format!("a {kind} takes no context: it goes by what the node holds")));
+            return Err(Refusal::Context(format!(
+                "a {kind} write does not accept a context; it applies to the node's current value"
+            )));
         }
         let written_as = match writer {
             Writer::Application => kind,
@@ -240,12 +242,14 @@ impl<S: Storage> Replica<S> {
                 before.write_bytes,
                 after.write_bytes,
                 limits.write_set_bytes_max / 8 * 7,
-                "bytes with the path of each field",
+                "bytes, including the path of each field",
             ),
         ];
         match bounds.into_iter().find(|(before, after, max, _)| after > before && after > max) {
             None => Ok(()),
-            Some((.., max, what)) => Err(Refusal::Document(format!("a document has at most {max} {what}; split it"))),
+            Some((.., max, what)) => {
+                Err(Refusal::Document(format!("a document can have at most {max} {what}; split it")))
+            }
         }
     }
 
@@ -328,9 +332,9 @@ impl<S: Storage> Replica<S> {
         let unwritten =
             opened.iter().find(|dot| Some(dot.origin) == own && !self.frontier.heads.applied().includes(*dot));
         match unwritten {
-            Some(dot) => {
-                Err(Refusal::Context(format!("this context names {dot}, which was never written; read the key again")))
-            }
+            Some(dot) => Err(Refusal::Context(format!(
+                "this context refers to {dot}, which was never written; read the key again"
+            ))),
             None => Ok(opened),
         }
     }

@@ -173,7 +173,7 @@ fn a_lost_end_is_damage_when_the_checkpoint_knows_of_it() {
     }
     let lost = Log::open(disk.clone(), small_config(), Some(end)).unwrap_err();
     assert!(
-        lost.to_string().starts_with(&format!("the log ends at 0:0, but a checkpoint holds it up to {end}:")),
+        lost.to_string().starts_with(&format!("the log ends at 0:0, but a checkpoint covers it up to {end}:")),
         "{lost}"
     );
     assert_eq!(opened(&disk, None), Ok(Vec::new()));

@@ -105,7 +105,7 @@ pub enum RepairError {
     #[error(transparent)]
     Locked(#[from] LockError),
     /// It holds no log and no state.
-    #[error("{} holds no node's data: there is nothing to repair", .0.display())]
+    #[error("{} contains no node data; there is nothing to repair", .0.display())]
     Nothing(PathBuf),
     /// A part of it cannot be read or written.
     #[error("{}: {source}", path.display())]
@@ -124,9 +124,9 @@ pub enum RepairError {
     /// Records that nobody else has would be lost: their write sets are no longer in the log, and the member
     /// whose history is kept does not have them.
     #[error(
-        "only the records of this node hold write sets of {}, and its state has the history that is to be left out. \
-         Nothing was changed. Serve the node until a member that holds the other history has them, which `polyarch status` \
-         shows, and then try again",
+        "write sets of {} exist only in this node's state store, which also contains the branch to discard. \
+         Nothing was changed. Run the node until a member with the other branch has those write sets (see `polyarch \
+         status`), then try again",
         origins.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     )]
     OnlyInState {
@@ -134,10 +134,10 @@ pub enum RepairError {
         origins: Vec<Origin>,
     },
     /// All is made, and not yet in its place.
-    #[error("the repair is not ended: {0}. The same command ends it")]
+    #[error("the repair is incomplete: {0}. Run the same command again to complete it")]
     NotEnded(Box<RepairError>),
     /// The caller did not take what is left out.
-    #[error("cannot write what is left out: {0}")]
+    #[error("cannot write the discarded write sets: {0}")]
     LeftOut(io::Error),
     /// It was told to stop.
     #[error("the repair was stopped; nothing was changed")]
@@ -298,7 +298,7 @@ impl Place<'_> {
     fn kept(&self, config: &StoreConfig) -> Result<Checkpoint, StateError> {
         let lost = |why: String| Err(StateError::Damaged(why));
         if !self.path(STATE).exists() {
-            return lost("there is none".into());
+            return lost("there is no state store".into());
         }
         let mut opener = StateDirectory::on_disk(self.0, config.state.clone());
         let state = opener.open_suspect()?;

@@ -80,7 +80,7 @@ pub fn make_repair<P: RepairParts>(
     let kept = match held {
         // It adds up to what is left out. What only it has must not go with that.
         Ok(held) if parting.as_ref().is_some_and(|parting| parting.is_in(&held)) => {
-            report.state_lost = Some("it holds the history that is left out".into());
+            report.state_lost = Some("it contains the discarded branch".into());
             only_here = Some(held.frontier.heads.applied().clone());
             None
         }
@@ -123,10 +123,10 @@ pub fn whole_checkpoint<O: StateOpener>(opener: &O, state: O::State) -> Result<C
     let (held, counted) = opener.guarded(move || Ok((state.checkpoint()?, count_digest(&*state)?)))?;
     let Some(held) = held else { return lost("it is empty") };
     if held.provenance == Provenance::Joining {
-        return lost("it is of a join that did not end");
+        return lost("it contains an incomplete snapshot merge");
     }
     if held.frontier.digest != counted {
-        return lost("its records are not those of its checkpoint");
+        return lost("its records do not match its checkpoint");
     }
     Ok(held)
 }

@@ -37,7 +37,7 @@ impl<S: StateStore> Base<S> {
         let read = Self::try_read(opener, findings);
         let base = read.map_err(|error| findings.add("state", error)).ok()?;
         if let Some(mark) = mark.filter(|mark| base.held.position < *mark) {
-            let what = format!("it is at {}, and checkpoint.toml says that it was at {mark}", base.held.position);
+            let what = format!("it is at {}, but checkpoint.toml records that it was at {mark}", base.held.position);
             findings.add("state", what);
         }
         Some(base)
@@ -66,16 +66,17 @@ impl<S: StateStore> Base<S> {
         let is_empty = held.is_none();
         let held = held.unwrap_or_default();
         if held.provenance == Provenance::Joining {
-            findings.add("state", "a snapshot was being joined into it, and not to the end");
+            findings.add("state", "it contains an incomplete snapshot merge");
         }
         findings.report.state_position = (!is_empty).then_some(held.position);
         findings.report.state_records = records;
         let differing = if state.is_atomic() { held.frontier.digest.differing(&digest) } else { Vec::new() };
         for bucket in differing {
-            findings.add("state", format!("the records of digest bucket {bucket} are not those of its checkpoint"));
+            findings.add("state", format!("the records of digest bucket {bucket} do not match the checkpoint"));
         }
         for key in absorbing.iter().filter(|key| !held.absorbing.contains(key)) {
-            findings.add(format!("state, {key:?}"), "the record absorbs, and the checkpoint's index does not name it");
+            findings
+                .add(format!("state, {key:?}"), "the record has absorb entries but is not in the checkpoint's index");
         }
         Ok(Self { state, held, is_empty })
     }
@@ -197,7 +198,7 @@ impl<S: StateStore> Walk<S> {
             }
             Some(counted) if *counted != heads => {
                 let what = difference(counted, &heads);
-                findings.add(start, format!("the segment's header does not fit the frames before it: {what}"));
+                findings.add(start, format!("the segment header does not match the preceding frames: {what}"));
                 self.cannot_compare();
             }
             Some(_) => {}
@@ -219,9 +220,11 @@ impl<S: StateStore> Walk<S> {
         self.upon_nothing = None;
         let crosses = |held: &Checkpoint| held.position < start && held.frontier.heads != *heads;
         if let Some(held) = self.held.as_ref().filter(|held| crosses(held)) {
-            let (at, remedy) = (held.position, "`polyarch repair` goes on from there");
-            findings
-                .add("state", format!("it is at {at}, and a snapshot was joined at {start} that it lacks; {remedy}"));
+            let (at, remedy) = (held.position, "run `polyarch repair`");
+            findings.add(
+                "state",
+                format!("it is at {at} and is missing the snapshot that was merged at {start}; {remedy}"),
+            );
             self.upon_state = None;
         }
     }
@@ -230,7 +233,7 @@ impl<S: StateStore> Walk<S> {
     fn check_start(&mut self, start: LogPosition, heads: &ChainHeads, findings: &mut Findings) {
         let reaches = self.held.as_ref().is_none_or(|held| held.frontier.heads.applied().includes_all(heads.applied()));
         if !reaches {
-            findings.add(start, "the log begins behind the state: what lies between is lost");
+            findings.add(start, "the log starts after the state store's position; the write sets in between are lost");
             self.upon_state = None;
         }
     }
@@ -253,7 +256,7 @@ impl<S: StateStore> Walk<S> {
             Provenance::Log | Provenance::Joining => &held.frontier.heads,
         };
         if logged != heads {
-            let what = format!("at {at} it is not what the log has: {}", difference(heads, logged));
+            let what = format!("at {at} it does not match the log: {}", difference(heads, logged));
             findings.add("state", what);
         }
     }
@@ -300,7 +303,7 @@ impl<S: StateStore> Walk<S> {
         let is_next = replica.frontier.heads.applied().seq(write_set.dot.origin) + 1 == write_set.dot.seq;
         let failed = match is_next {
             true => replica.frontier.apply(&mut replica.records, write_set, bytes).err().map(|error| error.to_string()),
-            false => Some(format!("{} does not follow on the state", write_set.dot)),
+            false => Some(format!("{} does not follow the state store's history", write_set.dot)),
         };
         if let Some(what) = failed {
             findings.add(format!("log, before {end}"), what);
@@ -312,7 +315,7 @@ impl<S: StateStore> Walk<S> {
     pub(super) fn compare(mut self, findings: &mut Findings) {
         if !self.met_state {
             let position = self.held.map(|held| held.position).unwrap_or_default();
-            findings.add("state", format!("it is at {position}, where the log has no write set's end"));
+            findings.add("state", format!("it is at {position}, which is not the end of a write set in the log"));
             return;
         }
         let Some(upon_state) = &mut self.upon_state else { return };
@@ -351,9 +354,9 @@ fn compare_replicas<S: StateStore>(
             findings.add(format!("state, {missing:?}"), "the record is missing");
         }
         match expected.next_if(|(expected, _)| **expected == key) {
-            None => findings.add(format!("state, {key:?}"), "the log knows no such record"),
+            None => findings.add(format!("state, {key:?}"), "the record is not in the log"),
             Some((_, other)) if !is_fingerprint_of(&essence(other, applied), &record) => {
-                findings.add(format!("state, {key:?}"), "the record is not what the log adds up to");
+                findings.add(format!("state, {key:?}"), "the record does not match the log");
             }
             Some(_) => {}
         }
@@ -361,7 +364,7 @@ fn compare_replicas<S: StateStore>(
     expected.for_each(|(missing, _)| findings.add(format!("state, {missing:?}"), "the record is missing"));
     // If all records match the log, their digest is that of the whole log.
     if findings.count() == problems_before && digest != upon_state.frontier.digest {
-        findings.add("state", "its digest, brought up by the log, is not that of the whole log");
+        findings.add("state", "its digest after log replay does not match the digest of the complete log");
     }
 }
 
@@ -379,7 +382,7 @@ fn difference(expected: &ChainHeads, found: &ChainHeads) -> String {
         .map(|origin| {
             let (expected, found) = (expected.head(origin), found.head(origin));
             format!(
-                "{origin} should be at seq {} ({}) and is at seq {} ({})",
+                "{origin} should be at seq {} ({}) but is at seq {} ({})",
                 expected.seq, expected.hash, found.seq, found.hash
             )
         })

@@ -110,7 +110,7 @@ impl fmt::Display for Problem {
 #[non_exhaustive]
 pub enum VerifyError {
     /// It holds nothing of a node's, or is no directory.
-    #[error("{} is no data directory: {source}", directory.display())]
+    #[error("{} is not a data directory: {source}", directory.display())]
     Directory {
         /// The directory.
         directory: PathBuf,
@@ -129,7 +129,7 @@ pub enum VerifyError {
     #[error(transparent)]
     Locked(#[from] LockError),
     /// The state could not be copied.
-    #[error("cannot copy the state to {}: {source}", scratch.display())]
+    #[error("cannot copy the state store to {}: {source}", scratch.display())]
     Scratch {
         /// The file or directory of the copy.
         scratch: PathBuf,
@@ -149,11 +149,11 @@ pub fn verify(directory: &Path, config: &VerifyConfig) -> Result<VerifyReport, V
     let mut state = StateDirectory::on_disk(scratch.path(), config.state.clone());
     let mut report = verify_parts(&files, &mut state, config.problems_max)?;
     if let Some(what) = Salvage::problem(directory) {
-        let what = format!("{what}; `polyarch repair` takes what is whole of it");
+        let what = format!("{what}; `polyarch repair` keeps the intact write sets");
         report.problems.push(Problem { place: "salvage".into(), what });
     }
     if marks::is_unfinished(directory) {
-        let what = "it did not end; run `polyarch repair` again, which ends it or does it anew";
+        let what = "it was interrupted; run `polyarch repair` again to complete it";
         report.problems.insert(0, Problem { place: "repair".into(), what: what.into() });
     }
     Ok(report)
@@ -245,5 +245,5 @@ fn existing(directory: &Path) -> Result<StoreFiles<Directory>, VerifyError> {
             });
         }
     }
-    Err(failed(io::Error::new(io::ErrorKind::NotFound, format!("it holds none of {}", PARTS.join(", ")))))
+    Err(failed(io::Error::new(io::ErrorKind::NotFound, format!("it contains none of {}", PARTS.join(", ")))))
 }

@@ -32,7 +32,7 @@ impl Scratch {
 impl Drop for Scratch {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.0) {
-            tracing::warn!(directory = %self.0.display(), %error, "cannot remove the copy of the state");
+            tracing::warn!(directory = %self.0.display(), %error, "cannot remove the copy of the state store");
         }
     }
 }

@@ -99,7 +99,7 @@ pub struct JoinProgress {
 #[non_exhaustive]
 pub enum JoinError {
     /// It was told to stop.
-    #[error("the join was stopped, since the node stops or the disk has too little room")]
+    #[error("the snapshot merge was stopped because the node is stopping or disk space is low")]
     Stopped,
     /// The snapshot's file cannot be read.
     #[error(transparent)]
@@ -117,10 +117,10 @@ pub enum JoinError {
     #[error(transparent)]
     Log(#[from] LogReadError),
     /// One of the logs holds what no node may have written.
-    #[error("a log holds no valid write set: {0}")]
+    #[error("a log contains an invalid write set: {0}")]
     WriteSet(#[from] WriteSetError),
     /// One of the logs does not follow on the records.
-    #[error("a log goes on with {dot}, and the records are at seq {applied} of that origin")]
+    #[error("a log continues with {dot}, but the records are at seq {applied} of that origin")]
     Gap {
         /// The write set.
         dot: Dot,
@@ -128,13 +128,13 @@ pub enum JoinError {
         applied: u64,
     },
     /// The two sides do not hold the same history of an origin.
-    #[error("the snapshot and this node hold different histories of {0}")]
+    #[error("the snapshot and this node have different histories of {0}")]
     Fork(Origin),
     /// The snapshot does not add up to what it ends with.
-    #[error("the snapshot lacks write sets of {0} that it says it has")]
+    #[error("the snapshot is missing write sets of {0} that it claims to contain")]
     Incomplete(Origin),
     /// The job panicked, or there was no thread to run it.
-    #[error("the join was abandoned: {0}")]
+    #[error("the snapshot merge was abandoned: {0}")]
     Abandoned(String),
 }
 
@@ -209,7 +209,7 @@ impl<S: StateStore> Drop for NextState<S> {
         if Arc::try_unwrap(state).map(drop).is_ok()
             && let Err(error) = self.succession.abandon()
         {
-            tracing::warn!(%error, "a state that was not joined to its end cannot be removed; the next start does");
+            tracing::warn!(%error, "cannot remove a partially merged state store; the next start removes it");
         }
     }
 }

@@ -70,7 +70,7 @@ fn a_backup_that_broke_off_goes_on_and_says_what_it_holds() {
     let unfinished = verify_backup(&path).unwrap();
     let said: Vec<String> = unfinished.problems.iter().map(ToString::to_string).collect();
     assert!(unfinished.is_unfinished, "{said:?}");
-    assert_eq!(said, ["manifest.toml: it is missing: the backup was not finished"]);
+    assert_eq!(said, ["manifest.toml: it is missing: the backup is incomplete"]);
     let manifest = take(&mut walk, &path, usize::MAX).complete(origin()).unwrap();
     assert_eq!((manifest.records, manifest.write_sets, manifest.donor), (600, 30, 1));
     assert_eq!(manifest.log_end, Some(donor.store.durable_end().to_string()));

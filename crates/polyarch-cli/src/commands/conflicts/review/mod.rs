@@ -32,20 +32,21 @@ const CLAIM_MS: u64 = 15 * 60 * 1_000;
 /// Conflicts asked for at a time.
 const PAGE_CONFLICTS: u32 = 100;
 
-/// Decide conflicts one after the other, with their values side by side
+/// Resolve conflicts interactively, with their values side by side
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Goes through the conflicts that no rule decides. Each is claimed while it is shown. Type, and press Enter:
-  1, 2..  take that value
+Steps through the conflicts that no merge rule resolves, and claims each conflict while it is shown. Type one of \
+these and press Enter:
+  1, 2..  keep that value
   e       edit the latest value, or the whole document, in $EDITOR
-  s       skip it; it stays open
-  q       quit, as at the end of the input and with Ctrl-C
-Only what was shown is replaced: a value that is written meanwhile is a new question.
+  s       skip the conflict; it stays open
+  q       quit; end of input and Ctrl-C also quit
+Only the values shown are superseded. If another value is written in the meantime, the command prompts again.
 
 Example:
   polyarch review --keyspace carts")]
 pub(crate) struct Review {
-    /// Only of this keyspace: its name or id
+    /// Review only this keyspace: a name or an id
     #[arg(long)]
     keyspace: Option<String>,
 }
@@ -200,7 +201,7 @@ impl Desk<'_> {
 
     async fn ask(&mut self, values: usize) -> Result<Answer, Failure> {
         loop {
-            self.output.bytes(format!("take 1 to {values}, (e)dit, (s)kip or (q)uit? ").as_bytes())?;
+            self.output.bytes(format!("keep 1 to {values}, (e)dit, (s)kip or (q)uit? ").as_bytes())?;
             self.output.flush()?;
             let line = tokio::select! {
                 line = answer() => line?,
@@ -235,7 +236,7 @@ impl Desk<'_> {
         match reading.rewritten(draft, &question.fields) {
             Ok(edits) => Ok(Some(edits)),
             Err(error) => {
-                self.output.line(format_args!("{error}; e goes on with what you wrote"))?;
+                self.output.line(format_args!("{error}; type e to continue editing your text"))?;
                 Ok(None)
             }
         }
@@ -244,9 +245,9 @@ impl Desk<'_> {
     fn conclude(mut self, ended: Result<Course, Failure>) -> Result<(), Failure> {
         let left = match self.claimed {
             0 => String::new(),
-            claimed => format!(", {claimed} left to others who had claimed them"),
+            claimed => format!(", {claimed} claimed by other reviewers"),
         };
-        let done = format!("{} settled, {} skipped{left}", self.settled, self.skipped.len());
+        let done = format!("{} resolved, {} skipped{left}", self.settled, self.skipped.len());
         match ended {
             Ok(Course::Break(Some(signal))) => {
                 self.output.line("")?;
@@ -265,7 +266,7 @@ impl Desk<'_> {
 
 /// Lets somebody change a text in $EDITOR, or in `vi`. An editor that fails has changed nothing.
 async fn edit(text: &[u8]) -> Result<Vec<u8>, Failure> {
-    let failed = |error: io::Error| Failure::system("edit a text", &error);
+    let failed = |error: io::Error| Failure::system("run the editor", &error);
     let file = tempfile::Builder::new().prefix("polyarch-").tempfile().map_err(failed)?;
     fs::write(file.path(), text).map_err(failed)?;
     let editor = std::env::var("EDITOR").ok().filter(|editor| !editor.trim().is_empty());
