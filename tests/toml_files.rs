@@ -76,6 +76,7 @@ fn a_file_that_an_editor_has_damaged_is_rejected_with_the_cause() {
         let utf32: Vec<u8> = text.chars().flat_map(|character| u32::from(character).to_le_bytes()).collect();
         assert_rejected(load, utf32, "UTF-32");
         assert_rejected(load, &utf16(text, u16::to_le_bytes)[..21], "not valid UTF-16");
+        assert_rejected(load, format!("```toml\n{text}```\n"), "Markdown code fence");
         assert_rejected(load, format!("{{\\rtf1 {text}}}"), "rich text");
         assert!(load(Path::new("/dev/zero")).unwrap_err().contains("larger than the limit"));
     }

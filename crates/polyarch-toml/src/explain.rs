@@ -63,6 +63,8 @@ fn syntax_hint(line: &str) -> Option<String> {
         Some("a backslash in double quotes starts an escape, so separate directories with `/`".to_owned())
     } else if line.trim_start().starts_with(';') || line.trim_start().starts_with("//") {
         Some("a comment begins with `#`".to_owned())
+    } else if line.starts_with("```") {
+        Some("the line is a Markdown code fence, delete it".to_owned())
     } else {
         None
     }
