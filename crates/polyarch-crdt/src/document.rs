@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
-use crate::{CausalContext, Dot, FieldPath, Hlc, Record, Sibling, seeded_bug};
+use crate::{CausalContext, Dot, FieldPath, Hlc, Record, Sibling, number, seeded_bug};
 
 /// How deep a document may be nested: what a JSON parser takes.
 pub const DOCUMENT_DEPTH_MAX: usize = 127;
@@ -60,6 +60,17 @@ pub enum DocumentError {
         /// The inner one.
         below: String,
     },
+    /// A number that is exact neither as a 64-bit integer nor as a 64-bit float.
+    #[error(
+        "field `{}`: the number {number} cannot be stored exactly as a 64-bit integer or float; write it as a string",
+        field.escape_debug()
+    )]
+    InexactNumber {
+        /// The JSON Pointer of the number.
+        field: String,
+        /// The first 48 characters of the number.
+        number: String,
+    },
 }
 
 /// A change of one field of a document.
@@ -85,9 +96,16 @@ pub struct FieldWrite {
 /// Reads JSON text.
 ///
 /// # Errors
-/// [`DocumentError::NotJson`].
+/// [`DocumentError::NotJson`], and [`DocumentError::InexactNumber`] for a number whose value would change.
 pub fn parse(text: &[u8]) -> Result<Value, DocumentError> {
-    serde_json::from_slice(text).map_err(|error| DocumentError::NotJson(error.to_string()))
+    let parsed = serde_json::from_slice(text);
+    // A number that is out of range fails the first parse only.
+    let is_json = parsed.is_ok() || serde_json::from_slice::<serde::de::IgnoredAny>(text).is_ok();
+    if is_json && let Some(found) = number::first_inexact(text) {
+        let number = found.text.chars().take(48).collect();
+        return Err(DocumentError::InexactNumber { field: found.pointer, number });
+    }
+    parsed.map_err(|error| DocumentError::NotJson(error.to_string()))
 }
 
 /// The JSON text that a value is kept as: members in order of their names, no spaces.
@@ -373,7 +391,7 @@ pub fn value_of(sibling: &Sibling) -> Value {
 
 /// A value as JSON; text that is none counts as a string.
 pub fn read(text: &[u8]) -> Value {
-    parse(text).unwrap_or_else(|_| Value::String(String::from_utf8_lossy(text).into_owned()))
+    serde_json::from_slice(text).unwrap_or_else(|_| Value::String(String::from_utf8_lossy(text).into_owned()))
 }
 
 /// A place in a document: what lies there and what lies below.

@@ -23,6 +23,7 @@ mod dot;
 mod encoding;
 mod hlc;
 pub mod merge;
+mod number;
 mod record;
 mod seeded;
 mod token;

@@ -1,0 +1,133 @@
+//! Detection of JSON numbers that a document cannot store exactly.
+//!
+//! A document stores a number as a 64-bit integer or a 64-bit float, and prints a float in its shortest form. A number
+//! is exact if the printed form has the same decimal value as the input: `19.90` and `0.1` are, 2^64 + 1 is not.
+
+use serde_json::Number;
+
+/// A number whose value would change.
+pub(crate) struct Inexact<'a> {
+    /// Its JSON Pointer.
+    pub(crate) pointer: String,
+    /// The number as it was written.
+    pub(crate) text: &'a str,
+}
+
+/// One step from the root of a document towards a value.
+enum Step<'a> {
+    /// The member's name as JSON text; `None` until it has been read.
+    Member(Option<&'a [u8]>),
+    Element(usize),
+}
+
+/// Finds the first inexact number in valid JSON text. The parser cannot do this: it rounds before it reports a number.
+pub(crate) fn first_inexact(json: &[u8]) -> Option<Inexact<'_>> {
+    let (mut path, mut rest) = (Vec::new(), json);
+    while let Some(first) = rest.first() {
+        let (token, after) = rest.split_at(token_len(rest));
+        match (first, path.last_mut()) {
+            (b'{', _) => path.push(Step::Member(None)),
+            (b'[', _) => path.push(Step::Element(0)),
+            (b'}' | b']', _) => _ = path.pop(),
+            (b',', Some(Step::Member(name))) => *name = None,
+            (b',', Some(Step::Element(index))) => *index += 1,
+            (b'"', Some(Step::Member(name @ None))) => *name = Some(token),
+            (b'-' | b'0'..=b'9', _) => {
+                if let Some(text) = str::from_utf8(token).ok().filter(|text| !is_exact(text)) {
+                    return Some(Inexact { pointer: pointer(&path), text });
+                }
+            }
+            _ => {}
+        }
+        rest = after;
+    }
+    None
+}
+
+/// The length of the string or number at the start of `json`; 1 for anything else.
+fn token_len(json: &[u8]) -> usize {
+    match json[0] {
+        b'"' => {
+            let mut end = 1;
+            while end < json.len() && json[end] != b'"' {
+                end += if json[end] == b'\\' { 2 } else { 1 };
+            }
+            json.len().min(end + 1)
+        }
+        b'-' | b'0'..=b'9' => {
+            json.iter().take_while(|byte| matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E')).count()
+        }
+        _ => 1,
+    }
+}
+
+fn pointer(path: &[Step<'_>]) -> String {
+    let step = |step: &Step<'_>| match step {
+        Step::Element(index) => format!("/{index}"),
+        Step::Member(name) => {
+            let name: String = name.and_then(|name| serde_json::from_slice(name).ok()).unwrap_or_default();
+            format!("/{}", name.replace('~', "~0").replace('/', "~1"))
+        }
+    };
+    path.iter().map(step).collect()
+}
+
+fn is_exact(text: &str) -> bool {
+    // A float distinguishes all decimal numbers of up to 15 digits.
+    if text.len() <= 15 && !text.contains(['e', 'E']) {
+        return true;
+    }
+    text.parse::<Number>().is_ok_and(|stored| !stored.is_f64() || magnitude(&stored.to_string()) == magnitude(text))
+}
+
+/// The significant digits of a number and their power of ten; `None` if the exponent overflows.
+fn magnitude(text: &str) -> Option<(String, i64)> {
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = [whole.trim_start_matches('-'), fraction].concat();
+    let significant = digits.trim_matches('0');
+    if significant.is_empty() {
+        return Some((String::new(), 0));
+    }
+    let trailing_zeros = digits.len() - digits.trim_end_matches('0').len();
+    let shift = trailing_zeros as i64 - fraction.len() as i64;
+    Some((significant.to_owned(), exponent.parse::<i64>().ok()?.checked_add(shift)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn a_number_is_exact_if_its_decimal_value_is_kept() {
+        let exact = ["0", "-0", "19.90", "0.1", "1E3", "1e300", "0e99999999999999999999", "18446744073709551615"];
+        for text in exact.into_iter().chain(["-9223372036854775808", "100000000000000000000", "1.50000000000000000"]) {
+            assert!(is_exact(text), "{text}");
+        }
+        let long = ["18446744073709551617", "-9223372036854775809", "1234567890123456.789", "0.10000000000000001"];
+        for text in long.into_iter().chain(["9007199254740993.0", "1e400", "1e-400", "1e-99999999999999999999"]) {
+            assert!(!is_exact(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_field_of_an_inexact_number_is_found() {
+        for (json, expected) in [
+            (r#"1e400"#, Some("")),
+            (r#"{"a": "1e400", "1e400": true, "q\"": "\\"}"#, None),
+            (r#"{"a": {"x": "y"}, "b/~": [1, [], {"\u0063": 1e400}]}"#, Some("/b~1~0/2/c")),
+        ] {
+            assert_eq!(first_inexact(json.as_bytes()).map(|found| found.pointer).as_deref(), expected, "{json}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn every_stored_number_can_be_written_again(bits in any::<u64>()) {
+            let numbers = serde_json::json!([bits, bits.cast_signed(), f64::from_bits(bits)]);
+            prop_assert!(first_inexact(numbers.to_string().as_bytes()).is_none());
+        }
+    }
+}
