@@ -1,14 +1,27 @@
 use bytes::Bytes;
-use polyarch_protocol::client::{Response, Supersede, WriteChange, Written};
-use polyarch_protocol::edit::{Edit, EditRequest};
+use polyarch_protocol::client::{Refusal, Response, Supersede, WriteChange, Written};
+use polyarch_protocol::edit::{Action, Edit, EditRequest};
+use polyarch_protocol::limits::wire::CHANGES_MAX;
 
 use crate::client::Client;
 use crate::error::Error;
 
-/// Changes of several keys, in any keyspaces, that become visible together on every node. From [`Client::batch`].
+/// Changes to several keys, in any keyspaces, that become visible atomically on every node. From [`Client::batch`].
 ///
-/// A key may be changed once, a document's field too, and an element of a set. Nothing is sent before
-/// [`Batch::commit`].
+/// A batch can change each key, document field and set element once. Nothing is sent before [`Batch::commit`].
+///
+/// ```no_run
+/// # async fn example(client: polyarch_client::Client) -> Result<(), polyarch_client::Error> {
+/// client
+///     .batch()
+///     .patch("orders", "1042", r#"{"state": "shipped"}"#)
+///     .remove("queues", "packing", ["1042"])
+///     .increment("stock", "kettle", -1)
+///     .commit()
+///     .await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone)]
 #[must_use = "nothing is written before `commit`"]
 pub struct Batch {
@@ -21,12 +34,12 @@ impl Batch {
         Self { client, edits: Vec::new() }
     }
 
-    /// Puts a value in place of all that the node holds of the key.
+    /// Writes a value that replaces all values of the key on the node.
     pub fn put(self, keyspace: &str, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Self {
         self.put_with(keyspace, key, value, Supersede::Held)
     }
 
-    /// Puts a value in place of what is named.
+    /// Writes a value that replaces the values that `supersede` selects.
     pub fn put_with(
         self,
         keyspace: &str,
@@ -34,45 +47,91 @@ impl Batch {
         value: impl Into<Bytes>,
         supersede: Supersede,
     ) -> Self {
-        self.change(change(keyspace, key.as_ref(), Some(value.into()), supersede))
+        self.edit(change(keyspace, key.as_ref(), Some(value.into()), supersede).into())
     }
 
-    /// Deletes all that the node holds of the key.
+    /// Deletes all values of the key on the node.
     pub fn delete(self, keyspace: &str, key: impl AsRef<[u8]>) -> Self {
         self.delete_with(keyspace, key, Supersede::Held)
     }
 
-    /// Deletes what is named.
+    /// Deletes the values that `supersede` selects.
     pub fn delete_with(self, keyspace: &str, key: impl AsRef<[u8]>, supersede: Supersede) -> Self {
-        self.change(change(keyspace, key.as_ref(), None, supersede))
+        self.edit(change(keyspace, key.as_ref(), None, supersede).into())
     }
 
-    /// How many changes there are.
-    pub fn len(&self) -> usize {
-        self.edits.len()
+    /// Applies a JSON merge patch (RFC 7396) to a document, like [`Client::patch`].
+    pub fn patch(self, keyspace: &str, key: impl AsRef<[u8]>, patch: impl Into<Bytes>) -> Self {
+        self.action(keyspace, key.as_ref(), Action::Patch(patch.into()))
     }
 
-    /// Whether there are no changes.
-    pub fn is_empty(&self) -> bool {
-        self.edits.is_empty()
+    /// Adds elements to a set, like [`Client::add`].
+    pub fn add<E: Into<Bytes>>(
+        self,
+        keyspace: &str,
+        key: impl AsRef<[u8]>,
+        elements: impl IntoIterator<Item = E>,
+    ) -> Self {
+        self.action(keyspace, key.as_ref(), Action::Add(elements.into_iter().map(Into::into).collect()))
     }
 
-    /// Writes all changes at once, or none.
-    ///
-    /// # Errors
-    /// As [`Client::put`]; besides, the node bounds number and bytes of a batch's changes, and refuses two of one key.
-    pub async fn commit(self) -> Result<Written, Error> {
-        self.client.call(EditRequest { edits: self.edits }.into(), written).await
+    /// Removes elements from a set, like [`Client::remove`].
+    pub fn remove<E: Into<Bytes>>(
+        self,
+        keyspace: &str,
+        key: impl AsRef<[u8]>,
+        elements: impl IntoIterator<Item = E>,
+    ) -> Self {
+        self.action(keyspace, key.as_ref(), Action::Remove(elements.into_iter().map(Into::into).collect()))
     }
 
-    /// Does anything that can be done to a key: patches a document, adds to a set, increments a counter.
+    /// Adds a positive or negative amount to a counter, like [`Client::increment`].
+    pub fn increment(self, keyspace: &str, key: impl AsRef<[u8]>, amount: i64) -> Self {
+        self.action(keyspace, key.as_ref(), Action::Increment(amount))
+    }
+
+    /// Appends any edit.
     pub fn edit(mut self, edit: Edit) -> Self {
         self.edits.push(edit);
         self
     }
 
-    fn change(self, change: WriteChange) -> Self {
-        self.edit(change.into())
+    /// The number of edits.
+    pub fn len(&self) -> usize {
+        self.edits.len()
+    }
+
+    /// Whether the batch has no edits.
+    pub fn is_empty(&self) -> bool {
+        self.edits.is_empty()
+    }
+
+    /// Writes all changes atomically.
+    ///
+    /// # Errors
+    /// As [`Client::put`]. [`Refusal::DuplicateKey`] if a key is changed twice. [`Refusal::TooManyChanges`] or
+    /// [`Refusal::WriteTooLong`] beyond the node's limits, by default 4,096 changes and 4 MiB; each set element and each
+    /// document field is one change. A batch beyond the protocol's limit of 65,535 changes is rejected without being sent.
+    pub async fn commit(self) -> Result<Written, Error> {
+        let changes: usize = self.edits.iter().map(|edit| list_len(&edit.action).max(1)).sum();
+        if changes > CHANGES_MAX {
+            return Err(Error::Refused(Refusal::TooManyChanges { len: changes as u64, max: CHANGES_MAX as u64 }));
+        }
+        self.client.call(EditRequest { edits: self.edits }.into(), written).await
+    }
+
+    fn action(self, keyspace: &str, key: &[u8], action: Action) -> Self {
+        let (keyspace, key) = (keyspace.to_owned(), Bytes::copy_from_slice(key));
+        self.edit(Edit { keyspace, key, action, supersede: Supersede::Held })
+    }
+}
+
+/// The number of elements or fields that an action lists.
+fn list_len(action: &Action) -> usize {
+    match action {
+        Action::Add(elements) | Action::Remove(elements) => elements.len(),
+        Action::SetFields(fields) => fields.len(),
+        _ => 0,
     }
 }
 

@@ -6,7 +6,7 @@ use polyarch_crdt::document::{self, FieldEdit};
 use polyarch_crdt::merge::{Candidate, FieldMerge, Merged};
 use polyarch_protocol::catalog::FieldRules;
 use polyarch_protocol::client::{FieldRulesView, Refusal, Request, Response, SiblingView, Supersede, Written};
-use polyarch_protocol::edit::{Action, Edit, EditRequest, Explanation};
+use polyarch_protocol::edit::{Action, Edit, Explanation};
 use serde_json::Value;
 
 use crate::batch::written;
@@ -208,7 +208,7 @@ impl Client {
         supersede: Supersede,
     ) -> Result<Written, Error> {
         let edit = Edit { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key), action, supersede };
-        self.call(Request::Edit(EditRequest { edits: vec![edit] }), written).await
+        self.batch().edit(edit).commit().await
     }
 }
 
