@@ -7,6 +7,7 @@
 //! - `view`: the published state that reads see.
 //! - `metrics`: the Prometheus and health endpoints.
 //! - `lifecycle`: init, join, restore and repair.
+//! - `backup_reader`: offline reads of a backup.
 //! - `config`: the configuration file.
 //!
 //! ```no_run
@@ -19,6 +20,7 @@
 //! # }
 //! ```
 
+mod backup_reader;
 mod buckets;
 mod channels;
 mod config;
@@ -33,6 +35,7 @@ mod peers;
 mod service;
 mod view;
 
+pub use backup_reader::{BackupReadError, BackupReader};
 pub use config::settings::{NetworkConfig, NodeSettings};
 pub use config::{
     CompressionConfig, ConfigError, ConflictsConfig, DurabilityConfig, GossipConfig, LimitsConfig, LogRetention,

@@ -42,7 +42,7 @@ const FEED_PROGRESS_INTERVAL_MAX: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone, Default)]
 #[must_use = "nothing runs before `start`"]
 pub struct NodeBuilder {
-    rules: MergeRules,
+    pub(crate) rules: MergeRules,
 }
 
 impl NodeBuilder {

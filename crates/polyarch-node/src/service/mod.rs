@@ -11,7 +11,7 @@ mod pending_reads;
 mod pipeline;
 mod quic;
 mod reads;
-mod render;
+pub(crate) mod render;
 mod rule_check;
 
 use std::sync::Arc;

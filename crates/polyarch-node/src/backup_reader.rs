@@ -1,0 +1,157 @@
+//! Offline reads of a backup.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, mpsc};
+
+use bytes::Bytes;
+use polyarch_crdt::Record;
+use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
+use polyarch_protocol::client::RecordView;
+use polyarch_protocol::peer::ClusterId;
+use polyarch_protocol::{KeyspaceId, RecordKey, split_element};
+use polyarch_store::files::Directory;
+use polyarch_store::state::{ScanBudget, ScanRange, StateBackend, StateError};
+use polyarch_store::{
+    AdoptError, DiskStore, JoinError, JoinProgress, OpenError, SnapshotError, SnapshotReceiver, StoreConfig,
+    VerifyError, verify_backup,
+};
+
+use crate::node::NodeBuilder;
+use crate::service::merge::Merging;
+use crate::service::render::{self, Renderer};
+
+/// The records that are in memory at a time.
+const PAGE: ScanBudget = ScanBudget::new(1_000, 1 << 20);
+
+/// The records of a backup, as a node restored from it would return them. From [`NodeBuilder::read_backup`].
+pub struct BackupReader {
+    store: DiskStore,
+    catalog: Catalog,
+    merging: Merging,
+    cluster_id: ClusterId,
+}
+
+/// Why a backup cannot be read. The backup is unchanged.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BackupReadError {
+    /// The directory cannot be read.
+    #[error(transparent)]
+    Verify(#[from] VerifyError),
+    /// The backup is incomplete or corrupt.
+    #[error("{} is not an intact backup: {problems}", backup.display())]
+    Damaged {
+        /// The backup's directory.
+        backup: PathBuf,
+        /// The problems that verification found.
+        problems: String,
+    },
+    /// The backup has no keyspace with this name or id.
+    #[error("the backup has no keyspace `{name}`; its keyspaces are: {}", known.join(", "))]
+    UnknownKeyspace {
+        /// The requested name.
+        name: String,
+        /// The names of the backup's keyspaces.
+        known: Vec<String>,
+    },
+    /// The backup's snapshot file cannot be read.
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    /// The temporary store cannot be created.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// The caller stopped the read, or the temporary store cannot be written.
+    #[error(transparent)]
+    Join(#[from] JoinError),
+    /// The temporary store cannot be completed.
+    #[error(transparent)]
+    Adopt(#[from] AdoptError),
+    /// The temporary store cannot be read.
+    #[error(transparent)]
+    State(#[from] StateError),
+}
+
+impl NodeBuilder {
+    /// Verifies the backup in the directory `backup` and opens it for reading, with this builder's merge rules. Needs no
+    /// certificate and no network, and does not write to the backup.
+    ///
+    /// A backup consists of records and of the write sets that arrived while they were copied. Both are merged into a
+    /// temporary store in the empty directory `scratch`, which the caller removes after dropping the reader. `proceed`
+    /// is called every few thousand records, and stops the merge by returning `false`.
+    ///
+    /// # Errors
+    /// See [`BackupReadError`].
+    pub fn read_backup(
+        self,
+        backup: &Path,
+        scratch: &Path,
+        mut proceed: impl FnMut(&JoinProgress) -> bool,
+    ) -> Result<BackupReader, BackupReadError> {
+        let damaged = |problems: String| BackupReadError::Damaged { backup: backup.to_owned(), problems };
+        let changed = || damaged("it changed while it was being read".to_owned());
+        let report = verify_backup(backup)?;
+        let cluster_id = match &report.survey {
+            Some(survey) if report.is_clean() => survey.begin.cluster_id,
+            _ => return Err(damaged(report.problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))),
+        };
+        let unreadable = |source| VerifyError::Unreadable { path: backup.to_owned(), source };
+        let files = Directory::existing(backup).map_err(unreadable)?;
+        let snapshot = SnapshotReceiver::read_backup(files)?.ok_or_else(changed)?;
+
+        let mut config = StoreConfig::default();
+        // The backend with bounded memory, if this build has it.
+        config.state.backend = Some(StateBackend::Fjall).filter(|backend| backend.is_built());
+        let (mut store, frontier, _) = DiskStore::open_directory(scratch, &config)?;
+        store.sync().map_err(OpenError::Log)?;
+        let joined = store.begin_join(snapshot, &frontier).map_err(|_| changed())?.run(&mut proceed)?;
+        store.adopt(joined, &frontier)?;
+        store.publish_staged();
+
+        let mut system = Vec::new();
+        for entry in store.reader().iter(ScanRange::prefix(KeyspaceId::SYSTEM, b""), PAGE) {
+            let (key, record) = entry?;
+            system.push((key, Arc::unwrap_or_clone(record)));
+        }
+        // There is no driver to report a failing rule to.
+        let merging = Merging::new(self.rules, mpsc::channel().0);
+        Ok(BackupReader { store, catalog: Catalog::load(&system), merging, cluster_id })
+    }
+}
+
+impl BackupReader {
+    /// Passes each record of a keyspace to `visit`, in key order. As in a scan, each element of a set is a record.
+    ///
+    /// # Errors
+    /// [`BackupReadError::UnknownKeyspace`], [`BackupReadError::State`], and the first error of `visit`.
+    pub fn scan<E: From<BackupReadError>>(
+        &self,
+        keyspace: &str,
+        mut visit: impl FnMut(&[u8], &RecordView) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let renderer = self.renderer(keyspace)?;
+        for entry in self.store.reader().iter(ScanRange::prefix(renderer.keyspace, b""), PAGE) {
+            let (key, record) = entry.map_err(BackupReadError::State)?;
+            let (key, view) = rendered(&renderer, &key, &record);
+            if !view.siblings.is_empty() {
+                visit(&key, &view)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn renderer(&self, name: &str) -> Result<Renderer<'_>, BackupReadError> {
+        let Self { catalog, merging, cluster_id, .. } = self;
+        let (keyspace, definition) = catalog.keyspace(name).ok_or_else(|| BackupReadError::UnknownKeyspace {
+            name: name.to_owned(),
+            known: catalog.keyspaces().map(|(_, definition, _)| definition.name.clone()).collect(),
+        })?;
+        Ok(Renderer { catalog, merging, cluster_id: *cluster_id, keyspace, kind: definition.kind })
+    }
+}
+
+fn rendered(renderer: &Renderer<'_>, key: &RecordKey, record: &Record) -> (Bytes, RecordView) {
+    match split_element(key.key()).filter(|_| renderer.kind == KeyspaceKind::Set) {
+        Some((set, element)) => (set.into(), render::set([(element, record)])),
+        None => (key.key_bytes(), renderer.record(key, record)),
+    }
+}
