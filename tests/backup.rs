@@ -263,8 +263,7 @@ fn an_import_leaves_what_was_written_since_the_export() {
     assert_eq!(values(&cluster, "lww", "replaced"), ["old"]);
 
     let plain = b"{\"key\":\"kept\",\"value\":\"plain\"}";
-    let refused = cluster.polyarch_with_input(["import", "mv", "-"], plain).exits(2);
-    refused.says("line 1: the record has no context").says("hint: with --replace");
+    cluster.polyarch_with_input(["import", "mv", "-"], plain).ok().says("1 record skipped").says("--replace");
     assert_eq!(values(&cluster, "mv", "kept"), ["old"]);
 }
 

@@ -104,7 +104,7 @@ fn siblings_are_settled_with_a_context(cluster: &Cluster) {
     cluster.polyarch(["put", "notes", "cart", "v", "--context", "???"]).exits(2).says("--context");
     for nothing in ["", "null", "None"] {
         let put = cluster.polyarch(["put", "notes", "cart", "v", "--context", nothing]).exits(2);
-        put.says(&format!("--context: `{nothing}` is no context")).says("--nothing-seen");
+        put.says(&format!("--context: `{nothing}` is not a context")).says("--nothing-seen");
     }
 }
 
@@ -151,8 +151,8 @@ fn a_batch_is_all_or_nothing(cluster: &Cluster) {
     batch(&[put("z"), put("z")]).exits(3).says("only once");
     batch(&[put("z"), json!({"op": "put", "keyspace": "settings", "key": "z"})])
         .exits(2)
-        .says("line 2: it has no `value`");
-    batch(&[]).exits(2).says("holds no changes");
+        .says("line 2: the record has no `value`");
+    batch(&[]).exits(2).says("contains no changes");
     cluster.polyarch(["get", "settings", "z", "--node", &at_1]).exits(1);
 }
 
@@ -170,7 +170,10 @@ fn an_export_can_be_imported(cluster: &Cluster) {
 
     cluster.polyarch(["keyspace", "create", "copy", "--kind", "mv", "--node", &at_1]).ok();
     // A context is of one keyspace.
-    cluster.polyarch(["import", "copy", file, "--node", &at_1]).exits(3).says("is of another; with --replace");
+    cluster
+        .polyarch(["import", "copy", file, "--node", &at_1])
+        .exits(3)
+        .says("another keyspace or cluster; with --replace");
     // Twice: to repeat an import does no harm.
     cluster.polyarch(["import", "copy", file, "--replace", "--node", &at_1]).ok();
     cluster.polyarch(["import", "copy", file, "--replace", "--node", &at_1]).ok();
@@ -212,7 +215,7 @@ fn what_is_refused_says_so(cluster: &Cluster) {
     cluster
         .polyarch_with_input(["import", "notes", "-"], b"{\"key\":\"\",\"value\":\"v\"}")
         .exits(2)
-        .says("its key is empty");
+        .says("the key is empty");
     cluster.polyarch(["get", "notes", "k", "--profile", "no-such-file"]).exits(2).says("no-such-file");
     cluster.polyarch(["link", "cut", "2"]).exits(2).says("hint: the profile lists");
     cluster
@@ -278,7 +281,7 @@ fn an_import_that_is_interrupted_says_how_far_it_came(cluster: &Cluster) {
         assert_eq!(code_of(&mut import), Some(status), "SIG{signal}");
         let mut said = String::new();
         import.stderr.take().expect("stderr is piped").read_to_string(&mut said).expect("it is text");
-        assert!(said.contains(&format!("the import stopped after 1 records: SIG{signal}")), "{said}");
+        assert!(said.contains(&format!("the import stopped after 1 record: SIG{signal}")), "{said}");
     }
 }
 

@@ -152,7 +152,7 @@ impl Arguments {
             Command::Review(review) => review.run(connection),
             Command::Batch(batch) => batch.run(connection),
             Command::Import(import) => import.run(connection),
-            Command::Export(export) => export.run(connection),
+            Command::Export(export) => export.run(connection, node),
             Command::Status(status) => status.run(connection),
             Command::Alarms(alarms) => alarms.run(connection),
             Command::Doctor(doctor) => doctor.run(connection),

@@ -1,89 +1,236 @@
-//! The lines that `batch` and `import` read, and what `--context` means.
+//! The JSON objects that `batch` and `import` read, and the value of `--context`.
+
+use std::fmt;
+use std::marker::PhantomData;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use polyarch_client::{Dot, Hlc, SealedContext, Supersede};
-use serde::Deserialize;
-use serde::de::IgnoredAny;
+use polyarch_client::{Action, Dot, Edit, Hlc, SealedContext, Supersede};
+use serde::de::{Error as _, IgnoredAny, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
 
-/// A line of `batch`.
-#[derive(Debug, Deserialize)]
-#[serde(tag = "op", rename_all = "lowercase", deny_unknown_fields)]
-enum BatchLine {
-    Put {
-        keyspace: String,
-        key: Option<String>,
-        key_base64: Option<String>,
-        value: Option<String>,
-        value_base64: Option<String>,
-        context: Option<String>,
-        #[serde(default)]
-        nothing_seen: bool,
-    },
-    Delete {
-        keyspace: String,
-        key: Option<String>,
-        key_base64: Option<String>,
-        context: Option<String>,
-    },
-}
+use super::scanner::{cause_of, compact, quoted};
 
-/// A change of a batch.
+/// The most elements or siblings in one record, which is also the most that `get` returns for a set.
+const LIST_ITEMS_MAX: usize = 250_000;
+
+/// A value in the input, before the kind of its keyspace gives it a meaning.
 #[derive(Debug, PartialEq, Eq)]
-pub struct BatchChange {
-    /// The keyspace's name or id.
-    pub keyspace: String,
-    /// At least one byte.
-    pub key: Vec<u8>,
-    /// `None` deletes.
-    pub value: Option<Vec<u8>>,
-    /// What it replaces.
-    pub supersede: Supersede,
+pub(crate) enum Content {
+    /// A JSON string, a cell of a table, or decoded base64.
+    Text(Bytes),
+    /// Any other JSON value, as compact text.
+    Json(Bytes),
 }
 
-impl BatchChange {
-    /// Reads a line of `batch`.
-    ///
-    /// # Errors
-    /// Says what is wrong with it.
-    pub fn parse(line: &[u8]) -> Result<Self, String> {
-        match serde_json::from_slice(line).map_err(|error| json_problem(&error))? {
-            BatchLine::Put { keyspace, key, key_base64, value, value_base64, context, nothing_seen } => Ok(Self {
-                keyspace,
-                key: key_of(key, key_base64)?,
-                value: Some(bytes_of("value", value, value_base64)?),
-                supersede: supersede(context.as_deref(), nothing_seen)?,
-            }),
-            BatchLine::Delete { keyspace, key, key_base64, context } => Ok(Self {
-                keyspace,
-                key: key_of(key, key_base64)?,
-                value: None,
-                supersede: supersede(context.as_deref(), false)?,
-            }),
+impl Content {
+    pub(crate) fn of(json: &RawValue) -> Result<Self, String> {
+        match json.get().starts_with('"') {
+            true => Ok(Self::Text(parse::<String>(json.get().as_bytes())?.into())),
+            false => Ok(Self::Json(compact(json.get()).into())),
+        }
+    }
+
+    pub(crate) fn into_bytes(self) -> Bytes {
+        match self {
+            Self::Text(bytes) | Self::Json(bytes) => bytes,
+        }
+    }
+
+    /// The elements for a set: those of an array, or else the value itself.
+    pub(crate) fn into_elements(self) -> Result<Vec<Bytes>, String> {
+        match self {
+            Self::Json(json) if json.starts_with(b"[") => {
+                let List(elements) = parse::<List<&RawValue>>(&json)?;
+                elements.into_iter().map(|element| Self::of(element).map(Self::into_bytes)).collect()
+            }
+            other => Ok(vec![other.into_bytes()]),
+        }
+    }
+
+    /// The value as an integer. JSON's `5.0` is one. The text `5.000` is not, because it means 5,000 in some locales.
+    pub(crate) fn integer(&self) -> Result<i128, String> {
+        let (Self::Text(bytes) | Self::Json(bytes)) = self;
+        let text = str::from_utf8(bytes).unwrap_or_default().trim();
+        let digits = match (self, text.split_once('.')) {
+            (Self::Json(_), Some((whole, fraction))) if fraction.bytes().all(|digit| digit == b'0') => whole,
+            _ => text,
+        };
+        digits.parse().map_err(|_| format!("{} is not an integer; write digits without separators", quoted(bytes)))
+    }
+}
+
+/// An array of at most [`LIST_ITEMS_MAX`] items. A short item takes far more memory than text.
+#[derive(Debug)]
+struct List<T>(Vec<T>);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for List<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(ListVisitor(PhantomData))
+    }
+}
+
+struct ListVisitor<T>(PhantomData<T>);
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for ListVisitor<T> {
+    type Value = List<T>;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<List<T>, A::Error> {
+        let mut items = Vec::new();
+        while let Some(item) = sequence.next_element()? {
+            if items.len() == LIST_ITEMS_MAX {
+                return Err(A::Error::custom(format_args!("the array exceeds the limit of {LIST_ITEMS_MAX} elements")));
+            }
+            items.push(item);
+        }
+        Ok(List(items))
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Operation {
+    Put,
+    Delete,
+    Patch,
+    Add,
+    Remove,
+    Increment,
+}
+
+/// One change in the input of `batch`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with `op`, `keyspace` and `key`")]
+pub(crate) struct BatchLine<'a> {
+    op: Operation,
+    keyspace: String,
+    #[serde(borrow)]
+    key: Option<&'a RawValue>,
+    key_base64: Option<String>,
+    #[serde(borrow)]
+    value: Option<&'a RawValue>,
+    value_base64: Option<String>,
+    #[serde(borrow)]
+    patch: Option<&'a RawValue>,
+    #[serde(borrow)]
+    elements: Option<&'a RawValue>,
+    #[serde(borrow)]
+    amount: Option<&'a RawValue>,
+    context: Option<String>,
+    #[serde(default)]
+    nothing_seen: bool,
+}
+
+impl BatchLine<'_> {
+    /// Whether this is a `put` of a JSON array.
+    pub(crate) fn puts_array(&self) -> bool {
+        self.op == Operation::Put && self.value.is_some_and(|value| value.get().starts_with('['))
+    }
+
+    pub(crate) fn into_edit(self) -> Result<Edit, String> {
+        self.check_fields()?;
+        let key = key_of(self.key, self.key_base64)?;
+        let supersede = supersede(self.context.as_deref(), self.nothing_seen)?;
+        let operand = self.patch.or(self.elements).or(self.amount).or(self.value);
+        let is_absent = operand.is_none() && self.value_base64.is_none();
+        let content = |field| content_of(field, operand, self.value_base64);
+        let action = match self.op {
+            Operation::Put => Action::Put(content("value")?.into_bytes()),
+            Operation::Delete => Action::Delete,
+            Operation::Patch => Action::Patch(content("patch")?.into_bytes()),
+            Operation::Add => Action::Add(content("elements")?.into_elements()?),
+            Operation::Remove => Action::Remove(content("elements")?.into_elements()?),
+            Operation::Increment if is_absent => Action::Increment(1),
+            Operation::Increment => {
+                let amount = content("amount")?.integer()?;
+                Action::Increment(amount.try_into().map_err(|_| format!("the amount {amount} exceeds 64 bits"))?)
+            }
+        };
+        Ok(Edit { keyspace: self.keyspace, key, action, supersede })
+    }
+
+    /// Rejects fields that the operation would ignore. `value` can stand for the operand of every operation.
+    fn check_fields(&self) -> Result<(), String> {
+        use Operation::{Add, Delete, Increment, Patch, Put, Remove};
+        let operands = [
+            ("value", self.value.is_some(), self.op != Delete),
+            ("value_base64", self.value_base64.is_some(), self.op != Delete),
+            ("patch", self.patch.is_some(), self.op == Patch),
+            ("elements", self.elements.is_some(), matches!(self.op, Add | Remove)),
+            ("amount", self.amount.is_some(), self.op == Increment),
+        ];
+        let options = [
+            ("context", self.context.is_some(), matches!(self.op, Put | Delete | Patch)),
+            ("nothing_seen", self.nothing_seen, self.op == Put),
+        ];
+        if let Some((name, ..)) = operands.iter().chain(&options).find(|(_, is_given, fits)| *is_given && !fits) {
+            return Err(format!("unknown field `{name}` for this operation"));
+        }
+        match operands.iter().filter(|(_, is_given, _)| *is_given).collect::<Vec<_>>()[..] {
+            [(first, ..), (second, ..), ..] => Err(format!("the record has both `{first}` and `{second}`")),
+            _ => Ok(()),
         }
     }
 }
 
-/// A line of `import`: a value, or siblings as `export` writes them.
+/// A put or a delete in a batch.
+#[derive(Debug, PartialEq, Eq)]
+pub struct BatchChange {
+    /// The keyspace's name or id.
+    pub keyspace: String,
+    /// The key, of at least one byte.
+    pub key: Vec<u8>,
+    /// The value, or `None` for a delete.
+    pub value: Option<Vec<u8>>,
+    /// The values that the change replaces.
+    pub supersede: Supersede,
+}
+
+impl BatchChange {
+    /// Parses a `put` or `delete` line of `batch`.
+    ///
+    /// # Errors
+    /// A description of the problem, if the line is invalid or has another operation.
+    pub fn parse(line: &[u8]) -> Result<Self, String> {
+        let Edit { keyspace, key, action, supersede } = parse::<BatchLine<'_>>(line)?.into_edit()?;
+        let value = match action {
+            Action::Put(value) => Some(value.into()),
+            Action::Delete => None,
+            _ => return Err("the operation is neither `put` nor `delete`".to_owned()),
+        };
+        Ok(Self { keyspace, key: key.into(), value, supersede })
+    }
+}
+
+/// One record in the input of `import`: a value, or siblings as `export` writes them.
 #[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ImportLine {
-    key: Option<String>,
+#[serde(deny_unknown_fields, expecting = "an object with `key` and `value`")]
+pub(crate) struct ImportLine<'a> {
+    #[serde(borrow, alias = "Key", alias = "KEY")]
+    key: Option<&'a RawValue>,
     key_base64: Option<String>,
-    value: Option<String>,
+    #[serde(borrow, alias = "Value", alias = "VALUE")]
+    value: Option<&'a RawValue>,
     value_base64: Option<String>,
-    siblings: Option<Vec<ImportSibling>>,
+    #[serde(borrow)]
+    siblings: Option<List<ImportSibling<'a>>>,
     context: Option<String>,
-    // It has no meaning at another time.
+    // `get --json` and `scan --json` print it.
     #[serde(rename = "token")]
     _token: Option<IgnoredAny>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ImportSibling {
-    value: Option<String>,
+struct ImportSibling<'a> {
+    #[serde(borrow)]
+    value: Option<&'a RawValue>,
     value_base64: Option<String>,
     gtid: Option<String>,
     hlc: Option<String>,
@@ -91,67 +238,104 @@ struct ImportSibling {
     _server_id: Option<IgnoredAny>,
 }
 
+/// A record as an input file has it.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Entry {
+    Plain { key: Bytes, content: Content, context: Option<SealedContext> },
+    Siblings(ImportRecord),
+}
+
+impl Entry {
+    pub(crate) fn new(key: Bytes, content: Content) -> Self {
+        Self::Plain { key, content, context: None }
+    }
+}
+
+impl ImportLine<'_> {
+    /// The fields that mark an object as a record.
+    pub(crate) const MAIN_FIELDS: [&'static str; 9] =
+        ["key", "Key", "KEY", "key_base64", "value", "Value", "VALUE", "value_base64", "siblings"];
+    /// The other fields that a record can have.
+    pub(crate) const OTHER_FIELDS: [&'static str; 2] = ["context", "token"];
+
+    pub(crate) fn into_entry(self) -> Result<Entry, String> {
+        let key = key_of(self.key, self.key_base64)?;
+        let context = self.context.map(|context| context_of(&context)).transpose()?;
+        match self.siblings {
+            None => Ok(Entry::Plain { key, content: content_of("value", self.value, self.value_base64)?, context }),
+            Some(_) if self.value.is_some() || self.value_base64.is_some() => {
+                Err("the record has both a value and siblings".to_owned())
+            }
+            Some(List(siblings)) if siblings.is_empty() => Err("the record has no siblings".to_owned()),
+            Some(List(siblings)) => {
+                let values = siblings.into_iter().map(ImportValue::of).collect::<Result<_, _>>()?;
+                Ok(Entry::Siblings(ImportRecord { key, values, context }))
+            }
+        }
+    }
+}
+
 /// A record to import.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ImportRecord {
-    /// At least one byte.
+    /// The key, of at least one byte.
     pub key: Bytes,
-    /// At least one.
+    /// The values; at least one.
     pub values: Vec<ImportValue>,
-    /// What its reader was shown.
+    /// The context of the read that returned the record.
     pub context: Option<SealedContext>,
 }
 
-/// A value to import, and what it was where it was read.
+/// A value to import, with its metadata if it was exported.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ImportValue {
     /// The value.
     pub value: Bytes,
-    /// The write set that put it there.
+    /// The GTID of the write set that wrote the value.
     pub gtid: Option<Dot>,
-    /// That write set's stamp.
+    /// The HLC timestamp of that write set.
     pub hlc: Option<Hlc>,
 }
 
 impl ImportRecord {
-    /// Reads a line of `import`.
+    /// Parses a line of `import`. A value that is not a JSON string becomes its compact JSON text.
     ///
     /// # Errors
-    /// Says what is wrong with it.
+    /// A description of the problem, if the line is invalid.
     pub fn parse(line: &[u8]) -> Result<Self, String> {
-        let line: ImportLine = serde_json::from_slice(line).map_err(|error| json_problem(&error))?;
-        let key = key_of(line.key, line.key_base64)?.into();
-        let context = line.context.map(|context| context_of(&context)).transpose()?;
-        let values = match line.siblings {
-            None => {
-                let value = bytes_of("value", line.value, line.value_base64)?.into();
-                vec![ImportValue { value, gtid: None, hlc: None }]
+        Ok(match parse::<ImportLine<'_>>(line)?.into_entry()? {
+            Entry::Plain { key, content, context } => {
+                Self { key, values: vec![ImportValue::plain(content.into_bytes())], context }
             }
-            Some(_) if line.value.is_some() || line.value_base64.is_some() => {
-                return Err("it has both a value and siblings".to_owned());
-            }
-            Some(siblings) if siblings.is_empty() => {
-                return Err("it has no siblings, so there is nothing to put".to_owned());
-            }
-            Some(siblings) => siblings.into_iter().map(ImportValue::of).collect::<Result<_, _>>()?,
-        };
-        Ok(Self { key, values, context })
+            Entry::Siblings(record) => record,
+        })
     }
 }
 
 impl ImportValue {
-    fn of(sibling: ImportSibling) -> Result<Self, String> {
-        let gtid = sibling.gtid.map(|text| text.parse().map_err(|error| format!("gtid: {error}")));
+    pub(crate) fn plain(value: Bytes) -> Self {
+        Self { value, gtid: None, hlc: None }
+    }
+
+    fn of(sibling: ImportSibling<'_>) -> Result<Self, String> {
+        let invalid = |text| format!("gtid: {} is not a GTID such as 3-9f2c01ab:42", quoted(text));
         Ok(Self {
-            value: bytes_of("value", sibling.value, sibling.value_base64)?.into(),
-            gtid: gtid.transpose()?,
+            value: content_of("value", sibling.value, sibling.value_base64)?.into_bytes(),
+            gtid: sibling.gtid.map(|text| text.parse().map_err(|_| invalid(text))).transpose()?,
             hlc: sibling.hlc.as_deref().map(hlc_of).transpose()?,
         })
     }
 }
 
+fn parse<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, String> {
+    serde_json::from_slice(json).map_err(|error| match error.is_syntax() {
+        true => format!("column {}: {}", error.column(), cause_of(&error)),
+        false => cause_of(&error),
+    })
+}
+
 fn hlc_of(text: &str) -> Result<Hlc, String> {
-    let problem = || format!("hlc: `{text}` is no stamp, which looks like 1764950400000.3");
+    let problem = || format!("hlc: {} is not a timestamp such as 1764950400000.3", quoted(text));
     let (millis, counter) = text.split_once('.').ok_or_else(problem)?;
     let millis: u64 = millis.parse().map_err(|_| problem())?;
     let counter: u16 = counter.parse().map_err(|_| problem())?;
@@ -161,61 +345,64 @@ fn hlc_of(text: &str) -> Result<Hlc, String> {
     }
 }
 
-fn bytes_of(field: &str, text: Option<String>, base64: Option<String>) -> Result<Vec<u8>, String> {
-    match (text, base64) {
-        (Some(text), None) => Ok(text.into_bytes()),
-        (None, Some(base64)) => BASE64.decode(base64).map_err(|error| format!("{field}_base64: {error}")),
-        (None, None) => Err(format!("it has no `{field}`")),
-        (Some(_), Some(_)) => Err(format!("it has both `{field}` and `{field}_base64`")),
+/// Decodes the base64 text of a field.
+pub(crate) fn from_base64(field: &str, text: &str) -> Result<Bytes, String> {
+    BASE64.decode(text).map(Bytes::from).map_err(|error| format!("{field}: invalid base64: {error}"))
+}
+
+fn content_of(field: &str, json: Option<&RawValue>, base64: Option<String>) -> Result<Content, String> {
+    match (json, base64) {
+        (Some(json), None) => Content::of(json),
+        (None, Some(base64)) => from_base64(&format!("{field}_base64"), &base64).map(Content::Text),
+        (None, None) => Err(format!("the record has no `{field}`")),
+        (Some(_), Some(_)) => Err(format!("the record has both `{field}` and `{field}_base64`")),
     }
 }
 
-fn key_of(text: Option<String>, base64: Option<String>) -> Result<Vec<u8>, String> {
-    match bytes_of("key", text, base64)? {
-        key if key.is_empty() => Err("its key is empty; a key has at least one byte".to_owned()),
-        key => Ok(key),
+fn key_of(json: Option<&RawValue>, base64: Option<String>) -> Result<Bytes, String> {
+    checked_key(content_of("key", json, base64)?)
+}
+
+/// Converts a string or a number to a key. A number keeps its spelling.
+pub(crate) fn checked_key(content: Content) -> Result<Bytes, String> {
+    match content {
+        Content::Text(key) if key.is_empty() => Err("the key is empty; a key has at least one byte".to_owned()),
+        Content::Json(json) if !matches!(json.first(), Some(b'-' | b'0'..=b'9')) => {
+            Err(format!("the key {} is neither a string nor a number", quoted(json)))
+        }
+        key => Ok(key.into_bytes()),
     }
 }
 
-/// The least that a context has, whatever it names: its version, the id of its key, and a MAC.
+/// The length of an empty context: its version, the id of its key, and a MAC.
 const CONTEXT_BYTES_MIN: usize = 21;
 
-/// What a write replaces: what a context names, nothing, or, if nothing is said, all that the node holds.
+/// The values that a write replaces: those of a context, none, or by default all that the node has.
 pub(crate) fn supersede(context: Option<&str>, nothing_seen: bool) -> Result<Supersede, String> {
     match (context, nothing_seen) {
         (None, false) => Ok(Supersede::Held),
         (None, true) => Ok(Supersede::Nothing),
         (Some(context), false) => context_of(context).map(Supersede::Shown),
-        (Some(_), true) => Err("it has both a context and `nothing_seen`".to_owned()),
+        (Some(_), true) => Err("the record has both a context and `nothing_seen`".to_owned()),
     }
 }
 
 fn context_of(text: &str) -> Result<SealedContext, String> {
     match BASE64.decode(text) {
         Ok(bytes) if bytes.len() >= CONTEXT_BYTES_MIN => Ok(SealedContext::from_bytes(bytes)),
-        _ => Err(no_context(text)),
+        _ => Err(invalid_context(text)),
     }
 }
 
-/// What programs print for nothing is taken for an attempt to pass on the context of a key that is not there: neither
-/// "replace all" nor "replace nothing" may be guessed from it.
-fn no_context(text: &str) -> String {
+/// A script that passes on the context of an absent key sends its language's word for null. That could mean "replace
+/// all" or "replace nothing", so it is an error.
+fn invalid_context(text: &str) -> String {
     match text {
         "" | "null" | "None" | "nil" | "undefined" => format!(
-            "`{text}` is no context: a key that is not there has none, and who puts it has seen nothing (--nothing-seen, or \
-             \"nothing_seen\": true in a batch). Leave the context out to replace all that the node holds"
+            "`{text}` is not a context, and an absent key has none. To replace nothing, use --nothing-seen (in a batch, \
+             \"nothing_seen\": true). To replace all values, omit the context"
         ),
-        _ => "this is no context as `polyarch get --json` prints it under \"context\"".to_owned(),
-    }
-}
-
-/// serde_json counts lines and columns within a line of ours.
-fn json_problem(error: &serde_json::Error) -> String {
-    let text = error.to_string();
-    match text.rsplit_once(" at line ") {
-        Some((problem, _)) if error.column() > 0 => format!("column {}: {problem}", error.column()),
-        Some((problem, _)) => problem.to_owned(),
-        None => text,
+        _ => "invalid context; pass the value of \"context\" as `polyarch get --json` prints it".to_owned(),
     }
 }
 
@@ -224,21 +411,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_import_line_says_what_is_wrong_with_it() {
+    fn an_invalid_import_line_is_rejected_with_the_cause() {
         for (line, expected) in [
-            (r#"{"key":"k"}"#, "it has no `value`"),
-            (r#"{"value":"v"}"#, "it has no `key`"),
-            (r#"{"key":"k","key_base64":"aw==","value":"v"}"#, "it has both `key` and `key_base64`"),
+            (r#"{"key":"k"}"#, "has no `value`"),
+            (r#"{"value":"v"}"#, "has no `key`"),
+            (r#"{"key":"k","key_base64":"aw==","value":"v"}"#, "has both `key` and `key_base64`"),
             (r#"{"key_base64":"k","value":"v"}"#, "key_base64: "),
-            (r#"{"key":"","value":"v"}"#, "its key is empty"),
+            (r#"{"key":"","value":"v"}"#, "the key is empty"),
             (r#"{"key":"k","siblings":[]}"#, "no siblings"),
             (r#"{"key":"k","value":"v","siblings":[{"value":"v"}]}"#, "both a value and siblings"),
             (r#"{"key":"k","valeu":"v"}"#, "unknown field `valeu`"),
-            (r#"{"key":"k","value":7}"#, "column "),
-            (r#"{"key":"k","value":"v","context":"Y3R4"}"#, "this is no context"),
+            (r#"{"key":[],"value":7}"#, "neither a string nor a number"),
+            (r#"{"key":"k","value":"v","context":"Y3R4"}"#, "invalid context"),
             (r#"{"key":"k","siblings":[{"value":"v","gtid":"3"}]}"#, "gtid: "),
-            (r#"{"key":"k","siblings":[{"value":"v","hlc":"281474976710656.0"}]}"#, "is no stamp"),
-            (r#"{"key":"k","siblings":[{"value":"v","hlc":"1764950400000"}]}"#, "is no stamp"),
+            (r#"{"key":"k","siblings":[{"value":"v","hlc":"281474976710656.0"}]}"#, "is not a timestamp"),
+            (r#"{"key":"k","siblings":[{"value":"v","hlc":"1764950400000"}]}"#, "is not a timestamp"),
             ("k v", "column 1: expected value"),
         ] {
             let error = ImportRecord::parse(line.as_bytes()).unwrap_err();
@@ -263,10 +450,13 @@ mod tests {
         assert_eq!(delete, BatchChange { value: None, supersede: shown, ..expected });
         for (line, expected) in [
             (r#"{"op":"delete","keyspace":"s","key":"k","value":"v"}"#, "unknown field `value`"),
+            (r#"{"op":"add","keyspace":"s","key":"k","amount":1}"#, "unknown field `amount`"),
+            (r#"{"op":"add","keyspace":"s","key":"k","value":"a","elements":[]}"#, "both `value` and `elements`"),
+            (r#"{"op":"increment","keyspace":"s","key":"k","amount":1.5}"#, "`1.5` is not an integer"),
             (r#"{"op":"get","keyspace":"s","key":"k"}"#, "unknown variant `get`"),
             (r#"{"op":"put","key":"k","value":"v"}"#, "missing field `keyspace`"),
-            (r#"{"op":"delete","keyspace":"s","key":""}"#, "its key is empty"),
-            (r#"{"op":"put","keyspace":"s","key":"k","value":"v","context":"null"}"#, "`null` is no context"),
+            (r#"{"op":"delete","keyspace":"s","key":""}"#, "the key is empty"),
+            (r#"{"op":"put","keyspace":"s","key":"k","value":"v","context":"null"}"#, "`null` is not a context"),
             (r#"{"op":"put","keyspace":"s","key":"k","value":"v","context":"Y3R4","nothing_seen":true}"#, "both"),
         ] {
             let error = BatchChange::parse(line.as_bytes()).unwrap_err();
@@ -275,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shortest_context_is_one() {
+    fn an_empty_context_is_accepted() {
         let key = polyarch_crdt::ClusterKey { id: 1, secret: [7; 32] };
         let sealed = polyarch_crdt::CausalContext::empty().seal(&key, &[b"k"]);
         let text = BASE64.encode(sealed.as_bytes());
@@ -283,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_for_nothing_is_no_context() {
+    fn words_for_null_are_not_contexts() {
         for text in ["", "null", "None"] {
             let error = supersede(Some(text), false).unwrap_err();
             assert!(error.contains("--nothing-seen"), "{error}");

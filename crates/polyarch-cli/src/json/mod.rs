@@ -8,9 +8,10 @@
 
 mod cluster;
 mod conflict;
-mod input;
+pub(crate) mod input;
 mod maintenance;
 mod record;
+pub(crate) mod scanner;
 
 use polyarch_client::Dot;
 

@@ -78,6 +78,12 @@ impl RecordObject {
         Self { context, ..Self::of(key, record.siblings()) }
     }
 
+    /// The same for a record of a backup.
+    pub(crate) fn exported_view(key: &[u8], view: &polyarch_node::api::RecordView) -> Self {
+        let context = view.context.as_ref().map(|context| BASE64.encode(context.as_bytes()));
+        Self { context, ..Self::of(key, &view.siblings) }
+    }
+
     fn of(key: &[u8], siblings: &[SiblingView]) -> Self {
         let siblings = siblings.iter().map(SiblingObject::from).collect();
         Self { key: Key::of(key), siblings, context: None, token: None }

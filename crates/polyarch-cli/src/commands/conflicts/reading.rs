@@ -7,6 +7,7 @@ use polyarch_crdt::document::{self, DocumentError};
 use serde_json::Value;
 
 use super::ConflictId;
+use crate::commands::data::text::parse_document;
 
 /// A key as it was read in order to settle its conflicts. What is written takes the place of what this read has shown:
 /// a value that came since stays beside it, which is a conflict again.
@@ -62,7 +63,7 @@ impl<'a> Reading<'a> {
     /// What makes this text of the key, and settles `fields` also where it leaves them as they were shown.
     pub(crate) fn rewritten(&self, text: &[u8], fields: &[&ExplainedField]) -> Result<Vec<FieldEdit>, DocumentError> {
         match self.is_document() {
-            true => rewritten(&self.document(), &document::parse(text)?, fields.iter().map(|field| &field.path)),
+            true => rewritten(&self.document(), &parse_document(text)?, fields.iter().map(|field| &field.path)),
             false => Ok(vec![FieldEdit { path: FieldPath::opaque(), put: Some(Bytes::copy_from_slice(text)) }]),
         }
     }

@@ -8,6 +8,7 @@ use polyarch_crdt::document;
 
 use super::{Reading, Which, parse_field, written_by};
 use crate::commands::data::record::value_of;
+use crate::commands::data::text;
 use crate::commands::print_written;
 use crate::failure::Failure;
 use crate::terminal::note;
@@ -92,11 +93,11 @@ impl Decision {
         let edits = match self {
             Self { sibling: Some(dot), .. } => chosen(contested, dot)?,
             Self { patch: Some(patch), .. } => {
-                return Ok(reading.resolve(Action::Patch(value_of(&patch)?.into())).await?);
+                return Ok(reading.resolve(Action::Patch(text::decoded(value_of(&patch)?)?.into())).await?);
             }
             Self { value: Some(value), .. } => match field.filter(|_| reading.is_document()) {
                 Some(path) => {
-                    let value = document::read(&value_of(&value)?);
+                    let value = text::json_or_string(value_of(&value)?, &path)?;
                     vec![FieldEdit { path, put: Some(document::text(&value)) }]
                 }
                 None => reading.rewritten(&value_of(&value)?, contested).map_err(Failure::usage)?,

@@ -3,30 +3,40 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use polyarch_client::Batch;
-use polyarch_protocol::limits::wire;
+use polyarch_client::{Action, Batch, Client, Edit, Error, KeyspaceKind, Refusal, Supersede};
+use polyarch_crdt::document;
+use polyarch_protocol::limits::{Limits, wire};
 
+use super::text::{self, kind_of};
 use crate::commands::print_written;
 use crate::connection::{ConnectionArguments, SessionArguments};
 use crate::failure::Failure;
-use crate::json::BatchChange;
-use crate::terminal::{Lines, Place};
+use crate::json::input::BatchLine;
+use crate::json::scanner::{InputError, Scanner};
+use crate::terminal::Place;
 
-/// Change several keys at once: all together on every node, or none
+/// Change several keys atomically
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each line is a change:
-  {\"op\": \"put\", \"keyspace\": .., \"key\": .., \"value\": ..}
-  {\"op\": \"delete\", \"keyspace\": .., \"key\": ..}
-Both may have a \"context\", a put also \"nothing_seen\": true. Bytes that are not UTF-8 go as
-\"key_base64\" and \"value_base64\". A key may be changed once.
-With --json: {\"gtid\", \"hlc\", \"token\"}; both null when there was nothing to do.
+The input is JSON Lines or a JSON array, with one object per change:
+  {\"op\": \"put\",       \"keyspace\": .., \"key\": .., \"value\": ..}
+  {\"op\": \"delete\",    \"keyspace\": .., \"key\": ..}
+  {\"op\": \"patch\",     \"keyspace\": .., \"key\": .., \"patch\": {..}}
+  {\"op\": \"add\",       \"keyspace\": .., \"key\": .., \"elements\": [..]}
+  {\"op\": \"remove\",    \"keyspace\": .., \"key\": .., \"elements\": [..]}
+  {\"op\": \"increment\", \"keyspace\": .., \"key\": .., \"amount\": 1}
+
+Put, delete and patch accept a \"context\", and put accepts \"nothing_seen\": true. For bytes that are not UTF-8, use \
+\"key_base64\" and \"value_base64\". A batch can change each key, document field and set element once. By default a \
+node accepts 4,096 changes and 4 MiB in one batch.
+
+With --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.
 
 Example:
   printf '%s\\n' '{\"op\":\"put\",\"keyspace\":\"notes\",\"key\":\"a\",\"value\":\"1\"}' \\
-      '{\"op\":\"delete\",\"keyspace\":\"notes\",\"key\":\"b\"}' | polyarch batch -")]
+      '{\"op\":\"increment\",\"keyspace\":\"visits\",\"key\":\"notes\"}' | polyarch batch -")]
 pub(crate) struct BatchCommand {
-    /// A file of JSON lines, or `-` for standard input
+    /// The file of changes, or `-` for standard input
     file: OsString,
     /// Print one JSON object
     #[arg(long)]
@@ -35,42 +45,123 @@ pub(crate) struct BatchCommand {
     session: SessionArguments,
 }
 
+/// An edit and its place in the input.
+struct Change {
+    line: u64,
+    edit: Edit,
+    puts_array: bool,
+}
+
 impl BatchCommand {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
-        let changes = read_changes(&Place::from(self.file.as_os_str()))?;
+        let place = Place::from(self.file.as_os_str());
+        let (changes, name) = (read_changes(&place)?, place.name());
         connection.run(async |connection| {
             let session = self.session.session(&connection.client)?;
-            let batch = changes.into_iter().fold(session.batch(), add);
-            let written = batch.commit().await?;
-            print_written(&written, self.json)
+            check_arrays(&session, &changes, &name).await?;
+            let batch = changes.iter().map(|change| change.edit.clone()).fold(session.batch(), Batch::edit);
+            match batch.commit().await {
+                Ok(written) => print_written(&written, self.json),
+                Err(error) => Err(match line_of(&error, &session, &changes).await {
+                    Some(line) => Failure::from(error).after(format_args!("{name}, line {line}")),
+                    None => error.into(),
+                }),
+            }
         })
     }
 }
 
-fn add(batch: Batch, change: BatchChange) -> Batch {
-    match change.value {
-        Some(value) => batch.put_with(&change.keyspace, change.key, value, change.supersede),
-        None => batch.delete_with(&change.keyspace, change.key, change.supersede),
+/// Reads all changes, and stops at the first one that exceeds a limit of the protocol.
+fn read_changes(place: &Place) -> Result<Vec<Change>, Failure> {
+    let name = place.name();
+    let input = text::open(place.open()?.0).map_err(|error| Failure::usage(format_args!("{name}: {error}")))?;
+    let (mut changes, mut size) = (Vec::new(), Size::default());
+    let read = Scanner::new(input).items(|piece| {
+        let line: BatchLine<'_> = piece.parse()?;
+        let puts_array = line.puts_array();
+        let edit = line.into_edit().map_err(|cause| piece.error(cause))?;
+        size.add(&edit).map_err(|cause| piece.error(cause).hint(too_large_hint()))?;
+        changes.push(Change { line: piece.line, edit, puts_array });
+        Ok(())
+    });
+    read.map_err(|error: InputError| error.in_file(&name))?;
+    match changes.is_empty() {
+        true => Err(Failure::usage(format_args!("{name} contains no changes"))),
+        false => Ok(changes),
     }
 }
 
-/// All changes: they travel together, so the first that is wrong stops them all.
-fn read_changes(place: &Place) -> Result<Vec<BatchChange>, Failure> {
-    let name = place.name();
-    let (input, _) = place.open()?;
-    let mut changes = Vec::new();
-    for line in Lines::of(input) {
-        let line = line.map_err(|problem| Failure::usage(format_args!("{name}: {problem}")))?;
-        let change = BatchChange::parse(&line.bytes);
-        let number = line.number;
-        changes.push(change.map_err(|problem| Failure::usage(format_args!("{name}, line {number}: {problem}")))?);
-        if changes.len() > wire::CHANGES_MAX {
-            return Err(Failure::usage(format_args!("{name}: a batch has at most {} changes", wire::CHANGES_MAX))
-                .hint("`polyarch import` takes any number, each by itself"));
+fn too_large_hint() -> String {
+    let Limits { changes_max, write_set_bytes_max, .. } = Limits::default();
+    format!(
+        "split the batch: by default a node accepts {changes_max} changes and {} MiB. `polyarch import` writes any \
+         number of records, but not atomically",
+        write_set_bytes_max >> 20
+    )
+}
+
+/// The size of a batch so far.
+#[derive(Default)]
+struct Size {
+    changes: usize,
+    bytes: usize,
+}
+
+impl Size {
+    fn add(&mut self, edit: &Edit) -> Result<(), String> {
+        let (changes, value_bytes) = match &edit.action {
+            Action::Put(value) | Action::Patch(value) => (1, value.len()),
+            Action::Add(list) | Action::Remove(list) => (list.len().max(1), list.iter().map(|item| item.len()).sum()),
+            _ => (1, 0),
+        };
+        let context_bytes = match &edit.supersede {
+            Supersede::Shown(context) => context.as_bytes().len(),
+            _ => 0,
+        };
+        self.changes += changes;
+        self.bytes += edit.keyspace.len() + edit.key.len() + value_bytes + context_bytes;
+        if self.changes > wire::CHANGES_MAX {
+            return Err(format!("the batch exceeds the limit of {} changes", wire::CHANGES_MAX));
+        }
+        match self.bytes > wire::WRITE_SET_BYTES_MAX {
+            true => Err(format!("the batch exceeds the limit of {} MiB", wire::WRITE_SET_BYTES_MAX >> 20)),
+            false => Ok(()),
         }
     }
-    match changes.is_empty() {
-        true => Err(Failure::usage(format_args!("{name} holds no changes"))),
-        false => Ok(changes),
+}
+
+/// Rejects the `put` of an array into a set, which would store the array's text as one element.
+async fn check_arrays(client: &Client, changes: &[Change], name: &str) -> Result<(), Failure> {
+    let mut checked = Vec::new();
+    for Change { line, edit, .. } in changes.iter().filter(|change| change.puts_array) {
+        if checked.contains(&&edit.keyspace) {
+            continue;
+        }
+        if kind_of(client, &edit.keyspace).await? == KeyspaceKind::Set {
+            let error = InputError::new(*line, "a put adds one element to a set, but the value is an array");
+            return Err(error.hint("use \"op\": \"add\" with \"elements\"").in_file(name));
+        }
+        checked.push(&edit.keyspace);
     }
+    Ok(())
+}
+
+/// Finds the line that caused a node to reject the batch. The node's error does not identify the change.
+async fn line_of(error: &Error, client: &Client, changes: &[Change]) -> Option<u64> {
+    let refusal = error.refusal()?;
+    let keyspaces = match refusal {
+        Refusal::Document(_) => client.keyspaces().await.ok()?,
+        _ => Vec::new(),
+    };
+    let holds_documents = |name: &str| keyspaces.iter().any(|view| view.name == name && view.kind == KeyspaceKind::Doc);
+    let is_cause = |Edit { keyspace, key, action, .. }: &Edit| match (refusal, action) {
+        (Refusal::UnknownKeyspace(name), _) => keyspace == name,
+        (Refusal::KeyTooLong { max, .. }, _) => key.len() as u64 > *max,
+        (Refusal::ValueTooLong { max, .. }, Action::Put(value) | Action::Patch(value)) => value.len() as u64 > *max,
+        (Refusal::Document(_), Action::Put(value) | Action::Patch(value)) => {
+            holds_documents(keyspace) && document::parse(value).is_err()
+        }
+        _ => false,
+    };
+    changes.iter().find(|change| is_cause(&change.edit)).map(|change| change.line)
 }

@@ -13,11 +13,11 @@ use crate::failure::Failure;
 use crate::json::ExplanationObject;
 use crate::terminal::{Output, escaped, moment};
 
-/// Change members of a document, and no others
+/// Change selected fields of a document
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The patch is a JSON merge patch (RFC 7396): what it names is set, `null` removes a member.
-With --json: {\"gtid\", \"hlc\", \"token\"}; both null when there was nothing to change.
+The patch is a JSON merge patch (RFC 7396): it sets the fields that it contains, and `null` removes a field.
+With --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.
 
 Example:
   polyarch patch profiles ada '{\"city\": \"London\", \"phone\": null}'")]
@@ -33,13 +33,20 @@ pub(crate) struct Patch {
     session: SessionArguments,
 }
 
-/// Show who wrote what a key shows, what was written at the same time, and which rule decided
+/// Show the writes behind a key's value, their concurrent values, and the merge rule applied
 #[derive(Debug, Args)]
 #[command(after_help = "\
 With --json: {\"kind\", \"fields\": [{\"path\", \"rule\", \"outcome\", \"value\", \"reason\",
              \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}]}], \"token\"}
-The outcome is agreed, merged (by the rule), kept (all values stay, the latest is shown), hidden (by another
-shape of the document) or not-merged, for the reason that is given. A key that is not there: exit status 1.
+
+The outcome of a field is one of:
+  agreed      it has one value, or equal values
+  merged      a rule combined its values
+  kept        all values are kept, and reads return the latest
+  hidden      a later write gave the document another structure
+  not-merged  the rule was not applied, for the given reason
+
+If the key does not exist, the exit status is 1.
 
 Example:
   polyarch explain profiles ada")]
@@ -56,8 +63,8 @@ pub(crate) struct Explain {
 /// Add elements to a set, or remove them
 #[derive(Debug, Args)]
 #[command(after_help = "\
-An element that one client adds and another removes at the same time stays. `polyarch get` shows all.
-With --json: {\"gtid\", \"hlc\", \"token\"}; both null when there was nothing to do.
+If an element is added and removed concurrently, it stays in the set. `polyarch get` prints all elements.
+With --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.
 
 Examples:
   polyarch add tags post-1 rust databases
@@ -78,8 +85,8 @@ pub(crate) struct Elements {
 /// Add to a counter
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Increments count once each, whichever nodes take them. `polyarch get` shows the sum, `polyarch delete` sets it to
-nothing. With --json: {\"gtid\", \"hlc\", \"token\"}
+Each increment counts once, on any node. `polyarch get` prints the total, and `polyarch delete` resets it.
+With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Examples:
   polyarch increment visits home
@@ -87,7 +94,7 @@ Examples:
 pub(crate) struct Increment {
     #[command(flatten)]
     place: RecordPlace,
-    /// How much; a negative number takes away
+    /// The amount to add; a negative number subtracts
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
     amount: i64,
     /// Print one JSON object
@@ -99,7 +106,7 @@ pub(crate) struct Increment {
 
 impl Patch {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
-        let patch = value_of(&self.patch)?;
+        let patch = super::text::decoded(value_of(&self.patch)?)?;
         connection.run(async |connection| {
             let session = self.session.session(&connection.client)?;
             let written = session.patch(&self.place.keyspace, self.place.key(), patch).await?;
@@ -167,18 +174,18 @@ fn print_field(field: &ExplainedField, output: &mut Output) -> Result<(), Failur
         FieldOutcome::Agreed(value) => format!("{name} = {}", shown(value)),
         FieldOutcome::Merged(value) => format!("{name} = {}, made by rule `{rule}` of", shown(value)),
         FieldOutcome::Kept(value) => {
-            let by = field.rule.as_ref().map_or_else(String::new, |rule| format!("; rule `{rule}` leaves them"));
+            let by = field.rule.as_ref().map_or_else(String::new, |rule| format!("; rule `{rule}` keeps all"));
             format!("{name} = {}, the latest of {} concurrent values{by}", shown(value), field.siblings.len())
         }
         FieldOutcome::NotMerged(value, reason) => {
             format!("{name} = {}, the latest; rule `{rule}` is not applied: {reason}", shown(value))
         }
-        FieldOutcome::Hidden => format!("{name} is hidden by what was written above or below it"),
+        FieldOutcome::Hidden => format!("{name} is hidden by a write to a parent or child field"),
     };
     output.line(line)?;
-    field.siblings.iter().try_for_each(|sibling| output.line(format_args!("  {}", who(sibling))))
+    field.siblings.iter().try_for_each(|sibling| output.line(format_args!("  {}", sibling_line(sibling))))
 }
 
-fn who(SiblingView { dot, hlc, value }: &SiblingView) -> String {
+fn sibling_line(SiblingView { dot, hlc, value }: &SiblingView) -> String {
     format!("{}  by server {} at {}  {dot}", escaped(value), dot.origin.server_id, moment(hlc.millis()))
 }

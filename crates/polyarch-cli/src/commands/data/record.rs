@@ -203,6 +203,7 @@ impl Put {
         let value = value_of(&self.value)?;
         connection.run(async |connection| {
             let session = self.session.session(&connection.client)?;
+            let value = super::text::value_for(&session, &self.place.keyspace, value).await?;
             let written = session.put_with(&self.place.keyspace, self.place.key(), value, supersede).await?;
             print_written(&written, self.json)
         })

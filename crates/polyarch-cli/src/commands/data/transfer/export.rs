@@ -1,0 +1,173 @@
+//! `polyarch export`: write a keyspace as JSON Lines, from a node or from a backup.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use polyarch_client::Client;
+use polyarch_node::{BackupReadError, NodeBuilder};
+use tokio::runtime::Builder;
+
+use super::destination::Destination;
+use super::summary::counted;
+use crate::connection::ConnectionArguments;
+use crate::failure::Failure;
+use crate::json::RecordObject;
+use crate::signals::{StopSignal, StopSignals, stoppable};
+use crate::terminal::{Place, note};
+
+/// Write all records of a keyspace as JSON Lines
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Each line is a record: {\"key\", \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}], \"context\"}
+Keys and values that are not UTF-8 are written as \"key_base64\" and \"value_base64\". A document is exported as a read \
+returns it, without the concurrent values of its fields. A set has one line per element.
+
+A regular file is replaced atomically, and symbolic links are followed. A pipe or a device is written to directly.
+
+An export from a node may or may not include concurrent writes. For a consistent snapshot, make a backup and use \
+--from-backup, which unpacks the backup into $TMPDIR and does not change it.
+
+Examples:
+  polyarch export notes notes.jsonl
+  polyarch export notes | gzip > notes.jsonl.gz
+  polyarch export notes --from-backup monday | polyarch import notes -")]
+pub(crate) struct Export {
+    /// The keyspace's name or id
+    keyspace: String,
+    /// The file to write, or `-` for standard output
+    #[arg(default_value = "-")]
+    file: OsString,
+    /// Read the backup in this directory, without contacting a node
+    #[arg(long, value_name = "DIR")]
+    from_backup: Option<PathBuf>,
+}
+
+impl Export {
+    pub(crate) fn run(self, connection: ConnectionArguments, node: NodeBuilder) -> Result<(), Failure> {
+        let place = Place::from(self.file.as_os_str());
+        match self.from_backup {
+            Some(backup) => {
+                check_outside(&place, &backup)?;
+                from_backup(node, backup, self.keyspace, Exporter::open(place)?)
+            }
+            None => {
+                let exporter = Exporter::open(place)?;
+                connection.run(async |connection| from_node(&connection.client, &self.keyspace, exporter).await)
+            }
+        }
+    }
+}
+
+async fn from_node(client: &Client, keyspace: &str, mut exporter: Exporter) -> Result<(), Failure> {
+    // Only a temporary file needs cleaning up. A write to a pipe can block, and then a signal must end the process.
+    let mut stop_signals = match exporter.destination.is_temporary() {
+        true => Some(StopSignals::listen()?.and_hang_up()?),
+        false => None,
+    };
+    let exported = async {
+        // In a session no page is older than the previous one.
+        let mut scan = client.session().scan(keyspace, "");
+        while let Some((key, record)) = scan.next().await? {
+            exporter.write(&RecordObject::exported(&key, &record))?;
+        }
+        exporter.finish()
+    };
+    let Some(stop_signals) = &mut stop_signals else { return exported.await };
+    tokio::select! {
+        ended = exported => ended,
+        signal = stop_signals.next() => Err(stopped(signal)),
+    }
+}
+
+fn from_backup(node: NodeBuilder, backup: PathBuf, keyspace: String, mut exporter: Exporter) -> Result<(), Failure> {
+    let export = move |is_stopped: &AtomicBool| {
+        let proceeds = || !is_stopped.load(Ordering::Relaxed);
+        let scratch = private_directory()?;
+        let reader = node.read_backup(&backup, scratch.path(), |_| proceeds())?;
+        reader.scan(&keyspace, |key, record| match proceeds() {
+            true => exporter.write(&RecordObject::exported_view(key, record)),
+            false => Err(stopped(StopSignal::Interrupt)),
+        })?;
+        exporter.finish()
+    };
+    let runtime = Builder::new_current_thread().enable_all().build();
+    match runtime.map_err(|error| Failure::system("start", &error))?.block_on(stoppable("export", export))? {
+        (Err(_), Some(signal)) => Err(stopped(signal)),
+        (ended, _) => ended,
+    }
+}
+
+/// A backup contains the cluster's key, so other users must not be able to read its unpacked copy.
+fn private_directory() -> Result<tempfile::TempDir, Failure> {
+    let owner_only = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+    let created = tempfile::Builder::new().prefix("polyarch-export-").permissions(owner_only).tempdir();
+    created.map_err(|error| Failure::system("create a temporary directory", &error))
+}
+
+/// Rejects an output file in the backup's directory, where it could replace a part of the backup.
+fn check_outside(place: &Place, backup: &Path) -> Result<(), Failure> {
+    let (Place::File(path), Ok(backup)) = (place, backup.canonicalize()) else { return Ok(()) };
+    let resolved = path.canonicalize().or_else(|_| Path::new(".").join(path).with_file_name("").canonicalize());
+    match resolved.is_ok_and(|resolved| resolved.starts_with(&backup)) {
+        true => {
+            Err(Failure::usage(format_args!("{} is inside the backup; write the export elsewhere", path.display())))
+        }
+        false => Ok(()),
+    }
+}
+
+fn stopped(signal: StopSignal) -> Failure {
+    Failure::stopped(signal, format_args!("the export is incomplete: {}", signal.name()))
+}
+
+impl From<BackupReadError> for Failure {
+    fn from(error: BackupReadError) -> Self {
+        match error {
+            BackupReadError::Verify(_) => {
+                Self::usage(error).hint("--from-backup needs a directory from `polyarch backup`")
+            }
+            BackupReadError::Snapshot(error) => error.into(),
+            BackupReadError::Damaged { .. } | BackupReadError::UnknownKeyspace { .. } => Self::refused(error),
+            _ => Self::usage(error).hint("the backup is unpacked into $TMPDIR, which needs enough free space"),
+        }
+    }
+}
+
+/// A destination with a record count and a progress display.
+struct Exporter {
+    destination: Destination,
+    progress: ProgressBar,
+}
+
+impl Exporter {
+    fn open(place: Place) -> Result<Self, Failure> {
+        let destination = Destination::open(place)?;
+        // Standard output and the progress display could share a terminal.
+        let progress = if destination.is_stdout() { ProgressBar::hidden() } else { ProgressBar::new_spinner() };
+        let style = ProgressStyle::with_template("{spinner} records: {human_pos}  {elapsed}");
+        let progress = progress.with_style(style.expect("the template is valid")).with_finish(ProgressFinish::AndClear);
+        if !progress.is_hidden() {
+            progress.enable_steady_tick(Duration::from_millis(100));
+        }
+        Ok(Self { destination, progress })
+    }
+
+    fn write(&mut self, record: &RecordObject) -> Result<(), Failure> {
+        self.progress.inc(1);
+        self.destination.write(record)
+    }
+
+    fn finish(self) -> Result<(), Failure> {
+        let (records, is_stdout) = (self.progress.position(), self.destination.is_stdout());
+        self.destination.finish()?;
+        self.progress.finish_and_clear();
+        if !is_stdout {
+            note(&format!("exported {}", counted(records, "record")));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,149 @@
+//! `polyarch import`: its arguments, progress bar and report.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+use polyarch_client::{Client, KeyspaceKind};
+
+use super::format::{Format, ReadOptions};
+use super::pipeline::{Pipeline, read_ahead};
+use super::source::Selection;
+use super::summary::Summary;
+use super::target::Target;
+use crate::commands::data::text::kind_of;
+use crate::connection::ConnectionArguments;
+use crate::failure::Failure;
+use crate::signals::StopSignals;
+use crate::terminal::{Output, Place, note};
+
+/// Load records from a JSON, CSV or TSV file into a keyspace
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The format is recognized from the content. The file can be UTF-8 or UTF-16, and compressed with gzip.
+  jsonl     {\"key\": \"a\", \"value\": \"one\"} on each line, or the output of `polyarch export`
+  array     [{\"key\": \"a\", \"value\": \"one\"}, ..]
+  map       {\"a\": \"one\", \"b\": \"two\"}
+  csv, tsv  a table whose header has the columns `key` and `value`
+  etcd      the output of `etcdctl get \"\" --prefix --write-out json`
+  couchdb   the response to `_all_docs?include_docs=true`
+For other tables and objects, use --key-field.
+
+A document is a JSON object, a counter is an integer, and a set is an array or one element per record.
+
+A record is written if its key does not exist. If the key has another value, the record is skipped and reported, \
+unless you use --replace. This includes counters: an import sets a counter and never adds to it. Elements are always \
+added to a set. A record from `polyarch export` has a context, and never replaces a value written after the export.
+
+An import is not atomic. After an error it reports the number of imported records, and it is safe to repeat.
+
+With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"overwritten\", \"dropped\", \"dry_run\"}
+
+Examples:
+  polyarch import notes notes.csv
+  polyarch import profiles people.csv --key-field email --dry-run
+  polyarch import stock items.json.gz --key-field sku --value-field count
+  polyarch export notes | polyarch --profile other.toml import notes - --replace")]
+pub(crate) struct Import {
+    /// The keyspace's name or id
+    keyspace: String,
+    /// The file to read, or `-` for standard input
+    file: OsString,
+    /// The file's format [default: recognized from the content]
+    #[arg(long, ignore_case = true)]
+    format: Option<Format>,
+    /// The column or field with the key; each row or object is imported as a JSON document
+    #[arg(long, value_name = "NAME")]
+    key_field: Option<String>,
+    /// The column or field with the value; the others are not imported
+    #[arg(long, value_name = "NAME")]
+    value_field: Option<String>,
+    /// The delimiter of a table: one character, or `tab` [default: recognized from the header]
+    #[arg(long, value_name = "CHAR", value_parser = parse_delimiter)]
+    delimiter: Option<u8>,
+    /// Overwrite keys that have another value
+    #[arg(long)]
+    replace: bool,
+    /// Check the file and report what would be imported, without writing
+    #[arg(long)]
+    dry_run: bool,
+    /// Print the counts as one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+impl Import {
+    pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        let place = Place::from(self.file.as_os_str());
+        let (input, file_bytes) = place.open()?;
+        connection.run(async |connection| {
+            let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
+            let target = self.target(&connection.bulk_client()).await?;
+            let progress = progress_bar(file_bytes);
+            let mut messages = read_ahead(progress.wrap_read(input), place.name(), self.options(), target.kind);
+            let mut pipeline = Pipeline::new(target, place.name(), progress);
+            let (summary, ended) = tokio::select! {
+                ended = pipeline.run(&mut messages) => pipeline.finish(ended).await,
+                signal = stop_signals.next() => {
+                    (pipeline.finish(Ok(())).await.0, Err(Failure::stopped(signal, signal.name())))
+                }
+            };
+            self.report(&summary, ended)
+        })
+    }
+
+    async fn target(&self, client: &Client) -> Result<Target, Failure> {
+        let client = Client::clone(&client.session());
+        let kind = kind_of(&client, &self.keyspace).await?;
+        if matches!(kind, KeyspaceKind::Counter | KeyspaceKind::Set) && self.options().selection.value_name().is_none()
+        {
+            let kind = kind.as_str();
+            return Err(Failure::usage(format_args!("--key-field produces documents, but this is a {kind} keyspace"))
+                .hint("select the column or field with the values with --value-field NAME"));
+        }
+        Ok(Target { client, keyspace: self.keyspace.clone(), kind, replaces: self.replace, is_dry_run: self.dry_run })
+    }
+
+    fn options(&self) -> ReadOptions {
+        let selection = Selection { key: self.key_field.clone(), value: self.value_field.clone() };
+        ReadOptions { format: self.format, delimiter: self.delimiter, selection }
+    }
+
+    fn report(&self, summary: &Summary, ended: Result<(), Failure>) -> Result<(), Failure> {
+        summary.notes().for_each(|text| note(&text));
+        match ended {
+            Ok(()) if self.json => {
+                let mut output = Output::stdout();
+                output.json(summary).and_then(|()| output.flush())
+            }
+            Ok(()) => {
+                note(&summary.total());
+                Ok(())
+            }
+            Err(failure) if self.dry_run => Err(failure.after(summary.stopped())),
+            Err(failure) => Err(failure.after(summary.stopped()).or_hint("it can be repeated from the beginning")),
+        }
+    }
+}
+
+fn parse_delimiter(text: &str) -> Result<u8, &'static str> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        [byte] if !b"\"\r\n".contains(byte) => Ok(*byte),
+        _ => Err("expected one ASCII character other than a quote or a line break, or `tab`"),
+    }
+}
+
+/// Drawn on stderr, and only on a terminal. The position counts the bytes of the file before decompression.
+fn progress_bar(file_bytes: Option<u64>) -> ProgressBar {
+    let (progress, template) = match file_bytes {
+        Some(bytes) => (ProgressBar::new(bytes), "{bar:40} {percent:>3}%  {msg}  {eta} left"),
+        None => (ProgressBar::new_spinner(), "{spinner} {msg}  {elapsed}"),
+    };
+    let progress = progress.with_style(ProgressStyle::with_template(template).expect("both templates are valid"));
+    if !progress.is_hidden() {
+        progress.enable_steady_tick(Duration::from_millis(100));
+    }
+    progress
+}

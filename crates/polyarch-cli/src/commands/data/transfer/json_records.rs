@@ -1,0 +1,187 @@
+//! Readers for the JSON formats of `import`.
+
+use std::io::BufRead;
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::source::{Selection, Sink};
+use super::summary::counted;
+use crate::json::input::{Content, Entry, ImportLine, checked_key, from_base64};
+use crate::json::scanner::{InputError, Piece, Scanner, quoted};
+
+/// Common names of the field that identifies a document.
+pub(super) const ID_FIELDS: [&str; 4] = ["_id", "id", "Id", "ID"];
+
+/// Reads JSON Lines or an array.
+pub(super) fn objects(
+    mut scanner: Scanner<impl BufRead>,
+    selection: &Selection,
+    sink: &mut impl Sink,
+) -> Result<(), InputError> {
+    scanner.items(|piece| {
+        if !piece.bytes.starts_with(b"{") {
+            let found = quoted(&piece.bytes);
+            return Err(
+                piece.error(format_args!("expected an object such as {{\"key\": .., \"value\": ..}}, found {found}"))
+            );
+        }
+        let entry = if selection.is_default() { record(&piece)? } else { selected(&piece, selection)? };
+        sink.record(piece.line, entry)
+    })
+}
+
+fn record(piece: &Piece) -> Result<Entry, InputError> {
+    match piece.parse::<ImportLine<'_>>() {
+        Ok(line) => line.into_entry().map_err(|cause| piece.error(cause)),
+        Err(error) if error.cause.starts_with("unknown field") => {
+            let is_there = |name: &&str| member(piece, name).is_ok_and(|found| found.is_some());
+            let field = ID_FIELDS.into_iter().chain(["key"]).find(is_there).unwrap_or("NAME");
+            Err(error.hint(format_args!(
+                "a record is {{\"key\": .., \"value\": ..}}. Use --key-field {field} to import each object as a document, \
+                 and add --value-field NAME to import only one of its fields"
+            )))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Reads a plain object, of which the user selected the key.
+fn selected(piece: &Piece, selection: &Selection) -> Result<Entry, InputError> {
+    let object: &RawValue = piece.parse()?;
+    let field = |name: &str| match member(piece, name)? {
+        Some(value) => content(&value).map_err(|error| piece.error(error.cause)),
+        None => Err(piece.error(format_args!("the object has no field {}", quoted(name)))),
+    };
+    let key = checked_key(object_id(field(selection.key_name())?)).map_err(|cause| piece.error(cause))?;
+    let value = match selection.value_name() {
+        Some(name) => field(name)?,
+        None => Content::of(object).map_err(|cause| piece.error(cause))?,
+    };
+    Ok(Entry::new(key, value))
+}
+
+/// Unwraps the `{"$oid": ".."}` in which MongoDB exports an id.
+fn object_id(key: Content) -> Content {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct ObjectId {
+        #[serde(rename = "$oid")]
+        hex: String,
+    }
+    match &key {
+        Content::Json(json) if json.starts_with(b"{") => {
+            serde_json::from_slice(json).map_or(key, |ObjectId { hex }| Content::Text(hex.into()))
+        }
+        _ => key,
+    }
+}
+
+/// The value of an object's member. As in a document, the last of several with one name counts.
+fn member(object: &Piece, wanted: &str) -> Result<Option<Piece>, InputError> {
+    let mut found = None;
+    let scanned = Scanner::new(&object.bytes[..]).object(|scanner, name| {
+        let value = scanner.value()?;
+        if name == wanted {
+            found = Some(value);
+        }
+        Ok(())
+    });
+    scanned.map(|()| found).map_err(|error: InputError| object.error(error.cause))
+}
+
+fn content(piece: &Piece) -> Result<Content, InputError> {
+    Content::of(piece.parse()?).map_err(|cause| piece.error(cause))
+}
+
+/// Reads objects whose member names are the keys.
+pub(super) fn map(mut scanner: Scanner<impl BufRead>, sink: &mut impl Sink) -> Result<(), InputError> {
+    sink.note("reading a JSON object as a map of keys to values".to_owned());
+    while scanner.peek()?.is_some() {
+        scanner.object(|scanner, name| {
+            let line = scanner.line();
+            let key = checked_key(Content::Text(name.into())).map_err(|cause| InputError::new(line, cause))?;
+            sink.record(line, Entry::new(key, content(&scanner.value()?)?))
+        })?;
+    }
+    Ok(())
+}
+
+/// Reads the output of `etcdctl get --write-out json`.
+pub(super) fn etcd(mut scanner: Scanner<impl BufRead>, sink: &mut impl Sink) -> Result<(), InputError> {
+    #[derive(Deserialize)]
+    struct Pair {
+        key: String,
+        // etcd omits an empty value.
+        #[serde(default)]
+        value: String,
+    }
+    let entry = |Pair { key, value }| {
+        let key = checked_key(Content::Text(from_base64("key", &key)?))?;
+        Ok::<_, String>(Entry::new(key, Content::Text(from_base64("value", &value)?)))
+    };
+    sink.note("reading an etcd dump; revisions and leases are not imported".to_owned());
+    let mut is_partial = false;
+    while scanner.peek()?.is_some() {
+        scanner.object(|scanner, name| match name.as_str() {
+            "kvs" => scanner.array(|scanner| {
+                let piece = scanner.value()?;
+                sink.record(piece.line, entry(piece.parse()?).map_err(|cause| piece.error(cause))?)
+            }),
+            "more" => scanner.value()?.parse().map(|more| is_partial = more),
+            "header" | "count" => scanner.value().map(drop),
+            _ => Err(unexpected(scanner.line(), &name, "an etcd dump")),
+        })?;
+    }
+    if is_partial {
+        sink.note("the dump has \"more\": true, so it contains only a part of the requested keys".to_owned());
+    }
+    Ok(())
+}
+
+/// Reads the response to CouchDB's `_all_docs?include_docs=true`.
+pub(super) fn couchdb(mut scanner: Scanner<impl BufRead>, sink: &mut impl Sink) -> Result<(), InputError> {
+    sink.note("reading a CouchDB dump".to_owned());
+    let mut absent = 0;
+    while scanner.peek()?.is_some() {
+        scanner.object(|scanner, name| match name.as_str() {
+            "rows" => scanner.array(|scanner| {
+                let piece = scanner.value()?;
+                let entry = couchdb_row(&piece)?;
+                absent += u64::from(entry.is_none());
+                entry.map_or(Ok(()), |entry| sink.record(piece.line, entry))
+            }),
+            "total_rows" | "offset" | "update_seq" => scanner.value().map(drop),
+            _ => Err(unexpected(scanner.line(), &name, "a CouchDB dump")),
+        })?;
+    }
+    if absent > 0 {
+        sink.note(format!("skipped {} of deleted or missing documents", counted(absent, "row")));
+    }
+    Ok(())
+}
+
+/// `None` for the row of a deleted or missing document.
+fn couchdb_row(piece: &Piece) -> Result<Option<Entry>, InputError> {
+    #[derive(Deserialize)]
+    struct Row<'a> {
+        id: Option<String>,
+        #[serde(borrow)]
+        doc: Option<&'a RawValue>,
+        error: Option<String>,
+    }
+    let entry =
+        |id: String, doc| Ok::<_, String>(Entry::new(checked_key(Content::Text(id.into()))?, Content::of(doc)?));
+    match piece.parse()? {
+        Row { id: Some(id), doc: Some(doc), .. } => entry(id, doc).map(Some).map_err(|cause| piece.error(cause)),
+        Row { error: Some(_), .. } => Ok(None),
+        Row { id: None, .. } => Err(piece.error("the row has no `id`")),
+        // The `doc` of a deleted document is null.
+        _ if member(piece, "doc")?.is_some() => Ok(None),
+        _ => Err(piece.error("the row has no `doc`").hint("request the dump with `_all_docs?include_docs=true`")),
+    }
+}
+
+fn unexpected(line: u64, name: &str, format: &str) -> InputError {
+    InputError::new(line, format_args!("{format} has no field {}", quoted(name)))
+}

@@ -1,0 +1,296 @@
+//! The flow of an import: a thread that reads the file, and the writes in flight.
+
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher, RandomState};
+use std::io::BufRead;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use indicatif::ProgressBar;
+use polyarch_client::{Error, KeyspaceKind, Refusal};
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::task::JoinSet;
+
+use super::format::{self, ReadOptions};
+use super::shape::{Shaped, exceeds_default_limits, shape};
+use super::source::Sink;
+use super::summary::{Summary, counted};
+use super::target::{ELEMENTS_PER_WRITE, Outcome, Target};
+use crate::commands::data::text;
+use crate::failure::Failure;
+use crate::json::ImportRecord;
+use crate::json::input::Entry;
+use crate::json::scanner::{InputError, quoted};
+use crate::terminal::note;
+
+const IN_FLIGHT_MAX: usize = 512;
+const READ_AHEAD_RECORDS: usize = 256;
+/// The memory for records that are queued or in flight.
+const BUFFER_BYTES: usize = 32 << 20;
+/// The memory that a value takes in addition to its bytes.
+const VALUE_OVERHEAD_BYTES: usize = 128;
+/// The number of keys that are remembered to detect repetitions. They take about 70 MiB.
+const KEYS_REMEMBERED_MAX: usize = 3_000_000;
+
+/// The output of the reading thread.
+pub(super) enum Message {
+    /// A record, and the number of its siblings that the keyspace cannot store.
+    Record {
+        job: Job,
+        dropped: u64,
+    },
+    Note(String),
+    Failed(Failure),
+    End,
+}
+
+/// A record on its way to the node. Consecutive elements of a set share one job.
+pub(super) struct Job {
+    record: ImportRecord,
+    first_line: u64,
+    last_line: u64,
+    memory: OwnedSemaphorePermit,
+}
+
+/// Reads the file on its own thread, so that a slow input does not delay the writes in flight.
+pub(super) fn read_ahead(
+    input: impl BufRead + Send + 'static,
+    name: String,
+    options: ReadOptions,
+    kind: KeyspaceKind,
+) -> mpsc::Receiver<Message> {
+    let (sender, receiver) = mpsc::channel(READ_AHEAD_RECORDS);
+    let mut queue = Queue { sender, kind, memory: Arc::new(Semaphore::new(BUFFER_BYTES)), runtime: Handle::current() };
+    // Not `spawn_blocking`: at its shutdown the runtime would wait for a read that may never return.
+    std::thread::spawn(move || {
+        let read = match text::open(input) {
+            Ok(text) => format::read(text, &options, &mut queue).map_err(|error| error.in_file(&name)),
+            Err(error) => Err(Failure::usage(format_args!("{name}: {error}"))),
+        };
+        // Sending fails if the import has already stopped.
+        let _ = queue.sender.blocking_send(read.map_or_else(Message::Failed, |()| Message::End));
+    });
+    receiver
+}
+
+struct Queue {
+    sender: mpsc::Sender<Message>,
+    kind: KeyspaceKind,
+    memory: Arc<Semaphore>,
+    runtime: Handle,
+}
+
+impl Sink for Queue {
+    fn record(&mut self, line: u64, entry: Entry) -> Result<(), InputError> {
+        let Shaped { record, dropped } = shape(entry, self.kind).map_err(|cause| InputError::new(line, cause))?;
+        let value_bytes: usize = record.values.iter().map(|value| value.value.len() + VALUE_OVERHEAD_BYTES).sum();
+        let context_bytes = record.context.as_ref().map_or(0, |context| context.as_bytes().len());
+        let bytes = (record.key.len() + value_bytes + context_bytes).min(BUFFER_BYTES) as u32;
+        let memory = self.runtime.block_on(Arc::clone(&self.memory).acquire_many_owned(bytes));
+        let memory = memory.expect("the semaphore is never closed");
+        let job = Job { record, first_line: line, last_line: line, memory };
+        let sent = self.sender.blocking_send(Message::Record { job, dropped });
+        sent.map_err(|_| InputError::new(line, "the import has stopped"))
+    }
+
+    fn note(&mut self, message: String) {
+        // If the import has stopped, the next record ends this thread.
+        let _ = self.sender.blocking_send(Message::Note(message));
+    }
+}
+
+/// A job whose requests have completed.
+struct Done {
+    key: Bytes,
+    lines: (u64, u64),
+    records: u64,
+    outcome: Result<Outcome, Error>,
+}
+
+/// The writes of a running import.
+pub(super) struct Pipeline {
+    target: Arc<Target>,
+    file_name: String,
+    progress: ProgressBar,
+    jobs: JoinSet<Done>,
+    keys_in_flight: HashSet<Bytes>,
+    /// The elements of a set that have not been sent yet.
+    gathered: Option<Job>,
+    earlier: EarlierRecords,
+    summary: Summary,
+    /// The failed write that comes first in the file, with its line.
+    failed: Option<(u64, Failure)>,
+}
+
+impl Pipeline {
+    pub(super) fn new(target: Target, file_name: String, progress: ProgressBar) -> Self {
+        Self {
+            summary: Summary::new(target.is_dry_run),
+            target: Arc::new(target),
+            file_name,
+            progress,
+            jobs: JoinSet::new(),
+            keys_in_flight: HashSet::new(),
+            gathered: None,
+            earlier: EarlierRecords::default(),
+            failed: None,
+        }
+    }
+
+    /// Starts a write for each record, until the input ends or a write fails.
+    pub(super) async fn run(&mut self, messages: &mut mpsc::Receiver<Message>) -> Result<(), Failure> {
+        while self.failed.is_none() {
+            if messages.is_empty() {
+                self.start_gathered().await;
+            }
+            let message = tokio::select! {
+                message = messages.recv() => message,
+                Some(done) = self.jobs.join_next() => {
+                    self.complete(done.expect("a job neither panics nor is aborted"));
+                    continue;
+                }
+            };
+            match message.expect("the reading thread sends `End` or `Failed` before it exits") {
+                Message::Record { job, dropped } => self.accept(job, dropped).await,
+                Message::Note(message) => self.progress.suspend(|| note(&message)),
+                Message::Failed(failure) => return Err(failure),
+                Message::End => break,
+            }
+        }
+        self.start_gathered().await;
+        while self.complete_one().await {}
+        Ok(())
+    }
+
+    /// Waits for the writes in flight, so that the summary counts them. A failed write takes precedence over `ended`,
+    /// because it comes earlier in the file.
+    pub(super) async fn finish(mut self, ended: Result<(), Failure>) -> (Summary, Result<(), Failure>) {
+        self.start_gathered().await;
+        while self.complete_one().await {}
+        self.progress.finish_and_clear();
+        (self.summary, self.failed.map_or(ended, |(_, failure)| Err(failure)))
+    }
+
+    async fn accept(&mut self, job: Job, dropped: u64) {
+        let Job { record, first_line: line, .. } = &job;
+        self.summary.dropped.add(dropped, *line, &record.key);
+        if self.target.is_dry_run && exceeds_default_limits(record, self.target.kind) {
+            self.summary.oversized.add(1, *line, &record.key);
+        }
+        if self.target.kind != KeyspaceKind::Set {
+            return self.start(job).await;
+        }
+        let has_room = |set: &&mut Job| set.record.key == record.key && set.record.values.len() < ELEMENTS_PER_WRITE;
+        match self.gathered.as_mut().filter(has_room) {
+            Some(set) => {
+                set.last_line = job.last_line;
+                set.record.values.extend(job.record.values);
+                set.memory.merge(job.memory);
+            }
+            None => {
+                self.start_gathered().await;
+                self.gathered = Some(job);
+            }
+        }
+    }
+
+    async fn start_gathered(&mut self) {
+        if let Some(job) = self.gathered.take() {
+            self.start(job).await;
+        }
+    }
+
+    /// Starts a job once there is room and no other job has its key.
+    async fn start(&mut self, job: Job) {
+        while self.jobs.len() >= IN_FLIGHT_MAX || self.keys_in_flight.contains(&job.record.key) {
+            self.complete_one().await;
+        }
+        if self.failed.is_some() {
+            return;
+        }
+        let if_put = self.outcome_if_put(&job);
+        self.keys_in_flight.insert(job.record.key.clone());
+        let target = Arc::clone(&self.target);
+        self.jobs.spawn(async move {
+            let Job { record, first_line, last_line, memory } = job;
+            let outcome = target.import(&record).await;
+            drop(memory);
+            let records = if target.kind == KeyspaceKind::Set { record.values.len() as u64 } else { 1 };
+            let outcome = outcome.map(|outcome| if outcome == Outcome::Put { if_put } else { outcome });
+            Done { key: record.key, lines: (first_line, last_line), records, outcome }
+        });
+    }
+
+    /// Accounts for an earlier record with the same key, which the node does not show to a dry run or to `--replace`.
+    fn outcome_if_put(&mut self, Job { record, first_line, .. }: &Job) -> Outcome {
+        let Target { kind, replaces, is_dry_run, .. } = *self.target;
+        if kind == KeyspaceKind::Set || !(replaces || (is_dry_run && record.context.is_none())) {
+            return Outcome::Put;
+        }
+        match (self.earlier.has_equal(record, replaces), replaces) {
+            (Some(true), false) => Outcome::Unchanged,
+            (Some(false), false) => Outcome::Skipped,
+            (Some(false), true) => {
+                self.summary.overwritten.add(1, *first_line, &record.key);
+                Outcome::Put
+            }
+            _ => Outcome::Put,
+        }
+    }
+
+    /// Waits for one job; `false` if none is in flight.
+    async fn complete_one(&mut self) -> bool {
+        let Some(done) = self.jobs.join_next().await else { return false };
+        self.complete(done.expect("a job neither panics nor is aborted"));
+        true
+    }
+
+    fn complete(&mut self, Done { key, lines, records, outcome }: Done) {
+        self.keys_in_flight.remove(&key);
+        match outcome {
+            Ok(outcome) => self.summary.count(outcome, records, lines.0, &key),
+            Err(_) if self.failed.as_ref().is_some_and(|(line, _)| *line <= lines.0) => {}
+            Err(error) => self.failed = Some((lines.0, self.failure(error, &key, lines))),
+        }
+        if !self.progress.is_hidden() {
+            self.progress.set_message(counted(self.summary.records, "record"));
+        }
+    }
+
+    fn failure(&self, error: Error, key: &[u8], (first, last): (u64, u64)) -> Failure {
+        let is_context = matches!(error, Error::Refused(Refusal::Context(_)));
+        let lines = if first == last { format!("line {first}") } else { format!("lines {first} to {last}") };
+        let failure = Failure::from(error).after(format_args!("{}, {lines}: key {}", self.file_name, quoted(key)));
+        match is_context {
+            true => failure.hint(
+                "the record was exported from another keyspace or cluster; with --replace its context is ignored and it \
+                 replaces the key's value",
+            ),
+            false => failure,
+        }
+    }
+}
+
+/// Hashes of the keys and values that the file has had so far. They affect only the report, never a write.
+#[derive(Default)]
+struct EarlierRecords {
+    hasher: RandomState,
+    values: HashMap<u64, u64>,
+}
+
+impl EarlierRecords {
+    /// Whether the earlier record with this key has the same values; `None` if there is no such record.
+    fn has_equal(&mut self, record: &ImportRecord, replaces: bool) -> Option<bool> {
+        if self.values.len() == KEYS_REMEMBERED_MAX {
+            self.values.clear();
+        }
+        let key = self.hasher.hash_one(&record.key);
+        let values = self.hasher.hash_one(record.values.iter().map(|value| &value.value).collect::<Vec<_>>());
+        let earlier = self.values.get(&key).copied();
+        if replaces || earlier.is_none() {
+            self.values.insert(key, values);
+        }
+        earlier.map(|earlier| earlier == values)
+    }
+}
