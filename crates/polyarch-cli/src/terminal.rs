@@ -15,9 +15,6 @@ use tokio::sync::oneshot;
 
 use crate::failure::Failure;
 
-/// Longest line of input. The longest value that the wire carries has 16 MiB, and base64 adds a third.
-pub(crate) const LINE_BYTES_MAX: u64 = 32 << 20;
-
 /// Standard output, buffered: the one way in which commands print. A reader that has gone ends the command quietly, any
 /// other failure with words.
 #[derive(Debug)]
@@ -135,51 +132,6 @@ pub(crate) async fn answer() -> Result<Option<String>, Failure> {
 
 fn unreadable(error: &io::Error) -> Failure {
     Failure::usage(format_args!("standard input: {error}"))
-}
-
-/// The lines of an input that are not empty, with their numbers from 1 on.
-pub(crate) struct Lines {
-    input: Box<dyn BufRead + Send>,
-    number: u64,
-    line_bytes_max: u64,
-}
-
-/// A line of input.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Line {
-    pub(crate) number: u64,
-    pub(crate) bytes: Vec<u8>,
-}
-
-impl Lines {
-    pub(crate) fn of(input: Box<dyn BufRead + Send>) -> Self {
-        Self { input, number: 0, line_bytes_max: LINE_BYTES_MAX }
-    }
-
-    fn read(&mut self) -> Result<Option<Line>, String> {
-        loop {
-            let mut bytes = Vec::new();
-            let read = (&mut self.input).take(self.line_bytes_max).read_until(b'\n', &mut bytes);
-            self.number += 1;
-            match read {
-                Err(error) => return Err(error.to_string()),
-                Ok(0) => return Ok(None),
-                Ok(read) if read as u64 == self.line_bytes_max && !bytes.ends_with(b"\n") => {
-                    return Err(format!("line {} has more than {} bytes", self.number, self.line_bytes_max));
-                }
-                Ok(_) if bytes.trim_ascii().is_empty() => {}
-                Ok(_) => return Ok(Some(Line { number: self.number, bytes })),
-            }
-        }
-    }
-}
-
-impl Iterator for Lines {
-    type Item = Result<Line, String>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.read().transpose()
-    }
 }
 
 /// Bytes for people: text as it is, without anything that would move the cursor or pass for something else.
@@ -314,24 +266,6 @@ fn labelled(label: &str, colour: AnsiColor, message: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn lines(text: &[u8], line_bytes_max: u64) -> Vec<Result<Line, String>> {
-        let input = Box::new(io::Cursor::new(text.to_vec()));
-        Lines { line_bytes_max, ..Lines::of(input) }.collect()
-    }
-
-    #[test]
-    fn empty_lines_are_passed_over_and_counted() {
-        let found = lines(b"\na\r\n  \nb", 10);
-        let expected = [(2, "a\r\n"), (4, "b")].map(|(number, text)| Ok(Line { number, bytes: text.into() }));
-        assert_eq!(found, expected);
-    }
-
-    #[test]
-    fn a_line_without_end_is_refused_and_not_read_to_its_end() {
-        assert_eq!(lines(b"12345678\n", 8)[0], Err("line 1 has more than 8 bytes".to_owned()));
-        assert_eq!(lines(b"1234567\n", 8).len(), 1);
-    }
 
     #[test]
     fn what_is_escaped_can_be_told_from_what_is_not() {
