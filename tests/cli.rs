@@ -201,7 +201,7 @@ fn an_export_can_be_imported(cluster: &Cluster) {
         .polyarch_with_input(plain("copy"), broken.as_bytes())
         .exits(2)
         .says("stopped after 2 records: standard input, line 4")
-        .says("hint: it can be repeated");
+        .says("hint: fix the cause; the import is safe to repeat");
     cluster.polyarch(["import", "copy", "no-such-file"]).exits(2).says("no-such-file");
 }
 

@@ -43,6 +43,7 @@ fn a_spreadsheet_imports_like_the_clean_file() {
     for bytes in windows_encodings(clean) {
         assert_eq!(node.imported("lww", "", bytes), expected);
     }
+    node.run("import mv -", "key,value\na,1\nTotal,1\n").ok().says("line 3 looks like a row of totals");
     node.run("import lww -", "Stock\nkey,value,remark\na,1,old\n").ok().says("header is on line 2").says("`remark`");
 }
 
@@ -72,6 +73,8 @@ fn an_error_names_the_line_and_the_cause() {
     let cases: &[(&str, &[u8], &[&str])] = &[
         ("lww -", b"SET a one\n", &["line 1: unknown format: `SET a one`", "{\"key\": \"a\", \"value\": \"one\"}"]),
         ("lww -", b"key,value\r\na,1\r\nb,caf\xe9 noir\r\n", &["line 3: the file is not UTF-8"]),
+        ("lww -", b"// dump\n{\"key\":\"a\",\"value\":1}", &["line 1: `// dump` precedes the JSON"]),
+        ("lww -", b"key\na\n", &["no header has both `key` and `value`; this row has `key`"]),
         ("lww -", b"PK\x03\x04\x14\0", &["save the sheet as CSV"]),
         ("lww -", &compressed[..compressed.len() - 6], &["gzip"]),
         ("lww -", b"key,value\r\n\r\na,\"x\ny\"\r\nb,1,5\r\n", &["line 5: the row has 3 columns"]),

@@ -67,7 +67,7 @@ pub(crate) struct Piece {
 impl Piece {
     pub(crate) fn parse<'a, T: Deserialize<'a>>(&'a self) -> Result<T, InputError> {
         serde_json::from_slice(&self.bytes).map_err(|error| {
-            let cause = cause_of(&error);
+            let cause = cause_of(&error) + &self.unexpected_text(&error);
             match error.line() {
                 _ if error.is_data() => self.error(cause),
                 _ if error.is_eof() => self.error("invalid JSON: the file ends inside this value"),
@@ -82,6 +82,18 @@ impl Piece {
                 }
             }
         })
+    }
+
+    /// Shows what stands where a value was expected, such as `NaN` or a comment.
+    fn unexpected_text(&self, error: &serde_json::Error) -> String {
+        let line = self.bytes.split(|byte| *byte == b'\n').nth(error.line().saturating_sub(1)).unwrap_or_default();
+        let rest = line.get(error.column().saturating_sub(1)..).unwrap_or_default();
+        match rest.split(|byte| b",]}\r".contains(byte)).next() {
+            Some(word) if !word.is_empty() && cause_of(error) == "expected value" => {
+                format!(", found {}", quoted(word))
+            }
+            _ => String::new(),
+        }
     }
 
     pub(crate) fn error(&self, cause: impl Display) -> InputError {
@@ -332,6 +344,7 @@ mod tests {
             ("{}\n  {\"a\" 1}", 2, "at column 8: expected `:`"),
             ("{}\n{\"a\":1\n{}\n", 2, "at line 3, column 1"),
             ("{}\n{\"a\":\"b}\n{}\n", 2, "not closed"),
+            ("{\"a\":\n NaN}", 1, "at line 2, column 2: expected value, found `NaN`"),
             ("[{},\n]", 2, "expected a value, found `]`"),
             ("[{}\n", 2, "found the end of the file"),
             ("{}\n{\"a\":", 2, "the file ends inside"),

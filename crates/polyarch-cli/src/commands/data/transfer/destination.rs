@@ -89,8 +89,8 @@ impl Destination {
 
     fn failure(&self, error: &io::Error) -> Failure {
         match &self.name {
-            Some(name) if error.kind() != ErrorKind::BrokenPipe => Failure::file(name, error),
-            _ => broken(error),
+            Some(name) => Failure::file(name, error),
+            None => broken(error),
         }
     }
 }

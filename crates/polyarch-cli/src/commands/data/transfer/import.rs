@@ -122,7 +122,9 @@ impl Import {
                 Ok(())
             }
             Err(failure) if self.dry_run => Err(failure.after(summary.stopped())),
-            Err(failure) => Err(failure.after(summary.stopped()).or_hint("it can be repeated from the beginning")),
+            Err(failure) => {
+                Err(failure.after(summary.stopped()).or_hint("fix the cause; the import is safe to repeat"))
+            }
         }
     }
 }

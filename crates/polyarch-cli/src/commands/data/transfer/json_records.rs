@@ -34,7 +34,8 @@ pub(super) fn objects(
 fn record(piece: &Piece) -> Result<Entry, InputError> {
     match piece.parse::<ImportLine<'_>>() {
         Ok(line) => line.into_entry().map_err(|cause| piece.error(cause)),
-        Err(error) if error.cause.starts_with("unknown field") => {
+        Err(mut error) if error.cause.starts_with("unknown field") => {
+            error.cause.truncate(error.cause.rfind(", expected one of").unwrap_or(error.cause.len()));
             let is_there = |name: &&str| member(piece, name).is_ok_and(|found| found.is_some());
             let field = ID_FIELDS.into_iter().chain(["key"]).find(is_there).unwrap_or("NAME");
             Err(error.hint(format_args!(

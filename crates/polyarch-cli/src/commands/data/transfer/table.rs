@@ -109,10 +109,15 @@ fn no_header(sample: &[u8], delimiters: &[u8], selection: &Selection) -> InputEr
     let width = |row: &ByteRecord| row.iter().filter(|cell| !cell.is_empty()).count();
     let widest = rows.reduce(|best, row| if width(&row) > width(&best) { row } else { best });
     let text = sample.trim_ascii_start();
-    let Some(row) = widest.filter(|row| width(row) > 1 || !selection.is_default()) else {
-        let first_line = quoted(text.split(|byte| matches!(byte, b'\r' | b'\n')).next().unwrap_or_default());
-        let cause = format!("unknown format: {first_line} is neither JSON nor the header of a table");
-        return InputError::new(line_at(&sample[..sample.len() - text.len()]), cause).hint(
+    let mut lines = text.split(|byte| matches!(byte, b'\r' | b'\n')).filter(|line| !line.is_empty());
+    let first = quoted(lines.next().unwrap_or_default());
+    let error = |cause: String| InputError::new(line_at(&sample[..sample.len() - text.len()]), cause);
+    if lines.take(5).any(|line| line.starts_with(b"{") || line.starts_with(b"[")) {
+        return error(format!("{first} precedes the JSON")).hint("JSON has no comments or titles; remove the line");
+    }
+    let is_table = |row: &ByteRecord| width(row) > 1 || row.iter().any(|cell| is_named(name_of(cell), "key"));
+    let Some(row) = widest.filter(|row| is_table(row) || !selection.is_default()) else {
+        return error(format!("unknown format: {first} is neither JSON nor the header of a table")).hint(
             "write one record per line, as {\"key\": \"a\", \"value\": \"one\"}, or as CSV under the header `key,value`; \
              `polyarch import --help` lists all formats",
         );
@@ -120,7 +125,7 @@ fn no_header(sample: &[u8], delimiters: &[u8], selection: &Selection) -> InputEr
     let line = row.position().map_or(1, csv::Position::line);
     let found = row.iter().take(12).map(quoted).collect::<Vec<_>>().join(", ");
     if selection.is_default() {
-        let cause = format!("the key column is ambiguous: no header has `key` and `value`, and this row has {found}");
+        let cause = format!("the columns are ambiguous: no header has both `key` and `value`; this row has {found}");
         return InputError::new(line, cause).hint(
             "if the row is a header, use --key-field NAME to import each row as a document, and add --value-field NAME \
              to import only one column. Otherwise add the header `key,value`",
@@ -154,6 +159,7 @@ enum Oddity {
     IgnoredColumns,
     RepeatedHeader,
     SpaceAroundKey,
+    Total,
 }
 
 impl Columns {
@@ -202,6 +208,10 @@ impl Columns {
         }
         if names.iter().zip(cells).all(|(name, cell)| name.as_bytes() == cell) && noted.insert(Oddity::RepeatedHeader) {
             sink.note(format!("line {line} repeats the header and is imported as a record"));
+        }
+        let is_total = |word: &&str| name_of(&cells[*key]).trim_end_matches(':').eq_ignore_ascii_case(word);
+        if ["total", "grand total", "sum"].iter().any(is_total) && noted.insert(Oddity::Total) {
+            sink.note(format!("line {line} looks like a row of totals and is imported as a record"));
         }
         if name_of(&cells[*key]).len() < cells[*key].len() && noted.insert(Oddity::SpaceAroundKey) {
             sink.note(format!("line {line}: the white space around {} is part of the key", quoted(&cells[*key])));
