@@ -165,6 +165,12 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
+/// Whether an entry is the `lost+found` directory at the root of a file system. A directory that holds nothing else
+/// counts as empty, so that a fresh volume can be used as it is mounted.
+pub fn is_lost_and_found(entry: &fs::DirEntry) -> bool {
+    entry.file_name() == "lost+found" && entry.file_type().is_ok_and(|kind| kind.is_dir())
+}
+
 /// Who may read and write a file, and enter a directory: the node's user and nobody else, for what
 /// lies there is what clients were authorised for.
 const FILE_MODE: u32 = 0o600;
@@ -212,7 +218,7 @@ impl Directory {
     pub fn existing(path: impl Into<PathBuf>) -> io::Result<Self> {
         let path = path.into();
         if !fs::metadata(&path)?.is_dir() {
-            return Err(io::Error::new(io::ErrorKind::NotADirectory, format!("{} is no directory", path.display())));
+            return Err(io::Error::new(io::ErrorKind::NotADirectory, format!("{} is not a directory", path.display())));
         }
         Ok(Self { path: path.into() })
     }
@@ -286,15 +292,17 @@ impl Files for Directory {
     #[expect(unsafe_code, reason = "the only way to ask a file system how full it is")]
     fn free_bytes(&self) -> Option<u64> {
         let path = CString::new(self.path.as_os_str().as_bytes()).ok()?;
-        let mut told = MaybeUninit::<libc::statvfs>::uninit();
+        let mut statistics = MaybeUninit::<libc::statvfs>::uninit();
         // SAFETY: the path ends with a zero byte, and the structure is as long as the call writes.
-        let status = unsafe { libc::statvfs(path.as_ptr(), told.as_mut_ptr()) };
+        let status = unsafe { libc::statvfs(path.as_ptr(), statistics.as_mut_ptr()) };
         if status != 0 {
             return None;
         }
         // SAFETY: a call that succeeded has written all of it.
-        let told = unsafe { told.assume_init() };
-        Some(told.f_bavail.saturating_mul(told.f_frsize))
+        let statistics = unsafe { statistics.assume_init() };
+        #[allow(clippy::useless_conversion, reason = "the fields have 32 bits on macOS and on 32-bit Linux")]
+        let (blocks, block_bytes) = (u64::from(statistics.f_bavail), u64::from(statistics.f_frsize));
+        Some(blocks.saturating_mul(block_bytes))
     }
 }
 

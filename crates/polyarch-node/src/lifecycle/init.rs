@@ -8,7 +8,7 @@ use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::{ClusterId, Hello, PeerMessage};
 use polyarch_protocol::{Input, Output, Replica, StorageError, one_line};
 use polyarch_store::DiskStore;
-use polyarch_store::files::{Directory, Files};
+use polyarch_store::files::{Directory, Files, is_lost_and_found};
 use polyarch_transport::{
     Alpn, CloseCode, Credentials, DialError, Endpoint, Expect, Obstacle, TransportConfig, nobody_listens,
 };
@@ -212,7 +212,8 @@ pub(crate) fn check_vacant(directory: &Path) -> Result<(), StartError> {
     if restore_is_unfinished(directory)? {
         return Err(StartError::RestoreUnfinished { directory: directory.to_owned() });
     }
-    let is_empty = std::fs::read_dir(directory).map_or(true, |mut entries| entries.next().is_none());
+    let is_empty = std::fs::read_dir(directory)
+        .map_or(true, |mut entries| entries.all(|entry| entry.is_ok_and(|entry| is_lost_and_found(&entry))));
     match is_empty {
         true => Ok(()),
         false => Err(StartError::NotVacant { directory: directory.to_owned(), holds: "other files".to_owned() }),

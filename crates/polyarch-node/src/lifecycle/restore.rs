@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use polyarch_protocol::peer::ClusterId;
-use polyarch_store::files::{Directory, Files};
+use polyarch_store::files::{Directory, Files, is_lost_and_found};
 use polyarch_store::{
     AdoptError, BackupManifest, BackupReport, DirectoryLock, DiskStore, JoinError, JoinProgress, LockError, OpenError,
     SnapshotError, SnapshotReceiver, VerifyError, verify_backup,
@@ -194,7 +194,7 @@ fn clear(directory: &Path) -> Result<(), RestoreError> {
     for entry in fs::read_dir(directory).map_err(io(directory))? {
         let entry = entry.map_err(io(directory))?;
         let path = entry.path();
-        if entry.file_name() == RESTORING_FILE || entry.file_name() == "LOCK" {
+        if entry.file_name() == RESTORING_FILE || entry.file_name() == "LOCK" || is_lost_and_found(&entry) {
             continue;
         }
         let removed = match entry.file_type().map_err(io(&path))?.is_dir() {

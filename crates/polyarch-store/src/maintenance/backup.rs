@@ -417,8 +417,9 @@ impl BackupDirectory {
         }
         let temporary = format!("{MANIFEST}.tmp");
         for entry in fs::read_dir(path).map_err(io)? {
-            let name = entry.map_err(io)?.file_name();
-            if ![BACKUP, "LOCK", temporary.as_str()].iter().any(|own| name == **own) {
+            let entry = entry.map_err(io)?;
+            let is_own = [BACKUP, "LOCK", temporary.as_str()].iter().any(|own| entry.file_name() == **own);
+            if !is_own && !crate::files::is_lost_and_found(&entry) {
                 return Err(BackupDirectoryError::Foreign(path.to_owned()));
             }
         }

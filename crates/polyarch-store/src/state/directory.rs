@@ -86,7 +86,9 @@ impl<S: StateStore> StateDirectory<S> {
     pub(crate) fn open_suspect(&mut self) -> Result<S, StateError> {
         let number = self.place.current().map_err(StateError::io("found"))?;
         match fs::remove_file(self.place.directory(number).join(SUSPECT)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(StateError::io("freed of its mark")(error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(StateError::io("cleared of its damage marker")(error))
+            }
             _ => self.open(),
         }
     }
@@ -176,7 +178,7 @@ impl<S: StateStore> Place<S> {
 
     fn adopt_next(&self) -> io::Result<()> {
         let joining = self.numbers()?.joining;
-        let number = joining.last().ok_or_else(|| io::Error::other("there is no next state"))?;
+        let number = joining.last().ok_or_else(|| io::Error::other("there is no new state store to install"))?;
         File::open(self.directory(*number))?.sync_all()?;
         fs::remove_file(self.marker(*number))?;
         self.sync()
@@ -252,7 +254,7 @@ fn remove_directory(dir: &Path) -> io::Result<()> {
 impl<S: StateStore> Succession<S> for Place<S> {
     fn begin(&self) -> Result<S, StateError> {
         self.abandon()?;
-        let number = self.begin_next().map_err(StateError::io("begun anew beside itself"))?;
+        let number = self.begin_next().map_err(StateError::io("prepared for a snapshot merge"))?;
         self.open(number)
     }
 
@@ -261,11 +263,11 @@ impl<S: StateStore> Succession<S> for Place<S> {
     }
 
     fn abandon(&self) -> Result<(), StateError> {
-        self.remove_joining().map_err(StateError::io("freed of an unfinished one"))
+        self.remove_joining().map_err(StateError::io("cleared of an unfinished snapshot merge"))
     }
 
     fn remove_previous(&self) -> Result<(), StateError> {
-        self.remove_older().map_err(StateError::io("freed of an older one"))
+        self.remove_older().map_err(StateError::io("cleared of its older version"))
     }
 }
 
@@ -306,7 +308,7 @@ impl<S: StateStore> StateOpener for StateDirectory<S> {
 pub(super) fn suspect(dir: &Path, why: &str) {
     let noted = fs::write(dir.join(SUSPECT), why).and_then(|()| File::open(dir)?.sync_all());
     if let Err(error) = noted {
-        tracing::error!(directory = %dir.display(), %error, "cannot note that the state is damaged");
+        tracing::error!(directory = %dir.display(), %error, "cannot mark the state store as damaged");
     }
 }
 
