@@ -49,9 +49,9 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// Listens at the address that the configuration gives. Must be called on a tokio runtime.
 pub(crate) fn listen(address: SocketAddr) -> Result<TcpListener, StartError> {
     let listener = bind(address).map_err(|cause| StartError::Metrics { address, cause })?;
-    info!(%address, "metrics can be scraped");
+    info!(%address, "serving metrics");
     if !address.ip().is_loopback() {
-        warn!(%address, "whoever reaches this address may read the metrics, in the clear; 127.0.0.1 keeps them here");
+        warn!(%address, "metrics are served without authentication or TLS; listen on 127.0.0.1 to keep them local");
     }
     Ok(listener)
 }
@@ -118,7 +118,8 @@ impl Page {
             "/readyz" => Self::Readiness,
             _ => return Err(StatusCode::NOT_FOUND),
         };
-        (*method == Method::GET).then_some(page).ok_or(StatusCode::METHOD_NOT_ALLOWED)
+        // hyper omits the body of a response to HEAD.
+        matches!(*method, Method::GET | Method::HEAD).then_some(page).ok_or(StatusCode::METHOD_NOT_ALLOWED)
     }
 }
 
@@ -128,12 +129,16 @@ async fn answer(page: Result<Page, StatusCode>, collector: &Collector) -> Respon
         Err(status) => return response(status, format!("{status}\n")),
     };
     let Some(collected) = collector.collect().await else {
-        return response(StatusCode::SERVICE_UNAVAILABLE, "the driver does not answer\n".to_owned());
+        return response(StatusCode::SERVICE_UNAVAILABLE, "the node is not responding\n".to_owned());
     };
     match (page, &collected.writes_refused) {
-        (Page::Metrics, _) => response(StatusCode::OK, collected.metrics.clone()),
-        (Page::Health, _) => response(StatusCode::OK, "the driver answers\n".to_owned()),
-        (Page::Readiness, None) => response(StatusCode::OK, "this node takes writes\n".to_owned()),
+        (Page::Metrics, _) => {
+            let mut response = response(StatusCode::OK, collected.metrics.clone());
+            response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(text::CONTENT_TYPE));
+            response
+        }
+        (Page::Health, _) => response(StatusCode::OK, "ok\n".to_owned()),
+        (Page::Readiness, None) => response(StatusCode::OK, "ok\n".to_owned()),
         (Page::Readiness, Some(reason)) => response(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     }
 }
@@ -142,9 +147,9 @@ fn response(status: StatusCode, body: String) -> Response<String> {
     let mut response = Response::new(body);
     *response.status_mut() = status;
     let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(text::CONTENT_TYPE));
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     if status == StatusCode::METHOD_NOT_ALLOWED {
-        headers.insert(ALLOW, HeaderValue::from_static("GET"));
+        headers.insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
     }
     response
 }
