@@ -16,7 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use polyarch_protocol::client::{BucketPage, ClientRequest, Refusal, Request, Response};
-use polyarch_protocol::limits::wire::{FRAME_BYTES_MAX, KEY_BYTES_MAX};
+use polyarch_protocol::edit::Action;
+use polyarch_protocol::limits::wire::{FRAME_BYTES_MAX, KEY_BYTES_MAX, WRITE_SET_BYTES_MAX};
 use tokio::time::{Instant, sleep_until};
 
 use crate::client::Client;
@@ -274,6 +275,11 @@ fn moves_on(request: &Request, response: &Response) -> bool {
 fn too_long(request: &Request, len: usize) -> Error {
     let refused = |len: usize, max: usize| (len as u64, max as u64);
     Error::Refused(match request {
+        // Splitting the write would not help.
+        _ if let Some(len) = oversized_value(request) => {
+            let (len, max) = refused(len, WRITE_SET_BYTES_MAX);
+            Refusal::ValueTooLong { len, max }
+        }
         Request::Get { key, .. } => {
             let (len, max) = refused(key.len(), KEY_BYTES_MAX);
             Refusal::KeyTooLong { len, max }
@@ -288,4 +294,18 @@ fn too_long(request: &Request, len: usize) -> Error {
             Refusal::WriteTooLong { len, max }
         }
     })
+}
+
+/// The length of a value that no node accepts, whatever its configuration.
+fn oversized_value(request: &Request) -> Option<usize> {
+    let value_len = |action: &Action| match action {
+        Action::Put(value) | Action::Patch(value) => value.len(),
+        _ => 0,
+    };
+    let longest = match request {
+        Request::Write(write) => write.changes.iter().filter_map(|change| Some(change.put.as_ref()?.len())).max(),
+        Request::Edit(edit) => edit.edits.iter().map(|edit| value_len(&edit.action)).max(),
+        _ => None,
+    };
+    longest.filter(|len| *len > WRITE_SET_BYTES_MAX)
 }

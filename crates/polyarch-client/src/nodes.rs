@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
-use polyarch_transport::{Alpn, DialError, Endpoint, Expect, Obstacle, first_success, nobody_listens};
+use polyarch_transport::{Alpn, ConnectError, DialError, Endpoint, Expect, Obstacle, first_success, nobody_listens};
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -262,7 +262,15 @@ impl Node {
 
 impl From<DialError> for DialFailure {
     fn from(error: DialError) -> Self {
-        Self { reason: error.to_string(), obstacle: error.obstacle(), is_lasting: error.is_lasting(), is_closed: false }
+        let is_timeout = |error: &ConnectError| matches!(error, ConnectError::TimedOut { .. });
+        let reason = match &error {
+            // The error names the timeout of one attempt, but a call makes attempts until its own deadline.
+            DialError::Failed(errors) if errors.iter().all(is_timeout) => {
+                "no response to any connection attempt; is the node running, and is UDP allowed?".to_owned()
+            }
+            error => error.to_string(),
+        };
+        Self { reason, obstacle: error.obstacle(), is_lasting: error.is_lasting(), is_closed: false }
     }
 }
 
