@@ -5,49 +5,57 @@ use polyarch_client::{ConflictCause, ConflictRateView, HotKey, KeyspaceKind, Pau
 use crate::terminal::escaped;
 
 /// The remedy for writers that can be neither sent to one node nor merged.
-pub(crate) const CERTIFICATION: &str = "Where one of two such writes has to be refused, they need certification, which \
-                                        no keyspace offers: docs/conflicts.md#have-fewer.";
+pub(crate) const CERTIFICATION: &str =
+    "Rejecting one of two concurrent writes requires certification, which no keyspace kind provides.";
 
-/// Where it says what an alarm means, and what to do.
+/// The hint for a value that is too long.
+pub(crate) const VALUE_LIMIT: &str = "`value_bytes_max` under [limits] in the node's configuration limits a value: 1 MiB by default, less than 16 MiB at most";
+
+/// The section of the manual that describes an alarm.
 pub(crate) fn section(name: &str) -> String {
     format!("docs/operations/alarms.md#{name}")
+}
+
+/// The command that describes an alarm.
+pub(crate) fn explain_command(name: &str) -> String {
+    format!("polyarch alarms --explain {name}")
 }
 
 /// The action that resumes a quarantined feed.
 pub(crate) fn quarantine_remedy(paused: &PausedView) -> String {
     match &paused.cause {
         PauseCause::Fork { .. } => {
-            "one GTID has two payloads: a disk was copied together with a running process. `polyarch fork \
-            show` says where the histories part; find out which is right, and have the members that hold the \
-            other go over to it with `polyarch fork keep`"
+            "one GTID has two payloads, because a machine was cloned while its node was running. `polyarch fork show` \
+            shows where the histories diverged. Choose the branch to keep, and run `polyarch fork keep` for each member \
+            that has the other branch"
                 .to_owned()
         }
         PauseCause::Poison { .. } => {
-            "if another version of polyarch wrote it, upgrade this node; else raise the limit that is \
-            named, or see to the disk of the member that sent it. Then `polyarch quarantine retry`"
+            "if a newer version of polyarch wrote the write set, upgrade this node. Otherwise raise the named limit, or \
+            check the disk of the sending member. Then run `polyarch quarantine retry`"
                 .to_owned()
         }
-        PauseCause::Waits { on } => format!("see to {on}; this one goes on with it"),
+        PauseCause::Waits { on } => format!("resume the feed of {on}; this feed resumes with it"),
     }
 }
 
-/// What ends the conflicts of a keyspace: what its likely cause calls for, then what else there is.
+/// The remedies for a keyspace's conflicts, starting with the one for the likely cause.
 pub(crate) fn conflict_remedies(rate: &ConflictRateView) -> Vec<String> {
     let keyspace = &rate.keyspace;
     let one_node = |writes: &str| {
         format!(
-            "Send {writes} to one node, and to others only while it is gone: `--node ADDRESS` on the command line, \
+            "Send {writes} to one node, and to others only while it is down: `--node ADDRESS` on the command line, \
              `Client::builder(..).prefer(..)` in programs."
         )
     };
     let rule = |field: &str| {
         format!(
-            "Choose a merge rule: `polyarch merge set {keyspace} '{field}=RULE'` with those that `polyarch merge list \
-             {keyspace}` shows, which it replaces. docs/merge-rules.md says which rule is for what."
+            "Choose a merge rule: `polyarch merge set {keyspace} '{field}=RULE'`. The command replaces all rules, so \
+             repeat the current ones. `polyarch merge list {keyspace}` shows the current and the available rules."
         )
     };
     let any_rule = || (rate.kind == KeyspaceKind::Doc).then(|| rule("/FIELD"));
-    let of_a_key = || one_node("all writes of one key (or of the whole keyspace: a single master)");
+    let of_a_key = || one_node("all writes of one key (or of the whole keyspace)");
     match &rate.cause {
         ConflictCause::HotKey(HotKey { key, .. }) => {
             let of_it = one_node(&format!("all writes of `{}`", escaped(key)));
@@ -55,8 +63,8 @@ pub(crate) fn conflict_remedies(rate: &ConflictRateView) -> Vec<String> {
         }
         ConflictCause::SkewedClock { ahead, behind, .. } => {
             let clock = format!(
-                "Set the clocks of members {ahead} and {behind}, and see to their time synchronisation: \
-                 docs/operations.md#a-clock-is-wrong."
+                "Set the clocks of members {ahead} and {behind}, and check their time synchronization. `polyarch status` \
+                 shows the offsets."
             );
             [Some(clock), Some(of_a_key()), any_rule()].into_iter().flatten().collect()
         }
@@ -70,8 +78,8 @@ pub(crate) fn conflict_remedies(rate: &ConflictRateView) -> Vec<String> {
     }
 }
 
-/// A field's name for a command that people paste. Clients choose those names: one that would end the quotes around it,
-/// or is not what it looks like, is left to whoever types the command.
+/// A field name for a command that users paste. Clients choose these names, so one that contains a quote or needs
+/// escaping is replaced by a placeholder.
 fn pasted(field: &str) -> &str {
     let is_plain = escaped(field.as_bytes()) == field && !field.contains('\'');
     if is_plain { field } else { "/FIELD" }

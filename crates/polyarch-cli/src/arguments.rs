@@ -20,7 +20,8 @@ use crate::commands::data::batch::BatchCommand;
 use crate::commands::data::document::{Elements, Explain, Increment, Patch};
 use crate::commands::data::keyspace::Keyspace;
 use crate::commands::data::merge::Merge;
-use crate::commands::data::record::{Delete, Get, Put, ScanCommand};
+use crate::commands::data::record::{Delete, Get, Put};
+use crate::commands::data::scan::ScanCommand;
 use crate::commands::data::transfer::{Export, Import};
 use crate::commands::maintenance::backup::Backup;
 use crate::commands::maintenance::fork::Fork;
@@ -281,7 +282,7 @@ mod tests {
         for line in [&["get", "k", ""][..], &["put", "k", "", "v"], &["delete", "k", ""]] {
             let error = Arguments::try_parse_from([&["polyarch"], line].concat()).unwrap_err();
             assert_eq!((error.kind(), error.exit_code()), (ErrorKind::ValueValidation, 2));
-            assert!(error.to_string().contains("a key has at least one byte"), "{error}");
+            assert!(error.to_string().contains("a key must have at least one byte"), "{error}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! The one place where an error becomes an exit status and a line on stderr.
+//! Converts every error into an exit status and a message on standard error.
 
 use std::fmt::Display;
 use std::io;
@@ -14,13 +14,14 @@ use polyarch_store::{
 use polyarch_transport::CredentialsError;
 use polyarch_transport::certs::IssueError;
 
+use crate::advice::VALUE_LIMIT;
 use crate::signals::StopSignal;
 use crate::terminal;
 
-/// Why a command ends otherwise than by doing what it was told.
+/// The reason why a command did not complete.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// Whoever read our output has seen enough. Not an error.
+    /// The reader closed standard output. This is not an error.
     BrokenPipe,
     /// Everything else.
     Said { status: Status, message: String, hint: Option<String> },
@@ -35,21 +36,21 @@ pub(crate) enum Status {
     Usage = 2,
     Refused = 3,
     Unreachable = 4,
-    // What shells say of a process that the signal ended: 128 and its number.
+    // As in shells: 128 plus the number of the signal.
     HungUp = 129,
     Interrupted = 130,
     Terminated = 143,
 }
 
 impl Failure {
-    /// A key that was asked for is not there.
+    /// The requested item does not exist.
     pub(crate) fn not_found(message: impl Display) -> Self {
         Self::new(Status::NotFound, message)
     }
 
-    /// What was compared is not the same.
+    /// A comparison found a difference.
     pub(crate) fn different(message: impl Display) -> Self {
-        // One status for all that is a clear answer, and not the one that was hoped for.
+        // All negative results share one exit status.
         Self::new(Status::NotFound, message)
     }
 
@@ -58,17 +59,17 @@ impl Failure {
         Self::new(Status::NotFound, message)
     }
 
-    /// What the user gave is of no use: arguments, input, configuration; or this machine does not take part.
+    /// Invalid arguments, input or configuration, or a local error.
     pub(crate) fn usage(message: impl Display) -> Self {
         Self::new(Status::Usage, message)
     }
 
-    /// A node, or its data, does not let it be done.
+    /// A node rejected the request, or its data cannot be used.
     pub(crate) fn refused(message: impl Display) -> Self {
         Self::new(Status::Refused, message)
     }
 
-    /// There was no answer.
+    /// There was no response.
     pub(crate) fn unreachable(message: impl Display) -> Self {
         Self::new(Status::Unreachable, message)
     }
@@ -78,12 +79,12 @@ impl Failure {
         Self::usage(format_args!("{}: {error}", path.display()))
     }
 
-    /// The machine refuses what every process needs.
+    /// The operating system denied a basic resource.
     pub(crate) fn system(what: &str, error: &io::Error) -> Self {
         Self::usage(format_args!("cannot {what}: {error}"))
     }
 
-    /// It was told to end before it was done.
+    /// A signal interrupted the command.
     pub(crate) fn stopped(signal: StopSignal, message: impl Display) -> Self {
         let status = match signal {
             StopSignal::HangUp => Status::HungUp,
@@ -93,7 +94,7 @@ impl Failure {
         Self::new(status, message)
     }
 
-    /// Says besides what to do.
+    /// Adds a hint with the action to take.
     pub(crate) fn hint(self, hint: impl Display) -> Self {
         match self {
             Self::BrokenPipe => self,
@@ -101,7 +102,7 @@ impl Failure {
         }
     }
 
-    /// The same, unless it says already what to do.
+    /// Adds a hint unless there is one already.
     pub(crate) fn or_hint(self, hint: impl Display) -> Self {
         match self {
             Self::Said { hint: Some(_), .. } => self,
@@ -109,7 +110,7 @@ impl Failure {
         }
     }
 
-    /// Says before the message how far things got.
+    /// Prefixes the message with the progress made so far.
     pub(crate) fn after(self, progress: impl Display) -> Self {
         match self {
             Self::BrokenPipe => self,
@@ -126,7 +127,7 @@ impl Failure {
         }
     }
 
-    /// Tells the user, and gives the process's exit status.
+    /// Prints the failure and returns the exit status.
     pub(crate) fn report(&self) -> ExitCode {
         if let Self::Said { message, hint, .. } = self {
             terminal::complain(message, hint.as_deref());
@@ -143,25 +144,29 @@ impl From<polyarch_client::Error> for Failure {
     fn from(error: polyarch_client::Error) -> Self {
         use polyarch_client::{Error, Obstacle, Refusal};
         match &error {
-            // Only the client's half of the table in the crate's documentation: what became of a write decides.
+            // The exit status depends on the outcome of a write; see the table in the crate's documentation.
             _ if error.is_outcome_unknown() => Self::unreachable(&error),
             Error::Refused(Refusal::NotJoined) => {
                 Self::refused(&error).hint("`polyarch status` shows the node's links to other members")
             }
+            Error::Refused(Refusal::Behind { .. }) => {
+                Self::refused(&error).hint("--timeout sets how long to wait for the node to catch up, as in --timeout 30s")
+            }
+            Error::Refused(Refusal::ValueTooLong { .. }) => Self::refused(&error).hint(VALUE_LIMIT),
             Error::Refused(_) | Error::SnapshotGivenUp { .. } => Self::refused(&error),
             Error::ValueNotKnown { .. } => Self::not_found(&error)
-                .hint("`polyarch conflicts show` prints the values that are known; a member that is away may have more"),
+                .hint("`polyarch conflicts show` prints the known values; an offline member may have more"),
             Error::Unreachable { .. } => match error.obstacle() {
                 Some(Obstacle::NotTrusted) => Self::usage(&error).hint(
-                    "`ca` of the profile must be the authority of these nodes; `polyarch certs show FILE` says whose a certificate is",
+                    "`ca` of the profile must be the CA of these nodes; `polyarch certs show FILE` prints a certificate's identity",
                 ),
                 Some(Obstacle::Refused) => Self::refused(&error)
-                    .hint("the node's log says why; compare the clocks, and `polyarch certs show FILE` on both sides"),
+                    .hint("the node's log has the reason; compare the clocks, and run `polyarch certs show FILE` on both sides"),
                 _ => Self::unreachable(&error)
-                    .hint("is a node running at the profile's addresses? `polyarch serve` starts one"),
+                    .hint("check that the nodes are running; `polyarch serve` starts a node, and `polyarch dev` a local cluster"),
             },
             Error::Profile(polyarch_client::ProfileError::NotSet) => Self::usage(&error)
-                .hint("name one with --profile FILE; `polyarch certs dev` writes one for a cluster on this machine"),
+                .hint("pass --profile FILE, or run `polyarch dev` in this directory to start a local cluster"),
             _ if error.is_setup() => Self::usage(&error),
             _ => Self::unreachable(&error),
         }
@@ -184,7 +189,7 @@ impl From<StartError> for Failure {
     fn from(error: StartError) -> Self {
         match &error {
             StartError::Credentials(CredentialsError::Missing { .. }) => {
-                Self::usage(&error).hint("`polyarch certs` makes authorities and certificates")
+                Self::usage(&error).hint("`polyarch certs` creates a CA and certificates")
             }
             StartError::Credentials(_)
             | StartError::NotANode { .. }
@@ -196,11 +201,12 @@ impl From<StartError> for Failure {
             | StartError::Identity { .. }
             | StartError::NoPeers => Self::usage(&error),
             StartError::NoMemberTrusted { .. } => Self::usage(&error)
-                .hint("all nodes need the same `ca`; `polyarch certs show FILE` says whose a certificate is"),
+                .hint("all nodes need the same `ca`; `polyarch certs show FILE` prints a certificate's identity"),
             StartError::Bind(_) => Self::usage(&error)
-                .hint("`listen` in the configuration must be an address of this machine that no other process has"),
-            StartError::Metrics { .. } => Self::usage(&error)
-                .hint("`metrics.listen` must be an address of this machine whose TCP port no other process has"),
+                .hint("`listen` in the configuration must be an address of this machine with a free UDP port"),
+            StartError::Metrics { .. } => {
+                Self::usage(&error).hint("`metrics.listen` must be an address of this machine with a free TCP port")
+            }
             StartError::NoMemberAnswers { .. } => {
                 Self::unreachable(&error).hint("start a member with `polyarch serve`, then join again")
             }
@@ -208,10 +214,10 @@ impl From<StartError> for Failure {
                 Self::refused(&error)
             }
             StartError::Open(open) if open.is_full() => Self::refused(&error)
-                .hint("make room on the disk of `data_dir`, then do it again; what was acknowledged is there"),
+                .hint("free space on the disk of `data_dir` and retry; no acknowledged write is lost"),
             StartError::Open(_) => Self::refused(&error).hint(
-                "`polyarch verify` looks at a data directory without changing it; `polyarch repair` keeps what is \
-                 whole of it and gets the rest from the other members",
+                "`polyarch verify` checks a data directory without changing it; `polyarch repair` keeps the intact \
+                 data, and the node fetches the rest from the other members",
             ),
             _ => Self::refused(&error),
         }
@@ -228,8 +234,9 @@ impl From<IssueError> for Failure {
     fn from(error: IssueError) -> Self {
         match &error {
             IssueError::Exists { .. } => Self::usage(&error).hint("--overwrite replaces it"),
-            IssueError::Authority(CredentialsError::Missing { .. }) => Self::usage(&error)
-                .hint("`polyarch certs ca --cluster NAME` makes an authority; --dir says where it is"),
+            IssueError::Authority(CredentialsError::Missing { .. }) => {
+                Self::usage(&error).hint("`polyarch certs ca --cluster NAME` creates a CA; --dir selects its directory")
+            }
             _ => Self::usage(&error),
         }
     }
@@ -238,7 +245,7 @@ impl From<IssueError> for Failure {
 impl From<VerifyError> for Failure {
     fn from(error: VerifyError) -> Self {
         match &error {
-            VerifyError::Directory { .. } => Self::usage(&error).hint("give the `data_dir` of a node's configuration"),
+            VerifyError::Directory { .. } => Self::usage(&error).hint("pass the `data_dir` of a node's configuration"),
             VerifyError::Locked(LockError::InUse(_)) => Self::refused(&error),
             _ => Self::usage(&error),
         }
@@ -267,7 +274,7 @@ impl From<SurveyError> for Failure {
     fn from(error: SurveyError) -> Self {
         match error {
             SurveyError::Snapshot(error) => error.into(),
-            error => Self::refused(error).hint("remove the directory and make the backup again"),
+            error => Self::refused(error).hint("remove the directory and repeat the backup"),
         }
     }
 }
@@ -281,14 +288,13 @@ impl From<RestoreError> for Failure {
             RestoreError::Open(error) => StartError::Open(error).into(),
             RestoreError::OtherCluster { .. } | RestoreError::Io { .. } => Self::usage(error),
             RestoreError::OtherAuthority { .. } => {
-                Self::usage(error).hint("if the authority was replaced, --other-ca restores it all the same")
+                Self::usage(error).hint("if the cluster's CA was replaced after the backup, pass --other-ca")
             }
             RestoreError::Backup { .. } => {
-                Self::refused(error).hint("`polyarch verify` of the backup says more; use another one")
+                Self::refused(error).hint("run `polyarch verify` on the backup for details, and use another backup")
             }
-            error => {
-                Self::refused(error).hint("the same command does it anew; until then the data directory is refused")
-            }
+            error => Self::refused(error)
+                .hint("repeat the command; the data directory cannot be used until a restore completes"),
         }
     }
 }

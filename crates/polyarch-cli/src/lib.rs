@@ -6,31 +6,31 @@
 //! }
 //! ```
 //!
-//! - `arguments`: the whole command line, and which command each part of it goes to.
-//! - `bench`: measuring a cluster.
+//! - `arguments`: the command line and the dispatch to commands.
+//! - `bench`: benchmarks of a cluster.
 //! - `commands`: the commands, in one folder per subject.
-//! - `demo`: the play for first-time visitors.
-//! - `local_cluster`: real node processes on this machine, and their ports, for the demo and the benchmark.
-//! - `connection`: from profile and flags to a client.
+//! - `demo`: a scripted tour of replication and conflicts.
+//! - `local_cluster`: files, ports and node processes of a cluster on this machine, for `dev`, `demo` and `bench`.
+//! - `connection`: creation of a client from the profile and the flags.
 //! - `fan_out`: a status request to every member of the cluster.
-//! - `waiting`: for what nodes are about to come to.
-//! - `signals`: those that end a command in order.
+//! - `waiting`: polling until nodes reach a state.
+//! - `signals`: signals that stop a command gracefully.
 //! - `json`: every object that `--json` prints, and the lines that `batch` and `import` read.
 //! - `advice`: advice for operators that appears in both the text and the JSON output.
-//! - `failure`: the one place where an error becomes an exit status and a line on stderr.
-//! - `terminal`: standard output, lines of input, colours.
-//! - `logging`: what a node logs, and how.
+//! - `failure`: conversion of errors into an exit status and a message.
+//! - `terminal`: standard output, escaping, line input and colours.
+//! - `logging`: log format and level.
 //!
 //! # Exit status
 //!
 //! | status | meaning |
 //! |---|---|
-//! | 0 | done; also when whoever read the output has seen enough and closed it, as `head` does |
-//! | 1 | not found: `get` or `delete` of a key that is not there, `conflicts` of one that is in none; different: `diff` of nodes that are not equal; wrong: `alarms` while one holds |
-//! | 2 | usage: arguments, input, configuration, profile or certificates are of no use, or this machine does not take part: a full disk, a port that is taken |
-//! | 3 | refused: by the node that was asked, by a node that cannot run, or `verify` found something wrong |
-//! | 4 | not reachable, timed out, or not known whether a write was done |
-//! | 129, 130, 143 | ended by SIGHUP, SIGINT (Ctrl-C), SIGTERM before it was done |
+//! | 0 | success; also when the reader closes the output early, as `head` does |
+//! | 1 | negative result: a key or conflict was not found, `diff` found a difference, or an alarm is active |
+//! | 2 | invalid arguments, input, configuration, profile or certificates; or a local error, such as a full disk or a port in use |
+//! | 3 | a node rejected the request or cannot run, or `verify` found a problem |
+//! | 4 | no node is reachable, the request timed out, or the outcome of a write is unknown |
+//! | 129, 130, 143 | interrupted by SIGHUP, SIGINT (Ctrl-C) or SIGTERM |
 
 mod advice;
 mod arguments;
@@ -48,7 +48,8 @@ mod terminal;
 mod waiting;
 
 use std::ffi::OsString;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
+use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -63,13 +64,13 @@ pub fn main() -> ExitCode {
     main_with(Node::builder())
 }
 
-/// The same of a program that ships a node with merge rules of its own: `serve` starts this one.
+/// Like [`main`], for an application that adds its own merge rules. `serve` starts the given node.
 ///
 /// ```no_run
 /// use polyarch_node::{Candidate, Node};
 ///
 /// fn main() -> std::process::ExitCode {
-///     // Of two counts of one shelf the smaller is safe to sell by.
+///     // Of two concurrent stock counts, the smaller is the safe one.
 ///     let least = |_path: &str, counts: &[Candidate]| {
 ///         counts.iter().map(|count| count.value.as_i64()).min().flatten().map(Into::into)
 ///     };
@@ -94,9 +95,9 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 fn run_with(args: impl IntoIterator<Item = OsString>, node: NodeBuilder) -> ExitCode {
     let args: Vec<OsString> = args.into_iter().collect();
     let program = args.first().map_or("polyarch".into(), |name| name.to_string_lossy().into_owned());
-    let arguments = match Arguments::try_parse_from(args) {
+    let arguments = match Arguments::try_parse_from(&args) {
         Ok(arguments) => arguments,
-        Err(error) => return explain(&error),
+        Err(error) => return explain(&error, &args),
     };
     match arguments.run(&program, node) {
         Ok(()) => ExitCode::SUCCESS,
@@ -104,11 +105,17 @@ fn run_with(args: impl IntoIterator<Item = OsString>, node: NodeBuilder) -> Exit
     }
 }
 
-/// Prints help, or what is wrong with the arguments.
-fn explain(error: &clap::Error) -> ExitCode {
+/// Prints help or a usage error.
+fn explain(error: &clap::Error, args: &[OsString]) -> ExitCode {
     let status = ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
-    match error.print().and_then(|()| io::stdout().flush()) {
-        // Nobody left to be told that nobody can be told.
+    let is_printable = |arg: &OsString| terminal::printable(arg.as_bytes()).as_bytes() == arg.as_bytes();
+    let printed = match error.use_stderr() && io::stderr().is_terminal() && !args.iter().all(is_printable) {
+        // A usage error quotes the arguments, and its colours cannot be distinguished from their escape sequences.
+        true => io::stderr().write_all(terminal::printable(error.render().to_string().as_bytes()).as_bytes()),
+        false => error.print().and_then(|()| io::stdout().flush()),
+    };
+    match printed {
+        // A failure to write to standard error cannot be reported anywhere.
         Err(_) if error.use_stderr() => status,
         Err(unprinted) => terminal::broken(&unprinted).report(),
         Ok(()) => status,

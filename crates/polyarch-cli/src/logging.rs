@@ -1,21 +1,26 @@
-//! What a node logs, and how: to stderr, as text for people or as JSON for machines.
+//! Logging to standard error, as text or as JSON.
+
+use std::fmt;
 
 use clap::ValueEnum;
+use tracing::field::Field;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::MakeExt;
+use tracing_subscriber::fmt::format::{Writer, debug_fn};
 
 use crate::failure::Failure;
-use crate::terminal::has_colours;
+use crate::terminal::{has_colours, printable_line};
 
-/// How a log line looks.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogFormat {
-    /// For people.
+    /// Human-readable text
     Text,
-    /// One object for each line.
+    /// One JSON object per line
     Json,
 }
 
-/// Logs to stderr from now on. `level` wins over `RUST_LOG`, and that over the default, `info`.
+/// Logs to stderr from now on. `level` overrides `RUST_LOG`; the default is `info`.
 pub(crate) fn start(format: LogFormat, level: Option<&str>) -> Result<(), Failure> {
     let asked = std::env::var(EnvFilter::DEFAULT_ENV).ok().filter(|filter| !filter.is_empty());
     let (name, filter) = match (level, &asked) {
@@ -25,18 +30,28 @@ pub(crate) fn start(format: LogFormat, level: Option<&str>) -> Result<(), Failur
     };
     let filter = EnvFilter::try_new(filter).map_err(|error| Failure::usage(format_args!("{name}: {error}")))?;
     let stderr = std::io::stderr;
-    // A line that cannot be written would be told on stderr too, by a macro that panics when that fails as well: a full disk
-    // would end the node.
+    // Internal errors are printed with a macro that panics if stderr fails, so a full disk would end the node.
     let subscriber = tracing_subscriber::fmt().log_internal_errors(false).with_env_filter(filter).with_writer(stderr);
     // An application that has a subscriber of its own keeps it.
     let _ = match format {
-        LogFormat::Text => subscriber.with_ansi(has_colours(&stderr())).try_init(),
+        LogFormat::Text => {
+            subscriber.with_ansi(has_colours(&stderr())).fmt_fields(debug_fn(write_field).delimited(" ")).try_init()
+        }
         LogFormat::Json => subscriber.json().try_init(),
     };
     Ok(())
 }
 
-/// For commands that log only when `RUST_LOG` asks for it.
+/// Escapes each field, also in a file: names and keys come from users, and logs are read on terminals.
+fn write_field(writer: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt::Result {
+    let value = printable_line(&format!("{value:?}"));
+    match field.name() {
+        "message" => writer.write_str(&value),
+        name => write!(writer, "{name}={value}"),
+    }
+}
+
+/// Starts logging only if `RUST_LOG` is set.
 pub(crate) fn start_if_asked() -> Result<(), Failure> {
     match std::env::var_os(EnvFilter::DEFAULT_ENV) {
         Some(_) => start(LogFormat::Text, None),

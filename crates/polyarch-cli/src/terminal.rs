@@ -1,6 +1,12 @@
-//! Standard output, lines of input, colours.
+//! Standard output, standard error, line input and colours.
+//!
+//! **Architecture Invariant:** commands print through [`Output`], [`note`] and [`complain`]. On a terminal these escape
+//! control and format characters, so that stored data cannot send commands to the terminal or reorder its text. A pipe
+//! or a file receives the exact bytes.
 
+use std::borrow::Cow;
 use std::ffi::OsStr;
+use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, IsTerminal, Read, StdoutLock, Write};
 use std::num::NonZero;
@@ -18,44 +24,85 @@ use crate::failure::Failure;
 /// Longest line of input. The longest value that the wire carries has 16 MiB, and base64 adds a third.
 pub(crate) const LINE_BYTES_MAX: u64 = 32 << 20;
 
-/// Standard output, buffered: the one way in which commands print. A reader that has gone ends the command quietly, any
-/// other failure with words.
+/// Longest response to a prompt.
+const ANSWER_BYTES_MAX: u64 = 4 << 10;
+
+/// The escape sequences that [`Output::styled_line`] passes on, without their ESC: reset, bold, red and yellow.
+const STYLES: [&str; 4] = ["[0m", "[1m", "[31m", "[33m"];
+
+/// Buffered standard output. A closed pipe ends the command silently; any other write error is reported.
 #[derive(Debug)]
 pub(crate) struct Output {
     stdout: BufWriter<StdoutLock<'static>>,
+    is_terminal: bool,
 }
 
 impl Output {
     pub(crate) fn stdout() -> Self {
-        Self { stdout: BufWriter::new(io::stdout().lock()) }
+        let stdout = io::stdout().lock();
+        Self { is_terminal: stdout.is_terminal(), stdout: BufWriter::new(stdout) }
+    }
+
+    pub(crate) fn is_terminal(&self) -> bool {
+        self.is_terminal
     }
 
     pub(crate) fn bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        self.stdout.write_all(bytes).map_err(|error| broken(&error))
+        match self.is_terminal {
+            true => self.unfiltered(printable(bytes).as_bytes()),
+            false => self.unfiltered(bytes),
+        }
     }
 
-    pub(crate) fn line(&mut self, line: impl std::fmt::Display) -> Result<(), Failure> {
-        writeln!(self.stdout, "{line}").map_err(|error| broken(&error))
+    pub(crate) fn line(&mut self, line: impl Display) -> Result<(), Failure> {
+        match self.is_terminal {
+            true => self.bytes(format!("{line}\n").as_bytes()),
+            false => writeln!(self.stdout, "{line}").map_err(|error| broken(&error)),
+        }
     }
 
-    /// One object on one line.
+    /// Prints a line with bold, red or yellow text. All other escape sequences are escaped on a terminal.
+    pub(crate) fn styled_line(&mut self, line: impl Display) -> Result<(), Failure> {
+        match self.is_terminal {
+            true => self.unfiltered(printable_with_styles(&format!("{line}\n")).as_bytes()),
+            false => self.line(line),
+        }
+    }
+
+    /// Prepares a user's text for a table column. On a terminal, its tabs and newlines are escaped too.
+    pub(crate) fn cell<'a>(&self, text: &'a str) -> Cow<'a, str> {
+        match self.is_terminal {
+            true => escaped(text.as_bytes()).into(),
+            false => text.into(),
+        }
+    }
+
+    /// Prints one JSON object on one line.
     pub(crate) fn json(&mut self, object: &impl Serialize) -> Result<(), Failure> {
-        write_json(&mut self.stdout, object).map_err(|error| broken(&error))
+        if !self.is_terminal {
+            return write_json(&mut self.stdout, object).map_err(|error| broken(&error));
+        }
+        let json = serde_json::to_string(object).map_err(|error| broken(&error.into()))?;
+        self.line(printable_json(&json))
     }
 
-    /// Passes everything on. What is not flushed when a command ends is lost with its errors.
+    /// Writes the buffer. A command must call this before it ends, or write errors go unnoticed.
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         self.stdout.flush().map_err(|error| broken(&error))
     }
+
+    fn unfiltered(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        self.stdout.write_all(bytes).map_err(|error| broken(&error))
+    }
 }
 
-/// Writes one object and a line's end.
+/// Writes one JSON object and a newline.
 pub(crate) fn write_json(out: &mut impl Write, object: &impl Serialize) -> io::Result<()> {
     serde_json::to_writer(&mut *out, object).map_err(io::Error::from)?;
     out.write_all(b"\n")
 }
 
-/// What a failed write to standard output is to the command.
+/// Converts a write error on standard output into a failure.
 pub(crate) fn broken(error: &io::Error) -> Failure {
     match error.kind() {
         io::ErrorKind::BrokenPipe => Failure::BrokenPipe,
@@ -102,30 +149,31 @@ impl Place {
     }
 }
 
-/// All of standard input, of at most `bytes_max`.
-pub(crate) fn read_stdin(bytes_max: u64) -> Result<Vec<u8>, Failure> {
+/// Reads all of `input`. Returns `None`, without reading further, if it is longer than `bytes_max`.
+pub(crate) fn read_bounded(input: impl Read, bytes_max: usize) -> io::Result<Option<Vec<u8>>> {
     let mut bytes = Vec::new();
-    io::stdin().lock().take(bytes_max + 1).read_to_end(&mut bytes).map_err(|error| unreadable(&error))?;
-    match bytes.len() as u64 > bytes_max {
-        true => Err(Failure::usage(format_args!("standard input has more than {bytes_max} bytes"))),
-        false => Ok(bytes),
-    }
+    input.take(bytes_max as u64 + 1).read_to_end(&mut bytes)?;
+    Ok((bytes.len() <= bytes_max).then_some(bytes))
 }
 
-/// Waits until somebody presses Enter, or standard input ends.
+/// Waits for Enter or for the end of standard input.
 pub(crate) async fn enter() -> Result<(), Failure> {
     answer().await.map(|_| ())
 }
 
-/// The next line that somebody types; `None` when standard input has ended. It is read on a thread of its own, which a
-/// signal need not wait for.
+/// Reads one line from standard input; `None` at its end. A separate thread reads, so that a signal need not wait.
 pub(crate) async fn answer() -> Result<Option<String>, Failure> {
     let (sender, read) = oneshot::channel();
     std::thread::spawn(move || {
         let mut line = String::new();
-        let read = io::stdin().read_line(&mut line);
-        // An error says that the command has ended meanwhile.
-        let _ = sender.send(read.map(|bytes| (bytes > 0).then_some(line)));
+        let read = match io::stdin().lock().take(ANSWER_BYTES_MAX + 1).read_line(&mut line) {
+            Ok(bytes) if bytes as u64 > ANSWER_BYTES_MAX => {
+                Err(io::Error::other(format!("the line is longer than the limit of {ANSWER_BYTES_MAX} bytes")))
+            }
+            read => read.map(|bytes| (bytes > 0).then_some(line)),
+        };
+        // Sending fails if the command has already ended.
+        let _ = sender.send(read);
     });
     match read.await {
         Ok(answer) => answer.map_err(|error| unreadable(&error)),
@@ -133,8 +181,8 @@ pub(crate) async fn answer() -> Result<Option<String>, Failure> {
     }
 }
 
-fn unreadable(error: &io::Error) -> Failure {
-    Failure::usage(format_args!("standard input: {error}"))
+pub(crate) fn unreadable(error: &io::Error) -> Failure {
+    Failure::usage(format_args!("cannot read standard input: {error}"))
 }
 
 /// The lines of an input that are not empty, with their numbers from 1 on.
@@ -182,16 +230,51 @@ impl Iterator for Lines {
     }
 }
 
-/// Bytes for people: text as it is, without anything that would move the cursor or pass for something else.
-/// [`unescaped`] reads it back.
+/// Converts bytes to one line of unambiguous, printable text. [`unescaped`] reverses it.
 pub(crate) fn escaped(bytes: &[u8]) -> String {
+    escape(bytes, |character| character == '\\' || is_unprintable(character))
+}
+
+/// Makes text safe for a terminal. Newlines, tabs and backslashes stay, so text from [`escaped`] is unchanged.
+pub(crate) fn printable(bytes: &[u8]) -> String {
+    escape(bytes, |character| is_unprintable(character) && !matches!(character, '\n' | '\t'))
+}
+
+/// Like [`printable`], but also escapes newlines and tabs.
+pub(crate) fn printable_line(text: &str) -> String {
+    escape(text.as_bytes(), is_unprintable)
+}
+
+fn printable_with_styles(text: &str) -> String {
+    let mut parts = text.split('\x1b');
+    let mut result = printable(parts.next().unwrap_or_default().as_bytes());
+    for part in parts {
+        let is_style = STYLES.iter().any(|style| part.starts_with(style));
+        result.push_str(if is_style { "\x1b" } else { "\\u{1b}" });
+        result.push_str(&printable(part.as_bytes()));
+    }
+    result
+}
+
+/// Replaces unprintable characters with JSON escapes, so that the text still parses to the same value.
+fn printable_json(json: &str) -> String {
+    let mut result = String::with_capacity(json.len());
+    for character in json.chars() {
+        match is_unprintable(character) {
+            true => result.extend(character.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}"))),
+            false => result.push(character),
+        }
+    }
+    result
+}
+
+fn escape(bytes: &[u8], needs_escape: impl Fn(char) -> bool) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
-            match character {
-                '\\' => text.push_str("\\\\"),
-                character if character.is_control() || is_format(character) => text.extend(character.escape_default()),
-                character => text.push(character),
+            match needs_escape(character) {
+                true => text.extend(character.escape_default()),
+                false => text.push(character),
             }
         }
         chunk.invalid().iter().for_each(|byte| text.push_str(&format!("\\x{byte:02x}")));
@@ -199,7 +282,11 @@ pub(crate) fn escaped(bytes: &[u8]) -> String {
     text
 }
 
-/// Whether a character shows nothing by itself, or changes the order in which those behind it are shown.
+fn is_unprintable(character: char) -> bool {
+    character.is_control() || is_format(character)
+}
+
+/// Whether a character is invisible or changes the display order of the text after it.
 fn is_format(character: char) -> bool {
     matches!(
         character,
@@ -215,7 +302,7 @@ fn is_format(character: char) -> bool {
     )
 }
 
-/// The bytes of which [`escaped`] made this; `None` of what it never makes.
+/// Reverses [`escaped`]. Returns `None` for an invalid escape.
 pub(crate) fn unescaped(text: &[u8]) -> Option<Vec<u8>> {
     let (mut bytes, mut rest) = (Vec::with_capacity(text.len()), text);
     while let Some(at) = rest.iter().position(|byte| *byte == b'\\') {
@@ -249,7 +336,12 @@ fn hex(digits: &[u8]) -> Option<u32> {
     u32::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
 }
 
-/// The beginning of a text that has more characters than this.
+/// A number with its noun, as in `1 key` or `2 keys`.
+pub(crate) fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Truncates a text to `chars_max` characters, including the ellipsis.
 pub(crate) fn shortened(text: String, chars_max: usize) -> String {
     match text.char_indices().nth(chars_max) {
         Some(_) => text.chars().take(chars_max - 1).chain(['…']).collect(),
@@ -257,7 +349,7 @@ pub(crate) fn shortened(text: String, chars_max: usize) -> String {
     }
 }
 
-/// How many characters a line has room for; `None` where standard output is no terminal.
+/// The width of the terminal; `None` if standard output is not a terminal.
 pub(crate) fn columns() -> Option<usize> {
     terminal_size::terminal_size_of(io::stdout()).map(|(width, _)| usize::from(width.0))
 }
@@ -267,7 +359,7 @@ const TIME: &Iso8601<MILLISECONDS> = &Iso8601;
 const MILLISECONDS: EncodedConfig =
     Config::DEFAULT.set_time_precision(TimePrecision::Second { decimal_digits: NonZero::new(3) }).encode();
 
-/// A moment in Unix milliseconds, for people.
+/// Formats a timestamp given in Unix milliseconds.
 pub(crate) fn moment(unix_ms: u64) -> String {
     let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(unix_ms) * 1_000_000).ok();
     time.and_then(|time| time.format(TIME).ok()).unwrap_or_else(|| unix_ms.to_string())
@@ -288,7 +380,7 @@ pub(crate) fn has_colours(stream: &impl IsTerminal) -> bool {
     stream.is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
-/// Prints why a command failed, and what to do about it, on stderr.
+/// Prints an error and its hint on standard error.
 pub(crate) fn complain(message: &str, hint: Option<&str>) {
     labelled("error", AnsiColor::Red, message);
     if let Some(hint) = hint {
@@ -296,7 +388,7 @@ pub(crate) fn complain(message: &str, hint: Option<&str>) {
     }
 }
 
-/// Prints something on stderr that the output itself does not say.
+/// Prints a remark on standard error.
 pub(crate) fn note(message: &str) {
     labelled("note", AnsiColor::Cyan, message);
 }
@@ -307,7 +399,8 @@ fn labelled(label: &str, colour: AnsiColor, message: &str) {
         true => Style::new().bold().fg_color(Some(colour.into())),
         false => Style::new(),
     };
-    // Nobody left to be told that nobody can be told.
+    let message = if stderr.is_terminal() { printable(message.as_bytes()) } else { message.to_owned() };
+    // A failure to write to standard error cannot be reported anywhere.
     let _ = writeln!(stderr.lock(), "{style}{label}:{style:#} {message}");
 }
 
@@ -338,6 +431,28 @@ mod tests {
         assert_eq!(escaped("grün\t\\n\n".as_bytes()), "grün\\t\\\\n\\n");
         assert_eq!(escaped(b"a\xffb\x1b[31m"), "a\\xffb\\u{1b}[31m");
         assert_eq!(escaped("a\u{202e}b".as_bytes()), "a\\u{202e}b", "the b would stand before the a");
+    }
+
+    #[test]
+    fn printable_text_keeps_its_layout_and_is_not_escaped_twice() {
+        assert_eq!(printable(b"a\tb\n\x1b[2J\r\xff"), "a\tb\n\\u{1b}[2J\\r\\xff");
+        let once = escaped("\\\u{9b}\u{202e}".as_bytes());
+        assert_eq!(printable(once.as_bytes()), once);
+    }
+
+    #[test]
+    fn a_styled_line_keeps_only_the_known_styles() {
+        let style = Style::new().bold().fg_color(Some(AnsiColor::Red.into()));
+        let styled = format!("{style}open{style:#}");
+        assert_eq!(printable_with_styles(&format!("{styled}\x1b[8m\x1b")), format!("{styled}\\u{{1b}}[8m\\u{{1b}}"));
+    }
+
+    #[test]
+    fn printable_json_is_ascii_for_unprintable_characters_and_parses_to_the_same_value() {
+        let text = "\x1b\x7f\u{9b}\u{202e}\u{e007f}\\";
+        let json = printable_json(&serde_json::to_string(text).unwrap());
+        assert!(json.bytes().all(|byte| byte.is_ascii_graphic()), "{json}");
+        assert_eq!(serde_json::from_str::<String>(&json).unwrap(), text);
     }
 
     #[test]

@@ -25,7 +25,9 @@ pub(crate) use maintenance::{
     AbandonedObject, BackupObject, BackupReportObject, CertificateObject, ForkObject, IdentityObject, KeptObject,
     LogEntryObject, RepairedObject, RestoredObject, VerifyObject, WriteSetObject,
 };
-pub(crate) use record::{ExplanationObject, FieldRulesObject, KeyspaceObject, RecordObject, WrittenObject};
+pub(crate) use record::{
+    CountObject, ExplanationObject, FieldRulesObject, KeyObject, KeyspaceObject, RecordObject, WrittenObject,
+};
 
 fn gtids(dots: &[Dot]) -> Vec<String> {
     dots.iter().map(Dot::to_string).collect()

@@ -43,6 +43,25 @@ impl Value {
     }
 }
 
+/// A line of `scan --keys-only`.
+#[derive(Debug, Serialize)]
+pub(crate) struct KeyObject {
+    #[serde(flatten)]
+    key: Key,
+}
+
+impl KeyObject {
+    pub(crate) fn of(key: &[u8]) -> Self {
+        Self { key: Key::of(key) }
+    }
+}
+
+/// The result of `scan --count`.
+#[derive(Debug, Serialize)]
+pub(crate) struct CountObject {
+    pub(crate) count: u64,
+}
+
 /// `get` and each line of `scan`: `{"key", "siblings": [..], "context", "token"}`. A line of `export` has no token.
 #[derive(Debug, Serialize)]
 pub(crate) struct RecordObject {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use polyarch_client::{ConflictCause, ConflictRateView, HotKey};
 
-use crate::advice::{conflict_remedies, section};
+use crate::advice::{conflict_remedies, explain_command};
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::fan_out::FanOut;
@@ -117,7 +117,7 @@ fn described(server_id: u32, rate: &ConflictRateView) -> String {
         format!("  conflicts     {minute} in the last minute, {total} since the node started"),
     ];
     if rate.is_alarm {
-        lines.push(format!("  ALARM         {}", section(ALARM)));
+        lines.push(format!("  ALARM         {}", explain_command(ALARM)));
     }
     if !hot_keys.is_empty() {
         let hot = |HotKey { key, conflicts }: &HotKey| format!("{} ({conflicts})", escaped(key));
@@ -171,7 +171,7 @@ mod tests {
         for part in [
             "keyspace shop, at node 2\n",
             "40 of 20000 writes (0.20 %) in the last minute, 40 of 40000 writes (0.10 %) since",
-            "docs/operations/alarms.md#conflict-rate",
+            "polyarch alarms --explain conflict-rate",
             "hot keys      k\\n (40)",
             "likely cause  a missing merge rule",
             "`polyarch merge set shop '/stock=RULE'`",

@@ -167,7 +167,7 @@ fn print_table(conflicts: &[ConflictView], output: &mut Output) -> Result<(), Fa
     ))?;
     for (conflict, [id, field, state, time, values]) in conflicts.iter().zip(&rows) {
         let style = style(conflict.state);
-        output.line(format_args!(
+        output.styled_line(format_args!(
             "{id:id_width$}  {field:field_width$}  {style}{state:state_width$}{style:#}  {time:time_width$}  {values}"
         ))?;
     }

@@ -13,7 +13,7 @@ pub(super) async fn run(Which { id, json }: &Which, client: &Client) -> Result<(
     for conflict in &conflicts {
         match json {
             true => output.json(&ConflictObject::from(conflict))?,
-            false => described(conflict).iter().try_for_each(|line| output.line(line))?,
+            false => described(conflict).iter().try_for_each(|line| output.styled_line(line))?,
         }
     }
     output.flush()?;

@@ -1,7 +1,7 @@
 //! `polyarch keyspace`: create and list keyspaces.
 
 use clap::{Subcommand, ValueEnum};
-use polyarch_client::{KeyspaceKind, KeyspaceView};
+use polyarch_client::{Client, Error, KeyspaceKind, KeyspaceView, Refusal, Written};
 
 use crate::commands::print_written;
 use crate::connection::ConnectionArguments;
@@ -12,22 +12,28 @@ use crate::terminal::Output;
 /// Create and list keyspaces.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Keyspace {
-    /// Create a keyspace; the other nodes hear of it as of any write
-    #[command(after_help = "With --json: {\"gtid\", \"hlc\", \"token\"}\n\n\
-        Example:\n  polyarch keyspace create carts --kind mv")]
+    /// Create a keyspace; it replicates to the other nodes like any write
+    #[command(
+        after_help = "With --json: {\"gtid\", \"hlc\", \"token\"}; \"gtid\" and \"hlc\" are null if --if-not-exists \
+        found the keyspace.\n\n\
+        Example:\n  polyarch keyspace create carts --kind mv"
+    )]
     Create {
-        /// 1 to 128 letters, digits, `_`, `-` and `.`, the first a letter
+        /// The name: 1 to 128 letters, digits, `_`, `-` and `.`, starting with a letter
         name: String,
-        /// What it shows of values that were written concurrently
+        /// The data type, which determines how concurrent writes are merged
         #[arg(long, value_enum)]
         kind: Kind,
+        /// Succeed if a keyspace with this name and kind already exists
+        #[arg(long)]
+        if_not_exists: bool,
         /// Print one JSON object
         #[arg(long)]
         json: bool,
     },
-    /// List the keyspaces that a node knows, by name
-    #[command(after_help = "With --json, a line for each: {\"name\", \"kind\", \"id\", \"by_name\"}\n\
-        Where by_name is false, an older keyspace has the name, and this one is reached by its id.")]
+    /// List the keyspaces, sorted by name
+    #[command(after_help = "With --json, one line per keyspace: {\"name\", \"kind\", \"id\", \"by_name\"}\n\
+        If \"by_name\" is false, an older keyspace has the same name, and this one must be addressed by its id.")]
     List {
         /// Print JSON lines
         #[arg(long)]
@@ -37,11 +43,11 @@ pub(crate) enum Keyspace {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
-    /// Last writer wins: one value
+    /// Last writer wins: a read returns the latest value
     Lww,
-    /// Multi-value: all siblings
+    /// Multi-value: a read returns all concurrent values
     Mv,
-    /// JSON documents, whose fields are merged one by one
+    /// JSON documents, merged field by field
     Doc,
     /// Sets of elements
     Set,
@@ -64,13 +70,18 @@ impl From<Kind> for KeyspaceKind {
 impl Keyspace {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         match self {
-            Self::Create { name, kind, json } => connection.run(async |connection| {
-                let written = connection.client.create_keyspace(&name, kind.into()).await?;
+            Self::Create { name, kind, if_not_exists, json } => connection.run(async |connection| {
+                let written = match connection.client.create_keyspace(&name, kind.into()).await {
+                    Err(Error::Refused(Refusal::KeyspaceExists(_))) if if_not_exists => {
+                        existing(&connection.client, &name, kind.into()).await?
+                    }
+                    written => written?,
+                };
                 print_written(&written, json)
             }),
             Self::List { json } => connection.run(async |connection| {
                 let mut keyspaces = connection.client.keyspaces().await?;
-                // The one that the name answers to comes first.
+                // The keyspace that the name resolves to comes first.
                 keyspaces.sort_by(|a, b| (&a.name, !a.by_name, a.id).cmp(&(&b.name, !b.by_name, b.id)));
                 let mut output = Output::stdout();
                 for keyspace in &keyspaces {
@@ -85,7 +96,23 @@ impl Keyspace {
     }
 }
 
+/// Checks the kind of an existing keyspace, and returns an empty write whose token covers the keyspace's creation.
+async fn existing(client: &Client, name: &str, kind: KeyspaceKind) -> Result<Written, Failure> {
+    let session = client.session();
+    // The key is irrelevant: every read gives the session the node's token.
+    session.get(name, [0]).await?;
+    let keyspaces = session.keyspaces().await?;
+    match keyspaces.iter().find(|keyspace| keyspace.by_name && keyspace.name == name && keyspace.kind != kind) {
+        Some(other) => Err(Failure::refused(format_args!(
+            "keyspace `{name}` already exists with kind {}, not {}",
+            other.kind.as_str(),
+            kind.as_str()
+        ))),
+        None => Ok(Written { dot: None, hlc: None, token: session.token() }),
+    }
+}
+
 fn described(keyspace: &KeyspaceView) -> String {
-    let how = if keyspace.by_name { "" } else { "\t(reached by its id)" };
+    let how = if keyspace.by_name { "" } else { "\t(addressed by id only)" };
     format!("{}\t{}\t{}{how}", keyspace.name, keyspace.kind.as_str(), keyspace.id)
 }

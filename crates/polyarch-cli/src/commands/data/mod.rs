@@ -5,4 +5,5 @@ pub(crate) mod document;
 pub(crate) mod keyspace;
 pub(crate) mod merge;
 pub(crate) mod record;
+pub(crate) mod scan;
 pub(crate) mod transfer;

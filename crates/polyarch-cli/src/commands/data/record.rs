@@ -1,7 +1,9 @@
-//! `polyarch get`, `put`, `delete` and `scan`: single-key operations and range scans.
+//! `polyarch get`, `put` and `delete`: single-key operations.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
@@ -10,20 +12,26 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use polyarch_client::{Record, Supersede};
 use polyarch_protocol::limits::wire;
 
+use crate::advice::VALUE_LIMIT;
 use crate::commands::print_written;
 use crate::connection::{ConnectionArguments, SessionArguments};
 use crate::failure::Failure;
 use crate::json::{RecordObject, supersede};
-use crate::terminal::{Output, escaped, note, read_stdin};
+use crate::terminal::{Output, escaped, note, read_bounded, unreadable};
+
+/// Longest file for `--context @FILE`. A context fits in a frame, and base64 adds a third.
+const CONTEXT_FILE_BYTES_MAX: usize = 24 << 20;
 
 /// Print the value of a key
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Without --json: the value's bytes and nothing else. If concurrent writes left different ones, each
-                ends with a newline.
-With --json:    {\"key\", \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}], \"context\", \"token\"}
-                Keys and values that are not UTF-8 are \"key_base64\" and \"value_base64\".
-A key that is not there: exit status 1; with --json no siblings, and a context of null.
+Prints the exact bytes of the value. On a terminal, control characters are escaped and a newline is added. Conflicting \
+values and the elements of a set are each followed by a newline.
+
+With --json: {\"key\", \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}], \"context\", \"token\"}
+Keys and values that are not UTF-8 appear as \"key_base64\" and \"value_base64\".
+
+If the key does not exist, the exit status is 1, and --json prints no siblings and a null context.
 
 Examples:
   polyarch get notes hello
@@ -38,14 +46,19 @@ pub(crate) struct Get {
     session: SessionArguments,
 }
 
-/// Put a value in place of what is there
+/// Write the value of a key
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Without --context, the value replaces all that the node holds. With the \"context\" of a read, it
-replaces what that read has shown, and what was written concurrently stays beside it. In an lww
-keyspace it always replaces all that the node holds.
+The effect depends on the kind of the keyspace:
+  lww      replaces the value
+  mv, doc  replaces the value and all of its siblings on the node
+  set      adds the value as an element; the other elements remain
+  counter  sets the counter to the value
+
+In an mv or doc keyspace, --context replaces only the values that an earlier read returned. Concurrent writes remain as \
+siblings. A key that does not exist has no context; use --nothing-seen instead.
+
 With --json: {\"gtid\", \"hlc\", \"token\"}
-The context of a key that is not there is null, and none to be passed on: write with --nothing-seen.
 
 Examples:
   polyarch put notes hello world
@@ -60,7 +73,7 @@ pub(crate) struct Put {
     value: OsString,
     #[command(flatten)]
     seen: Seen,
-    /// The writer has seen nothing: in an mv keyspace, the value joins the siblings
+    /// Replace nothing: in an mv keyspace, the value becomes a sibling of any existing values
     #[arg(long, conflicts_with = "context")]
     nothing_seen: bool,
     /// Print one JSON object
@@ -73,9 +86,10 @@ pub(crate) struct Put {
 /// Delete a key
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Without --context, all that the node holds is deleted. With the \"context\" of a read, what that
-read has shown; what was written concurrently stays. Nothing to delete: exit status 1.
-With --json: {\"gtid\", \"hlc\", \"token\"}; both null when there was nothing to delete.
+Deletes all values of the key on the node. With --context, deletes only the values that an earlier read returned; \
+concurrent writes remain. If there is nothing to delete, the exit status is 1.
+
+With --json: {\"gtid\", \"hlc\", \"token\"}; \"gtid\" and \"hlc\" are null if nothing was deleted.
 
 Example:
   polyarch delete notes hello")]
@@ -91,45 +105,20 @@ pub(crate) struct Delete {
     session: SessionArguments,
 }
 
-/// Print the keys of a keyspace in order, with their values
-#[derive(Debug, Args)]
-#[command(after_help = "\
-Without --json: a line KEY<TAB>VALUE for each key, and for each value of a conflict; control
-                characters and what is not UTF-8 are escaped.
-With --json:    a line for each key, as `polyarch get --json` prints it.
-
-Example:
-  polyarch scan notes --prefix user/ --limit 10")]
-pub(crate) struct ScanCommand {
-    /// The keyspace: its name or id
-    keyspace: String,
-    /// Only keys that begin with this
-    #[arg(long, default_value = "", hide_default_value = true)]
-    prefix: OsString,
-    /// At most so many keys
-    #[arg(long, value_name = "N")]
-    limit: Option<u64>,
-    /// Print JSON lines
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    session: SessionArguments,
-}
-
-/// Which record.
+/// The keyspace and key of a record.
 #[derive(Debug, Args)]
 pub(crate) struct RecordPlace {
-    /// The keyspace: its name or id
+    /// Keyspace name or id
     pub(in crate::commands) keyspace: String,
-    /// The key, of at least one byte
+    /// The key; it must not be empty
     #[arg(allow_negative_numbers = true, value_parser = OsStringValueParser::new().try_map(not_empty))]
     key: OsString,
 }
 
-/// What the writer has seen of the record.
+/// The context of an earlier read.
 #[derive(Debug, Args)]
 struct Seen {
-    /// Replace what the read has shown that printed this: its "context", or a file with it as @FILE
+    /// Affect only the values that a read returned: the "context" of `get --json`, or @FILE to read it from a file
     #[arg(long)]
     context: Option<String>,
 }
@@ -146,7 +135,7 @@ impl RecordPlace {
 
 fn not_empty(key: OsString) -> Result<OsString, &'static str> {
     match key.is_empty() {
-        true => Err("a key has at least one byte"),
+        true => Err("a key must have at least one byte"),
         false => Ok(key),
     }
 }
@@ -154,11 +143,19 @@ fn not_empty(key: OsString) -> Result<OsString, &'static str> {
 impl Seen {
     fn supersede(&self, nothing_seen: bool) -> Result<Supersede, Failure> {
         let file = self.context.as_deref().and_then(|context| context.strip_prefix('@')).map(Path::new);
-        let read = |file: &Path| std::fs::read_to_string(file).map_err(|error| Failure::file(file, &error));
-        let from_file = file.map(read).transpose()?;
+        let from_file = file.map(read_context).transpose()?;
         let context = from_file.as_deref().map(str::trim).or(self.context.as_deref());
         supersede(context, nothing_seen).map_err(|problem| Failure::usage(format_args!("--context: {problem}")))
     }
+}
+
+fn read_context(path: &Path) -> Result<String, Failure> {
+    let bytes = File::open(path).and_then(|file| read_bounded(file, CONTEXT_FILE_BYTES_MAX));
+    let invalid = |problem: &str| Failure::usage(format_args!("--context: {} {problem}", path.display()));
+    let too_long = || invalid(&format!("is longer than the limit of {CONTEXT_FILE_BYTES_MAX} bytes"));
+    let bytes = bytes.map_err(|error| Failure::file(path, &error))?.ok_or_else(too_long)?;
+    let text = String::from_utf8(bytes).map_err(|_| invalid("is not UTF-8"))?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 impl Get {
@@ -180,19 +177,20 @@ impl Get {
 
 fn print_values(record: &Record, output: &mut Output) -> Result<(), Failure> {
     if let Some(value) = record.value() {
-        return output.bytes(value);
+        output.bytes(value)?;
+        return if output.is_terminal() && !value.ends_with(b"\n") { output.line("") } else { Ok(()) };
     }
     for value in different_values(record) {
         output.bytes(value)?;
         output.bytes(b"\n")?;
     }
     if record.context().is_none() {
-        // The elements of a set: nobody has to settle them.
+        // The elements of a set are not a conflict.
         return Ok(());
     }
     let values = different_values(record).count();
     note(&format!(
-        "{values} values were written concurrently; --json shows their origins, and the context to settle them"
+        "{values} values were written concurrently; --json shows their origins and the context that resolves them"
     ));
     Ok(())
 }
@@ -221,43 +219,20 @@ impl Delete {
     }
 }
 
-impl ScanCommand {
-    pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
-        connection.run(async |connection| {
-            let session = self.session.session(&connection.client)?;
-            let mut scan = session.scan(&self.keyspace, self.prefix.as_bytes());
-            if let Some(limit) = self.limit {
-                scan = scan.page_records(u32::try_from(limit).unwrap_or(u32::MAX).min(1_000));
-            }
-            let mut output = Output::stdout();
-            let mut left = self.limit.unwrap_or(u64::MAX);
-            while left > 0 {
-                let Some((key, record)) = scan.next().await? else { break };
-                match self.json {
-                    true => output.json(&RecordObject::read(&key, Some(&record), &session.token()))?,
-                    false => print_record(&key, &record, &mut output)?,
-                }
-                left -= 1;
-            }
-            output.flush()
-        })
-    }
-}
-
-fn print_record(key: &[u8], record: &Record, output: &mut Output) -> Result<(), Failure> {
-    let key = escaped(key);
-    different_values(record).try_for_each(|value| output.line(format_args!("{key}\t{}", escaped(value))))
-}
-
-/// Of equal siblings the first.
-fn different_values(record: &Record) -> impl Iterator<Item = &[u8]> {
+/// The values of a record, without duplicates.
+pub(super) fn different_values(record: &Record) -> impl Iterator<Item = &[u8]> {
     let mut seen = BTreeSet::new();
     record.values().map(|value| &value[..]).filter(move |value| seen.insert(*value))
 }
 
 pub(in crate::commands) fn value_of(argument: &OsStr) -> Result<Vec<u8>, Failure> {
     match argument.as_bytes() {
-        b"-" => read_stdin(wire::WRITE_SET_BYTES_MAX as u64),
+        b"-" => {
+            let max = wire::WRITE_SET_BYTES_MAX;
+            let too_long = || Failure::usage(format_args!("the value on standard input is longer than {max} bytes"));
+            let value = read_bounded(io::stdin().lock(), max).map_err(|error| unreadable(&error))?;
+            value.ok_or_else(|| too_long().hint(VALUE_LIMIT))
+        }
         value => Ok(value.to_vec()),
     }
 }

@@ -194,7 +194,7 @@ impl Desk<'_> {
             "" => String::new(),
             path => format!("  {}", escaped(path.as_bytes())),
         };
-        self.output.line(format_args!("{style}{id}{path}{style:#}"))?;
+        self.output.styled_line(format_args!("{style}{id}{path}{style:#}"))?;
         compared(choices, columns()).iter().try_for_each(|line| self.output.line(line))
     }
 

@@ -1,0 +1,122 @@
+//! `polyarch scan`: list or count a range of keys.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+
+use bytes::Bytes;
+use clap::Args;
+use polyarch_client::{Record, Session};
+
+use super::record::different_values;
+use crate::connection::{ConnectionArguments, SessionArguments};
+use crate::failure::Failure;
+use crate::json::{CountObject, KeyObject, RecordObject};
+use crate::terminal::{Output, escaped};
+
+/// The most records in one request.
+const PAGE_RECORDS: u32 = 1_000;
+
+/// List the keys of a keyspace in byte order, with their values
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Prints one line KEY<TAB>VALUE for each value, so a conflict or a set has several lines. Backslashes, control characters \
+and bytes that are not UTF-8 are escaped.
+
+With --json, prints one object per line in the format of `polyarch get --json`; a set has one object per element. With \
+--keys-only the objects are {\"key\"}, and with --count the result is {\"count\"}.
+
+A scan is not a snapshot: keys that are written or deleted during the scan may or may not appear.
+
+Examples:
+  polyarch scan notes --prefix user/ --limit 10
+  polyarch scan notes --after user/ada --before user/eve --keys-only
+  polyarch scan notes --count")]
+pub(crate) struct ScanCommand {
+    /// Keyspace name or id
+    keyspace: String,
+    /// Only keys that start with this prefix
+    #[arg(long, default_value = "", hide_default_value = true, allow_negative_numbers = true)]
+    prefix: OsString,
+    /// Only keys greater than this one; pass the last key of a scan to continue it
+    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
+    after: Option<OsString>,
+    /// Only keys less than this one
+    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
+    before: Option<OsString>,
+    /// Stop after this many keys
+    #[arg(long, value_name = "N")]
+    limit: Option<u64>,
+    /// Print each key once, without values
+    #[arg(long)]
+    keys_only: bool,
+    /// Print only the number of keys
+    #[arg(long, conflicts_with = "keys_only")]
+    count: bool,
+    /// Print JSON lines
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    session: SessionArguments,
+}
+
+impl ScanCommand {
+    pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        connection.run(async |connection| {
+            let session = self.session.session(&connection.client)?;
+            let mut output = Output::stdout();
+            let count = self.print_range(&session, &mut output).await?;
+            match (self.count, self.json) {
+                (true, true) => output.json(&CountObject { count })?,
+                (true, false) => output.line(count)?,
+                (false, _) => {}
+            }
+            output.flush()
+        })
+    }
+
+    /// Prints the selected records and returns the number of their keys.
+    async fn print_range(&self, session: &Session, output: &mut Output) -> Result<u64, Failure> {
+        let limit = self.limit.unwrap_or(u64::MAX);
+        let mut scan = session.scan(&self.keyspace, self.prefix.as_bytes());
+        scan = scan.page_records(u32::try_from(limit).unwrap_or(u32::MAX).min(PAGE_RECORDS));
+        if let Some(after) = &self.after {
+            scan = scan.after(after.as_bytes());
+        }
+        // A set arrives as one record per element, and those records have no context.
+        let (mut keys, mut current_set) = (0, None::<Bytes>);
+        while keys < limit || current_set.is_some() {
+            let Some((key, record)) = scan.next().await? else { break };
+            let is_new_key = current_set.as_ref() != Some(&key);
+            if (is_new_key && keys == limit) || self.before.as_ref().is_some_and(|before| key[..] >= *before.as_bytes())
+            {
+                break;
+            }
+            keys += u64::from(is_new_key);
+            match (self.count, self.keys_only) {
+                (false, false) => self.print_record(&key, &record, session, output)?,
+                (false, true) if is_new_key => self.print_key(&key, output)?,
+                _ => {}
+            }
+            current_set = record.context().is_none().then_some(key);
+            if current_set.is_some() {
+                scan = scan.page_records(PAGE_RECORDS);
+            }
+        }
+        Ok(keys)
+    }
+
+    fn print_key(&self, key: &[u8], output: &mut Output) -> Result<(), Failure> {
+        match self.json {
+            true => output.json(&KeyObject::of(key)),
+            false => output.line(escaped(key)),
+        }
+    }
+
+    fn print_record(&self, key: &[u8], record: &Record, session: &Session, output: &mut Output) -> Result<(), Failure> {
+        if self.json {
+            return output.json(&RecordObject::read(key, Some(record), &session.token()));
+        }
+        let key = escaped(key);
+        different_values(record).try_for_each(|value| output.line(format_args!("{key}\t{}", escaped(value))))
+    }
+}
