@@ -1,6 +1,6 @@
-//! The whole command line, and which command each part of it goes to.
+//! The command line and the dispatch to commands.
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use polyarch_node::NodeBuilder;
 
 use crate::bench::Bench;
@@ -23,28 +23,35 @@ use crate::commands::data::merge::Merge;
 use crate::commands::data::record::{Delete, Get, Put};
 use crate::commands::data::scan::ScanCommand;
 use crate::commands::data::transfer::{Export, Import};
+use crate::commands::dev::Dev;
 use crate::commands::maintenance::backup::Backup;
 use crate::commands::maintenance::fork::Fork;
 use crate::commands::maintenance::log::Log;
 use crate::commands::maintenance::repair::Repair;
 use crate::commands::maintenance::restore::Restore;
 use crate::commands::maintenance::verify::Verify;
-use crate::commands::serve::{Found, Serve};
+use crate::commands::serve::{Initialize, Serve};
+use crate::commands::shell::{Completions, Man};
 use crate::connection::ConnectionArguments;
 use crate::demo::Demo;
 use crate::failure::Failure;
 use crate::logging;
 
-/// A multi-master key-value store: every node accepts every write, and what was written concurrently is kept.
+/// A multi-master key-value store: every node accepts writes, and concurrent writes are kept
 #[derive(Debug, Parser)]
-#[command(name = "polyarch", version, disable_help_subcommand = true, max_term_width = 110)]
+#[command(name = "polyarch", version, max_term_width = 110)]
 #[command(after_help = "\
-Try it on this machine:
-  polyarch certs dev    writes all files of a cluster and prints the commands that start it
+Getting started:
+  polyarch dev                    start a cluster on this machine
+  polyarch put lww hello world    write to it, in a second terminal
 
-Exit status: 0 done, 1 not found, different or an alarm, 2 usage or a fault of this machine, 3 refused by the \
-node, 4 not reachable or timed out, 130 or 143 ended by Ctrl-C or SIGTERM. A reader that closes the output early, \
-as `head` does, ends a command with 0.")]
+Exit status:
+  0         success, or the reader closed the output early
+  1         key not found, difference found, or alarm active
+  2         usage error or local error
+  3         rejected by the node
+  4         unreachable, timed out, or outcome of a write unknown
+  130, 143  interrupted by Ctrl-C or SIGTERM")]
 pub(crate) struct Arguments {
     #[command(flatten)]
     connection: ConnectionArguments,
@@ -54,22 +61,22 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// See three masters write at once, be cut apart, conflict, heal and agree
+    Dev(Dev),
     Demo(Demo),
-    /// Make and show certificates; `certs dev` prepares a whole cluster on this machine
+    /// Create and inspect certificates
     #[command(subcommand)]
     Certs(Certs),
-    /// Found a cluster in an empty data directory
+    /// Initialize a data directory as the first node of a new cluster
     #[command(after_help = "With --json: {\"cluster\", \"cluster_id\", \"server_id\"}\n\n\
         Example:\n  polyarch init --config certs/node-1.toml")]
-    Init(Found),
-    /// Make an empty data directory that of a new member of a running cluster
+    Init(Initialize),
+    /// Initialize a data directory as a new member of an existing cluster
     #[command(after_help = "With --json: {\"cluster\", \"cluster_id\", \"server_id\"}\n\n\
         Example:\n  polyarch join --config certs/node-2.toml")]
-    Join(Found),
-    /// Run a node until it is told to stop
-    #[command(after_help = "Prints `listening on ADDRESS` once it serves. SIGTERM and SIGINT stop it in order; \
-        a second one at once.\n\nExample:\n  polyarch serve --config certs/node-1.toml")]
+    Join(Initialize),
+    /// Run a node in the foreground
+    #[command(after_help = "Prints `listening on ADDRESS` when the node accepts connections. SIGTERM or SIGINT \
+        stops the node gracefully; a second signal stops it immediately.\n\nExample:\n  polyarch serve --config certs/node-1.toml")]
     Serve(Serve),
     /// Create and list keyspaces
     #[command(subcommand)]
@@ -85,10 +92,10 @@ enum Command {
     Remove(Elements),
     Increment(Increment),
     Explain(Explain),
-    /// Show, choose and check the rules by which documents' fields are merged
+    /// List, set and check the merge rules of document fields
     #[command(subcommand)]
     Merge(Merge),
-    /// List, show, restore and settle what was written concurrently
+    /// List, inspect and resolve conflicts, and restore superseded values
     #[command(subcommand)]
     Conflicts(Conflicts),
     Review(Review),
@@ -99,20 +106,20 @@ enum Command {
     Alarms(Alarms),
     Doctor(Doctor),
     Diff(Diff),
-    /// Show and choose who has links to whom: mesh, ring, star or links of your own
+    /// Show or set the replication topology: mesh, ring, star or custom
     #[command(subcommand)]
     Topology(TopologyCommand),
-    /// List, drain, remove and take back the members of the cluster
+    /// List, drain, remove and readmit cluster members
     #[command(subcommand)]
     Node(NodeCommand),
     Events(Events),
-    /// Show the feeds that a node has stopped, and let them go on
+    /// List and resume quarantined replication feeds
     #[command(subcommand)]
     Quarantine(Quarantine),
-    /// Show where two histories of one origin part, and go over to one of them
+    /// Show where an origin's history diverged, and choose the branch to keep
     #[command(subcommand)]
     Fork(Fork),
-    /// Take the link between two members down, and let it come up again
+    /// Cut or restore the link between two members
     #[command(subcommand)]
     Link(Link),
     Bench(Box<Bench>),
@@ -120,9 +127,11 @@ enum Command {
     Restore(Restore),
     Verify(Verify),
     Repair(Repair),
-    /// Look into the log of a node that is not running
+    /// Inspect the write-ahead log of a stopped node
     #[command(subcommand)]
     Log(Log),
+    Completions(Completions),
+    Man(Man),
 }
 
 impl Arguments {
@@ -132,10 +141,11 @@ impl Arguments {
         }
         let connection = self.connection;
         match self.command {
+            Command::Dev(dev) => dev.run(program),
             Command::Demo(demo) => demo.run(program),
             Command::Certs(certs) => certs.run(program),
-            Command::Init(found) => found.init(),
-            Command::Join(found) => found.join(),
+            Command::Init(initialize) => initialize.init(),
+            Command::Join(initialize) => initialize.join(),
             Command::Serve(serve) => serve.run(node),
             Command::Bench(bench) => bench.run(&connection),
             Command::Keyspace(keyspace) => keyspace.run(connection),
@@ -169,13 +179,14 @@ impl Arguments {
             Command::Verify(verify) => verify.run(),
             Command::Repair(repair) => repair.run(),
             Command::Log(log) => log.run(),
+            Command::Completions(completions) => completions.run(Self::command()),
+            Command::Man(man) => man.run(Self::command()),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
     use clap::error::ErrorKind;
 
     use super::*;
@@ -197,6 +208,7 @@ mod tests {
             "polyarch certs client --name shop",
             "polyarch certs show f --json",
             "polyarch certs dev --cluster c --nodes 5 --base-port 9000",
+            "polyarch dev --nodes 5 --dir d --base-port 9000",
             "polyarch init --config f",
             "polyarch join --config f --json",
             "polyarch serve --config f --log-format json --log-level debug,quinn=warn",
@@ -209,6 +221,7 @@ mod tests {
             "polyarch put k a v --nothing-seen",
             "polyarch delete k a --context C",
             "polyarch scan k --prefix p --limit 3 --json",
+            "polyarch scan k --after -5 --before z --keys-only",
             "polyarch patch k a {}",
             "polyarch add k a x y --json",
             "polyarch remove k a x",
@@ -290,6 +303,8 @@ mod tests {
     fn what_makes_no_sense_is_refused_as_usage() {
         for (line, kind) in [
             ("polyarch", ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand),
+            ("polyarch scan k --count --keys-only", ErrorKind::ArgumentConflict),
+            ("polyarch dev --nodes 0", ErrorKind::ValueValidation),
             ("polyarch frob", ErrorKind::InvalidSubcommand),
             ("polyarch put k a v --context C --nothing-seen", ErrorKind::ArgumentConflict),
             ("polyarch status --all --node 127.0.0.1:7401", ErrorKind::ArgumentConflict),

@@ -1,50 +1,52 @@
-//! From profile and flags to a client.
+//! Creates a client from the profile and the command-line flags.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
-use polyarch_client::{Client, NodeAddress, Profile, Session};
+use polyarch_client::{Client, NodeAddress, Profile, ProfileError, Session};
 use tokio::runtime::Builder;
 
 use crate::failure::Failure;
+use crate::local_cluster::files::{DEV_DIRECTORY, profile_path};
 
 /// How long a command that is done waits for its connections to be closed.
 const CLOSE_MAX: Duration = Duration::from_millis(5);
 
-/// Which cluster, as whom, and how long to wait. Of every command; those that ask no node pay no heed.
+/// Connection options. Every command accepts them; commands that contact no node ignore them.
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct ConnectionArguments {
-    /// The client's profile, TOML: `nodes`, `ca`, `cert`, `key`, `timeout_ms`, `spread` [default: $POLYARCH_PROFILE]
+    /// Client profile: a TOML file with node addresses and certificates [default: $POLYARCH_PROFILE, else
+    /// ./polyarch-dev/client.toml]
     #[arg(long, global = true, value_name = "FILE")]
     profile: Option<PathBuf>,
-    /// Ask this node and no other
+    /// Connect only to this node
     #[arg(long, global = true, value_name = "ADDR")]
     node: Option<NodeAddress>,
-    /// Total time for each call, such as 500ms, 5s or 2m; for bulk commands, time without progress [default: the
+    /// Total time for each request, such as 500ms, 5s or 2m; for bulk commands, time without progress [default: the
     /// profile's, else 15s without progress]
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]
     timeout: Option<Duration>,
 }
 
-/// A client with what it was made of.
+/// A client and the settings that it was created with.
 pub(crate) struct Connection {
     pub(crate) client: Client,
-    /// The nodes that the command may ask: the one that was picked, or the profile's.
+    /// The node given with `--node`, or else the profile's nodes.
     pub(crate) nodes: Vec<NodeAddress>,
-    /// Whether one was picked.
+    /// Whether `--node` was given.
     pub(crate) is_picked: bool,
     /// How long each call may take.
     pub(crate) timeout: Duration,
 }
 
-/// The session that a command goes on with.
+/// The session that a command continues.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct SessionArguments {
-    /// See at least what the session of this token has seen: "token" of an earlier answer
+    /// Continue a session, so that its earlier writes and reads are visible: the "token" of an earlier --json result
     #[arg(long, value_name = "TOKEN")]
     token: Option<String>,
 }
@@ -55,13 +57,13 @@ impl ConnectionArguments {
         let (profile, is_picked) = (self.profile()?, self.node.is_some());
         // One thread: a command waits for nodes far more than it computes.
         let runtime = Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| Failure::system("start", &error))?;
+        let runtime = runtime.map_err(|error| Failure::system("start a runtime", &error))?;
         let ended = runtime.block_on(async {
             let (nodes, timeout) = (profile.nodes.clone(), Duration::from_millis(profile.timeout_ms));
             let connection = Connection { client: Client::connect(profile)?, nodes, is_picked, timeout };
             let ended = work(&connection).await;
-            // The nodes are told at once. To wait until they have heard it takes longer than most commands, and one
-            // that has not finds out by its idle time-out.
+            // The close is sent immediately, but its acknowledgement takes longer than most commands. A node that misses
+            // it drops the connection after its idle timeout.
             let _ = tokio::time::timeout(CLOSE_MAX, connection.client.close()).await;
             ended
         });
@@ -70,11 +72,11 @@ impl ConnectionArguments {
         ended
     }
 
-    /// The profile, with what the other flags change in it.
+    /// The profile, with `--node` and `--timeout` applied.
     pub(crate) fn profile(&self) -> Result<Profile, Failure> {
         let mut profile = match &self.profile {
             Some(path) => Profile::load(path)?,
-            None => Profile::from_env()?,
+            None => default_profile()?,
         };
         if let Some(timeout) = self.timeout {
             profile = profile.with_timeout(timeout);
@@ -86,11 +88,28 @@ impl ConnectionArguments {
     }
 }
 
+/// The profile that `$POLYARCH_PROFILE` names, or else the one that `polyarch dev` wrote in the working directory.
+fn default_profile() -> Result<Profile, ProfileError> {
+    let dev_profile = profile_path(Path::new(DEV_DIRECTORY));
+    match Profile::from_env() {
+        // A directory that cannot be read is reported as such.
+        Err(ProfileError::NotSet) if dev_profile.try_exists().unwrap_or_else(|_| Path::new(DEV_DIRECTORY).is_dir()) => {
+            Profile::load(dev_profile)
+        }
+        profile => profile,
+    }
+}
+
 impl Connection {
+    /// Whether neither `--timeout` nor the profile sets a timeout.
+    pub(crate) fn has_default_timeout(&self) -> bool {
+        self.timeout == Duration::from_millis(Profile::TIMEOUT_MS_DEFAULT)
+    }
+
     /// The client for a command that keeps many calls in flight. They queue behind each other on a slow link, so an
     /// explicit timeout counts time without progress.
     pub(crate) fn bulk_client(&self) -> Client {
-        match self.timeout == Duration::from_millis(Profile::TIMEOUT_MS_DEFAULT) {
+        match self.has_default_timeout() {
             true => self.client.clone(),
             false => self.client.with_idle_timeout(self.timeout),
         }
@@ -103,28 +122,29 @@ impl SessionArguments {
         match &self.token {
             None => Ok(client.session()),
             Some(token) => {
-                let refused = || Failure::usage("--token: this is no session's token; pass the \"token\" of an answer");
+                let refused = || Failure::usage("--token: not a session token; pass the \"token\" of a --json result");
                 client.resume(&BASE64.decode(token).map_err(|_| refused())?).map_err(|_| refused())
             }
         }
     }
 }
 
-/// A whole number of `ms`, `s`, `m`, `h` or `d`; seconds if nothing is said.
+/// A whole number of `ms`, `s`, `m`, `h` or `d`; the default unit is seconds.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
-    let number: u64 = digits.parse().map_err(|_| "a time looks like 500ms, 5s, 2m, 8h or 3d".to_owned())?;
+    let number: u64 = digits.parse().map_err(|_| "expected a duration such as 500ms, 5s, 2m, 8h or 3d".to_owned())?;
     let millis = match &text[digits.len()..] {
         "ms" => Some(number),
         "" | "s" => number.checked_mul(1_000),
         "m" => number.checked_mul(60_000),
         "h" => number.checked_mul(3_600_000),
         "d" => number.checked_mul(86_400_000),
-        _ => return Err("a time looks like 500ms, 5s, 2m, 8h or 3d".to_owned()),
+        _ => return Err("expected a duration such as 500ms, 5s, 2m, 8h or 3d".to_owned()),
     };
     match millis {
-        Some(millis @ 1..) => Ok(Duration::from_millis(millis)),
-        _ => Err("a time is at least 1ms".to_owned()),
+        Some(0) => Err("the duration must be at least 1ms".to_owned()),
+        Some(millis) => Ok(Duration::from_millis(millis)),
+        None => Err("the duration is too long".to_owned()),
     }
 }
 

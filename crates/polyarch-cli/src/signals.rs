@@ -1,14 +1,16 @@
-//! The signals that end a command in order.
+//! Signals and other events that stop a command gracefully.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
 use crate::failure::Failure;
 
-/// What asks a command to end.
+/// A signal that stops a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StopSignal {
     /// SIGHUP: its terminal is gone.
@@ -30,7 +32,7 @@ impl StopSignal {
     }
 }
 
-/// From here on these signals no longer end the process by themselves.
+/// Signal handlers. Once they are installed, these signals no longer end the process by default.
 pub(crate) struct StopSignals {
     interrupt: Signal,
     terminate: Signal,
@@ -44,13 +46,13 @@ impl StopSignals {
         Ok(Self { interrupt, terminate, hang_up: None })
     }
 
-    /// SIGHUP too: for what must not be left behind when a terminal is closed. Not for a node, which `nohup` may have
-    /// told to stay.
+    /// Also handles SIGHUP, for commands that must clean up when the terminal closes. A node does not use this, because
+    /// it would override `nohup`.
     pub(crate) fn and_hang_up(self) -> Result<Self, Failure> {
         Ok(Self { hang_up: Some(of(SignalKind::hangup())?), ..self })
     }
 
-    /// The next of them. Cancel safe.
+    /// Waits for the next signal. Cancel safe.
     pub(crate) async fn next(&mut self) -> StopSignal {
         let hang_up = async {
             match &mut self.hang_up {
@@ -66,11 +68,23 @@ impl StopSignals {
     }
 }
 
-/// Does `work` on a thread of its own until it is done or a signal says to stop: then it is told so, is waited for, and
-/// leaves an order. `what` it is, for people.
+/// Completes when standard input is closed. If it is a pipe from the parent process, that happens when the parent ends,
+/// even by SIGKILL.
+pub(crate) async fn stdin_closed() {
+    let (sender, closed) = oneshot::channel::<()>();
+    std::thread::spawn(move || {
+        // A read error also means that the parent cannot be observed any longer.
+        let _ = io::copy(&mut io::stdin(), &mut io::sink());
+        drop(sender);
+    });
+    let _ = closed.await;
+}
+
+/// Runs `work` on a blocking thread. On a signal, sets the flag of `work` and waits for it to return. `what` names the
+/// work in messages.
 ///
 /// # Errors
-/// When signals cannot be heard, or it panicked.
+/// If the signal handlers cannot be installed, or `work` panics.
 pub(crate) async fn stoppable<T: Send + 'static>(
     what: &str,
     work: impl FnOnce(&AtomicBool) -> T + Send + 'static,
@@ -86,10 +100,10 @@ pub(crate) async fn stoppable<T: Send + 'static>(
             (working.await, Some(signal))
         }
     };
-    let ended = ended.map_err(|error| Failure::refused(format_args!("the {what} ended: {error}")))?;
+    let ended = ended.map_err(|error| Failure::refused(format_args!("the {what} failed: {error}")))?;
     Ok((ended, signal))
 }
 
 fn of(kind: SignalKind) -> Result<Signal, Failure> {
-    signal(kind).map_err(|error| Failure::system("listen for signals", &error))
+    signal(kind).map_err(|error| Failure::system("install signal handlers", &error))
 }

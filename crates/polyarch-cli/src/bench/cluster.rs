@@ -135,7 +135,7 @@ impl Cluster {
         };
         let settings = Settings::of(arguments, plan, directory.path());
         let newcomers = plan.iter().filter(|step| matches!(step, Step::Bootstrap(_))).count() as u32;
-        let local = LocalCluster::prepare(directory.path(), arguments.nodes + newcomers, &settings.to_toml()).await?;
+        let local = LocalCluster::prepare(directory.path(), arguments.nodes + newcomers, &settings.to_toml())?;
         let profile = Profile::load(local.profile_path())?.with_timeout(ANSWER_MAX);
         let started = Some(Started { cluster: local, directory, topology: arguments.topology.clone() });
         let mut cluster = Self { nodes: Vec::new(), profile, settings, started };

@@ -4,8 +4,10 @@ pub(crate) mod certs;
 pub(crate) mod cluster;
 pub(crate) mod conflicts;
 pub(crate) mod data;
+pub(crate) mod dev;
 pub(crate) mod maintenance;
 pub(crate) mod serve;
+pub(crate) mod shell;
 
 use polyarch_client::Written;
 

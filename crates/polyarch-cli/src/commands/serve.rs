@@ -3,55 +3,82 @@
 use std::future::Future;
 use std::io::{self, Write};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
+use futures_util::future::join_all;
 use polyarch_node::{Node, NodeBuilder, NodeConfig, NodeIdentity, NodeSettings, StartError};
+use polyarch_transport::nobody_listens;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::failure::Failure;
 use crate::json::IdentityObject;
 use crate::logging::{self, LogFormat};
-use crate::signals::StopSignals;
+use crate::signals::{StopSignals, stdin_closed};
 use crate::terminal::{Output, note};
 
-/// Found a cluster, or join one.
+/// How long `init` waits for the peers' hosts to report closed ports.
+const PORT_CLOSED_MAX: Duration = Duration::from_secs(1);
+
+/// How long a node whose supervisor has ended may take to stop gracefully.
+const ORPHAN_STOP_MAX: Duration = Duration::from_secs(10);
+
+/// The options of `init` and `join`.
 #[derive(Debug, Args)]
-pub(crate) struct Found {
-    /// The node's configuration, TOML
+pub(crate) struct Initialize {
+    /// The node's configuration file (TOML)
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    supervision: Supervision,
 }
 
-/// Run a node.
+/// The options of `serve`.
 #[derive(Debug, Args)]
 pub(crate) struct Serve {
-    /// The node's configuration, TOML
+    /// The node's configuration file (TOML)
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// How log lines look, on stderr
+    /// Format of the log on standard error
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     log_format: LogFormat,
-    /// What is logged: error, warn, info, debug or trace, or directives as in RUST_LOG [default: RUST_LOG, else info]
+    /// Log level: error, warn, info, debug or trace, or directives as in RUST_LOG [default: $RUST_LOG, else info]
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<String>,
+    #[command(flatten)]
+    supervision: Supervision,
 }
 
-impl Found {
+/// Ties a process of a local cluster to the command that started it.
+#[derive(Debug, Clone, Copy, Args)]
+struct Supervision {
+    /// Stop when standard input is closed
+    #[arg(long, hide = true)]
+    supervised: bool,
+}
+
+impl Supervision {
+    /// Completes when the supervisor has ended or requests a stop; never without a supervisor.
+    async fn ended(self) {
+        match self.supervised {
+            true => stdin_closed().await,
+            false => std::future::pending().await,
+        }
+    }
+}
+
+impl Initialize {
     pub(crate) fn init(&self) -> Result<(), Failure> {
-        self.run("founded", async |config| {
+        self.run("initialized", async |config| {
             let founded = polyarch_node::init(config).await?;
             if !founded.unanswered.is_empty() {
-                note(&format!(
-                    "of the configured peers nobody answered, so this is a new cluster ({}). If it should have been theirs, \
-                     remove {} and run `polyarch join` while one of them runs",
-                    founded.unanswered.join("; "),
-                    config.data_dir.display()
-                ));
+                note(&peers_note(config, &founded.unanswered).await);
             }
             Ok::<_, StartError>(founded.identity)
         })
@@ -64,10 +91,15 @@ impl Found {
     fn run<E: Into<Failure>>(
         &self,
         done: &str,
-        found: impl AsyncFnOnce(&NodeConfig) -> Result<NodeIdentity, E>,
+        initialize: impl AsyncFnOnce(&NodeConfig) -> Result<NodeIdentity, E>,
     ) -> Result<(), Failure> {
         let config = NodeConfig::load(&self.config)?;
-        let identity = runtime(1)?.block_on(found(&config)).map_err(Into::into)?;
+        let identity = runtime(1)?.block_on(async {
+            tokio::select! {
+                identity = initialize(&config) => identity.map_err(Into::into),
+                () = self.supervision.ended() => Err(Failure::refused("the supervising process has ended")),
+            }
+        })?;
         let mut output = Output::stdout();
         match self.json {
             true => output.json(&IdentityObject::from(&identity))?,
@@ -83,46 +115,71 @@ impl Found {
     }
 }
 
+/// Peers that are not running are normal for a new cluster. Any other peer may be part of an existing one.
+async fn peers_note(config: &NodeConfig, problems: &[String]) -> String {
+    let peers = config.other_peers();
+    match timeout(PORT_CLOSED_MAX, join_all(peers.iter().map(|peer| nobody_listens(peer)))).await {
+        Ok(_) => format!(
+            "this is the first node of a new cluster. Start it with `polyarch serve`, then run `polyarch join` for its \
+             peers ({})",
+            peers.join(", ")
+        ),
+        Err(_) => format!(
+            "no configured peer responded ({}), so a new cluster was created. If the peers already form a cluster, \
+             remove {} and run `polyarch join` instead",
+            problems.join("; "),
+            config.data_dir.display()
+        ),
+    }
+}
+
 impl Serve {
     pub(crate) fn run(&self, node: NodeBuilder) -> Result<(), Failure> {
         logging::start(self.log_format, self.log_level.as_deref())?;
         let settings = NodeSettings::load(&self.config)?;
         let runtime = runtime(settings.config.runtime.worker_threads)?;
-        let ended = runtime.block_on(serve(node, settings));
-        // A start that was broken off goes on in a thread of its own until the process has ended. The log bears that.
+        let ended = runtime.block_on(serve(node, settings, self.supervision));
+        // An interrupted start continues on its thread until the process exits. The write-ahead log tolerates that.
         runtime.shutdown_background();
         ended
     }
 }
 
-async fn serve(node: NodeBuilder, settings: NodeSettings) -> Result<(), Failure> {
+async fn serve(node: NodeBuilder, settings: NodeSettings, supervision: Supervision) -> Result<(), Failure> {
     let mut stop_signals = StopSignals::listen()?;
+    let mut supervisor_ended = std::pin::pin!(supervision.ended());
     // Opening the data reads the log and may take long.
     let starting: JoinHandle<_> = spawn_blocking(move || node.start_with(&settings));
     let node = tokio::select! {
-        node = starting => node.map_err(|error| Failure::refused(format_args!("the start failed: {error}")))??,
+        node = starting => node.map_err(|error| Failure::refused(format_args!("the node failed to start: {error}")))??,
         _ = stop_signals.next() => return Ok(()),
+        () = &mut supervisor_ended => return Ok(()),
     };
     announce(&node);
     tokio::select! {
         () = node.ended() => {
             node.stop().await;
-            Err(Failure::refused("the node's driver has ended by itself; what it acknowledged is in the log")
-                .hint("its last log lines say why; start the node again, and report this"))
+            Err(Failure::refused("the node stopped unexpectedly; acknowledged writes are in the write-ahead log")
+                .hint("the last log lines have the cause; restart the node, and report this as a bug"))
         }
         signal = stop_signals.next() => {
             info!(signal = signal.name(), "stopping");
             stop_unless_hurried(node.stop(), &mut stop_signals).await
         }
+        () = supervisor_ended => {
+            info!("stopping: standard input was closed");
+            let stopped = timeout(ORPHAN_STOP_MAX, node.stop()).await;
+            stopped.map_err(|_| Failure::refused(format_args!("the node did not stop within {ORPHAN_STOP_MAX:?}")))
+        }
     }
 }
 
-/// One line for whoever waits for the node to serve. A node serves also when nobody reads it.
+/// Prints the line that scripts wait for. The node keeps running if the line cannot be written.
 fn announce(node: &Node) {
     let mut stdout = io::stdout().lock();
     let told = writeln!(stdout, "listening on {}", node.address()).and_then(|()| stdout.flush());
     if let Err(error) = told {
-        warn!(%error, "cannot write to standard output that the node listens");
+        warn!(%error, "cannot write the listening address to standard output");
     }
 }
 
@@ -130,7 +187,7 @@ async fn stop_unless_hurried(stop: impl Future<Output = ()>, stop_signals: &mut 
     tokio::select! {
         () = stop => Ok(()),
         signal = stop_signals.next() => {
-            Err(Failure::stopped(signal, format_args!("ended at once by a second signal, {}", signal.name())))
+            Err(Failure::stopped(signal, format_args!("stopped immediately by a second signal, {}", signal.name())))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `polyarch demo`: three real nodes, a real data set, a cut, a conflict, a heal.
+//! `polyarch demo`: a scripted tour of replication, a partition and conflicts on three nodes.
 
 use std::time::{Duration, Instant};
 
@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::failure::Failure;
 use crate::local_cluster::LocalCluster;
+use crate::local_cluster::process::Lifetime;
 use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::{self, Output};
 
@@ -18,16 +19,16 @@ const NODES: [u32; 3] = [1, 2, 3];
 /// Changes that one import request carries.
 const IMPORT_BATCH: usize = 100;
 
-/// See three masters take writes at once, be cut apart, conflict, heal and agree.
+/// Watch three nodes accept concurrent writes, survive a partition and converge
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Starts three node processes on 127.0.0.1 (QUIC, mutual TLS, logs and states on disk) in a temporary directory, and
-removes them at the end. Takes a few seconds. Ctrl-C cleans up.")]
+Starts three node processes on 127.0.0.1 in a temporary directory, and removes them at the end or on Ctrl-C. The demo \
+takes a few seconds. For a cluster that keeps its data, use `polyarch dev`.")]
 pub(crate) struct Demo {
-    /// Wait for Enter between the acts
+    /// Wait for Enter between the steps
     #[arg(long)]
     pause: bool,
-    /// Leave the cluster running, and print commands to go on playing
+    /// Leave the cluster running, and print commands to try
     #[arg(long)]
     keep: bool,
 }
@@ -39,13 +40,14 @@ impl Demo {
         runtime.block_on(self.run_until_stopped(program))
     }
 
-    /// Whatever ends the play, the nodes that it started end with it; unless it came to its end, and they are to stay.
+    /// The nodes stop with the demo, unless it completes with `--keep`.
     async fn run_until_stopped(&self, program: &str) -> Result<(), Failure> {
         let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
         let directory = tempfile::Builder::new().prefix("polyarch-demo-").tempdir();
-        let directory = directory.map_err(|error| Failure::system("make a temporary directory", &error))?;
+        let directory = directory.map_err(|error| Failure::system("create a temporary directory", &error))?;
+        let lifetime = if self.keep { Lifetime::Detachable } else { Lifetime::Supervised };
         let cluster = tokio::select! {
-            cluster = LocalCluster::start(directory.path(), 3) => cluster?,
+            cluster = LocalCluster::start(directory.path(), 3, lifetime) => cluster?,
             signal = stop_signals.next() => return Err(stopped(signal)),
         };
         let played = tokio::select! {
@@ -79,7 +81,10 @@ impl Demo {
 }
 
 fn stopped(signal: StopSignal) -> Failure {
-    Failure::stopped(signal, format_args!("ended by {}; the nodes are gone and their files removed", signal.name()))
+    Failure::stopped(
+        signal,
+        format_args!("interrupted by {}; the nodes were stopped and their files removed", signal.name()),
+    )
 }
 
 /// The cluster, and a client that talks to each of its nodes and to no other.
@@ -104,7 +109,7 @@ impl<'a> Stage<'a> {
     }
 
     async fn three_masters(&mut self) -> Result<(), Failure> {
-        self.act("Three masters")?;
+        self.act("Three nodes, all accepting writes")?;
         for node in self.cluster.nodes() {
             self.output.line(format_args!(
                 "  node {} listens on {} (process {})",
@@ -124,7 +129,7 @@ impl<'a> Stage<'a> {
         tokio::try_join!(import(self.at(1), thirds[0]), import(self.at(2), thirds[1]), import(self.at(3), thirds[2]))?;
         self.equal().await?;
         self.output.line(format_args!(
-            "  imported {} media types, a third through each node at the same time; all three hold all of them after {} ms",
+            "  imported {} media types, a third through each node concurrently; fully replicated after {} ms",
             types.len(),
             since.elapsed().as_millis()
         ))?;
@@ -132,7 +137,7 @@ impl<'a> Stage<'a> {
     }
 
     async fn one_key_on_three_nodes(&mut self) -> Result<(), Failure> {
-        self.act("One key, changed on all three nodes at once")?;
+        self.act("Concurrent writes to one key on all three nodes")?;
         // Three people read the same value, then each changes it at another node.
         let read = tokio::try_join!(self.json_type(1), self.json_type(2), self.json_type(3))?;
         tokio::try_join!(
@@ -142,14 +147,12 @@ impl<'a> Stage<'a> {
         )?;
         self.equal().await?;
         self.show(&[("types", JSON)]).await?;
-        self.output.line(
-            "  None of the three saw another's change, so none may replace it: all three are kept, as siblings.",
-        )?;
+        self.output.line("  No writer had read another's change, so all three values are kept as siblings.")?;
         self.done().await
     }
 
     async fn cut_apart(&mut self) -> Result<(), Failure> {
-        self.act("Node 3 is cut off; both sides go on writing and deleting")?;
+        self.act("Node 3 is partitioned; both sides keep writing and deleting")?;
         for (here, there) in [(1, 3), (2, 3), (3, 1), (3, 2)] {
             self.at(1).cut_link(&self.cluster.nodes()[here - 1].address, there).await?;
         }
@@ -164,42 +167,42 @@ impl<'a> Stage<'a> {
         right.put("settings", "banner", "green, by 3").await?;
         self.cluster.wait_until_equal(self.at(1), &[1, 2], EQUAL_WITHIN).await?;
         self.show(PLAYED).await?;
-        self.output.line("  Every write was acknowledged at once: no node waits for another.")?;
+        self.output.line("  Every write was acknowledged immediately: no node waits for another.")?;
         self.done().await
     }
 
     async fn heal(&mut self) -> Result<(), Failure> {
-        self.act("The link is healed")?;
+        self.act("The partition ends")?;
         let since = Instant::now();
         for (here, there) in [(1, 3), (2, 3), (3, 1), (3, 2)] {
             self.at(1).heal_link(&self.cluster.nodes()[here - 1].address, there).await?;
         }
         self.equal().await?;
-        self.output.line(format_args!("  equal after {} ms", since.elapsed().as_millis()))?;
+        self.output.line(format_args!("  converged after {} ms", since.elapsed().as_millis()))?;
         self.show(PLAYED).await?;
-        self.output.line(format_args!("  {CSS}: changed on both sides, so both changes are shown."))?;
+        self.output.line(format_args!("  {CSS}: changed on both sides, so reads return both values."))?;
         self.output.line(format_args!(
-            "  {PNG}: deleted on one side and changed on the other; the delete had not seen the change, which survives."
+            "  {PNG}: deleted on one side and changed on the other; the concurrent change survives the delete."
         ))?;
-        self.output.line(format_args!(
-            "  {WOFF}: deleted on one side and untouched on the other: gone everywhere, and it does not come back."
-        ))?;
-        self.output.line("  banner: its keyspace is `lww`, so the later of two concurrent writes is shown.")?;
+        self.output
+            .line(format_args!("  {WOFF}: deleted on one side and untouched on the other: deleted on all nodes."))?;
+        self.output.line("  banner: its keyspace is `lww`, so reads return the later of two concurrent writes.")?;
         self.done().await
     }
 
     async fn settle(&mut self) -> Result<(), Failure> {
-        self.act("A person settles the conflict, at any node")?;
+        self.act("A client resolves the conflict, at any node")?;
         let seen = read(self.at(2), CSS).await?;
         edit(self.at(2), CSS, &seen, "by 1 and 3").await?;
         self.equal().await?;
         self.show(&[("types", CSS)]).await?;
-        self.output.line("  The write named what its writer had been shown, and replaced exactly that.")?;
+        self.output
+            .line("  The write carried the context of a read, and replaced exactly the values that were read.")?;
         self.done().await
     }
 
     async fn agree(&mut self) -> Result<(), Failure> {
-        self.act("Proof that the three are equal")?;
+        self.act("Equal applied-sets and digests prove convergence")?;
         let statuses = self.equal().await?;
         for status in &statuses {
             let applied: Vec<String> = status.applied.iter().map(|dot| dot.to_string()).collect();
@@ -210,13 +213,13 @@ impl<'a> Stage<'a> {
             statuses.windows(2).all(|pair| (&pair[0].applied, &pair[0].digest) == (&pair[1].applied, &pair[1].digest));
         if !equal {
             return Err(Failure::refused(
-                "equal applied-sets, different digests: this must not happen; please report it",
+                "the nodes have equal applied-sets but different digests; please report this as a bug",
             ));
         }
         self.output.line(
             "
-What you saw: three nodes that all take writes, also alone. What was written concurrently was kept and shown
-instead of lost; what was deleted stayed deleted; and in the end each could prove that it holds the same.",
+Summary: every node accepted writes, even during the partition. Concurrent writes were kept, deleted keys stayed
+deleted, and all nodes converged. `polyarch dev` starts a cluster for your own data.",
         )
     }
 
@@ -229,7 +232,7 @@ instead of lost; what was deleted stayed deleted; and in the end each could prov
         // The nodes have a second to close their files before these are removed.
         self.output.line(format_args!(
             "
-The cluster goes on running. To play:
+The cluster is still running. To try it:
 
 export POLYARCH_PROFILE={profile}
 {program} status --all
@@ -238,7 +241,7 @@ export POLYARCH_PROFILE={profile}
 {program} put types {PNG} 'written at node 3' --node {node_3}
 {program} link heal 3 --node {node_1}
 
-To end it:
+To stop it:
 
 kill {pids} && sleep 1 && rm -r {directory}"
         ))
@@ -275,7 +278,7 @@ kill {pids} && sleep 1 && rm -r {directory}"
 
     fn act(&mut self, title: &str) -> Result<(), Failure> {
         match self.colours {
-            true => self.output.line(format_args!("\n\x1b[1m{title}\x1b[0m")),
+            true => self.output.styled_line(format_args!("\n\x1b[1m{title}\x1b[0m")),
             false => self.output.line(format_args!("\n{title}")),
         }
     }
@@ -308,7 +311,7 @@ async fn import(client: &Client, types: &[(String, Value)]) -> Result<(), Failur
 }
 
 async fn read(client: &Client, key: &str) -> Result<Record, Failure> {
-    client.get("types", key).await?.ok_or_else(|| Failure::not_found(format_args!("{key} is not there")))
+    client.get("types", key).await?.ok_or_else(|| Failure::not_found(format_args!("key {key} does not exist")))
 }
 
 /// Writes what was read with a note, in place of exactly what was read.

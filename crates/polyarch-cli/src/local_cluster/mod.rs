@@ -1,118 +1,115 @@
-//! A cluster of real node processes on this machine, for the demo and the benchmark.
-//!
-//! Its nodes are this very executable, started with `serve`; they end when the cluster is dropped.
+//! A cluster of node processes on this machine, for `dev`, `demo` and `bench`.
 
+pub(crate) mod files;
 pub(crate) mod ports;
+pub(crate) mod process;
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::Duration;
 
-use polyarch_client::{Client, NodeAddress, Profile, StatusView};
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, Command};
-use tokio::time::timeout;
+use polyarch_client::{Client, Profile, StatusView};
+use polyarch_transport::certs::CertificateOptions;
 use toml::{Table, Value};
 
 use crate::failure::Failure;
+use crate::local_cluster::files::{ClusterFiles, profile_path};
 use crate::local_cluster::ports::ReservedPorts;
+use crate::local_cluster::process::{Lifetime, LocalNode, initialize};
 use crate::waiting::wait_until_equal;
 
-/// How long one node may take to start.
-const START_MAX: Duration = Duration::from_secs(60);
-
-/// How long one may take to stop.
-const STOP_MAX: Duration = Duration::from_secs(10);
-
-/// Lines of its log that are told of a node that does not start.
-const LAST_LINES: usize = 3;
-
-/// Running node processes with their files in one directory.
+/// Node processes with their files in one directory. The processes are killed when the cluster is dropped.
 #[derive(Debug)]
 pub(crate) struct LocalCluster {
-    directory: PathBuf,
-    ports: ReservedPorts,
+    files: ClusterFiles,
+    lifetime: Lifetime,
+    /// In order of server ids.
     nodes: Vec<LocalNode>,
-}
-
-/// One node process.
-#[derive(Debug)]
-pub(crate) struct LocalNode {
-    pub(crate) server_id: u32,
-    pub(crate) address: NodeAddress,
-    child: Child,
+    /// `None` if the user chose the ports.
+    _ports: Option<ReservedPorts>,
 }
 
 impl LocalCluster {
-    /// Prepares and starts `nodes` nodes in an empty directory.
-    pub(crate) async fn start(directory: &Path, nodes: u32) -> Result<Self, Failure> {
-        let mut cluster = Self::prepare(directory, nodes, &Table::new()).await?;
+    /// A cluster whose files exist. No node is started.
+    pub(crate) fn of(files: ClusterFiles) -> Self {
+        Self { files, lifetime: Lifetime::Supervised, nodes: Vec::new(), _ports: None }
+    }
+
+    /// Creates and starts a cluster in an empty directory, on free ports.
+    pub(crate) async fn start(directory: &Path, nodes: u32, lifetime: Lifetime) -> Result<Self, Failure> {
+        let mut cluster = Self { lifetime, ..Self::prepare(directory, nodes, &Table::new())? };
         for _ in 0..nodes {
             cluster.grow().await?;
         }
         Ok(cluster)
     }
 
-    /// The same, but nothing is started yet: see [`LocalCluster::grow`].
-    pub(crate) async fn prepare(directory: &Path, nodes_max: u32, settings: &Table) -> Result<Self, Failure> {
+    /// Reserves ports and writes the files of a cluster. [`LocalCluster::grow`] starts its nodes.
+    pub(crate) fn prepare(directory: &Path, nodes_max: u32, settings: &Table) -> Result<Self, Failure> {
         let ports = ReservedPorts::reserve(nodes_max).map_err(|error| Failure::system("reserve ports", &error))?;
-        let (count, port) = (nodes_max.to_string(), ports.base().to_string());
-        run(&["certs", "dev", "--nodes", &count, "--base-port", &port, "--dir"], directory).await?;
-        let cluster = Self { directory: directory.to_owned(), ports, nodes: Vec::new() };
-        (1..=nodes_max).try_for_each(|server_id| set(&cluster.config(server_id), settings))?;
-        Ok(cluster)
+        let files = ClusterFiles::new(directory, nodes_max, ports.base());
+        files.write(&CertificateOptions::default())?;
+        (1..=nodes_max).try_for_each(|server_id| set(&files.config(server_id), settings))?;
+        Ok(Self { _ports: Some(ports), ..Self::of(files) })
     }
 
-    /// Starts the next node that was prepared: the first founds the cluster, others join it.
+    /// Initializes and starts the next node.
     pub(crate) async fn grow(&mut self) -> Result<(), Failure> {
-        let server_id = self.nodes.len() as u32 + 1;
-        let config = self.config(server_id);
-        run(&[if server_id == 1 { "init" } else { "join" }, "--config"], &config).await?;
-        let address = self.ports.address(server_id).to_string().parse().map_err(Failure::refused)?;
-        let child = serve(&config, &self.log(server_id)).await?;
-        self.nodes.push(LocalNode { server_id, address, child });
+        self.add(self.nodes.len() as u32 + 1).await
+    }
+
+    /// Initializes a node's data directory and starts the node. It joins the running nodes, or else creates the cluster.
+    pub(crate) async fn add(&mut self, server_id: u32) -> Result<(), Failure> {
+        initialize(if self.nodes.is_empty() { "init" } else { "join" }, &self.files, server_id).await?;
+        self.serve(server_id).await
+    }
+
+    /// Starts a node whose data directory is initialized.
+    pub(crate) async fn serve(&mut self, server_id: u32) -> Result<(), Failure> {
+        let node = LocalNode::start(&self.files, server_id, self.lifetime).await?;
+        match self.nodes.binary_search_by_key(&server_id, |node| node.server_id) {
+            Ok(index) => self.nodes[index] = node,
+            Err(index) => self.nodes.insert(index, node),
+        }
         Ok(())
     }
 
-    /// Ends the last node in order, and keeps its files.
+    /// Stops the last node gracefully, and keeps its files.
     pub(crate) async fn stop_last(&mut self) {
         if let Some(node) = self.nodes.last_mut() {
-            node.terminate().await;
-            node.ended().await;
+            node.request_stop();
+            node.stopped().await;
         }
     }
 
     /// Kills the last node, and keeps its files.
     pub(crate) async fn kill_last(&mut self) {
         if let Some(node) = self.nodes.last_mut() {
-            // An error says that it has ended by itself.
-            let _ = node.child.kill().await;
+            node.kill().await;
         }
     }
 
-    /// Starts the last node again.
+    /// Restarts the last node.
     pub(crate) async fn serve_last(&mut self) -> Result<(), Failure> {
-        let server_id = self.nodes.len() as u32;
-        let child = serve(&self.config(server_id), &self.log(server_id)).await?;
-        if let Some(node) = self.nodes.last_mut() {
-            node.child = child;
-        }
-        Ok(())
+        self.serve(self.nodes.len() as u32).await
     }
 
-    /// The nodes, the first of which has server id 1.
+    /// The nodes that were started, in order of server ids.
     pub(crate) fn nodes(&self) -> &[LocalNode] {
         &self.nodes
     }
 
-    /// Where the files are.
-    pub(crate) fn directory(&self) -> &Path {
-        &self.directory
+    pub(crate) fn nodes_mut(&mut self) -> &mut [LocalNode] {
+        &mut self.nodes
     }
 
-    /// The profile of the client that may do anything.
+    /// The directory of the cluster's files.
+    pub(crate) fn directory(&self) -> &Path {
+        &self.files.directory
+    }
+
+    /// The profile of the client `admin`.
     pub(crate) fn profile_path(&self) -> PathBuf {
-        self.directory.join("client.toml")
+        profile_path(self.directory())
     }
 
     /// A client that prefers the first node.
@@ -120,7 +117,7 @@ impl LocalCluster {
         Ok(Client::builder(Profile::load(self.profile_path())?).prefer(0).connect()?)
     }
 
-    /// Waits until these nodes have applied the same, and returns how each then is.
+    /// Waits until these nodes have converged, and returns their statuses.
     pub(crate) async fn wait_until_equal(
         &self,
         client: &Client,
@@ -139,116 +136,21 @@ impl LocalCluster {
         wait_until_equal(within, statuses).await
     }
 
-    /// Ends the nodes in order.
+    /// Stops all nodes and waits for them.
     pub(crate) async fn stop(mut self) {
-        for node in &self.nodes {
-            node.terminate().await;
-        }
+        self.nodes.iter_mut().for_each(LocalNode::request_stop);
         for node in &mut self.nodes {
-            node.ended().await;
+            node.stopped().await;
         }
     }
 
-    /// Lets the nodes run on after this process.
+    /// Lets the nodes of a [`Lifetime::Detachable`] cluster outlive this process.
     pub(crate) fn leave_running(self) {
-        for node in self.nodes {
-            std::mem::forget(node.child);
-        }
-    }
-
-    /// The configuration of a node.
-    pub(crate) fn config(&self, server_id: u32) -> PathBuf {
-        self.directory.join(format!("node-{server_id}.toml"))
-    }
-
-    /// What a node logged.
-    pub(crate) fn log(&self, server_id: u32) -> PathBuf {
-        self.directory.join(format!("node-{server_id}.log"))
+        self.nodes.into_iter().for_each(LocalNode::leave_running);
     }
 }
 
-impl LocalNode {
-    /// The process's id.
-    pub(crate) fn pid(&self) -> Option<u32> {
-        self.child.id()
-    }
-
-    /// Tells the process to end in order.
-    async fn terminate(&self) {
-        if let Some(pid) = self.child.id() {
-            // The command is part of every Unix system; without it the node is killed below.
-            let _ = Command::new("kill").args(["-TERM", &pid.to_string()]).status().await;
-        }
-    }
-
-    /// Waits until it has; one that takes too long is killed.
-    async fn ended(&mut self) {
-        if timeout(STOP_MAX, self.child.wait()).await.is_err() {
-            // An error says that it has ended at this very moment.
-            let _ = self.child.kill().await;
-        }
-    }
-}
-
-/// Starts a node and waits until it listens.
-async fn serve(config: &Path, log: &Path) -> Result<Child, Failure> {
-    let log_file = std::fs::File::create(log).map_err(|error| Failure::file(log, &error))?;
-    let mut child = command()?
-        .args(["serve", "--config"])
-        .arg(config)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(log_file)
-        // A signal to this process's group, as Ctrl-C sends it, is not for the nodes: they are stopped in order.
-        .process_group(0)
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|error| Failure::system("start a node", &error))?;
-    let stdout = child.stdout.take().map(BufReader::new);
-    let Some(mut stdout) = stdout else { return Ok(child) };
-    let mut line = String::new();
-    match timeout(START_MAX, stdout.read_line(&mut line)).await {
-        Ok(Ok(read)) if read > 0 => Ok(child),
-        Ok(_) => Err(not_started("ended before it listened", log)),
-        Err(_) => Err(not_started(&format!("did not listen within {START_MAX:?}"), log)),
-    }
-}
-
-/// With the node's last words: its directory may be gone by the time that somebody reads this.
-fn not_started(what: &str, log: &Path) -> Failure {
-    let logged = std::fs::read_to_string(log).unwrap_or_default();
-    let lines: Vec<&str> = logged.lines().collect();
-    let last = lines[lines.len().saturating_sub(LAST_LINES)..].join(" / ");
-    Failure::refused(format_args!("a node {what}; the end of {}: {last}", log.display()))
-}
-
-/// Runs one of this executable's commands to its end.
-async fn run(arguments: &[&str], last: &Path) -> Result<(), Failure> {
-    let output = command()?
-        .args(arguments)
-        .arg(last)
-        .stdin(Stdio::null())
-        .kill_on_drop(true)
-        .output()
-        .await
-        .map_err(|error| Failure::system("start a command", &error))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => {
-            let said = String::from_utf8_lossy(&output.stderr).into_owned();
-            Err(Failure::refused(format_args!("`polyarch {}` failed: {said}", arguments.join(" "))))
-        }
-    }
-}
-
-fn command() -> Result<Command, Failure> {
-    let executable = std::env::current_exe().map_err(|error| Failure::system("find this executable", &error))?;
-    let mut command = Command::new(executable);
-    command.env_remove("POLYARCH_PROFILE");
-    Ok(command)
-}
-
-/// Puts settings into a node's configuration.
+/// Adds settings to a node's configuration file.
 fn set(config: &Path, settings: &Table) -> Result<(), Failure> {
     let old = std::fs::read_to_string(config).map_err(|error| Failure::file(config, &error))?;
     let old: Table = old.parse().map_err(Failure::refused)?;
@@ -256,7 +158,7 @@ fn set(config: &Path, settings: &Table) -> Result<(), Failure> {
     std::fs::write(config, new).map_err(|error| Failure::file(config, &error))
 }
 
-/// Settings together; of two for the same the later holds.
+/// Merges settings. A later value overrides an earlier one.
 pub(crate) fn united(settings: impl IntoIterator<Item = Table>) -> Table {
     let mut all = Table::new();
     for (name, value) in settings.into_iter().flatten() {

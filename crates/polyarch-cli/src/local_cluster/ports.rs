@@ -29,7 +29,7 @@ impl ReservedPorts {
         // Processes that begin at once try different ones first.
         let (before, from) = blocks.split_at(std::process::id() as usize % blocks.len());
         let mut candidates = from.windows(len.max(1)).chain(before.windows(len.max(1)));
-        let none = || io::Error::new(io::ErrorKind::AddrInUse, format!("no {ports} ports in a row are free"));
+        let none = || io::Error::new(io::ErrorKind::AddrInUse, format!("there are no {ports} consecutive free ports"));
         candidates.find_map(Self::try_reserve).ok_or_else(none)
     }
 

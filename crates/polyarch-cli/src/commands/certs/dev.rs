@@ -1,40 +1,38 @@
+//! `polyarch certs dev`: write the files of a local cluster without starting it.
+
 use std::fmt::Write as _;
-use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::Args;
-use polyarch_transport::certs::{create_ca, issue};
-use polyarch_transport::{ClientName, ClusterName, Identity};
+use polyarch_transport::ClusterName;
 
 use super::Making;
 use crate::failure::Failure;
-use crate::terminal::{Output, shell_word};
+use crate::local_cluster::files::{CLUSTER_NAME, ClusterFiles, profile_path};
+use crate::terminal::{Output, counted, shell_word};
 
-/// Clients that a cluster on one machine knows: one that may do anything, one that reads and writes.
-const CLIENTS: [&str; 2] = ["admin", "app"];
-
-/// Write all files of a cluster on this machine, and print the commands that start it.
+/// Write the certificates and configuration of a local cluster, and print the commands that start it
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Writes into one directory: the authority, the certificates of nodes 1 to N and of the clients
-`admin` and `app`, a configuration node-<ID>.toml for each node, and the profiles client.toml
-(admin) and client-app.toml. The nodes listen on 127.0.0.1 and keep their data under data/ in the
-same directory.
+Writes these files into one directory: a CA, certificates for the nodes and for the clients `admin` and `app`, a \
+configuration node-<ID>.toml for each node, and the profiles client.toml (admin) and client-app.toml. The nodes listen \
+on 127.0.0.1 and store their data under data/ in the same directory.
+
+`polyarch dev` writes the same files and also runs the nodes.
 
 Example:
   polyarch certs dev --dir /tmp/cluster")]
 pub(crate) struct Dev {
-    /// The cluster's name
-    #[arg(long, value_name = "NAME", default_value = "dev")]
+    /// Cluster name
+    #[arg(long, value_name = "NAME", default_value = CLUSTER_NAME)]
     cluster: ClusterName,
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=99))]
     nodes: u32,
-    /// The UDP port of node 1; the others follow
+    /// UDP port of node 1; the other nodes use the following ports
     #[arg(long, value_name = "PORT", default_value_t = 7401, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     base_port: u16,
-    /// Write the files only, and print nothing
+    /// Write the files and print nothing
     #[arg(long)]
     quiet: bool,
     #[command(flatten)]
@@ -43,11 +41,7 @@ pub(crate) struct Dev {
 
 impl Dev {
     pub(super) fn run(&self, program: &str) -> Result<(), Failure> {
-        self.check_free()?;
-        self.certificates()?;
-        for (path, text) in self.files() {
-            fs::write(&path, text).map_err(|error| Failure::file(&path, &error))?;
-        }
+        self.files().write(&self.making.options())?;
         if self.quiet {
             return Ok(());
         }
@@ -56,119 +50,35 @@ impl Dev {
         output.flush()
     }
 
-    fn certificates(&self) -> Result<(), Failure> {
-        let (directory, cluster, options) = (&self.making.dir, &self.cluster, self.making.options());
-        create_ca(directory, cluster, &options)?;
-        let nodes = (1..=self.nodes).map(|server_id| Identity::Node { cluster: cluster.clone(), server_id });
-        let clients = CLIENTS.map(|name| {
-            let name: ClientName = name.parse().expect("both names are well formed");
-            Identity::Client { cluster: cluster.clone(), name }
-        });
-        for identity in nodes.chain(clients) {
-            issue(directory, &identity, &options)?;
-        }
-        Ok(())
+    fn files(&self) -> ClusterFiles {
+        let Self { nodes, base_port, .. } = *self;
+        ClusterFiles { directory: self.making.dir.clone(), cluster: self.cluster.clone(), nodes, base_port }
     }
 
-    /// Nothing is written when something would be replaced that nobody asked to replace.
-    fn check_free(&self) -> Result<(), Failure> {
-        let taken = self.files().into_iter().map(|(path, _)| path).find(|path| path.exists());
-        match taken {
-            Some(path) if !self.making.overwrite => {
-                let message = format!("{} exists already and was left as it is", path.display());
-                Err(Failure::usage(message).hint("--overwrite replaces it, or choose another directory with --dir"))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Configurations and profiles with their paths.
-    fn files(&self) -> Vec<(PathBuf, String)> {
-        let nodes = (1..=self.nodes).map(|id| (self.path(&format!("node-{id}.toml")), self.node_config(id)));
-        let profiles = CLIENTS.map(|name| (self.profile_path(name), self.profile(name)));
-        nodes.chain(profiles).collect()
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.making.dir.join(name)
-    }
-
-    fn profile_path(&self, client: &str) -> PathBuf {
-        match client {
-            "admin" => self.path("client.toml"),
-            other => self.path(&format!("client-{other}.toml")),
-        }
-    }
-
-    fn address(&self, server_id: u32) -> SocketAddr {
-        let offset = u16::try_from(server_id - 1).expect("there are at most 99 nodes");
-        SocketAddr::from((Ipv4Addr::LOCALHOST, self.base_port + offset))
-    }
-
-    fn node_config(&self, server_id: u32) -> String {
-        // The founder's too: `init` asks them, so that a founder whose disk was lost founds no second cluster.
-        let peers = self.addresses((1..=self.nodes).filter(|id| *id != server_id));
-        format!(
-            "# Node {server_id} of a cluster on one machine. Paths are meant from this file's directory.\n\
-             data_dir = \"data/node-{server_id}\"\n\
-             listen = \"{}\"\n\
-             peers = {peers}\n\
-             ca = \"ca.pem\"\n\
-             cert = \"node-{server_id}.pem\"\n\
-             key = \"node-{server_id}.key\"\n\
-             \n\
-             [roles]\n\
-             admin = [\"admin\"]\n\
-             write = [\"app\"]\n",
-            self.address(server_id),
-        )
-    }
-
-    fn profile(&self, client: &str) -> String {
-        format!(
-            "# The client `{client}` of a cluster on one machine. Paths are meant from this file's directory.\n\
-             nodes = {}\n\
-             ca = \"ca.pem\"\n\
-             cert = \"client-{client}.pem\"\n\
-             key = \"client-{client}.key\"\n",
-            self.addresses(1..=self.nodes),
-        )
-    }
-
-    fn addresses(&self, server_ids: impl Iterator<Item = u32>) -> String {
-        let quoted: Vec<String> = server_ids.map(|id| format!("\"{}\"", self.address(id))).collect();
-        format!("[{}]", quoted.join(", "))
-    }
-
-    /// What starts the cluster when it is pasted into a shell.
+    /// A shell script that starts the cluster.
     fn commands(&self, program: &str) -> String {
-        let program = shell_word(Path::new(program));
-        let mut text = format!("# Wrote {} to {}\n", self.described(), self.making.dir.display());
+        let (program, files) = (shell_word(Path::new(program)), self.files());
+        let nodes = counted(self.nodes.into(), "node");
+        let mut text = format!("# Wrote a cluster of {nodes} to {}\n", files.directory.display());
         for id in 1..=self.nodes {
-            let config = shell_word(&self.path(&format!("node-{id}.toml")));
-            let log = shell_word(&self.path(&format!("node-{id}.log")));
+            let (config, log) = (shell_word(&files.config(id)), shell_word(&files.log(id)));
             let verb = if id == 1 { "init" } else { "join" };
-            // Writing to a String does not fail. A join waits until the member that it asks is up.
+            // Writing to a String does not fail. `join` waits for a member that is still starting.
             let _ = writeln!(text, "{program} {verb} --config {config}");
             let _ = writeln!(text, "{program} serve --config {config} 2>>{log} &");
         }
-        let _ = writeln!(text, "export POLYARCH_PROFILE={}", shell_word(&self.path("client.toml")));
+        let _ = writeln!(text, "export POLYARCH_PROFILE={}", shell_word(&profile_path(&files.directory)));
         let _ = writeln!(text, "{program} keyspace create notes --kind mv");
         let _ = writeln!(text, "{program} put notes hello world");
         let _ = writeln!(text, "{program} status --all");
         text
     }
-
-    fn described(&self) -> String {
-        match self.nodes {
-            1 => "a cluster of one node".to_owned(),
-            nodes => format!("a cluster of {nodes} nodes"),
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use clap::Parser;
     use polyarch_client::Profile;
     use polyarch_node::NodeConfig;

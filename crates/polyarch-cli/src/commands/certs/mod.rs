@@ -1,4 +1,4 @@
-//! `polyarch certs`: authorities and certificates, and all files of a cluster on one machine.
+//! `polyarch certs`: create and inspect certificates.
 
 mod dev;
 
@@ -15,14 +15,14 @@ use crate::terminal::Output;
 
 pub(crate) use dev::Dev;
 
-/// Make and show certificates.
+/// Create and inspect certificates
 #[derive(Debug, Subcommand)]
 pub(crate) enum Certs {
-    /// Make the authority of a new cluster: ca.pem and ca.key
-    #[command(after_help = "ca.key is needed to issue certificates and nowhere else: keep it away from the nodes.\n\n\
+    /// Create the certificate authority (CA) of a new cluster: ca.pem and ca.key
+    #[command(after_help = "ca.key is needed only to issue certificates. Do not copy it to the nodes.\n\n\
         Example:\n  polyarch certs ca --cluster orders")]
     Ca {
-        /// The cluster's name: letters a-z, digits and `-`
+        /// Cluster name: letters a-z, digits and `-`
         #[arg(long, value_name = "NAME")]
         cluster: ClusterName,
         #[command(flatten)]
@@ -31,46 +31,45 @@ pub(crate) enum Certs {
     /// Issue the certificate of a node: node-<ID>.pem and .key
     #[command(after_help = "Example:\n  polyarch certs node --server-id 1")]
     Node {
-        /// The node's number, unique in the cluster, from 1 on
+        /// Server id: a number from 1 that is unique in the cluster
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         server_id: u32,
         #[command(flatten)]
         making: Making,
     },
     /// Issue the certificate of a client: client-<NAME>.pem and .key
-    #[command(after_help = "What a client may do is decided by [roles] in the nodes' configuration.\n\n\
+    #[command(after_help = "The [roles] section of each node's configuration sets a client's permissions.\n\n\
         Example:\n  polyarch certs client --name shop")]
     Client {
-        /// The client's name: letters a-z, digits, `.`, `_` and `-`
+        /// Client name: letters a-z, digits, `.`, `_` and `-`
         #[arg(long)]
         name: ClientName,
         #[command(flatten)]
         making: Making,
     },
-    /// Show whose a certificate is and how long it is valid
+    /// Show a certificate's identity, validity period and fingerprint
     #[command(after_help = "With --json: {\"name\", \"not_before\", \"not_after\", \"fingerprint_sha256\"}\n\n\
         Example:\n  polyarch certs show certs/node-1.pem")]
     Show {
-        /// A certificate, PEM
+        /// Certificate file (PEM)
         file: PathBuf,
         /// Print one JSON object
         #[arg(long)]
         json: bool,
     },
-    /// Write all files of a cluster on this machine, and print the commands that start it
     Dev(Dev),
 }
 
-/// Where certificates are made, and how.
+/// Options for creating certificates.
 #[derive(Debug, Args)]
 pub(crate) struct Making {
-    /// The directory of the authority and all it issued
+    /// Directory of the CA and its certificates
     #[arg(long, default_value = "certs")]
     pub(crate) dir: PathBuf,
-    /// How long it is valid, in days; no certificate outlives its authority [default: 3650 for an authority, else 825]
+    /// Validity in days, at most that of the CA [default: 3650 for a CA, else 825]
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) days: Option<u32>,
-    /// Replace what exists. A replaced authority makes all that it issued worthless
+    /// Replace existing files. Replacing a CA invalidates all certificates that it issued
     #[arg(long)]
     pub(crate) overwrite: bool,
 }
@@ -86,9 +85,7 @@ impl Certs {
         match self {
             Self::Ca { cluster, making } => {
                 written(&create_ca(&making.dir, &cluster, &making.options())?)?;
-                crate::terminal::note(
-                    "ca.key issues certificates and is needed for nothing else: keep it off the nodes",
-                );
+                crate::terminal::note("ca.key is needed only to issue certificates; do not copy it to the nodes");
                 Ok(())
             }
             Self::Node { server_id, making } => {
@@ -109,8 +106,8 @@ impl Certs {
 fn cluster_of(directory: &Path) -> Result<ClusterName, Failure> {
     let file = CertificateFiles::of_authority(directory).certificate;
     if !file.exists() {
-        let hint = "`polyarch certs ca --cluster NAME` makes an authority; --dir says where it is";
-        return Err(Failure::usage(format_args!("there is no authority at {}", file.display())).hint(hint));
+        let hint = "`polyarch certs ca --cluster NAME` creates a CA; --dir selects its directory";
+        return Err(Failure::usage(format_args!("there is no CA certificate at {}", file.display())).hint(hint));
     }
     Ok(describe(&file)?.name.cluster().clone())
 }
@@ -139,13 +136,13 @@ fn show(summary: &CertificateSummary, json: bool) -> Result<(), Failure> {
         CertificateName::Member(Identity::Node { .. }) => "node",
         CertificateName::Member(Identity::Client { .. }) => "client",
     };
-    output.line(format_args!("{kind}       {}", object.name))?;
+    output.line(format_args!("{kind:10} {}", object.name))?;
     output.line(format_args!("valid      {} to {}", object.not_before, object.not_after))?;
     output.line(format_args!("sha256     {}", object.fingerprint_sha256))?;
     output.flush()
 }
 
-/// A moment as RFC 3339 has it, in UTC and whole seconds.
+/// Formats a time according to RFC 3339, in UTC and whole seconds.
 fn date_time(time: SystemTime) -> String {
     let seconds = match time.duration_since(UNIX_EPOCH) {
         Ok(after) => i64::try_from(after.as_secs()).unwrap_or(i64::MAX),

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use polyarch_client::{Client, Error, MemberChange, MemberStatus, PeerView, Refusal, StatusView};
 use tokio::time::sleep;
 
-use crate::commands::serve::Found;
+use crate::commands::serve::Initialize;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::json::{MemberObject, WrittenObject};
@@ -42,7 +42,7 @@ Example:
     },
     /// Make an empty data directory that of a new member; the same as `polyarch join`
     #[command(after_help = "Example:\n  polyarch node join --config certs/node-4.toml")]
-    Join(Found),
+    Join(Initialize),
     /// Let a member take no more writes, and wait until another one has all that it has
     #[command(after_help = "\
 When this ends with exit status 0, the member may be stopped and removed, and nothing is lost with it.

@@ -1,0 +1,179 @@
+//! `polyarch dev`: a persistent cluster on this machine, for development.
+
+mod directory;
+mod setup;
+
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use polyarch_client::PROFILE_ENV;
+
+use crate::failure::Failure;
+use crate::local_cluster::LocalCluster;
+use crate::local_cluster::files::{ClusterFiles, DEV_DIRECTORY};
+use crate::signals::{StopSignal, StopSignals};
+use crate::terminal::{Output, counted, note, shell_word};
+use directory::{DevDirectory, Manifest, Stage};
+
+const NODES: RangeInclusive<i64> = 1..=99;
+const NODES_DEFAULT: u32 = 3;
+const BASE_PORTS: RangeInclusive<i64> = 1..=65_000;
+const BASE_PORT_DEFAULT: u16 = 7401;
+
+/// Run a cluster on this machine for development, until Ctrl-C
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Starts one process per node on 127.0.0.1. The first run creates the directory with certificates, node configurations \
+and the client profile client.toml. It also creates one keyspace of each kind: lww, mv, doc, set and counter.
+
+Later runs continue with the same data, nodes and ports. To start over, delete the directory.
+
+Client commands use ./polyarch-dev/client.toml unless --profile or $POLYARCH_PROFILE names another profile.
+
+Examples:
+  polyarch dev
+  polyarch dev --nodes 5 --dir /tmp/five --base-port 7501")]
+pub(crate) struct Dev {
+    /// Number of nodes [default: 3, or as in the first run]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(NODES))]
+    nodes: Option<u32>,
+    /// Directory for data, certificates, configuration and logs
+    #[arg(long, default_value = DEV_DIRECTORY)]
+    dir: PathBuf,
+    /// UDP port of node 1; the other nodes use the following ports [default: 7401, or as in the first run]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(BASE_PORTS))]
+    base_port: Option<u16>,
+}
+
+impl Dev {
+    pub(crate) fn run(&self, program: &str) -> Result<(), Failure> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| Failure::system("start a runtime", &error))?;
+        runtime.block_on(self.run_until_stopped(&shell_word(Path::new(program))))
+    }
+
+    async fn run_until_stopped(&self, program: &str) -> Result<(), Failure> {
+        // SIGHUP keeps its default action, so that `nohup` works. The nodes stop however this process ends.
+        let mut stop_signals = StopSignals::listen()?;
+        let mut directory = self.open_directory()?;
+        let files = self.files(directory.manifest());
+        let mut cluster = LocalCluster::of(files.clone());
+        let served = async {
+            tokio::select! {
+                started = self.start(&mut directory, &files, &mut cluster, program) => started?,
+                signal = stop_signals.next() => return Err(interrupted(signal)),
+            }
+            tokio::select! {
+                failure = supervise(&mut cluster, &files, program) => Err(failure),
+                _ = stop_signals.next() => Ok(()),
+            }
+        };
+        let served = served.await;
+        tokio::select! {
+            () = cluster.stop() => served?,
+            signal = stop_signals.next() => {
+                return Err(Failure::stopped(signal, format_args!("a second signal, {}, killed the nodes", signal.name())));
+            }
+        }
+        let mut output = Output::stdout();
+        output.line(format_args!("\nStopped. The data remains in {}.", self.dir.display()))?;
+        output.flush()
+    }
+
+    fn open_directory(&self) -> Result<DevDirectory, Failure> {
+        let initial = Manifest::new(self.nodes.unwrap_or(NODES_DEFAULT), self.base_port.unwrap_or(BASE_PORT_DEFAULT));
+        if Manifest::read(&self.dir)?.is_none() {
+            // Before anything is written, so that the next attempt can choose other ports.
+            setup::check_ports(&self.files(initial), "choose other ports with --base-port")?;
+        }
+        let directory = DevDirectory::open(&self.dir, initial)?;
+        let Manifest { nodes, base_port, .. } = directory.manifest();
+        self.check_unchanged("--nodes", self.nodes, nodes)?;
+        self.check_unchanged("--base-port", self.base_port.map(u32::from), base_port.into())?;
+        Ok(directory)
+    }
+
+    fn check_unchanged(&self, option: &str, requested: Option<u32>, stored: u32) -> Result<(), Failure> {
+        match requested {
+            Some(requested) if requested != stored => Err(Failure::usage(format_args!(
+                "the cluster in {} was created with {option} {stored} and cannot be changed to {requested}",
+                self.dir.display()
+            ))
+            .hint(format_args!("omit {option} to continue with that cluster, or create another one with --dir"))),
+            _ => Ok(()),
+        }
+    }
+
+    fn files(&self, manifest: Manifest) -> ClusterFiles {
+        ClusterFiles::new(&self.dir, manifest.nodes, manifest.base_port)
+    }
+
+    async fn start(
+        &self,
+        directory: &mut DevDirectory,
+        files: &ClusterFiles,
+        cluster: &mut LocalCluster,
+        program: &str,
+    ) -> Result<(), Failure> {
+        let mut output = Output::stdout();
+        let verb = if directory.manifest().stage == Stage::Ready { "Restarting the" } else { "Creating a" };
+        let nodes = counted(files.nodes.into(), "node");
+        output.line(format_args!("{verb} cluster of {nodes} in {}", self.dir.display()))?;
+        output.flush()?;
+        let client = setup::start(directory, files, cluster).await?;
+        for node in cluster.nodes() {
+            let (server_id, pid) = (node.server_id, node.pid().unwrap_or_default());
+            let log = files.log(server_id);
+            output.line(format_args!("  node {server_id}  {}  pid {pid}  log {}", node.address, log.display()))?;
+        }
+        let keyspaces: Vec<String> = client.keyspaces().await?.into_iter().map(|keyspace| keyspace.name).collect();
+        output.line(format_args!("  keyspaces  {}", keyspaces.join(", ")))?;
+        output.line(self.next_steps(&cluster.profile_path(), program))?;
+        output.flush()
+    }
+
+    fn next_steps(&self, profile: &Path, program: &str) -> String {
+        let profile = std::path::absolute(profile).unwrap_or_else(|_| profile.to_owned());
+        let export = format!("export {PROFILE_ENV}={}", shell_word(&profile));
+        let is_found = self.dir == Path::new(DEV_DIRECTORY) && std::env::var_os(PROFILE_ENV).is_none();
+        let (before, after) = match is_found {
+            true => (String::new(), format!("In any other directory, first run:\n\n  {export}\n\n")),
+            false => (format!("  {export}\n"), String::new()),
+        };
+        format!(
+            "
+Try it in another terminal, in this directory:
+
+{before}  {program} put lww hello world
+  {program} get lww hello
+  {program} status --all
+
+{after}The cluster is ready. Press Ctrl-C to stop it."
+        )
+    }
+}
+
+fn interrupted(signal: StopSignal) -> Failure {
+    Failure::stopped(signal, format_args!("interrupted by {} before the cluster was ready", signal.name()))
+        .hint("run the same command again to continue")
+}
+
+/// Reports each node that exits, and returns when none is left. The others keep running, so that failover can be tried.
+async fn supervise(cluster: &mut LocalCluster, files: &ClusterFiles, program: &str) -> Failure {
+    let nodes = cluster.nodes_mut().iter_mut();
+    let mut running: FuturesUnordered<_> = nodes.map(async |node| (node.server_id, node.exited().await)).collect();
+    while let Some((server_id, status)) = running.next().await {
+        match status {
+            Ok(status) => note(&format!(
+                "node {server_id} has stopped ({status}); its log is {}. To restart it: {program} serve --config {}",
+                files.log(server_id).display(),
+                shell_word(&files.config(server_id))
+            )),
+            Err(failure) => return failure,
+        }
+    }
+    Failure::refused("all nodes have stopped")
+}

@@ -1,0 +1,159 @@
+//! The node processes of a local cluster. They run this executable.
+//!
+//! A supervised process has a pipe from this process as its standard input, and stops when the pipe is closed. The
+//! system closes the pipe however this process ends, so no node outlives a SIGKILL.
+
+use std::fs::{File, TryLockError};
+use std::io::{Seek, SeekFrom};
+use std::path::Path;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use polyarch_client::{NodeAddress, PROFILE_ENV};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::{Child, ChildStdin, Command};
+use tokio::time::timeout;
+
+use super::files::ClusterFiles;
+use crate::failure::Failure;
+use crate::terminal::read_bounded;
+use crate::waiting::wait_until;
+
+/// How long a node may take to start.
+const START_MAX: Duration = Duration::from_secs(60);
+
+/// How long a node may take to stop.
+const STOP_MAX: Duration = Duration::from_secs(15);
+
+/// How much of its log is quoted when a node fails to start.
+const TAIL_LINES: usize = 3;
+const TAIL_BYTES: usize = 4 << 10;
+
+/// Whether node processes end with this process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lifetime {
+    /// They always do.
+    Supervised,
+    /// They are killed when they are dropped, unless [`LocalNode::leave_running`] is called.
+    Detachable,
+}
+
+/// One node process. It is killed when it is dropped.
+#[derive(Debug)]
+pub(crate) struct LocalNode {
+    pub(crate) server_id: u32,
+    pub(crate) address: NodeAddress,
+    child: Child,
+    /// Kept outside of `child`, which closes its standard input when it is waited for.
+    supervision: Option<ChildStdin>,
+}
+
+impl LocalNode {
+    /// Starts a node and waits until it listens.
+    pub(crate) async fn start(files: &ClusterFiles, server_id: u32, lifetime: Lifetime) -> Result<Self, Failure> {
+        let mut command = command("serve", &files.config(server_id), lifetime)?;
+        let log = files.log(server_id);
+        command.stdout(Stdio::piped()).stderr(lock_log(files, server_id).await?);
+        let mut child = command.spawn().map_err(|error| Failure::system("start a node", &error))?;
+        let supervision = child.stdin.take();
+        let mut stdout = BufReader::new(child.stdout.take().expect("standard output is piped"));
+        let problem = match timeout(START_MAX, stdout.read_line(&mut String::new())).await {
+            Ok(Ok(1..)) => return Ok(Self { server_id, address: files.address(server_id).into(), child, supervision }),
+            Ok(_) => "failed to start".to_owned(),
+            Err(_) => format!("did not start within {START_MAX:?}"),
+        };
+        // The log is quoted because a temporary directory is gone by the time that the message is read.
+        let tail = tail(&log).unwrap_or_default();
+        Err(Failure::refused(format_args!("node {server_id} {problem}; {} ends with: {tail}", log.display())))
+    }
+
+    /// The process id, until the process has been waited for.
+    pub(crate) fn pid(&self) -> Option<u32> {
+        self.child.id()
+    }
+
+    /// Begins to stop the process: gracefully if it is supervised.
+    pub(crate) fn request_stop(&mut self) {
+        if self.supervision.take().is_none() {
+            // An error means that the process has already ended.
+            let _ = self.child.start_kill();
+        }
+    }
+
+    /// Waits for a requested stop, and kills a process that takes too long.
+    pub(crate) async fn stopped(&mut self) {
+        if timeout(STOP_MAX, self.child.wait()).await.is_err() {
+            self.kill().await;
+        }
+    }
+
+    pub(crate) async fn kill(&mut self) {
+        // An error means that the process has already ended.
+        let _ = self.child.kill().await;
+    }
+
+    /// Waits until the process exits. Cancel safe.
+    pub(crate) async fn exited(&mut self) -> Result<ExitStatus, Failure> {
+        self.child.wait().await.map_err(|error| Failure::system("wait for a node", &error))
+    }
+
+    /// Lets a [`Lifetime::Detachable`] process outlive this one.
+    pub(crate) fn leave_running(self) {
+        std::mem::forget(self.child);
+    }
+}
+
+/// Runs `init` or `join` for a node.
+pub(crate) async fn initialize(verb: &str, files: &ClusterFiles, server_id: u32) -> Result<(), Failure> {
+    let (config, log) = (files.config(server_id), lock_log(files, server_id).await?);
+    let failed = |error| Failure::system("run a command", &error);
+    let mut command = command(verb, &config, Lifetime::Supervised)?;
+    let mut child = command.stdout(log).stderr(Stdio::piped()).spawn().map_err(failed)?;
+    let _supervision = child.stdin.take();
+    let output = child.wait_with_output().await.map_err(failed)?;
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(Failure::refused(format_args!(
+            "`polyarch {verb} --config {}` failed: {}",
+            config.display(),
+            String::from_utf8_lossy(&output.stderr)
+        ))),
+    }
+}
+
+/// Opens a node's log file and locks it. The node inherits the lock with the file, so this waits for an earlier process
+/// of the node that is still stopping.
+pub(crate) async fn lock_log(files: &ClusterFiles, server_id: u32) -> Result<File, Failure> {
+    let path = files.log(server_id);
+    let log = File::options().create(true).append(true).open(&path).map_err(|error| Failure::file(&path, &error))?;
+    match wait_until(STOP_MAX, async || Ok(!matches!(log.try_lock(), Err(TryLockError::WouldBlock)))).await? {
+        true => Ok(log),
+        false => Err(Failure::usage(format_args!("node {server_id} is still running from an earlier start"))
+            .hint(format_args!("stop the process that writes to {}", path.display()))),
+    }
+}
+
+fn command(verb: &str, config: &Path, lifetime: Lifetime) -> Result<Command, Failure> {
+    let executable = std::env::current_exe().map_err(|error| Failure::system("find this executable", &error))?;
+    let mut command = Command::new(executable);
+    command.args([verb, "--config"]).arg(config).env_remove(PROFILE_ENV).kill_on_drop(true);
+    // Ctrl-C signals the whole foreground process group, but only this process should handle it.
+    command.process_group(0);
+    match lifetime {
+        Lifetime::Supervised => command.arg("--supervised").stdin(Stdio::piped()),
+        Lifetime::Detachable => command.stdin(Stdio::null()),
+    };
+    Ok(command)
+}
+
+/// The last lines of a log, joined into one.
+fn tail(log: &Path) -> Option<String> {
+    let mut file = File::open(log).ok()?;
+    let start = file.metadata().ok()?.len().saturating_sub(TAIL_BYTES as u64);
+    file.seek(SeekFrom::Start(start)).ok()?;
+    // A node that is still running may have appended more.
+    let bytes = read_bounded(file, 2 * TAIL_BYTES).ok()??;
+    let text = String::from_utf8_lossy(&bytes);
+    let lines: Vec<&str> = text.lines().collect();
+    Some(lines[lines.len().saturating_sub(TAIL_LINES)..].join(" / "))
+}
