@@ -1,91 +1,141 @@
 //! Fan-out requests: a status request to every member of the cluster.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use polyarch_client::{Client, Error, MemberStatus, NodeAddress, PeerView, StatusView};
+use futures_util::future::join_all;
+use polyarch_client::{Client, Error, MemberStatus, NodeAddress, Obstacle, PeerView, StatusView, Tried};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use crate::connection::Connection;
 use crate::failure::Failure;
 
-/// Who answered, and who did not.
+/// Without an explicit timeout, how long to wait for a node that the other members cannot reach either.
+const UNREACHABLE_WAIT: Duration = Duration::from_secs(3);
+
+/// The responses of all members.
 #[derive(Default)]
 pub(crate) struct FanOut {
     /// By server id.
     pub(crate) answered: BTreeMap<u32, Answered>,
     /// In order of server ids.
     pub(crate) silent: Vec<Silent>,
+    /// Every address that was tried, the profile's first, with the server id that responded.
+    pub(crate) attempts: Vec<(NodeAddress, Result<u32, Error>)>,
 }
 
-/// A node that answered.
+/// A node that responded.
 pub(crate) struct Answered {
-    /// For more questions to it.
+    /// A client for further requests to this node.
     pub(crate) client: Client,
     pub(crate) status: StatusView,
 }
 
-/// A member that should run, and did not answer.
+/// A member that should be running and did not respond.
 pub(crate) struct Silent {
     pub(crate) server_id: u32,
+    pub(crate) addresses: Vec<NodeAddress>,
     pub(crate) why: String,
 }
 
+/// Pending requests. Each returns its index in [`FanOut::attempts`].
+type Requests = JoinSet<(usize, Result<Answered, Error>)>;
+
 impl FanOut {
-    /// Asks the node that was picked, or else those of the profile and then all members that these know of and that
-    /// have not answered yet. Fails when nobody answers.
+    /// Like [`FanOut::attempt`], but fails if no node responds.
     pub(crate) async fn of(connection: &Connection) -> Result<Self, Failure> {
-        let mut fan_out = Self::default();
-        let mut failures = fan_out.ask(&connection.client, connection.nodes.clone()).await;
-        if fan_out.answered.is_empty() {
-            return Err(failures.into_values().next().expect("a profile names a node").into());
+        let fan_out = Self::attempt(connection).await;
+        match fan_out.answered.is_empty() {
+            true => {
+                Err(fan_out.attempts.into_iter().find_map(|(_, outcome)| outcome.err()).expect("all failed").into())
+            }
+            false => Ok(fan_out),
         }
-        if connection.is_picked {
-            return Ok(fan_out);
-        }
-        let known = fan_out.unheard().into_iter().flat_map(addresses);
-        let untried = known.filter(|node| !failures.contains_key(node)).collect();
-        failures.extend(fan_out.ask(&connection.client, untried).await);
-        fan_out.silent = fan_out.unheard().into_iter().map(|member| Silent::of(member, &failures)).collect();
-        Ok(fan_out)
     }
 
-    /// Asks all of these at once. Gives back where nobody answered.
-    async fn ask(&mut self, client: &Client, nodes: Vec<NodeAddress>) -> BTreeMap<NodeAddress, Error> {
-        let ask = |node: NodeAddress| {
-            let client = client.only(&node);
-            tokio::spawn(async move { (client.status().await, client, node) })
-        };
-        let asking: Vec<_> = nodes.into_iter().map(ask).collect();
-        let mut failures = BTreeMap::new();
-        for asked in asking {
-            match asked.await.expect("asking neither panics nor is aborted") {
-                (Ok(status), client, _) => {
-                    self.answered.entry(status.server_id).or_insert(Answered { client, status });
-                }
-                (Err(error), _, node) => {
-                    failures.insert(node, error);
-                }
+    /// Sends the request to the node of `--node`, or else to the profile's nodes and to all members that they know.
+    pub(crate) async fn attempt(connection: &Connection) -> Self {
+        let (mut fan_out, mut requests) = (Self::default(), Requests::new());
+        fan_out.send(&connection.client, connection.nodes.clone(), &mut requests);
+        loop {
+            let is_complete = timeout(UNREACHABLE_WAIT, fan_out.receive(&mut requests)).await.is_ok();
+            let missing = fan_out.missing().into_iter().flat_map(addresses).collect();
+            if !connection.is_picked && fan_out.send(&connection.client, missing, &mut requests) {
+                continue;
+            }
+            if is_complete || (connection.has_default_timeout() && fan_out.is_rest_unreachable().await) {
+                break;
             }
         }
-        failures
+        if !connection.is_picked {
+            fan_out.silent = fan_out.missing().into_iter().map(|member| fan_out.silent_member(member)).collect();
+        }
+        fan_out
     }
 
-    /// The members that should run and have not answered, as those know them that have.
-    fn unheard(&self) -> Vec<&PeerView> {
+    /// Starts a request to each address that has not been tried. Returns whether there was any.
+    fn send(&mut self, client: &Client, nodes: Vec<NodeAddress>, requests: &mut Requests) -> bool {
+        let before = self.attempts.len();
+        for node in nodes {
+            if self.attempts.iter().any(|(tried, _)| *tried == node) {
+                continue;
+            }
+            let (index, client) = (self.attempts.len(), client.only(&node));
+            requests.spawn(async move { (index, client.status().await.map(|status| Answered { client, status })) });
+            // The response or the error replaces this outcome, unless the request is abandoned.
+            let reason = "no response, and the other members have no link to it".to_owned();
+            let tried = vec![Tried { node: node.clone(), reason, obstacle: Obstacle::NoAnswer }];
+            self.attempts.push((node, Err(Error::Unreachable { tried })));
+        }
+        self.attempts.len() > before
+    }
+
+    /// Records outcomes until no request is pending. Cancel safe.
+    async fn receive(&mut self, requests: &mut Requests) {
+        while let Some(joined) = requests.join_next().await {
+            let (index, outcome) = joined.expect("a request neither panics nor is aborted");
+            self.attempts[index].1 = outcome.map(|answered| {
+                let server_id = answered.status.server_id;
+                self.answered.entry(server_id).or_insert(answered);
+                server_id
+            });
+        }
+    }
+
+    /// Whether some nodes have responded, and none of them currently reaches a member that has not. A member that they do
+    /// reach may be behind a slow link, and gets the full timeout.
+    async fn is_rest_unreachable(&self) -> bool {
+        let statuses = join_all(self.answered.values().map(|answered| answered.client.status())).await;
+        let is_awaited = |peer: &PeerView| peer.reachable && !self.answered.contains_key(&peer.server_id);
+        !statuses.is_empty() && !statuses.iter().flatten().flat_map(|status| &status.peers).any(is_awaited)
+    }
+
+    /// The members that should be running and have not responded, according to those that have.
+    fn missing(&self) -> Vec<&PeerView> {
         let known = self.answered.values().flat_map(|answered| &answered.status.peers);
-        let unheard = known.filter(|peer| should_run(peer) && !self.answered.contains_key(&peer.server_id));
-        unheard.map(|peer| (peer.server_id, peer)).collect::<BTreeMap<_, _>>().into_values().collect()
+        let missing = known.filter(|peer| should_run(peer) && !self.answered.contains_key(&peer.server_id));
+        missing.map(|peer| (peer.server_id, peer)).collect::<BTreeMap<_, _>>().into_values().collect()
+    }
+
+    fn silent_member(&self, member: &PeerView) -> Silent {
+        let addresses: Vec<NodeAddress> = addresses(member).collect();
+        let mut attempts = self.attempts.iter().filter(|(node, _)| addresses.contains(node));
+        let error = attempts.find_map(|(_, outcome)| outcome.as_ref().err());
+        let no_address = || "it advertises no address, or another node uses its address".to_owned();
+        Silent { server_id: member.server_id, why: error.map_or_else(no_address, cause), addresses }
     }
 }
 
-impl Silent {
-    fn of(member: &PeerView, failures: &BTreeMap<NodeAddress, Error>) -> Self {
-        let failure = addresses(member).find_map(|node| failures.get(&node));
-        let nowhere = || "another node has its address, or it has told none".to_owned();
-        Self { server_id: member.server_id, why: failure.map_or_else(nowhere, Error::to_string) }
+/// Why a request to one node failed, without the summary that the error of a whole profile begins with.
+pub(crate) fn cause(error: &Error) -> String {
+    match error {
+        Error::Unreachable { tried } if tried.len() == 1 => tried[0].to_string(),
+        error => error.to_string(),
     }
 }
 
-/// Whether a member is missed when it is not there. One that is down was drained, and may be stopped.
+/// Whether a member is expected to be running. A member that is down was drained and may be stopped.
 pub(crate) fn should_run(member: &PeerView) -> bool {
     !matches!(member.status, MemberStatus::Down | MemberStatus::Removed)
 }

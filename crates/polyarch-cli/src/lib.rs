@@ -17,6 +17,7 @@
 //! - `signals`: signals that stop a command gracefully.
 //! - `json`: every object that `--json` prints, and the lines that `batch` and `import` read.
 //! - `advice`: advice for operators that appears in both the text and the JSON output.
+//! - `alarm_guide`: the meaning of each alarm and the action to take.
 //! - `failure`: conversion of errors into an exit status and a message.
 //! - `terminal`: standard output, escaping, line input and colours.
 //! - `logging`: log format and level.
@@ -33,6 +34,7 @@
 //! | 129, 130, 143 | interrupted by SIGHUP, SIGINT (Ctrl-C) or SIGTERM |
 
 mod advice;
+mod alarm_guide;
 mod arguments;
 mod bench;
 mod commands;

@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::gtids;
 use super::record::Key;
 use crate::advice::{conflict_remedies, quarantine_remedy, section};
+use crate::alarm_guide;
 
 /// `status`; with `--all`, one for each node.
 #[derive(Debug, Serialize)]
@@ -274,14 +275,17 @@ pub(crate) struct AlarmObject<'a> {
     since_ms: Option<u64>,
     holds: bool,
     text: &'a str,
-    /// Where it says what to do.
+    /// The section of the manual.
     section: String,
+    /// Null for an alarm of a newer version.
+    to_do: Option<&'static str>,
 }
 
 impl<'a> AlarmObject<'a> {
     pub(crate) fn of(server_id: u32, alarm: &'a AlarmView) -> Self {
         let AlarmView { name, since_ms, text, holds } = alarm;
-        Self { server_id, name, since_ms: *since_ms, holds: *holds, text, section: section(name) }
+        let to_do = alarm_guide::find(name).map(|guide| guide.action);
+        Self { server_id, name, since_ms: *since_ms, holds: *holds, text, section: section(name), to_do }
     }
 }
 
@@ -362,6 +366,8 @@ struct CountersObject {
 #[derive(Debug, Serialize)]
 pub(crate) struct NoStatusObject<'a> {
     pub(crate) node: &'a str,
+    /// The server id of the member at that address; null if no responding node knows it.
+    pub(crate) member: Option<u32>,
     pub(crate) error: &'a str,
 }
 
@@ -538,10 +544,10 @@ impl std::fmt::Display for MemberObject<'_> {
         let link = match (self.linked, self.reachable) {
             (None, _) => "this node",
             (Some(true), _) => "linked",
-            (Some(false), true) => "reached by way of others",
-            (Some(false), false) => "not reached",
+            (Some(false), true) => "reachable through other members",
+            (Some(false), false) => "unreachable",
         };
-        let status = self.status.unwrap_or("no member yet");
+        let status = self.status.unwrap_or("not joined yet");
         write!(f, "{}\t{}\t{status}\t{link}\t{}", self.server_id, self.name, self.addresses.join(", "))
     }
 }

@@ -1,45 +1,55 @@
 //! `polyarch alarms`: list the current alarms of all members.
 //!
-//! Most of it the nodes say themselves. What is found here is what no node can know alone: that it does not answer, or
-//! that one is there which it does not reach.
+//! Nodes report most alarms themselves. This command adds those that no single node can detect, such as a member that
+//! does not respond.
 
 use std::io;
 
 use clap::Args;
+use clap::builder::PossibleValuesParser;
 use clap::builder::styling::{AnsiColor, Style};
 use polyarch_client::{AlarmView, FeedView, MemberStatus, PeerView, StatusView};
 
-use crate::advice::section;
+use crate::advice::{explain_command, section};
+use crate::alarm_guide::{self, AlarmGuide, GUIDES};
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::fan_out::{FanOut, should_run};
 use crate::json::AlarmObject;
-use crate::terminal::{Output, has_colours, moment, note};
+use crate::terminal::{Output, counted, has_colours, moment, note};
 
 const NO_ANSWER: &str = "no-answer";
 const NOT_JOINED: &str = "not-joined";
 const NOT_REACHED: &str = "not-reached";
 const BEHIND: &str = "behind";
 
-/// What others have had for longer than this, and a node still lacks, is an alarm.
+/// Replication lag above this is an alarm.
 const BEHIND_MS_MAX: u64 = 60_000;
 
-/// Show what is wrong now, on all members, and where it says what to do
+/// Show the active alarms of all members, with the action to take
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Asks all members that the profile leads to, or only the one of --node. What is over is in `polyarch events`.
-An alarm holds while its cause is there. A few are of a moment, as when a machine was set back: nothing is left to see
-of it, so they are shown for 24 hours, below the others, and do not count for the exit status. A member that does not
-answer is an alarm too. Each has a section in docs/operations/alarms.md under its name. With --json, a line for each:
-  {\"server_id\", \"name\", \"since_ms\", \"holds\", \"text\", \"section\"}
-\"since_ms\" is when the node told of it last, or null where that is not known.
+Queries every member, or only the node given with --node. A member that does not respond is also an alarm.
 
-Exit status: 0 no alarm holds, 1 some do, 4 no node answered.
+An alarm is active while its cause persists. Alarms about one-time events, such as the rollback of a machine, are listed \
+as past for 24 hours and do not affect the exit status. `polyarch events` shows alarms that have ended.
+
+With --json, one line per alarm:
+  {\"server_id\", \"name\", \"since_ms\", \"holds\", \"text\", \"section\", \"to_do\"}
+\"holds\" is true for an active alarm. \"since_ms\" is when the node last reported the alarm, or null if unknown. \
+\"section\" refers to the manual. With --explain, the object is {\"name\", \"meaning\", \"risk\", \"to_do\"}.
+
+Exit status: 0 if no alarm is active, 1 if any is, 4 if no node responded.
 
 Examples:
   polyarch alarms
+  polyarch alarms --explain disk-full
   polyarch alarms --json | jq -r 'select(.holds) | \"\\(.server_id) \\(.name)\"'")]
 pub(crate) struct Alarms {
+    /// Describe an alarm, its risk and the action to take, without contacting a node
+    #[arg(long, value_name = "NAME", hide_possible_values = true)]
+    #[arg(value_parser = PossibleValuesParser::new(GUIDES.iter().map(|guide| guide.name)))]
+    explain: Option<String>,
     /// Print JSON lines
     #[arg(long)]
     json: bool,
@@ -47,14 +57,17 @@ pub(crate) struct Alarms {
 
 impl Alarms {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        if let Some(guide) = self.explain.as_deref().and_then(alarm_guide::find) {
+            return self.explain(guide);
+        }
         connection.run(async |connection| {
             let fan_out = FanOut::of(connection).await?;
             let mut alarms = found(&fan_out);
             for (server_id, answered) in &fan_out.answered {
                 match answered.client.alarms().await? {
-                    Some(told) => alarms.extend(told.into_iter().map(|alarm| (*server_id, alarm))),
+                    Some(reported) => alarms.extend(reported.into_iter().map(|alarm| (*server_id, alarm))),
                     None => note(&format!(
-                        "node {server_id} runs version {}, which tells no alarms: ask it with `polyarch status`",
+                        "node {server_id} runs version {}, which does not report alarms; use `polyarch status`",
                         answered.status.version
                     )),
                 }
@@ -62,6 +75,16 @@ impl Alarms {
             alarms.sort_by_key(|(server_id, alarm)| (!alarm.holds, *server_id));
             self.print(&fan_out, &alarms)
         })
+    }
+
+    fn explain(&self, guide: &AlarmGuide) -> Result<(), Failure> {
+        let AlarmGuide { name, meaning, risk, action } = guide;
+        let mut output = Output::stdout();
+        match self.json {
+            true => output.json(guide)?,
+            false => output.line(format_args!("{name}\n\n{meaning}\n\nAt risk: {risk}\n\nAction: {action}"))?,
+        }
+        output.flush()
     }
 
     fn print(&self, fan_out: &FanOut, alarms: &[(u32, AlarmView)]) -> Result<(), Failure> {
@@ -73,19 +96,18 @@ impl Alarms {
         for (server_id, alarm) in alarms {
             match self.json {
                 true => output.json(&AlarmObject::of(*server_id, alarm))?,
-                false => output.line(described(*server_id, alarm, style))?,
+                false => output.styled_line(described(*server_id, alarm, style))?,
             }
         }
         let holding = alarms.iter().filter(|(_, alarm)| alarm.holds).count();
         if holding == 0 && !self.json {
             let asked: Vec<String> = fan_out.answered.keys().map(u32::to_string).collect();
-            output.line(format_args!("no alarm holds; asked: {}", asked.join(", ")))?;
+            output.line(format_args!("no active alarms; members queried: {}", asked.join(", ")))?;
         }
         output.flush()?;
         match holding {
             0 => Ok(()),
-            1 => Err(Failure::alarming("1 alarm holds")),
-            holding => Err(Failure::alarming(format_args!("{holding} alarms hold"))),
+            holding => Err(Failure::alarming(counted(holding as u64, "active alarm"))),
         }
     }
 }
@@ -94,23 +116,27 @@ fn described(server_id: u32, alarm: &AlarmView, style: Style) -> String {
     let AlarmView { name, since_ms, text, holds } = alarm;
     let (head, when) = match holds {
         true => (format!("{style}ALARM {name}{style:#}"), "since"),
-        false => (format!("told  {name}"), "at"),
+        false => (format!("past  {name}"), "at"),
     };
     let when = since_ms.map(|since_ms| format!(" {when} {}", moment(since_ms))).unwrap_or_default();
-    format!("{head}  node {server_id}{when}\n  {text}\n  what to do: {}", section(name))
+    let advice = match alarm_guide::find(name) {
+        Some(guide) => format!("action: {}\n  details: {}", guide.action, explain_command(name)),
+        None => format!("details: {} in the manual of the node's version", section(name)),
+    };
+    format!("{head}  node {server_id}{when}\n  {text}\n  {advice}")
 }
 
-/// What no node says of itself.
+/// The alarms that no node reports itself.
 fn found(fan_out: &FanOut) -> Vec<(u32, AlarmView)> {
     let silent = fan_out.silent.iter().map(|silent| {
-        let text = format!("this member does not answer: {}", silent.why);
+        let text = format!("this member does not respond: {}", silent.why);
         (silent.server_id, alarm(NO_ANSWER, text))
     });
     let statuses: Vec<&StatusView> = fan_out.answered.values().map(|answered| &answered.status).collect();
     silent.chain(compared(&statuses)).collect()
 }
 
-/// What the statuses of those that answered show when they are put side by side.
+/// The alarms that follow from comparing the members' statuses.
 fn compared(statuses: &[&StatusView]) -> Vec<(u32, AlarmView)> {
     let answers = |peer: &PeerView| statuses.iter().any(|status| status.server_id == peer.server_id);
     let of = |status: &&StatusView| {
@@ -125,12 +151,12 @@ fn not_joined(status: &StatusView) -> Option<AlarmView> {
     Some(alarm(NOT_JOINED, why))
 }
 
-/// Those that do not answer here either are another alarm.
+/// Members that do not respond to this command either raise `no-answer` instead.
 fn not_reached(status: &StatusView, answers: impl Fn(&PeerView) -> bool) -> Option<AlarmView> {
     let is_cut_off = |peer: &&PeerView| !peer.reachable && should_run(peer) && answers(peer);
     let members: Vec<String> = status.peers.iter().filter(is_cut_off).map(|peer| peer.server_id.to_string()).collect();
     let is_member = status.status != Some(MemberStatus::Removed);
-    let text = || format!("no way leads from this node to members {}, which answer", members.join(", "));
+    let text = || format!("this node has no route to members {}, which are running", members.join(", "));
     (is_member && !members.is_empty()).then(|| alarm(NOT_REACHED, text()))
 }
 
@@ -138,8 +164,8 @@ fn behind(status: &StatusView) -> Option<AlarmView> {
     let is_late = |feed: &&FeedView| !feed.paused && feed.behind_ms > BEHIND_MS_MAX;
     let late: Vec<&FeedView> = status.feeds.iter().filter(is_late).collect();
     let seconds = late.iter().map(|feed| feed.behind_ms).max()? / 1_000;
-    let write_sets = late.iter().map(|feed| feed.behind).fold(0, u64::saturating_add);
-    Some(alarm(BEHIND, format!("this node lacks {write_sets} write sets that others have, the first for {seconds} s")))
+    let write_sets = counted(late.iter().map(|feed| feed.behind).fold(0, u64::saturating_add), "write set");
+    Some(alarm(BEHIND, format!("this node is missing {write_sets} and has been behind for {seconds} s")))
 }
 
 fn alarm(name: &str, text: String) -> AlarmView {
@@ -210,17 +236,20 @@ mod tests {
         assert_eq!(names(&[&late]), [], "a stopped feed has an alarm of its own");
         late.feeds.push(feed(75_000, false));
         let alarms = compared(&[&late]);
-        assert_eq!(alarms[0].1.text, "this node lacks 3 write sets that others have, the first for 75 s");
+        assert_eq!(alarms[0].1.text, "this node is missing 3 write sets and has been behind for 75 s");
         assert_eq!((alarms.len(), alarms[0].1.name.as_str()), (1, BEHIND));
     }
 
     #[test]
     fn an_alarm_says_where_to_read_on() {
         let full = AlarmView { since_ms: Some(1_764_950_400_000), ..alarm("disk-full", "the disk is full".to_owned()) };
-        let expected = "ALARM disk-full  node 2 since 2025-12-05T16:00:00.000Z\n  the disk is full\n  \
-                        what to do: docs/operations/alarms.md#disk-full";
-        assert_eq!(described(2, &full, Style::new()), expected);
+        let text = described(2, &full, Style::new());
+        let start =
+            "ALARM disk-full  node 2 since 2025-12-05T16:00:00.000Z\n  the disk is full\n  action: Free disk space";
+        assert!(text.starts_with(start) && text.ends_with("details: polyarch alarms --explain disk-full"), "{text}");
+        let unknown = described(2, &alarm("newer", String::new()), Style::new());
+        assert!(unknown.contains("docs/operations/alarms.md#newer"), "{unknown}");
         let passed = AlarmView { holds: false, ..full };
-        assert!(described(2, &passed, Style::new()).starts_with("told  disk-full  node 2 at 2025-"));
+        assert!(described(2, &passed, Style::new()).starts_with("past  disk-full  node 2 at 2025-"));
     }
 }

@@ -3,22 +3,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
+use futures_util::future::join_all;
 use polyarch_client::{
     Client, ConditionView, ConflictRateView, DIGEST_BUCKETS, Dot, Error, FeedView, MemberStatus, MergeRuleView,
-    NodeAddress, PeerView, RegainedView, StatusView, of_all_buckets,
+    NodeAddress, Obstacle, PeerView, Refusal, RegainedView, StatusView, of_all_buckets,
 };
 
 use crate::advice::quarantine_remedy;
 use crate::commands::cluster::quarantine;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
+use crate::fan_out::{FanOut, cause};
 use crate::json::{NoStatusObject, StatusObject};
-use crate::terminal::Output;
+use crate::terminal::{Output, counted};
 
-/// Show how a node is: what it has applied, its links, and its counters
+/// Show the status of a node: applied writes, links, replication lag and counters
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Asks any node of the profile, the one of --node, or each with --all. With --json, a line for each:
+Queries the first reachable node of the profile, or the node given with --node. With --all, queries every member, \
+including those that the profile does not list. Nodes that have converged show the same \"applied\" and \"digest\".
+
+With --json, one line per node:
   {\"node\", \"cluster_id\", \"server_id\", \"version\", \"name\", \"status\", \"topology\",
    \"writes_refused\", \"applied\": [GTID..], \"digest\", \"peers\": [{\"server_id\", \"name\", \"status\",
    \"addresses\", \"linked\", \"planned\", \"reachable\", \"links\": [ID..], \"cut\", \"behind\", \"ahead\",
@@ -31,20 +36,21 @@ Asks any node of the profile, the one of --node, or each with --all. With --json
    \"merge_rules\": [{\"keyspace\", \"rule\", \"unlawful\", \"not_applied_for\"}],
    \"different\": [{\"server_id\", \"equal_buckets\"}],
    \"conflict_rates\": [{\"keyspace\", \"writes\", \"conflicts\", \"alarm\"}]}
-\"paused\" is as in `polyarch quarantine list`. \"regained\" are epochs of this node's own of which it had lost write sets
-that others have. \"conflict_rates\" are of the last minute; `polyarch doctor` says why there are any. What
-comes from \"paused\" on is not there of a node of version 0.1.
-A node knows how far the members are that it has a link to. Of the others \"behind\" and \"ahead\" are 0 and \"equal\" is
-null: ask their neighbours, or all with --all. \"skipped\" came again and was left; \"returned\" of that was its own.
-\"node\" is the address that answered, as it was dialled. Of a node that does not answer, --all prints
-{\"node\", \"error\"}, goes on, and ends with exit status 4. Nodes that have applied the same show the
-same \"applied\" and \"digest\".
+
+\"node\" is the address that responded. \"skipped\" counts write sets that were received more than once, and \
+\"returned\" those among them that the node wrote itself. \"paused\" has the format of `polyarch quarantine list`. \
+\"regained\" lists the node's own epochs from which it had lost write sets. \"conflict_rates\" covers the last minute. \
+Nodes of version 0.1 omit \"paused\" and all later keys.
+
+A node knows the progress of linked members only. For other members, \"behind\" and \"ahead\" are 0 and \"equal\" is null.
+
+If a node does not respond, --all prints {\"node\", \"member\", \"error\"} for it and exits with status 4.
 
 Examples:
   polyarch status --node 127.0.0.1:7401
   polyarch status --all --json | jq -c '[.server_id, .digest]'")]
 pub(crate) struct Status {
-    /// Ask each node of the profile
+    /// Query every member of the cluster
     #[arg(long, conflicts_with = "node")]
     all: bool,
     /// Print JSON lines
@@ -69,38 +75,62 @@ impl Status {
     }
 
     async fn of_all(&self, connection: &Connection) -> Result<(), Failure> {
-        let asked = connection.nodes.iter().map(|node| (node, connection.client.clone()));
-        let asking: Vec<_> = asked
-            .map(|(node, client)| {
-                let node = node.clone();
-                tokio::spawn(async move { Answer::of(&client.only(&node)).await })
-            })
-            .collect();
-        let (mut statuses, mut silent) = (Vec::new(), Vec::new());
-        let mut output = Output::stdout();
-        for (node, answer) in connection.nodes.iter().zip(asking) {
-            match answer.await.expect("asking neither panics nor is aborted") {
-                Ok(answer) => {
-                    self.print(node, &answer, &mut output)?;
+        let FanOut { answered, silent, attempts } = FanOut::attempt(connection).await;
+        let answers = answered.into_iter().map(async |(id, node)| (id, Answer::with(node.status, &node.client).await));
+        let mut answers: BTreeMap<u32, _> = join_all(answers).await.into_iter().collect();
+        let (mut statuses, mut missing, mut first_error) = (Vec::new(), Vec::new(), None);
+        let (mut output, mut unreported) = (Output::stdout(), silent.iter().collect::<Vec<_>>());
+        for (node, outcome) in attempts {
+            let (member, error) = match outcome.map(|server_id| (server_id, answers.remove(&server_id))) {
+                Ok((_, Some(Ok(answer)))) => {
+                    self.print(&node, &answer, &mut output)?;
                     statuses.push(answer.status);
+                    continue;
                 }
-                Err(error) => {
-                    match self.json {
-                        true => output.json(&NoStatusObject { node: node.as_str(), error: &error.to_string() })?,
-                        false => output.line(format_args!("{node}: {error}\n"))?,
-                    }
-                    silent.push(error);
-                }
-            }
+                // The node responded at an earlier address too.
+                Ok((_, None)) => continue,
+                Ok((server_id, Some(Err(error)))) => (Some(server_id), error),
+                Err(error) => match silent.iter().find(|member| member.addresses.contains(&node)) {
+                    Some(member) => (Some(member.server_id), error),
+                    None if connection.nodes.contains(&node) => (None, error),
+                    // A member responded at another of its advertised addresses.
+                    None => continue,
+                },
+            };
+            unreported.retain(|silent| Some(silent.server_id) != member);
+            missing.push(self.print_missing(node.as_str(), member, &cause(&error), &mut output)?);
+            first_error.get_or_insert(error);
+        }
+        for member in unreported {
+            let node = member.addresses.first().map_or("", NodeAddress::as_str);
+            missing.push(self.print_missing(node, Some(member.server_id), &member.why, &mut output)?);
         }
         if !self.json {
-            output.line(verdict(&statuses))?;
+            output.line(verdict(&statuses, &missing))?;
         }
         output.flush()?;
-        match silent.into_iter().next() {
-            None => Ok(()),
-            Some(error) => Err(error.into()),
+        match first_error {
+            _ if missing.is_empty() => Ok(()),
+            // These errors have their own exit status and hint.
+            Some(error) if statuses.is_empty() || error.obstacle() != Some(Obstacle::NoAnswer) => Err(error.into()),
+            _ => Err(Failure::unreachable(format_args!("no response from {}", missing.join(", ")))),
         }
+    }
+
+    /// Reports a node that did not respond, and returns its name for the last line.
+    fn print_missing(
+        &self,
+        node: &str,
+        member: Option<u32>,
+        error: &str,
+        output: &mut Output,
+    ) -> Result<String, Failure> {
+        let name = member.map_or_else(|| node.to_owned(), |server_id| format!("member {server_id} ({node})"));
+        match self.json {
+            true => output.json(&NoStatusObject { node, member, error })?,
+            false => output.line(format_args!("{name} did not respond\n  {error}\n"))?,
+        }
+        Ok(name)
     }
 
     fn print(&self, node: &NodeAddress, answer: &Answer, output: &mut Output) -> Result<(), Failure> {
@@ -112,21 +142,31 @@ impl Status {
         if let Some(alarm) = storage_alarm(node, status) {
             output.line(alarm)?;
         }
-        let writes = status.writes_refused.as_ref().map_or("accepted".to_owned(), |why| format!("REFUSED: {why}"));
+        let writes = status.writes_refused.as_ref().map_or("accepted".to_owned(), |why| format!("REJECTED: {why}"));
         let write_sets: u64 = status.applied.iter().map(|dot| dot.seq).sum();
         let c = &status.counters;
-        let standing = status.status.map_or("no member yet", MemberStatus::as_str);
+        let standing = status.status.map_or("not joined yet", MemberStatus::as_str);
         output.line(format_args!(
             "node {} ({}) at {node}, {standing}, polyarch {}",
             status.server_id, status.name, status.version
         ))?;
         output.line(format_args!("  cluster   {}, {}", status.cluster_id, status.topology))?;
         output.line(format_args!("  writes    {writes}"))?;
-        output.line(format_args!("  applied   {write_sets} write sets: {}", applied_text(&status.applied)))?;
+        output.line(format_args!(
+            "  applied   {}: {}",
+            counted(write_sets, "write set"),
+            applied_text(&status.applied)
+        ))?;
         output.line(format_args!("  digest    {}", status.digest))?;
         output.line(format_args!(
-            "  counters  {} written, {} received, {} skipped ({} of them its own), {} conflicts, {} syncs, {} checkpoints",
-            c.written, c.received, c.skipped, c.returned, c.conflicts, c.syncs, c.checkpoints
+            "  counters  {} written, {} received, {} skipped ({} from this node), {}, {}, {}",
+            c.written,
+            c.received,
+            c.skipped,
+            c.returned,
+            counted(c.conflicts, "conflict"),
+            counted(c.syncs, "sync"),
+            counted(c.checkpoints, "checkpoint")
         ))?;
         output.line(format_args!(
             "  bytes     {} to the log, {} sent to members, {} received",
@@ -141,20 +181,19 @@ impl Status {
         for ConflictRateView { keyspace, minute, is_alarm, .. } in in_conflict {
             let head = if *is_alarm { "CONFLICTS" } else { "conflicts" };
             output.line(format_args!(
-                "  {head} {minute} of keyspace {keyspace} in the last minute; `polyarch doctor` says why"
+                "  {head} {minute} of keyspace {keyspace} in the last minute; `polyarch doctor` shows the cause"
             ))?;
         }
         if status.peers.iter().any(is_out_of_knowledge) {
             output.line(
-                "  note   how far members without a link are is not known here: `polyarch status --all` asks each",
+                "  note   this node does not know the progress of unlinked members; `polyarch status --all` queries them",
             )?;
         }
         output.line("")
     }
 }
 
-/// How one node is, what is out of the ordinary on it, and how often writes conflict; the last two not of a node that is
-/// older than the questions.
+/// The status, health and conflict rates of one node. Older nodes report only the status.
 struct Answer {
     status: StatusView,
     condition: Option<ConditionView>,
@@ -162,11 +201,7 @@ struct Answer {
 }
 
 impl Answer {
-    async fn of(client: &Client) -> Result<Self, Error> {
-        Self::with(client.status().await?, client).await
-    }
-
-    /// With a status that was asked for before.
+    /// Requests the rest, given the node's status.
     async fn with(status: StatusView, client: &Client) -> Result<Self, Error> {
         Ok(Self { status, condition: client.condition().await?, conflict_rates: client.conflict_rates().await? })
     }
@@ -174,32 +209,32 @@ impl Answer {
 
 fn print_condition(condition: &ConditionView, output: &mut Output) -> Result<(), Failure> {
     for paused in &condition.paused {
-        output.line(format_args!("  STOPPED {}  {}", paused.origin, quarantine::described(paused)))?;
-        output.line(format_args!("          to do: {}", quarantine_remedy(paused)))?;
+        output.line(format_args!("  QUARANTINED {}  {}", paused.origin, quarantine::described(paused)))?;
+        output.line(format_args!("          action: {}", quarantine_remedy(paused)))?;
     }
     if let Some(snapshot) = &condition.snapshot {
-        let doing = if snapshot.is_joining { "is being joined" } else { "is on its way" };
+        let doing = if snapshot.is_joining { "is being merged" } else { "is being fetched" };
         output.line(format_args!(
-            "  snapshot of member {} {doing}: {} records, {:.1} MiB",
+            "  snapshot of member {} {doing}: {}, {:.1} MiB",
             snapshot.from,
-            snapshot.records,
+            counted(snapshot.records, "record"),
             snapshot.bytes as f64 / f64::from(1 << 20)
         ))?;
     }
     if let Some(salvage) = &condition.salvage {
         let first: Vec<String> = salvage.first.iter().take(4).map(ToString::to_string).collect();
         output.line(format_args!(
-            "  salvage   {} write sets of a repair wait for those before {}",
-            salvage.write_sets,
+            "  salvage   {} from a repair, waiting for the dependencies of {}",
+            counted(salvage.write_sets, "write set"),
             first.join(", ")
         ))?;
     }
     for MergeRuleView { keyspace, rule, is_unlawful, members } in &condition.merge_rules {
         let why = match members.is_empty() {
-            true => "breaks the law: nodes may show different documents".to_owned(),
-            false => format!("is not applied: members {members:?} have it not, or in another version"),
+            true => "fails the convergence check: nodes may return different documents".to_owned(),
+            false => format!("is disabled: it is missing or has a different version on members {members:?}"),
         };
-        let unlawful = if *is_unlawful && !members.is_empty() { ", and it breaks the law" } else { "" };
+        let unlawful = if *is_unlawful && !members.is_empty() { ", and it fails the convergence check" } else { "" };
         output.line(format_args!("  MERGING   rule `{rule}` of keyspace {keyspace} {why}{unlawful}"))?;
     }
     for different in &condition.different {
@@ -217,24 +252,22 @@ fn print_condition(condition: &ConditionView, output: &mut Output) -> Result<(),
     Ok(())
 }
 
-/// What the node had lost of its own, in a line; `None` for nothing.
+/// Summarizes the node's own lost write sets; `None` if there were none.
 fn described_losses(regained: &[RegainedView], write_sets: u64) -> Option<String> {
     let missing: u64 = regained.iter().map(|view| view.peer_has.saturating_sub(view.applied)).sum();
-    let epochs = regained.len();
-    match (epochs, missing) {
+    let lost = counted(write_sets + missing, "own write set");
+    let epochs = counted(regained.len() as u64, "epoch");
+    match (regained.len(), missing) {
         (0, _) => None,
-        (_, 0) => Some(format!("{write_sets} of its own write sets, of {epochs} epochs, and all are here again")),
-        (_, missing) => Some(format!(
-            "{} of its own write sets, of {epochs} epochs; {write_sets} are here again, {missing} ARE MISSING",
-            write_sets + missing
-        )),
+        (_, 0) => Some(format!("{lost} of {epochs}; all recovered")),
+        (_, missing) => Some(format!("{lost} of {epochs}; {write_sets} recovered, {missing} STILL MISSING")),
     }
 }
 
-/// GTIDs that are printed at most: each restart of a node leaves one.
+/// The most GTIDs that are printed. Each restart of a node adds one.
 const GTIDS_MAX: usize = 32;
 
-/// The GTIDs, or where they are many, how many epochs of each server there are.
+/// The GTIDs, or a summary per server if there are many.
 fn applied_text(applied: &[Dot]) -> String {
     if applied.len() <= GTIDS_MAX {
         return applied.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
@@ -245,35 +278,43 @@ fn applied_text(applied: &[Dot]) -> String {
         *epochs += 1;
         *write_sets = write_sets.saturating_add(dot.seq);
     }
-    let of =
-        |(id, (epochs, write_sets)): (&u32, &(usize, u64))| format!("{write_sets} of server {id} in {epochs} epochs");
-    format!("{} (--json names each)", servers.iter().map(of).collect::<Vec<_>>().join(", "))
+    let of = |(id, (epochs, write_sets)): (&u32, &(usize, u64))| {
+        format!("{write_sets} of server {id} in {}", counted(*epochs as u64, "epoch"))
+    };
+    format!("{} (--json lists them)", servers.iter().map(of).collect::<Vec<_>>().join(", "))
 }
 
 fn described_feed(feed: &FeedView) -> String {
     let from = match (feed.paused, feed.from) {
-        (true, _) => "STOPPED".to_owned(),
+        (true, _) => "QUARANTINED".to_owned(),
         (false, Some(from)) => format!("from {from}"),
-        (false, None) => "from nobody".to_owned(),
+        (false, None) => "no source".to_owned(),
     };
     let lag = match feed.behind {
         0 => "up to date".to_owned(),
-        behind => format!("{behind} write sets behind since {:.1} s", feed.behind_ms as f64 / 1_000.0),
+        behind => format!("{} behind for {:.1} s", counted(behind, "write set"), feed.behind_ms as f64 / 1_000.0),
     };
     format!("{}  {from}, {lag}", feed.origin)
 }
 
-/// How the words begin in which a node says that its storage failed.
-const STORAGE_FAILED: &str = "this node's storage failed";
+/// How nodes up to version 0.2 begin the message of [`Refusal::WritesStopped`].
+const RELEASED_STORAGE_FAILED: &str = "this node's storage failed";
 
-/// What comes before all else of a node that writes no more, and what to do.
+/// Whether a status reports [`Refusal::WritesStopped`]. The status carries only the message.
+fn is_storage_failure(message: &str) -> bool {
+    let template = Refusal::WritesStopped("\0".to_owned()).to_string();
+    let prefix = template.split('\0').next().unwrap_or(&template);
+    message.starts_with(prefix) || message.starts_with(RELEASED_STORAGE_FAILED)
+}
+
+/// The first lines for a node whose storage has failed.
 fn storage_alarm(node: &NodeAddress, status: &StatusView) -> Option<String> {
-    let why = status.writes_refused.as_ref().filter(|why| why.starts_with(STORAGE_FAILED))?;
+    let why = status.writes_refused.as_ref().filter(|why| is_storage_failure(why))?;
     let server_id = status.server_id;
     Some(format!(
-        "ALARM: node {server_id} at {node} writes no more: {why}\n  to do     see to its disk (its log says what failed), \
-         then restart it: it goes on with what is on the disk, and is fed the\n            rest by the others. With the node \
-         stopped, `polyarch verify DATA_DIR` checks what is there"
+        "ALARM: node {server_id} at {node} has stopped writing: {why}\n  action    fix the disk error in the node's log, \
+         then restart it; the other members send it the missing writes. While the node is stopped, `polyarch verify \
+         DATA_DIR` checks its data"
     ))
 }
 
@@ -282,21 +323,21 @@ fn described(peer: &PeerView) -> String {
         _ if peer.status == MemberStatus::Removed => "removed",
         (true, ..) => "link cut",
         (false, true, true, _) => "linked",
-        (false, true, false, _) => "linked beside the plan",
+        (false, true, false, _) => "linked outside the topology",
         (false, false, true, _) => "NOT LINKED",
-        (false, false, false, true) => "reached by way of others",
-        (false, false, false, false) => "NOT REACHED",
+        (false, false, false, true) => "reachable through other members",
+        (false, false, false, false) => "UNREACHABLE",
     };
     let difference = match (peer.behind, peer.ahead, peer.equal) {
         (_, _, Some(true)) => format!("equal: yes, {}", of_all_buckets(DIGEST_BUCKETS)),
         (_, _, Some(false)) => {
-            format!("equal: NO, at equal applied-sets; `polyarch diff {}` says where", peer.server_id)
+            format!("equal: NO, despite equal applied-sets; `polyarch diff {}` lists the keys", peer.server_id)
         }
         (0, 0, None) if !peer.linked => "not compared here".to_owned(),
         (0, 0, None) => "equal: not comparable now".to_owned(),
         (behind, ahead, None) => format!(
-            "equal: not comparable now, {} write sets apart: has {behind} more, lacks {ahead}",
-            behind.saturating_add(ahead)
+            "equal: not comparable now, {} apart: it has {behind} more and is missing {ahead}",
+            counted(behind.saturating_add(ahead), "write set")
         ),
     };
     let clock = peer.clock_offset_ms.map(|offset| format!(", clock {offset:+} ms")).unwrap_or_default();
@@ -308,37 +349,46 @@ fn described(peer: &PeerView) -> String {
     format!("{server_id} ({name})  {standing}{link}, {difference}{clock}  ({addresses})")
 }
 
-/// Whether a member takes part and only others know how far it is.
+/// Whether a member is reachable only through others, so that its progress is unknown here.
 fn is_out_of_knowledge(peer: &PeerView) -> bool {
     peer.reachable && !peer.linked
 }
 
-/// What the nodes that answered have in common: who is equal to whom.
-fn verdict(statuses: &[StatusView]) -> String {
+/// The last line of `--all`: which nodes have converged, and which did not respond.
+fn verdict(statuses: &[StatusView], missing: &[String]) -> String {
     let nodes = statuses.len();
+    match missing {
+        [] => convergence(statuses, &format!("all {nodes} members")),
+        _ => {
+            let others = convergence(statuses, &format!("the {nodes} members that responded"));
+            format!("{others}; NO RESPONSE from {}", missing.join(", "))
+        }
+    }
+}
+
+fn convergence(statuses: &[StatusView], subject: &str) -> String {
     let mut alike: BTreeMap<&[Dot], Vec<&StatusView>> = BTreeMap::new();
     for status in statuses {
         alike.entry(&status.applied).or_default().push(status);
     }
-    // While something waits for its sync, a node does not know the digest of what it shows.
+    // A node reports no digest while writes are waiting for a sync.
     let differ = |group: &&Vec<&StatusView>| {
         let known: BTreeSet<&str> =
             group.iter().map(|s| s.digest.as_str()).filter(|digest| !digest.is_empty()).collect();
         known.len() > 1
     };
     if let Some(group) = alike.values().find(differ) {
-        return format!("ALARM: {} have applied the same and their digests differ", named(group));
+        return format!("ALARM: members {} have equal applied-sets but different digests", named(group));
     }
     let is_unknown = statuses.iter().any(|status| status.digest.is_empty());
     match alike.len() {
-        _ if nodes < 2 => format!("{nodes} answered"),
-        1 if is_unknown => {
-            format!("all {nodes} that answered have applied the same; not all know their digest yet, ask again")
-        }
-        1 => format!("all {nodes} that answered are equal"),
+        _ if statuses.len() < 2 => format!("{} responded", counted(statuses.len() as u64, "member")),
+        1 if is_unknown => format!("{subject} have equal applied-sets; a digest is not available yet, so try again"),
+        1 => format!("{subject} have converged"),
         _ => {
-            let groups = alike.values().filter(|group| group.len() > 1).map(|group| format!("; {} are", named(group)));
-            format!("the {nodes} that answered are not all equal yet{}", groups.collect::<String>())
+            let groups = alike.values().filter(|group| group.len() > 1);
+            let groups: String = groups.map(|group| format!("; {} are equal", named(group))).collect();
+            format!("the {} members that responded have not converged yet{groups}", statuses.len())
         }
     }
 }
@@ -354,7 +404,7 @@ fn named(group: &[&StatusView]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use polyarch_client::{Origin, Refusal};
+    use polyarch_client::Origin;
 
     use super::*;
 
@@ -380,7 +430,7 @@ mod tests {
         let of = |epochs: u32| (0..epochs).map(|epoch| Dot::new(Origin::new(1 + epoch % 2, epoch), 3));
         assert_eq!(applied_text(&of(2).collect::<Vec<_>>()), "1-00000000:3, 2-00000001:3");
         let many = applied_text(&of(10_000).collect::<Vec<_>>());
-        assert_eq!(many, "15000 of server 1 in 5000 epochs, 15000 of server 2 in 5000 epochs (--json names each)");
+        assert_eq!(many, "15000 of server 1 in 5000 epochs, 15000 of server 2 in 5000 epochs (--json lists them)");
     }
 
     #[test]
@@ -391,14 +441,17 @@ mod tests {
             digest: digest.to_owned(),
             ..status(None)
         };
-        let said = |statuses: &[StatusView]| verdict(statuses);
-        assert_eq!(said(&[of(1, 5, "a")]), "1 answered");
-        assert_eq!(said(&[of(1, 5, "a"), of(2, 5, "a")]), "all 2 that answered are equal");
-        assert!(said(&[of(1, 5, "a"), of(2, 5, "")]).contains("ask again"));
+        let said = |statuses: &[StatusView]| verdict(statuses, &[]);
+        assert_eq!(said(&[of(1, 5, "a")]), "1 member responded");
+        assert_eq!(said(&[of(1, 5, "a"), of(2, 5, "a")]), "all 2 members have converged");
+        assert!(said(&[of(1, 5, "a"), of(2, 5, "")]).contains("try again"));
         let apart = [of(5, 4, "b"), of(1, 5, "a"), of(3, 6, "c"), of(2, 5, "a"), of(4, 4, "b")];
-        assert_eq!(said(&apart), "the 5 that answered are not all equal yet; 4 and 5 are; 1 and 2 are");
+        assert_eq!(
+            said(&apart),
+            "the 5 members that responded have not converged yet; 4 and 5 are equal; 1 and 2 are equal"
+        );
         let broken = [of(3, 6, "x"), of(1, 5, "a"), of(2, 5, "b"), of(4, 5, "a")];
-        assert_eq!(said(&broken), "ALARM: 1, 2 and 4 have applied the same and their digests differ");
+        assert_eq!(said(&broken), "ALARM: members 1, 2 and 4 have equal applied-sets but different digests");
     }
 
     #[test]
@@ -406,7 +459,7 @@ mod tests {
         let node: NodeAddress = "127.0.0.1:7401".parse().unwrap();
         let alarm = |refusal| storage_alarm(&node, &status(refusal));
         let failed = alarm(Some(Refusal::WritesStopped("disk full".to_owned()))).unwrap();
-        for expected in ["ALARM: node 7 at 127.0.0.1:7401", "(disk full)", "restart it", "polyarch verify"] {
+        for expected in ["ALARM: node 7 at 127.0.0.1:7401", "disk full", "restart it", "polyarch verify"] {
             assert!(failed.contains(expected), "{failed}");
         }
         assert_eq!(alarm(Some(Refusal::NotJoined)), None);

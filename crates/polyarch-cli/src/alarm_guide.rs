@@ -1,0 +1,285 @@
+//! The meaning of each alarm and the action to take, for machines that have the binary but not the manual.
+
+use serde::Serialize;
+
+/// A short form of an alarm's section in the manual. `alarms --explain --json` prints it.
+#[derive(Debug, Serialize)]
+pub(crate) struct AlarmGuide {
+    pub(crate) name: &'static str,
+    pub(crate) meaning: &'static str,
+    pub(crate) risk: &'static str,
+    #[serde(rename = "to_do")]
+    pub(crate) action: &'static str,
+}
+
+/// The guide for an alarm; `None` for an alarm of a newer version.
+pub(crate) fn find(name: &str) -> Option<&'static AlarmGuide> {
+    GUIDES.iter().find(|guide| guide.name == name)
+}
+
+/// All alarms, in alphabetical order.
+pub(crate) const GUIDES: &[AlarmGuide] = &[
+    AlarmGuide {
+        name: "behind",
+        meaning: "The node is missing write sets that other members have had for more than a minute. It is catching up \
+            after an outage, or its disk or links are too slow.",
+        risk: "Nothing. Reads at this node are stale.",
+        action: "Run `polyarch status --node ADDRESS` twice. If the lag falls or a snapshot is in progress, wait. If a \
+            feed has no source, check the node's other alarms and its links.",
+    },
+    AlarmGuide {
+        name: "buckets-differ",
+        meaning: "Details of a digest-mismatch alarm: the digest buckets in which two members differ.",
+        risk: "The results of reads at one of the two members.",
+        action: "Follow `polyarch alarms --explain digest-mismatch`.",
+    },
+    AlarmGuide {
+        name: "clock-ahead",
+        meaning: "The node's clock is more than an hour ahead of the clocks of a majority of the members. The node \
+            rejects writes.",
+        risk: "Nothing.",
+        action: "Correct the node's clock and check its time synchronization. The node accepts writes again within \
+            seconds.",
+    },
+    AlarmGuide {
+        name: "clock-offset",
+        meaning: "The clocks of this node and another member differ by more than 500 ms, after allowing for network \
+            delay.",
+        risk: "No data is lost. Of two concurrent writes to an lww key, the one from the faster clock wins.",
+        action: "Check the time synchronization on both machines. If several nodes report the same member, that \
+            member's clock is wrong.",
+    },
+    AlarmGuide {
+        name: "conflict-rate",
+        meaning: "More than `rate_percent_max` (0.1 % by default) of a keyspace's writes within a minute were \
+            conflicts, and at least 10.",
+        risk: "In an lww keyspace, reads do not return the earlier value of each conflict. Other kinds keep all values \
+            until they are resolved.",
+        action: "Run `polyarch doctor` for the keys, the likely cause and the remedy. After a partition or an outage, \
+            the alarm ends by itself within two minutes.",
+    },
+    AlarmGuide {
+        name: "digest-mismatch",
+        meaning: "This node and another member have applied the same write sets but store different records. The cause \
+            is a corrupt disk or a bug.",
+        risk: "The results of reads at one of the two members. Both keep serving.",
+        action: "List the keys with `polyarch diff ID --node ADDRESS`, and compare both members with a third to find \
+            the faulty node. Stop that node, copy its data directory for a bug report, run `polyarch repair --config \
+            FILE`, and start it. If the repair finds nothing, stop the node, move its data directory away, and run \
+            `polyarch join --config FILE` and `polyarch serve --config FILE`.",
+    },
+    AlarmGuide {
+        name: "disk-full",
+        meaning: "The node's disk is full. The node accepts no writes from clients or from other members.",
+        risk: "No acknowledged write. The node falls behind until there is free space.",
+        action: "Free disk space or enlarge the file system, but delete nothing in the data directory. The node \
+            resumes by itself, unless state-failed is also active.",
+    },
+    AlarmGuide {
+        name: "epoch-closed",
+        meaning: "The running node was rolled back: other members have writes that it made and no longer knows. A \
+            virtual machine was restored with its memory, or a clone is running.",
+        risk: "Writes that the node acknowledged after the snapshot and that no other member received. All other \
+            writes are recovered automatically.",
+        action: "None if a snapshot was restored on purpose. Otherwise find and stop the second machine with this \
+            server id, then check for a fork alarm.",
+    },
+    AlarmGuide {
+        name: "field-rules-lost",
+        meaning: "The merge rules of a keyspace were set concurrently on two nodes. All nodes use the same winning \
+            rules.",
+        risk: "No stored data. Documents may be merged differently than intended.",
+        action: "Check the rules with `polyarch merge list KEYSPACE`. Setting them with `polyarch merge set`, even \
+            unchanged, clears the alarm.",
+    },
+    AlarmGuide {
+        name: "fork",
+        meaning: "Two members have different writes under one GTID, because a machine was cloned while its node was \
+            running. The feed of that origin is quarantined between them; other feeds continue.",
+        risk: "The writes of the branch that you discard. They are saved to a file.",
+        action: "Stop the clone permanently. Find the origin with `polyarch quarantine list --node ADDRESS`, compare \
+            the branches with `polyarch fork show`, and choose one. Stop all members that have the other branch, run \
+            `polyarch fork keep` for each, and start them. Then run `polyarch quarantine retry` on the remaining \
+            members.",
+    },
+    AlarmGuide {
+        name: "keys-differ",
+        meaning: "Details of a digest-mismatch alarm: the keys in which two members differ.",
+        risk: "The results of reads at one of the two members.",
+        action: "Follow `polyarch alarms --explain digest-mismatch`.",
+    },
+    AlarmGuide {
+        name: "left-behind",
+        meaning: "A member has been offline for longer than this node retains its log.",
+        risk: "Nothing. When the member returns, it fetches a snapshot, which takes longer and needs disk space. Its \
+            own writes are kept.",
+        action: "Start the member. If it is permanently gone, run `polyarch node remove ID --force`. To retain more \
+            log, raise `log_mib_max`.",
+    },
+    AlarmGuide {
+        name: "many-siblings",
+        meaning: "One field of a key has 32 concurrent values, because its writers do not pass the context of a read.",
+        risk: "At `siblings_max` (128 by default), writes that would add a sibling to this key are rejected.",
+        action: "Inspect the values with `polyarch explain KEYSPACE KEY`. Change the application to write with the \
+            context of its read.",
+    },
+    AlarmGuide {
+        name: "no-answer",
+        meaning: "The member does not respond to this command.",
+        risk: "Its latest writes that were not yet replicated are unavailable until it runs again. The other members \
+            accept reads and writes.",
+        action: "On the member's machine, check that the process is running and read the end of its log; `polyarch \
+            serve --config FILE` starts it. If it is running, check that its advertised address is reachable over UDP. \
+            If its disk is lost, run `polyarch join --config FILE` with an empty data directory.",
+    },
+    AlarmGuide {
+        name: "not-joined",
+        meaning: "The node has joined a cluster but has not received anything from a member since. It rejects writes.",
+        risk: "Nothing.",
+        action: "Check that a member in the node's `peers` is running and that UDP passes in both directions. The node \
+            logs why it cannot connect.",
+    },
+    AlarmGuide {
+        name: "not-reached",
+        meaning: "This node and the named members are running, but there is no route between them, not even through \
+            other members.",
+        risk: "No data is lost, and both sides accept writes. Keys that both sides write will conflict when the \
+            partition ends.",
+        action: "Run `polyarch status --node ADDRESS`. If a link was cut, run `polyarch link heal ID --node ADDRESS` \
+            at both ends. Otherwise check UDP between the members in both directions, and read the nodes' logs.",
+    },
+    AlarmGuide {
+        name: "own-stamps-ahead",
+        meaning: "The node accepted writes while its clock was more than an hour ahead. Its timestamps continue from \
+            that time until the clock catches up.",
+        risk: "No data is lost. Until then, the node's writes win concurrent writes to lww keys.",
+        action: "Check that the node's clock is now correct, then wait.",
+    },
+    AlarmGuide {
+        name: "own-writes-lost",
+        meaning: "Other members have writes that this node made and no longer has. The node is running on an old \
+            image, a backup or an empty directory, and is fetching them.",
+        risk: "Writes that only the lost disk had. All other writes are recovered automatically.",
+        action: "None if the disk was restored on purpose. Otherwise look for another machine with this server id. If \
+            the alarm persists, start any offline member that may have the writes.",
+    },
+    AlarmGuide {
+        name: "poisoned",
+        meaning: "The feed of one origin is quarantined, because this node cannot read one of its write sets, or \
+            because it depends on a quarantined origin. Other feeds continue.",
+        risk: "Nothing. Later writes of that origin are missing here until the feed resumes; none is skipped.",
+        action: "`polyarch quarantine list --node ADDRESS` shows the cause and the remedy, usually an upgrade of this \
+            node. Then run `polyarch quarantine retry --node ADDRESS`.",
+    },
+    AlarmGuide {
+        name: "records-altered",
+        meaning: "The node's records differ from what it wrote, because of a corrupt disk or a bug. In a \
+            digest-mismatch with this node, this node is the faulty one.",
+        risk: "The results of reads at this node.",
+        action: "Stop the node, copy its data directory for a bug report, and check the disk. Run `polyarch repair \
+            --config FILE` and start the node. If the repair finds nothing, stop the node, move its data directory \
+            away, and run `polyarch join --config FILE` and `polyarch serve --config FILE`.",
+    },
+    AlarmGuide {
+        name: "refused",
+        meaning: "A connection from another node was rejected, usually because that node belongs to a different \
+            cluster: it ran `polyarch init` instead of `polyarch join`.",
+        risk: "Nothing here. Writes to the other cluster exist only there.",
+        action: "On the other node, save any data with `polyarch export KEYSPACE FILE`. Then stop the node, move its \
+            data directory away, and run `polyarch join --config FILE` and `polyarch serve --config FILE`. Load the \
+            saved data with `polyarch import --replace`.",
+    },
+    AlarmGuide {
+        name: "rule-failed",
+        meaning: "A custom merge rule panicked or did not finish within 250 ms.",
+        risk: "No stored data. Reads return all conflicting values of the rule's fields.",
+        action: "Fix the rule, increase its version, and run the new binary on all members.",
+    },
+    AlarmGuide {
+        name: "rule-not-applied",
+        meaning: "A keyspace's merge rule is disabled, because it is missing or has a different version on the named \
+            members.",
+        risk: "No stored data. Reads return all conflicting values of the rule's fields.",
+        action: "Run the same binary on all members; during an upgrade, wait. If a member is permanently gone, run \
+            `polyarch node remove ID --force`.",
+    },
+    AlarmGuide {
+        name: "salvage-stuck",
+        meaning: "A repair recovered write sets from this node's damaged log, but no reachable member has their \
+            dependencies.",
+        risk: "The recovered write sets. They are kept but not visible.",
+        action: "Start any offline member, which may have the dependencies. Otherwise stop the node, save the write \
+            sets with `polyarch repair --config FILE --abandon discarded.jsonl`, and start it.",
+    },
+    AlarmGuide {
+        name: "salvage-unreadable",
+        meaning: "The write sets that a repair recovered from this node's damaged log cannot be read. The node \
+            continues without them.",
+        risk: "Writes that only this node had.",
+        action: "Stop the node, run `polyarch repair --config FILE --force` to keep the intact write sets, and start \
+            it. Check the disk.",
+    },
+    AlarmGuide {
+        name: "snapshot-failed",
+        meaning: "The node needs a snapshot, because no member's log still has its missing writes, and at least six \
+            attempts in a row made no progress. It keeps retrying.",
+        risk: "Nothing. Reads at this node are stale.",
+        action: "The alarm's text has the last error. Usually the disk is too small: the node temporarily stores its \
+            records three times, and twice `disk_reserve_mib` must remain free. Otherwise check the network.",
+    },
+    AlarmGuide {
+        name: "stamp-ahead",
+        meaning: "A member wrote with a clock that was more than an hour ahead.",
+        risk: "Nothing. The write was applied and did not advance any other clock.",
+        action: "Correct the clock of the member whose server id begins the GTID.",
+    },
+    AlarmGuide {
+        name: "state-failed",
+        meaning: "The state store met a full disk, an I/O error or corruption, and accepts no checkpoints until the \
+            node restarts. Reads of records that are not in memory may fail.",
+        risk: "No acknowledged write, because the log has them all. The node rejects writes once four times \
+            `memtable_mib` are in memory.",
+        action: "The alarm's text has the error. Free disk space or fix the disk, then restart the node. If it does \
+            not start, run `polyarch repair --config FILE`.",
+    },
+    AlarmGuide {
+        name: "storage-failed",
+        meaning: "A disk write failed, or the disk returned invalid data. The node has stopped writing and closed its \
+            links. Reads continue.",
+        risk: "Writes that were in progress; their clients received an unknown outcome. With `durability = \
+            \"interval\"`, also the most recent acknowledged writes.",
+        action: "Fix the disk error in the node's log, then restart the node. The other members send it the missing \
+            writes. If it does not start, run `polyarch repair --config FILE`.",
+    },
+    AlarmGuide {
+        name: "told-removed",
+        meaning: "Another member reports that this node was removed from the cluster. The node rejects writes and has \
+            no links.",
+        risk: "Writes that only this node has are unavailable to the others until it is readmitted.",
+        action: "If the removal was intended, stop the node. Otherwise run `polyarch node rejoin ID --node ADDRESS` \
+            with the address of another member.",
+    },
+    AlarmGuide {
+        name: "topology-lost",
+        meaning: "Two topologies were set concurrently. All members use the same winning topology.",
+        risk: "Nothing.",
+        action: "Check the topology with `polyarch topology show`. Setting it with `polyarch topology set`, even \
+            unchanged, clears the alarm.",
+    },
+    AlarmGuide {
+        name: "twin",
+        meaning: "Two running processes have this server id, because a machine was cloned or a node was started twice. \
+            Both reject writes.",
+        risk: "No write that either process accepted. The other members receive both histories.",
+        action: "Stop the unwanted process; the alarm's text has both addresses. The other accepts writes again within \
+            15 seconds. To keep the second machine, give it its own certificate and an empty data directory, and run \
+            `polyarch join`.",
+    },
+    AlarmGuide {
+        name: "unreadable",
+        meaning: "A member sends messages that this node's version does not understand. The two have no link, and \
+            retry every 10 seconds.",
+        risk: "Nothing. Without another route, the two do not receive each other's writes.",
+        action: "Upgrade this node. If both run the same version, keep both logs for a bug report.",
+    },
+];
