@@ -205,7 +205,7 @@ fn what_is_refused_says_so(cluster: &Cluster) {
     let as_app = ["keyspace", "create", "mine", "--kind", "mv", "--profile", app.to_str().unwrap()];
     cluster.polyarch(as_app).exits(3).says("`app` may not administer");
     cluster.polyarch(["get", "notes"]).exits(2).says("Usage: polyarch get");
-    cluster.polyarch(["get", "notes", ""]).exits(2).says("a key has at least one byte");
+    cluster.polyarch(["get", "notes", ""]).exits(2).says("a key must have at least one byte");
     cluster
         .polyarch_with_input(["import", "notes", "-"], b"{\"key\":\"\",\"value\":\"v\"}")
         .exits(2)
@@ -347,7 +347,7 @@ fn a_first_founder_is_told_that_nobody_answered_and_a_port_in_use_is_named() {
     let config = cluster.node(1).config();
     let config = config.to_str().unwrap();
     let init = cluster.polyarch(["init", "--config", config]).ok();
-    init.says("note: of the configured peers nobody answered").says(&cluster.address(2));
+    init.says("note: this is the first node of a new cluster").says(&cluster.address(2));
     let address = cluster.address(1);
     let _taken = UdpSocket::bind(&address).expect("the cluster's ports are free");
     let serve = cluster.polyarch(["serve", "--config", config]).exits(2);
@@ -440,7 +440,7 @@ fn a_demo_waits_for_enter(parent: &Path) {
     demo.args(["demo", "--pause"]).env("TMPDIR", parent);
     let played = finish(demo, b"\n\n\n\n\n").ok();
     assert_eq!(played.text().matches("[Enter]").count(), 5);
-    assert!(played.text().contains("What you saw"), "{}", played.text());
+    assert!(played.text().contains("Summary: "), "{}", played.text());
     nothing_is_left(parent);
 }
 
@@ -470,11 +470,11 @@ fn a_demo_that_is_kept_can_be_played_with_as_it_says(parent: &Path) {
     let mut demo = command();
     demo.args(["demo", "--keep"]).env("TMPDIR", parent);
     let told = finish(demo, b"").ok().text();
-    let (_, told) = told.split_once("To play:\n").expect("it says how to go on");
-    let (play, end) = told.split_once("To end it:\n").expect("it says how to end it");
+    let (_, told) = told.split_once("To try it:\n").expect("it says how to go on");
+    let (play, end) = told.split_once("To stop it:\n").expect("it says how to end it");
     let end = EndOfPlay(end.to_owned());
     let played = run_shell(&format!("set -e\n{play}"), &[]).ok().text();
-    assert!(played.contains("all 3 that answered are equal"), "{played}");
+    assert!(played.contains("all 3 members have converged"), "{played}");
     assert!(played.contains("\"context\":"), "{played}");
     let profile = play.lines().find_map(|line| line.strip_prefix("export POLYARCH_PROFILE=")).expect("it names one");
     eventually("the healed link to bring what node 3 wrote", EQUAL_MAX, || {
@@ -585,7 +585,7 @@ fn a_node_that_is_gone_is_shown_and_missed(cluster: &mut Cluster) {
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_MAX);
     assert_eq!(cluster.polyarch(["get", "notes", "meanwhile", "--node", &cluster.address(2)]).ok().text(), "v");
     let all = cluster.polyarch(["status", "--all"]).ok();
-    assert!(all.text().ends_with("all 3 that answered are equal\n"), "{}", all.text());
+    assert!(all.text().ends_with("all 3 members have converged\n"), "{}", all.text());
 }
 
 fn a_stopped_node_verifies_and_its_log_can_be_read(cluster: &mut Cluster) {

@@ -149,9 +149,9 @@ async fn a_rule_is_checked_with_the_values_that_it_is_for_and_taken_all_the_same
     let taken = client.field_rules("d").await.expect("it is readable").rules.rules;
     assert_eq!(taken.iter().map(|rule| rule.is_unlawful).collect::<Vec<_>>(), [true, true, false], "{taken:?}");
     let status = cluster.polyarch(["status"]).ok().text();
-    assert!(status.contains("MERGING   rule `average` of keyspace d breaks the law"), "{status}");
+    assert!(status.contains("MERGING   rule `average` of keyspace d fails the convergence check"), "{status}");
     let listed = cluster.polyarch(["merge", "list", "d"]).ok().text();
-    assert!(listed.starts_with("/z\tforgets\t(breaks the law; taken all the same)\n"), "{listed}");
+    assert!(listed.starts_with("/z\tforgets\t(accepted although it fails the convergence check)\n"), "{listed}");
     assert!(listed.contains("\n**\tmax\n"), "{listed}");
     node.stop().await;
 }

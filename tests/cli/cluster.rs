@@ -39,13 +39,13 @@ pub(super) fn a_topology_is_set_at_any_node_and_shown_by_all(cluster: &Cluster) 
     assert!(drawn.starts_with(expected), "{drawn}");
     assert!(drawn.contains("\n  2  # \\ #   node-2 (active)\n"), "{drawn}");
     let status = cluster.polyarch(["status", "--node", &cluster.address(1)]).ok().text();
-    assert!(status.contains("member 3 (node-3)  reached by way of others, not compared here"), "{status}");
-    assert!(status.contains("note   how far members without a link are is not known here"), "{status}");
+    assert!(status.contains("member 3 (node-3)  reachable through other members, not compared here"), "{status}");
+    assert!(status.contains("note   this node does not know the progress of unlinked members"), "{status}");
 
     cluster.polyarch(["topology", "set", "mesh"]).ok().keeps_silent();
     cluster.wait_until_linked(EQUAL_MAX);
     let status = cluster.polyarch(["status", "--node", &cluster.address(1)]).ok().text();
-    assert!(!status.contains("note   how far"), "{status}");
+    assert!(!status.contains("  note   "), "{status}");
 }
 
 pub(super) fn a_member_is_drained_removed_and_taken_back(cluster: &Cluster) {
@@ -110,7 +110,7 @@ pub(super) fn two_topologies_at_once_are_an_alarm_at_every_node(cluster: &Cluste
     until_alarmed(cluster, "topology-lost", &[1, 2, 3]);
     let alarms = cluster.polyarch(["alarms", "--node", &cluster.address(2)]).exits(1).text();
     assert!(alarms.contains("ALARM topology-lost  node 2 since 2"), "{alarms}");
-    assert!(alarms.contains("\n  what to do: docs/operations/alarms.md#topology-lost\n"), "{alarms}");
+    assert!(alarms.contains("\n  details: polyarch alarms --explain topology-lost\n"), "{alarms}");
 
     cluster.polyarch(["topology", "set", "mesh"]).ok();
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_MAX);
@@ -119,7 +119,7 @@ pub(super) fn two_topologies_at_once_are_an_alarm_at_every_node(cluster: &Cluste
         let alarms = cluster.polyarch(["alarms"]);
         (alarms.code == Some(0)).then_some(alarms)
     });
-    assert!(alarms.text().ends_with("no alarm holds; asked: 1, 2, 3\n"), "{}", alarms.text());
+    assert!(alarms.text().ends_with("no active alarms; members queried: 1, 2, 3\n"), "{}", alarms.text());
 }
 
 pub(super) fn events_are_told_newest_last(cluster: &Cluster) {

@@ -257,7 +257,7 @@ fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
             } else {
                 let log = std::fs::read_to_string(crowded.cluster.node(1).log()).expect("it said why");
                 let said = &log[log.len() - 400..];
-                assert!(said.contains("make room on the disk"), "{said}");
+                assert!(said.contains("free space on the disk"), "{said}");
                 crowded.disk.give_back();
                 crowded.cluster.node(1).serve();
             }

@@ -1,0 +1,237 @@
+//! `polyarch dev`, run outside of the repository.
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::net::UdpSocket;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use polyarch_cli::ReservedPorts;
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::support::{EQUAL_MAX, Finished, START_MAX, STOP_MAX, command, eventually, finish};
+
+/// An empty working directory, and ports for the clusters in it.
+struct Project {
+    directory: TempDir,
+    ports: ReservedPorts,
+}
+
+/// A running `polyarch dev`. It is killed when it is dropped.
+struct Dev {
+    child: Child,
+    output: tempfile::NamedTempFile,
+}
+
+impl Project {
+    fn new() -> Self {
+        Self { directory: TempDir::with_prefix("polyarch-test-").unwrap(), ports: ReservedPorts::reserve(8).unwrap() }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = command();
+        command.current_dir(self.directory.path());
+        command.args(line.replace("PORT", &self.ports.base().to_string()).split(' '));
+        command
+    }
+
+    fn run(&self, line: &str) -> Finished {
+        finish(self.command(line), b"")
+    }
+
+    fn spawn(&self, line: &str) -> Dev {
+        let output = tempfile::NamedTempFile::new().unwrap();
+        let file = File::options().append(true).open(output.path()).unwrap();
+        let mut command = self.command(line);
+        let child = command.stdin(Stdio::null()).stdout(file.try_clone().unwrap()).stderr(file).spawn().unwrap();
+        Dev { child, output }
+    }
+
+    fn start(&self, line: &str) -> Dev {
+        let mut dev = self.spawn(line);
+        dev.wait_for("The cluster is ready");
+        dev
+    }
+
+    fn are_ports_free(&self) -> bool {
+        (1..=3).all(|server_id| UdpSocket::bind(self.ports.address(server_id)).is_ok())
+    }
+
+    fn keyspaces(&self) -> Vec<String> {
+        let lines = self.run("keyspace list --json").ok().json_lines();
+        assert!(lines.iter().all(|keyspace| keyspace["name"] == keyspace["kind"]), "{lines:?}");
+        lines.iter().map(|keyspace| keyspace["name"].as_str().unwrap().to_owned()).collect()
+    }
+}
+
+impl Dev {
+    fn text(&self) -> String {
+        let mut text = String::new();
+        self.output.reopen().unwrap().read_to_string(&mut text).unwrap();
+        text
+    }
+
+    fn wait_for(&mut self, words: &str) {
+        eventually(words, START_MAX, || {
+            let has_ended = self.child.try_wait().unwrap().is_some();
+            let text = self.text();
+            assert!(!has_ended || text.contains(words), "it ended without `{words}`:\n{text}");
+            text.contains(words).then_some(())
+        });
+    }
+
+    fn node_pid(&self, server_id: u32) -> u32 {
+        let text = self.text();
+        let line = text.lines().find(|line| line.starts_with(&format!("  node {server_id} "))).unwrap();
+        line.split_whitespace().skip_while(|word| *word != "pid").nth(1).unwrap().parse().unwrap()
+    }
+
+    fn exit_code(&mut self) -> Option<i32> {
+        eventually("dev to end", STOP_MAX, || self.child.try_wait().unwrap()).code()
+    }
+
+    fn interrupt(&mut self) -> Option<i32> {
+        send("INT", self.child.id());
+        self.exit_code()
+    }
+}
+
+impl Drop for Dev {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+fn send(signal: &str, pid: u32) {
+    assert!(Command::new("kill").args([&format!("-{signal}"), &pid.to_string()]).status().unwrap().success());
+}
+
+fn names(directory: &Path) -> Vec<String> {
+    fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+}
+
+const KEYSPACES: [&str; 5] = ["counter", "doc", "lww", "mv", "set"];
+
+#[test]
+fn dev_and_one_put_make_a_first_write_and_a_second_run_keeps_it() {
+    let project = Project::new();
+    project.run("put lww hello world").exits(2).says("`polyarch dev`");
+    let mut dev = project.start("dev --base-port PORT");
+    let text = dev.text();
+    let suggested: Vec<&str> =
+        text.lines().filter_map(|line| line.split_once("/polyarch ")).map(|(_, rest)| rest).collect();
+    assert_eq!(suggested.len(), 3, "{text}");
+    let results: Vec<String> = suggested.iter().map(|line| project.run(line).ok().keeps_silent().text()).collect();
+    assert_eq!(results[1], "world");
+    assert_eq!(project.keyspaces(), KEYSPACES);
+    for server_id in 1..=3 {
+        project.run(&format!("increment counter visits --node {}", project.ports.address(server_id))).ok();
+    }
+    a_named_profile_overrides_the_default(&project);
+    project.run("dev").exits(2).says("already running in polyarch-dev");
+
+    assert_eq!(dev.interrupt(), Some(0), "{}", dev.text());
+    assert!(project.are_ports_free(), "the nodes stop before the command does");
+    assert!(!dev.text().contains("note:"), "{}", dev.text());
+    project.run("verify polyarch-dev/data/node-2").ok();
+    project.run("dev --nodes 2").exits(2).says("created with --nodes 3").says("omit --nodes");
+    project.run("dev --base-port 9").exits(2).says(&format!("created with --base-port {}", project.ports.base()));
+
+    // Node 1 must rejoin its cluster instead of creating another.
+    let cluster_id = |node: u32| {
+        let identity =
+            fs::read_to_string(project.path(&format!("polyarch-dev/data/node-{node}/identity.toml"))).unwrap();
+        identity.parse::<toml::Table>().unwrap()["cluster_id"].clone()
+    };
+    fs::remove_dir_all(project.path("polyarch-dev/data/node-1")).unwrap();
+    let _dev = project.start("dev --nodes 3");
+    assert_eq!(cluster_id(1), cluster_id(2));
+    eventually("the first write", EQUAL_MAX, || (project.run("get lww hello").text() == "world").then_some(()));
+    assert_eq!(project.keyspaces(), KEYSPACES);
+}
+
+fn a_named_profile_overrides_the_default(project: &Project) {
+    let with_variable = |line: &str| {
+        let mut command = project.command(line);
+        command.env("POLYARCH_PROFILE", "from-variable.toml");
+        finish(command, b"")
+    };
+    with_variable("get lww hello").exits(2).says("from-variable.toml");
+    with_variable("get lww hello --profile from-flag.toml").exits(2).says("from-flag.toml");
+}
+
+#[test]
+fn the_cluster_survives_a_node_and_no_node_survives_sigkill() {
+    let project = Project::new();
+    let mut dev = project.start("dev --base-port PORT");
+    send("KILL", dev.node_pid(1));
+    dev.wait_for("node 1 has stopped");
+    project.run("put mv key value").ok();
+    drop(dev);
+    eventually("the nodes to stop", STOP_MAX, || project.are_ports_free().then_some(()));
+
+    // A restart directly after the kill waits for the old nodes.
+    drop(project.start("dev"));
+    let mut dev = project.start("dev");
+    assert_eq!(project.run(&format!("get mv key --node {}", project.ports.address(2))).ok().text(), "value");
+    (1..=3).for_each(|server_id| send("KILL", dev.node_pid(server_id)));
+    assert_eq!(dev.exit_code(), Some(3));
+    assert!(dev.text().contains("all nodes have stopped"), "{}", dev.text());
+}
+
+#[test]
+fn an_interrupted_first_run_is_completed_by_the_next() {
+    let project = Project::new();
+    for reached in ["dev.toml", "ca.pem", "data/node-1", "data/node-2"] {
+        let _killed = project.spawn("dev --nodes 2 --base-port PORT");
+        eventually(reached, START_MAX, || project.path("polyarch-dev").join(reached).exists().then_some(()));
+    }
+    let mut dev = project.start("dev");
+    assert_eq!(project.keyspaces(), KEYSPACES);
+    project.run("put lww key value").ok();
+    assert_eq!(dev.interrupt(), Some(0));
+
+    fs::remove_dir_all(project.path("polyarch-dev/data")).unwrap();
+    let _dev = project.start("dev");
+    assert_eq!(project.keyspaces(), KEYSPACES);
+    project.run("get lww key").exits(1);
+}
+
+#[test]
+fn a_port_in_use_is_named_and_leaves_nothing_behind() {
+    let project = Project::new();
+    let address = project.ports.address(2);
+    let _taken = UdpSocket::bind(address).unwrap();
+    let expected = format!("UDP port {} for node 2 is already in use", address.port());
+    project.run("dev --base-port PORT").exits(2).says(&expected).says("--base-port");
+    assert_eq!(names(project.directory.path()), [""; 0]);
+
+    let mut dev = project.start("dev --nodes 1 --dir other --base-port PORT");
+    assert!(dev.text().contains("export POLYARCH_PROFILE=/"), "{}", dev.text());
+    let status = project.run("status --json --profile other/client.toml").ok().json();
+    assert_eq!(status["peers"], json!([]));
+    assert_eq!(dev.interrupt(), Some(0));
+    let _taken = UdpSocket::bind(project.ports.address(1)).unwrap();
+    project.run("dev --dir other").exits(2).says("for node 1 is already in use");
+}
+
+#[test]
+fn a_directory_with_other_files_is_left_alone() {
+    let project = Project::new();
+    for (file, problem) in [("notes.txt", "was not created by `polyarch dev`"), ("dev.toml", "did not write")] {
+        let directory = project.path("polyarch-dev");
+        fs::create_dir(&directory).unwrap();
+        fs::write(directory.join(file), "precious = true").unwrap();
+        project.run("dev --base-port PORT").exits(2).says(problem).says("--dir");
+        assert_eq!(names(&directory), [file]);
+        project.run(&format!("dev --base-port PORT --dir polyarch-dev/{file}")).exits(2).says("not a directory");
+        fs::remove_dir_all(directory).unwrap();
+    }
+}

@@ -1,0 +1,9 @@
+//! What a new user meets first, through the real binary: `dev`, help, scans, status, and output on a terminal.
+
+mod cluster;
+mod data;
+mod dev;
+mod offline;
+#[path = "../support/mod.rs"]
+mod support;
+mod terminal;

@@ -1,0 +1,57 @@
+//! Commands that need no cluster: help, completions, man pages and the alarm guide.
+
+use std::fs;
+
+use tempfile::TempDir;
+
+use crate::support::{Finished, command, finish};
+
+fn polyarch(arguments: &[&str]) -> Finished {
+    let mut command = command();
+    command.args(arguments);
+    finish(command, b"")
+}
+
+#[test]
+fn help_is_a_subcommand_at_every_level() {
+    assert_eq!(polyarch(&["help"]).ok().text(), polyarch(&["--help"]).ok().text());
+    let create = polyarch(&["keyspace", "create", "--help"]).ok().text();
+    assert_eq!(polyarch(&["help", "keyspace", "create"]).ok().text(), create);
+    assert_eq!(polyarch(&["keyspace", "help", "create"]).ok().text(), create);
+}
+
+#[test]
+fn completions_know_commands_and_options() {
+    for shell in ["bash", "zsh", "fish"] {
+        let script = polyarch(&["completions", shell]).ok().keeps_silent().text();
+        assert!(script.contains("keyspace") && script.contains("if-not-exists"), "{shell}");
+    }
+    polyarch(&["completions", "ksh"]).exits(2).says("bash");
+}
+
+#[test]
+fn each_command_has_a_man_page() {
+    let parent = TempDir::new().unwrap();
+    let directory = parent.path().join("man/man1");
+    polyarch(&["man", directory.to_str().unwrap()]).ok();
+    let page = |name: &str| fs::read_to_string(directory.join(name)).unwrap();
+    assert!(page("polyarch.1").contains(r"polyarch\-dev(1)"));
+    assert!(page("polyarch-keyspace-create.1").contains(r"if\-not\-exists"));
+    let file = directory.join("polyarch.1");
+    polyarch(&["man", file.to_str().unwrap()]).exits(2).says("polyarch.1");
+}
+
+#[test]
+fn the_binary_explains_exactly_the_alarms_of_the_manual() {
+    let manual = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operations/alarms.md")).unwrap();
+    let mut documented: Vec<&str> = manual.lines().filter_map(|line| line.strip_prefix("## ")).collect();
+    documented.sort_unstable();
+    let error = polyarch(&["alarms", "--explain", "?"]).exits(2).stderr;
+    let known = error.split_once("[possible values: ").and_then(|(_, rest)| rest.split_once(']')).expect(&error).0;
+    assert_eq!(known.split(", ").collect::<Vec<_>>(), documented);
+    let guide = polyarch(&["alarms", "--explain", "disk-full", "--json"]).ok().json();
+    let text = polyarch(&["alarms", "--explain", "disk-full"]).ok().text();
+    for key in ["name", "meaning", "risk", "to_do"] {
+        assert!(text.contains(guide[key].as_str().unwrap()), "{key}: {text}");
+    }
+}
