@@ -28,7 +28,7 @@ pub(crate) enum Certs {
         #[command(flatten)]
         making: Making,
     },
-    /// Issue the certificate of a node: node-<ID>.pem and .key
+    /// Issue the certificate of a node: node-ID.pem and node-ID.key
     #[command(after_help = "Example:\n  polyarch certs node --server-id 1")]
     Node {
         /// Server id: a number from 1 that is unique in the cluster
@@ -37,7 +37,7 @@ pub(crate) enum Certs {
         #[command(flatten)]
         making: Making,
     },
-    /// Issue the certificate of a client: client-<NAME>.pem and .key
+    /// Issue the certificate of a client: client-NAME.pem and client-NAME.key
     #[command(after_help = "The [roles] section of each node's configuration sets a client's permissions.\n\n\
         Example:\n  polyarch certs client --name shop")]
     Client {

@@ -171,7 +171,7 @@ mod tests {
              since 2025-12-05T16:00:00Z, 7 write sets missing"
         );
         let waits = paused(PauseCause::Waits { on: Origin::new(1, 7) });
-        assert_eq!(quarantine_remedy(&waits), "see to 1-00000007; this one goes on with it");
+        assert_eq!(quarantine_remedy(&waits), "resume the feed of 1-00000007; this feed resumes with it");
         let poison = paused(PauseCause::Poison { dot: Dot::new(O, 42), reason: "malformed".to_owned() });
         assert!(described(&poison).contains("3-9f2c01ab:42 cannot be read here: malformed"));
         assert!(quarantine_remedy(&poison).contains("polyarch quarantine retry"));
