@@ -106,7 +106,7 @@ impl fmt::Display for Event {
                 write!(
                     f,
                     "merge rule `{rule}` is disabled: it is missing or has a different version on {}. Reads return \
-                     all conflicting values until every member runs the same version of the rule",
+                     the latest of the conflicting values until every member runs the same version of the rule",
                     listed(members)
                 )
             }

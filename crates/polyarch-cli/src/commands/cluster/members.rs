@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use polyarch_client::{Client, Error, MemberChange, MemberStatus, PeerView, Refusal, StatusView};
 use tokio::time::sleep;
 
-use crate::commands::serve::Found;
+use crate::commands::serve::Initialize;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::json::{MemberObject, WrittenObject};
@@ -43,7 +43,7 @@ Example:
     },
     /// Initialize a data directory as a new member; the same as `polyarch join`
     #[command(after_help = "Example:\n  polyarch node join --config certs/node-4.toml")]
-    Join(Found),
+    Join(Initialize),
     /// Make a member reject writes, and wait until another member has all its write sets
     #[command(after_help = "\
 After exit status 0, the member can be stopped and removed without data loss. `polyarch node rejoin` undoes a drain.
