@@ -290,7 +290,7 @@ fn hex(digits: &[u8]) -> Option<u32> {
 
 /// A number with its noun, as in `1 key` or `2 keys`.
 pub(crate) fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+    polyarch_protocol::plural(count, noun)
 }
 
 /// Truncates a text to `chars_max` characters, including the ellipsis.

@@ -12,11 +12,11 @@ use polyarch_node::{BackupReadError, NodeBuilder};
 use tokio::runtime::Builder;
 
 use super::destination::Destination;
-use super::summary::counted;
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::RecordObject;
 use crate::signals::{StopSignal, StopSignals, stoppable};
+use crate::terminal::counted;
 use crate::terminal::{Place, note};
 
 /// Write all records of a keyspace as JSON Lines

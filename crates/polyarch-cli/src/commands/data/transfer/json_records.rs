@@ -6,9 +6,9 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::source::{Selection, Sink};
-use super::summary::counted;
 use crate::json::input::{Content, Entry, ImportLine, checked_key, from_base64};
 use crate::json::scanner::{InputError, Piece, Scanner, quoted};
+use crate::terminal::counted;
 
 /// Common names of the field that identifies a document.
 pub(super) const ID_FIELDS: [&str; 4] = ["_id", "id", "Id", "ID"];

@@ -15,13 +15,14 @@ use tokio::task::JoinSet;
 use super::format::{self, ReadOptions};
 use super::shape::{Shaped, exceeds_default_limits, shape};
 use super::source::Sink;
-use super::summary::{Summary, counted};
+use super::summary::Summary;
 use super::target::{ELEMENTS_PER_WRITE, Outcome, Target};
 use crate::commands::data::text;
 use crate::failure::Failure;
 use crate::json::ImportRecord;
 use crate::json::input::Entry;
 use crate::json::scanner::{InputError, quoted};
+use crate::terminal::counted;
 use crate::terminal::note;
 
 const IN_FLIGHT_MAX: usize = 512;

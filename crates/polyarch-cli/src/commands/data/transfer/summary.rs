@@ -4,14 +4,10 @@ use serde::Serialize;
 
 use super::target::Outcome;
 use crate::json::scanner::quoted;
+use crate::terminal::counted;
 
 /// The number of keys that a note lists.
 const EXAMPLES_MAX: usize = 5;
-
-/// Formats a count with a noun that has a regular plural.
-pub(super) fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
 
 /// A count, with the first records that contributed to it.
 #[derive(Debug, Default, Serialize)]

@@ -9,9 +9,9 @@ use serde::Serializer as _;
 
 use super::rows::Rows;
 use super::source::{Selection, Sink};
-use super::summary::counted;
 use crate::json::input::{Content, Entry, checked_key};
 use crate::json::scanner::{InputError, quoted};
+use crate::terminal::counted;
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The header must be within this many bytes and rows of the start.
