@@ -13,7 +13,7 @@ const FRESH_STEP: u64 = 1_000_000;
 pub(crate) fn commit() -> String {
     let Some(commit) = git(&["rev-parse", "--short=10", "HEAD"]) else { return "unknown".to_owned() };
     // What a run writes itself, a ledger and regressions, does not count.
-    let paths = ["--", "Cargo.toml", "Cargo.lock", "crates", ":!dev/polyarch-sim/regressions"];
+    let paths = ["--", "Cargo.toml", "Cargo.lock", "crates", "dev", ":!dev/polyarch-sim/regressions"];
     let changes = git(&[&["status", "--porcelain", "--untracked-files=no"][..], &paths[..]].concat());
     match changes.is_some_and(|changes| changes.is_empty()) {
         true => commit,
