@@ -21,6 +21,7 @@ pub mod counter;
 pub mod document;
 mod dot;
 mod encoding;
+pub mod expiry;
 mod hlc;
 pub mod merge;
 mod number;

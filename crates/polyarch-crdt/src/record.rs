@@ -432,6 +432,14 @@ impl Record {
         }
     }
 
+    /// Removes the siblings for which `keep` does not hold.
+    pub(crate) fn retain_siblings(&mut self, keep: impl Fn(&FieldPath, &Sibling) -> bool) {
+        for Field { path, siblings, .. } in &mut self.fields {
+            siblings.retain(|sibling| keep(path, sibling));
+        }
+        self.fields.retain(|field| !field.is_empty());
+    }
+
     fn field_index(&mut self, path: &FieldPath) -> usize {
         match self.fields.binary_search_by(|f| f.path.cmp(path)) {
             Ok(at) => at,

@@ -1,0 +1,231 @@
+//! Expiry: a delete that is scheduled for a wall-clock time.
+//!
+//! An [`Expiry`] is a sibling of the field `expires` in the record of the values that it covers. It holds a deadline and
+//! the dots of those values, and also covers the values of its own write set. A value's deadline is the latest among the
+//! expiries that cover it, and a value that none covers never expires. A concurrent put therefore survives, and of two
+//! concurrent deadlines the later one applies.
+//!
+//! Reads hide expired values ([`Record::visible`]), and an ordinary delete removes them later ([`garbage`]). Until then
+//! they stay in the record, so no clock affects the digest.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::document::FieldWrite;
+use crate::{Dot, Field, FieldPath, Record, Sibling, append_encoded, seeded_bug};
+
+/// The field that holds a record's expiries.
+pub const FIELD: &str = "expires";
+/// The deadline of values that were made persistent.
+pub const NEVER: u64 = u64::MAX;
+
+const VERSION: u8 = 1;
+/// The largest backward step of the wall clock that [`clock`] ignores.
+const STEP_BACK_MS_MAX: u64 = 3_600_000;
+
+/// A value of the field [`FIELD`]: version (1), then this struct in postcard.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expiry {
+    /// When the covered values expire, in Unix milliseconds, or [`NEVER`].
+    pub deadline_ms: u64,
+    /// The covered values, in addition to those of the expiry's own write set.
+    pub dots: Vec<Dot>,
+}
+
+impl Expiry {
+    /// The stored bytes.
+    pub fn encode(&self) -> Bytes {
+        let mut bytes = vec![VERSION];
+        append_encoded(self, &mut bytes);
+        bytes.into()
+    }
+
+    /// Reads stored bytes. Returns `None` for an unknown version.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        postcard::from_bytes(bytes.strip_prefix(&[VERSION])?).ok()
+    }
+}
+
+/// What a write does to a record's deadline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Update {
+    /// The written values do not expire. Other values keep their deadlines.
+    None,
+    /// The written values take the record's current deadline.
+    Renew,
+    /// The written values expire at this time. Other values keep their deadlines.
+    Written(u64),
+    /// All values expire at this time, which may be [`NEVER`].
+    All(u64),
+}
+
+/// The time that decides expiry, given its last value and the wall clock.
+///
+/// It does not follow a small backward step, so that an expired value does not reappear. It follows a step of more than
+/// an hour, which is the correction of a wrong clock.
+pub fn clock(last_ms: u64, wall_ms: u64) -> u64 {
+    if last_ms.saturating_sub(wall_ms) > STEP_BACK_MS_MAX { wall_ms } else { last_ms.max(wall_ms) }
+}
+
+impl Record {
+    /// Whether the record has the field [`FIELD`].
+    pub fn has_expiry(&self) -> bool {
+        field(self).is_some()
+    }
+
+    /// The record as clients see it at `now_ms`: without expired values, and without the expiries.
+    pub fn visible(&self, now_ms: u64) -> Cow<'_, Self> {
+        if !self.has_expiry() {
+            return Cow::Borrowed(self);
+        }
+        let (deadlines, mut visible) = (Deadlines::of(self), self.clone());
+        visible.retain_siblings(|path, sibling| path.as_str() != FIELD && deadlines.get(sibling.dot) > now_ms);
+        Cow::Owned(visible)
+    }
+}
+
+/// When the last visible value of a record expires, which may be [`NEVER`]. Returns `None` if no value is visible.
+pub fn deadline(record: &Record, now_ms: u64) -> Option<u64> {
+    let deadlines = Deadlines::of(record);
+    values(record).map(|(_, sibling)| deadlines.get(sibling.dot)).filter(|deadline| *deadline > now_ms).max()
+}
+
+/// The deletes that remove the values that expired by `now_ms`, and the expiries that then cover nothing.
+pub fn garbage(record: &Record, now_ms: u64) -> Vec<FieldWrite> {
+    if !record.has_expiry() {
+        return Vec::new();
+    }
+    let deadlines = Deadlines::of(record);
+    let mut writes = Writes::default();
+    writes.supersede_expired(record, &deadlines, now_ms);
+    let survivors = writes.survivors(record);
+    writes.replace_expiries(record, &survivors, |_| false, None);
+    writes.into_vec()
+}
+
+/// Completes the writes that an edit makes to `record.visible(now_ms)`: applies `update`, and removes the record's
+/// [`garbage`]. If the edit changes nothing that is visible, the result is empty.
+pub fn complete(record: &Record, now_ms: u64, writes: Vec<FieldWrite>, update: Update) -> Vec<FieldWrite> {
+    let deadlines = Deadlines::of(record);
+    let puts = writes.iter().any(|write| write.put.is_some());
+    let is_edited = puts || writes.iter().any(|write| !write.supersedes.is_empty());
+    let mut writes = Writes(writes.into_iter().map(|write| (write.path.clone(), write)).collect());
+    writes.supersede_expired(record, &deadlines, now_ms);
+    let survivors = writes.survivors(record);
+    let mut finite = survivors.clone();
+    finite.retain(|dot| deadlines.get(*dot) != NEVER);
+
+    let covering =
+        |deadline_ms, dots: &BTreeSet<Dot>| Some(Expiry { deadline_ms, dots: dots.iter().copied().collect() });
+    let (expiry, is_replaced): (_, fn(&Expiry) -> bool) = match update {
+        Update::All(NEVER) if finite.is_empty() => (None, |_| false),
+        Update::All(deadline_ms) if puts || !survivors.is_empty() => (covering(deadline_ms, &survivors), |_| true),
+        Update::Written(deadline_ms) if puts => (covering(deadline_ms, &BTreeSet::new()), |_| false),
+        Update::Renew if puts && !seeded_bug("patch-drops-deadline") => {
+            let current = values(record).map(|(_, sibling)| deadlines.get(sibling.dot));
+            match current.filter(|deadline| *deadline > now_ms && *deadline != NEVER).max() {
+                Some(deadline_ms) => (covering(deadline_ms, &finite), |held| held.deadline_ms != NEVER),
+                None => (None, |_| false),
+            }
+        }
+        _ => (None, |_| false),
+    };
+    if !is_edited && expiry.is_none() {
+        return Vec::new();
+    }
+    writes.replace_expiries(record, &survivors, is_replaced, expiry.as_ref());
+    writes.into_vec()
+}
+
+fn field(record: &Record) -> Option<&Field> {
+    let at = record.fields().binary_search_by(|field| field.path().as_str().cmp(FIELD)).ok()?;
+    Some(&record.fields()[at])
+}
+
+/// The readable expiries of a record, each with its dot.
+fn expiries(record: &Record) -> impl Iterator<Item = (Dot, Expiry)> {
+    let siblings = field(record).into_iter().flat_map(Field::siblings);
+    siblings.filter_map(|sibling| Some((sibling.dot, Expiry::decode(&sibling.value)?)))
+}
+
+/// All siblings of a record except its expiries.
+fn values(record: &Record) -> impl Iterator<Item = (&FieldPath, &Sibling)> {
+    let fields = record.fields().iter().filter(|field| field.path().as_str() != FIELD);
+    fields.flat_map(|field| field.siblings().iter().map(move |sibling| (field.path(), sibling)))
+}
+
+/// The deadline of each covered dot of a record.
+struct Deadlines(BTreeMap<Dot, u64>);
+
+impl Deadlines {
+    fn of(record: &Record) -> Self {
+        let mut deadlines = BTreeMap::new();
+        for (own, Expiry { deadline_ms, dots }) in expiries(record) {
+            for dot in dots.into_iter().chain([own]) {
+                let deadline = deadlines.entry(dot).or_insert(deadline_ms);
+                *deadline = deadline_ms.max(*deadline);
+            }
+        }
+        Self(deadlines)
+    }
+
+    fn get(&self, dot: Dot) -> u64 {
+        self.0.get(&dot).copied().unwrap_or(NEVER)
+    }
+}
+
+/// The writes to one record, by field.
+#[derive(Default)]
+struct Writes(BTreeMap<FieldPath, FieldWrite>);
+
+impl Writes {
+    fn at(&mut self, path: &FieldPath) -> &mut FieldWrite {
+        self.0.entry(path.clone()).or_insert_with(|| FieldWrite {
+            path: path.clone(),
+            supersedes: Vec::new(),
+            put: None,
+        })
+    }
+
+    fn supersede_expired(&mut self, record: &Record, deadlines: &Deadlines, now_ms: u64) {
+        for (path, sibling) in values(record).filter(|(_, sibling)| deadlines.get(sibling.dot) <= now_ms) {
+            let supersedes = &mut self.at(path).supersedes;
+            if let Err(at) = supersedes.binary_search(&sibling.dot) {
+                supersedes.insert(at, sibling.dot);
+            }
+        }
+    }
+
+    /// The dots of the values that these writes leave in place.
+    fn survivors(&self, record: &Record) -> BTreeSet<Dot> {
+        let is_superseded =
+            |path, dot| self.0.get::<FieldPath>(path).is_some_and(|write| write.supersedes.contains(dot));
+        values(record)
+            .filter(|(path, sibling)| !is_superseded(path, &sibling.dot))
+            .map(|(_, sibling)| sibling.dot)
+            .collect()
+    }
+
+    /// Writes `new` instead of the expiries that cover no survivor or for which `is_replaced` holds.
+    fn replace_expiries(
+        &mut self,
+        record: &Record,
+        survivors: &BTreeSet<Dot>,
+        is_replaced: fn(&Expiry) -> bool,
+        new: Option<&Expiry>,
+    ) {
+        let covers_survivor = |own, held: &Expiry| held.dots.iter().chain([&own]).any(|dot| survivors.contains(dot));
+        let replaced = expiries(record).filter(|(own, held)| is_replaced(held) || !covers_survivor(*own, held));
+        let write = self.at(&FIELD.into());
+        write.supersedes = replaced.map(|(own, _)| own).collect();
+        write.put = new.map(Expiry::encode);
+    }
+
+    /// In order of fields, so an expiry is deleted after its values.
+    fn into_vec(self) -> Vec<FieldWrite> {
+        self.0.into_values().filter(|write| write.put.is_some() || !write.supersedes.is_empty()).collect()
+    }
+}
