@@ -125,6 +125,7 @@ fn open(directory: &Path) -> Replica<DiskStore> {
         limits: Limits::default(),
         timings: Timings::default(),
         merge_rules: Vec::new(),
+        coordination: Default::default(),
         conflicts_per_million_max: 1_000,
     };
     Replica::open(config, store, frontier, NOW).expect("its records are read")

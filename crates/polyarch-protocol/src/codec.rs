@@ -39,6 +39,8 @@ pub enum Kind {
     SnapshotFetch = b'G',
     /// A [`crate::SnapshotPart`], compressed.
     CompressedSnapshotPart = b'Y',
+    /// The start of a stream of routed calls.
+    Calls = b'C',
 }
 
 /// Why a frame's bytes are not the message they should be.

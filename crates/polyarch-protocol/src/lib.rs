@@ -14,6 +14,7 @@ pub mod limits;
 pub mod storage;
 
 mod api;
+mod background_scan;
 mod cluster;
 mod frontier;
 mod ledger;
@@ -22,16 +23,21 @@ mod replica;
 mod replication;
 mod scan;
 mod text;
+mod watch;
 
+pub use api::admin;
+pub use api::commit;
 pub use api::conflict;
 pub use api::conflict_rate;
 pub use api::edit;
 pub use api::event::{Event, LostEpoch};
 pub use api::health as condition;
+pub use background_scan::{BackgroundScan, Scanned};
 pub use cluster::bases::{BasedSet, Bases};
 pub use cluster::catalog;
 pub use cluster::link_state::{Distances, LinkState, LinkStates, Taken};
 pub use cluster::progress::{MemberProgress, Progress, ProgressTaken};
+pub use cluster::schema;
 pub use cluster::topology::{Edge, ParseTopologyError, Topology, TopologyError};
 pub use frontier::{ApplySummary, ContestedField, Frontier, FrontierV1};
 pub use ledger::pending::{LedgerNotes, SettledCopy, SettledField, SettledFields};
@@ -44,10 +50,11 @@ pub use model::digest::{Digest, of_all_buckets};
 pub use model::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix, sets_prefix, split_element};
 pub use model::write_set::{Change, Dependencies, Effect, WriteSet, WriteSetError};
 pub use replica::{
-    Durability, Input, Now, Output, REMOVED_DIAL_INTERVAL_MS, Replica, ReplicaConfig, RequestTag, Timings,
-    context_scope,
+    CoordinationConfig, Durability, Input, Now, Output, REMOVED_DIAL_INTERVAL_MS, Replica, ReplicaConfig, RequestTag,
+    Timings, context_scope,
 };
 pub use replication::LinkId;
+pub use replication::call;
 pub use replication::digest_diff::{
     BucketKeys, BucketReader, BucketsWanted, DifferingKey, HeldBy, KeyHash, PeerDigest,
 };
@@ -62,6 +69,7 @@ pub use replication::snapshot_transfer::{SnapshotFetch, compress_part, decompres
 pub use scan::{ScanBudget, ScanPage};
 pub use storage::{LogBatch, LogMark, LogPosition, LogReadError, LogSource, Records, Storage, StorageError};
 pub use text::{one_line, plural};
+pub use watch::{WatchStep, Watcher};
 
 pub mod client {
     //! The client protocol: requests and responses.
@@ -69,6 +77,7 @@ pub mod client {
     //! A client's stream carries [`ClientRequest`]s one way and [`ClientResponse`]s the other.
     //! Responses come in the order of the requests, and a read waits for the writes before it.
 
+    pub use crate::api::watch::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};
     pub use crate::api::{
         AlarmView, BucketPage, BucketScan, ClientRequest, ClientResponse, CountersView, EventView, FeedView,
         FieldRulesView, KeyspaceView, PeerView, RecordOutline, RecordView, Refusal, Request, Response, ScanRequest,

@@ -236,6 +236,7 @@ fn replica() -> Replica<MemoryStore> {
         timings: Timings::default(),
         conflicts_per_million_max: 1_000,
         merge_rules: Vec::new(),
+        coordination: Default::default(),
     };
     let (store, frontier) = store();
     let mut replica = Replica::open(config, store, frontier, NOW).expect("memory is read");

@@ -227,6 +227,11 @@ impl Process {
         Some(reader.finish())
     }
 
+    /// Runs a background scan on the published records.
+    pub fn scan(&self, scan: &polyarch_protocol::BackgroundScan) -> polyarch_protocol::Scanned {
+        scan.run(|after, budget| self.reader.scan(&ScanRange::everything().after(after.clone()), budget).ok())
+    }
+
     /// Whether all that came in is handled and synced.
     pub fn is_at_rest(&self) -> bool {
         !self.is_syncing && self.inputs.is_empty() && !self.is_staged()

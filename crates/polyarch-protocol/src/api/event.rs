@@ -5,6 +5,7 @@ use polyarch_crdt::{Dot, Hlc, Origin};
 use crate::api::conflict_rate::ConflictCause;
 use crate::cluster::catalog::MemberStatus;
 use crate::cluster::topology::Topology;
+use crate::model::keyspace::KeyspaceId;
 use crate::replication::digest_diff::DifferingKey;
 
 /// Something an operator may want to know.
@@ -310,6 +311,58 @@ pub enum Event {
     },
     /// The disk has room again; this node writes again.
     DiskHasRoom,
+    /// The cluster's upgrade is finished.
+    UpgradeFinished,
+    /// This process is confirmed.
+    Confirmed,
+    /// Alarm: a request was rejected because this process is not confirmed.
+    Unconfirmed {
+        /// The members that have not responded.
+        missing: Vec<u32>,
+    },
+    /// An operator made this process stop waiting for a member's confirmation.
+    MemberExcused {
+        /// The member.
+        server_id: u32,
+    },
+    /// Client writes are paused.
+    Quiesced {
+        /// The keyspace, or `None` for all.
+        keyspace: Option<String>,
+        /// The time limit, in milliseconds from now.
+        for_ms: u64,
+    },
+    /// A quiesce was released before its time limit.
+    Released {
+        /// The keyspace, or `None` for all.
+        keyspace: Option<String>,
+    },
+    /// A keyspace was dropped or truncated.
+    KeyspaceDropped {
+        /// Its name.
+        keyspace: String,
+    },
+    /// Alarm: a member wrote to a keyspace before it learned of its drop. Reported once per keyspace and process.
+    LateWrite {
+        /// The name that the keyspace had.
+        keyspace: String,
+        /// The first such write.
+        dot: Dot,
+    },
+    /// Alarm: a member created a keyspace concurrently with its drop, so the creation has no effect.
+    CreationDropped {
+        /// The name that the keyspace had.
+        keyspace: String,
+        /// The creation.
+        dot: Dot,
+    },
+    /// Alarm: two keyspaces have the same name.
+    NameShared {
+        /// The name.
+        name: String,
+        /// The keyspace that can be reached only by its id.
+        hidden: KeyspaceId,
+    },
 }
 
 /// How much of an epoch of its own a server had lost.
@@ -376,6 +429,16 @@ impl Event {
             Self::StateFailed { .. } => "state-failed",
             Self::DiskFull { .. } => "disk-full",
             Self::DiskHasRoom => "disk-has-room",
+            Self::UpgradeFinished => "upgrade-finished",
+            Self::Confirmed => "confirmed",
+            Self::Unconfirmed { .. } => "unconfirmed",
+            Self::MemberExcused { .. } => "member-excused",
+            Self::Quiesced { .. } => "quiesced",
+            Self::Released { .. } => "released",
+            Self::KeyspaceDropped { .. } => "keyspace-dropped",
+            Self::LateWrite { .. } => "late-write",
+            Self::CreationDropped { .. } => "creation-dropped",
+            Self::NameShared { .. } => "keyspace-name-shared",
         }
     }
 
@@ -401,6 +464,12 @@ impl Event {
                 | Self::DiskHasRoom
                 | Self::FeedsRetried { .. }
                 | Self::ClockRight
+                | Self::UpgradeFinished
+                | Self::Confirmed
+                | Self::MemberExcused { .. }
+                | Self::Quiesced { .. }
+                | Self::Released { .. }
+                | Self::KeyspaceDropped { .. }
                 | Self::OwnWritesRegained { .. }
         )
     }

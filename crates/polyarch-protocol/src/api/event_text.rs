@@ -6,13 +6,46 @@ use polyarch_crdt::{Dot, Origin};
 
 use crate::api::conflict_rate::WriteCounts;
 use crate::api::event::{Event, LostEpoch, SNAPSHOT_FAILURES_TOLD};
-use crate::api::refusal::listed;
+use crate::api::refusal::{listed, unconfirmed};
 use crate::model::digest::of_all_buckets;
 use crate::text::plural;
 
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::UpgradeFinished => f.write_str("the upgrade is finished: all features are enabled"),
+            Self::Confirmed => f.write_str("this node is confirmed"),
+            Self::Unconfirmed { missing } => f.write_str(&unconfirmed(missing)),
+            Self::MemberExcused { server_id } => {
+                write!(f, "an operator excused member {server_id} from confirming this process")
+            }
+            Self::Quiesced { keyspace, for_ms } => {
+                write!(
+                    f,
+                    "writes to {} are paused for at most {} s",
+                    scope(keyspace.as_deref()),
+                    for_ms.div_ceil(1_000)
+                )
+            }
+            Self::Released { keyspace } => write!(f, "a quiesce of {} was released", scope(keyspace.as_deref())),
+            Self::KeyspaceDropped { keyspace } => write!(f, "keyspace `{keyspace}` was dropped or truncated"),
+            Self::LateWrite { keyspace, dot } => write!(
+                f,
+                "member {} wrote to keyspace `{keyspace}` ({dot}) before it learned that the keyspace was dropped or \
+                 truncated. Such writes are deleted with the keyspace",
+                dot.origin.server_id
+            ),
+            Self::CreationDropped { keyspace, dot } => write!(
+                f,
+                "member {} created keyspace `{keyspace}` ({dot}) concurrently with its drop, so the creation and its \
+                 writes are dropped too. Create the keyspace again",
+                dot.origin.server_id
+            ),
+            Self::NameShared { name, hidden } => write!(
+                f,
+                "two keyspaces are named `{name}`, and {hidden} can be reached only by its id. Give it another name with \
+                 `polyarch keyspace rename {hidden} NEW`, or copy its data with `export` and `import` and then drop it"
+            ),
             Self::Linked { server_id } => write!(f, "link to member {server_id} is up"),
             Self::Unlinked { server_id } => write!(f, "link to member {server_id} is down"),
             Self::Refused { server_id, reason } => write!(f, "rejected member {server_id}: {reason}"),
@@ -250,6 +283,10 @@ impl fmt::Display for Event {
             Self::DiskHasRoom => f.write_str("disk space is available again; this node accepts writes"),
         }
     }
+}
+
+fn scope(keyspace: Option<&str>) -> String {
+    keyspace.map_or_else(|| "all keyspaces".to_owned(), |name| format!("keyspace `{name}`"))
 }
 
 /// A server that was restarted often has many; a line names the first.

@@ -1,5 +1,7 @@
 //! The client API: requests, responses, errors and events.
 
+pub mod admin;
+pub mod commit;
 pub mod conflict;
 pub mod conflict_rate;
 pub mod edit;
@@ -8,15 +10,19 @@ mod event_text;
 pub mod health;
 mod refusal;
 mod status;
+pub(crate) mod watch;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record, SealedContext, Sibling};
 use serde::{Deserialize, Serialize};
 
+use crate::api::admin::{BarrierView, Command, CoordinationView, KeyspaceStats};
+use crate::api::commit::{Commit, Lifetime};
 use crate::api::conflict::{ConflictPage, ConflictQuery, ConflictValueQuery, ReviewRequest};
 use crate::api::conflict_rate::ConflictRateView;
 use crate::api::edit::{EditRequest, Explanation};
 use crate::api::health::ConditionView;
+use crate::api::watch::{WatchPage, WatchRequest};
 use crate::cluster::catalog::{FieldRules, KeyspaceKind, MemberChange};
 use crate::cluster::topology::Topology;
 use crate::codec::{self, CodecError, Kind};
@@ -145,6 +151,33 @@ pub enum Request {
     ConflictRates,
     /// Returns one value of a conflict, from wherever the node stores it.
     ConflictValue(ConflictValueQuery),
+    /// A write with conditions, expiry or a write concern. This and all later requests need client protocol 2.
+    Commit(Box<Commit>),
+    /// An administrator's command.
+    Administer {
+        /// What to do.
+        command: Command,
+        /// How long the node may wait for other members, in milliseconds.
+        timeout_ms: u32,
+    },
+    /// The node's upgrade state, confirmation and quiesces.
+    Coordination,
+    /// Counts the keys and bytes of one page of a keyspace.
+    KeyspaceStats {
+        /// The keyspace's name, or its id as text.
+        keyspace: String,
+        /// `next` of the previous page.
+        after: Option<Bytes>,
+    },
+    /// The remaining lifetime of a key.
+    Lifetime {
+        /// The keyspace's name, or its id as text.
+        keyspace: String,
+        /// The key.
+        key: Bytes,
+    },
+    /// The next changes of a keyspace. Later requests of the same stream wait for its response.
+    Watch(Box<WatchRequest>),
 }
 
 /// Changes that are applied atomically.
@@ -274,6 +307,26 @@ pub enum Response {
         /// The session token that covers this response.
         token: Bytes,
     },
+    /// To [`Command::Barrier`].
+    Barrier(Box<BarrierView>),
+    /// To [`Request::Coordination`].
+    Coordination(Box<CoordinationView>),
+    /// To [`Request::KeyspaceStats`].
+    KeyspaceStats {
+        /// The counts of this page.
+        stats: KeyspaceStats,
+        /// Where the next page begins, or `None` after the last.
+        next: Option<Bytes>,
+    },
+    /// To [`Request::Lifetime`].
+    Lifetime {
+        /// The key's lifetime.
+        lifetime: Lifetime,
+        /// A session token that includes this read.
+        token: Bytes,
+    },
+    /// To [`Request::Watch`].
+    Changes(Box<WatchPage>),
 }
 
 /// The merge rules of a keyspace, as a node sees them.
@@ -372,6 +425,30 @@ pub struct KeyspaceView {
     /// Whether the name refers to this keyspace. If not, an older keyspace has the name, and this one is addressed by
     /// its id.
     pub by_name: bool,
+}
+
+impl Request {
+    /// How many milliseconds the node may wait for other members, if the request can do that.
+    pub fn timeout_ms_mut(&mut self) -> Option<&mut u32> {
+        match self {
+            Self::Commit(commit) => Some(&mut commit.timeout_ms),
+            Self::Administer { timeout_ms, .. } => Some(timeout_ms),
+            _ => None,
+        }
+    }
+
+    /// The first version of the client protocol that has this request.
+    pub fn since(&self) -> u8 {
+        match self {
+            Self::Commit(_)
+            | Self::Administer { .. }
+            | Self::Coordination
+            | Self::KeyspaceStats { .. }
+            | Self::Lifetime { .. }
+            | Self::Watch(_) => 2,
+            _ => 1,
+        }
+    }
 }
 
 impl RecordOutline {

@@ -1,7 +1,7 @@
 //! The errors with which a node rejects a request.
 
 use bytes::Bytes;
-use polyarch_crdt::{ContextError, Origin};
+use polyarch_crdt::{ContextError, Dot, Origin};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::catalog::{KeyspaceKind, MemberStatus};
@@ -240,6 +240,162 @@ pub enum Refusal {
     /// Another reviewer has claimed the conflicts of this key.
     #[error("{} has claimed this key; take over the claim with `polyarch conflicts claim --take-over`", .0.by)]
     Claimed(Claim),
+    /// The feature is disabled until every member supports it.
+    #[error(
+        "{feature} is not available until the cluster's upgrade is finished. Upgrade every member, then run `polyarch upgrade finish`"
+    )]
+    UpgradeNotFinished {
+        /// What was requested.
+        feature: String,
+    },
+    /// A membership barrier did not complete in time.
+    #[error(
+        "{} did not respond in time: unreachable, far behind, or of an older release. Check `polyarch status --all`; remove a member that is gone for good with `polyarch node remove --force`",
+        listed(missing)
+    )]
+    MembersMissing {
+        /// The members, in order.
+        missing: Vec<u32>,
+    },
+    /// Since its start, this process has not been able to rule out that its disk is an old image. Retryable.
+    #[error("{}", unconfirmed(missing))]
+    Unconfirmed {
+        /// The members that have not responded. Empty if the node does not know any other member yet.
+        missing: Vec<u32>,
+    },
+    /// Writes to the keyspace are paused. Retryable.
+    #[error(
+        "keyspace `{keyspace}` is quiesced for at most {} s more, so nothing was written. Retry later, or run `polyarch quiesce --release`",
+        remaining_ms.div_ceil(1_000)
+    )]
+    Quiesced {
+        /// The keyspace.
+        keyspace: String,
+        /// The time until the quiesce's time limit, in milliseconds.
+        remaining_ms: u64,
+    },
+    /// The change needs a quiesce.
+    #[error(
+        "keyspace `{keyspace}` must be quiesced for this change. Run `polyarch quiesce {keyspace}`, repeat this command, then run `polyarch quiesce --release`"
+    )]
+    NotQuiesced {
+        /// The keyspace.
+        keyspace: String,
+    },
+    /// The records of one kind cannot be read as the other.
+    #[error(
+        "keyspace `{keyspace}` cannot change from `{}` to `{}`: only `lww` and `mv` are interchangeable. Create a new keyspace and copy the data with `polyarch export` and `polyarch import`",
+        from.as_str(),
+        to.as_str()
+    )]
+    KindChange {
+        /// The keyspace.
+        keyspace: String,
+        /// Its kind.
+        from: KeyspaceKind,
+        /// The requested kind.
+        to: KeyspaceKind,
+    },
+    /// The member cannot create a keyspace before it has caught up. Retryable.
+    #[error("this node is still joining the cluster and cannot create a keyspace yet. Retry, or use another node")]
+    Joining,
+    /// **The write stands**, but its write concern was not met in time. It continues to replicate.
+    #[error(
+        "{}, but the write concern of {copies} was not met in time: it is on {} and not confirmed by {}. It continues to replicate; do not repeat it",
+        gtid.map_or_else(|| "the request took effect".to_owned(), |gtid| format!("write {gtid} stands")),
+        listed(have),
+        listed(missing)
+    )]
+    Unreplicated {
+        /// The write, or `None` if the request changed nothing itself.
+        gtid: Option<Dot>,
+        /// The number of copies that the concern requires.
+        copies: u32,
+        /// The members that have the write on disk.
+        have: Vec<u32>,
+        /// The other members.
+        missing: Vec<u32>,
+    },
+    /// The cluster has too few members for the write concern.
+    #[error("the write concern requires {copies} copies, but the number of members is {members}; nothing was written")]
+    ConcernTooHigh {
+        /// The number of copies that the concern requires.
+        copies: u32,
+        /// The number of members that count.
+        members: u32,
+    },
+    /// A condition does not hold.
+    #[error(
+        "the condition on key `{}` of keyspace `{keyspace}` does not hold, so nothing was written: {}",
+        String::from_utf8_lossy(key).escape_debug(),
+        current(dots)
+    )]
+    Changed {
+        /// The keyspace.
+        keyspace: String,
+        /// The key.
+        key: Bytes,
+        /// The GTIDs of the key's current values, at most 16. Empty if the key is absent.
+        dots: Vec<Dot>,
+    },
+    /// The condition could hold on this node only, and the request does not accept that.
+    #[error(
+        "key `{}` of keyspace `{keyspace}` has no owner, so a condition on it holds on one node only, and another node can accept a conflicting write. Pass --local to accept that",
+        String::from_utf8_lossy(key).escape_debug()
+    )]
+    ConditionNotLocal {
+        /// The keyspace.
+        keyspace: String,
+        /// The key.
+        key: Bytes,
+    },
+    /// Too many requests are waiting for other members. Retryable.
+    #[error("too many requests are waiting for other members on this node; nothing was written. Retry later")]
+    Busy,
+    /// This node's log does not have all changes after the cursor. Another node's may.
+    #[error("this node's log no longer has all changes after the cursor. Use another node, or scan and watch again")]
+    WatchGap,
+    /// The cursor is of another cluster or keyspace.
+    #[error("the cursor belongs to another cluster or keyspace. Start the watch without a cursor")]
+    ForeignCursor,
+    /// The watched keyspace no longer exists.
+    #[error("keyspace `{0}` was dropped or truncated, so the watch has ended")]
+    KeyspaceDropped(String),
+}
+
+impl Refusal {
+    /// The nearest error that a client of protocol 1 can decode.
+    #[must_use]
+    pub fn for_version_1(self) -> Self {
+        // The variant's index is its first byte, and protocol 1 ends with `Claimed`.
+        let index = |refusal: &Self| postcard::to_allocvec(refusal).ok().and_then(|bytes| bytes.first().copied());
+        match self {
+            Self::Joining => Self::NotJoined,
+            // That variant prints its text unchanged.
+            newer if index(&newer) >= index(&Self::UpgradeNotFinished { feature: String::new() }) => {
+                Self::Context(newer.to_string())
+            }
+            known => known,
+        }
+    }
+}
+
+pub(crate) fn unconfirmed(missing: &[u32]) -> String {
+    let cause = match missing {
+        [] => "no configured peer has joined or responded".to_owned(),
+        _ => format!("{} did not respond", listed(missing)),
+    };
+    format!(
+        "this node is not confirmed since its start, because {cause}. Plain writes continue. Restore the connection, or run \
+         `polyarch confirm --without ID` on this node if its disk was not restored from an image"
+    )
+}
+
+fn current(dots: &[Dot]) -> String {
+    match dots {
+        [] => "the key is absent".to_owned(),
+        _ => format!("its value is from {}", dots.iter().map(Dot::to_string).collect::<Vec<_>>().join(", ")),
+    }
 }
 
 impl From<ContextError> for Refusal {

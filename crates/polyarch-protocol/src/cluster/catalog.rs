@@ -13,6 +13,7 @@ use polyarch_crdt::{ClusterKey, ClusterKeys, Dot, FieldPath, Hlc, Origin, Record
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::bases::{Bases, BasesReader};
+use crate::cluster::schema::{Quiesce, Schema, level_key};
 use crate::cluster::topology::Topology;
 use crate::codec::{self, CodecError, Kind};
 use crate::model::chain::ChainHead;
@@ -73,6 +74,16 @@ pub enum SystemRecord {
     FieldRules(FieldRules),
     /// The merge rules that a member's program has beside those that every node knows.
     MemberRules(MemberRules),
+    /// The cluster's feature level.
+    Level(u32),
+    /// A keyspace with a derived id, after a rename or an alter. It outranks a concurrent [`SystemRecord::Keyspace`].
+    Redefined(KeyspaceDefinition),
+    /// The drop of a keyspace, with the name that it had.
+    Dropped(String),
+    /// A keyspace has keys with deadlines.
+    Expiring,
+    /// A pause of client writes.
+    Quiesce(Quiesce),
 }
 
 /// The merge rules of a document keyspace.
@@ -300,6 +311,7 @@ pub struct Catalog {
     /// write set.
     topology_losers: Vec<(Dot, Topology)>,
     bases: Bases,
+    schema: Schema,
     /// With the write set that set them.
     field_rules: BTreeMap<KeyspaceId, (Dot, FieldRules)>,
     /// Write sets of rules that were set at the same time as those in force, and differ.
@@ -321,7 +333,7 @@ impl Catalog {
         let mut catalog = Self::default();
         let mut bases = BasesReader::new(&self.bases);
         for (key, record) in records {
-            if let Some(name) = base_name(key.key()) {
+            if let Some(name) = named_by(key, "base/") {
                 bases.take(name, key, record);
                 continue;
             }
@@ -340,13 +352,27 @@ impl Catalog {
                 Ok(SystemRecord::ClusterKey(held)) if key.key() == cluster_key_key(held.id) => {
                     catalog.cluster_keys.insert(held);
                 }
-                Ok(SystemRecord::Keyspace(definition)) if is_keyspace_name(&definition.name) => {
-                    match keyspace_id(key.key()) {
-                        Some(id) => catalog.add_keyspace(id, definition),
-                        None => catalog.unreadable.push(key.key_bytes()),
+                Ok(SystemRecord::Level(level)) if key.key() == level_key() => catalog.schema.level = level,
+                // `dropped/` sorts before the other records of a keyspace.
+                Ok(SystemRecord::Dropped(name)) if let Some(id) = named_by(key, "dropped/") => {
+                    catalog.schema.dropped.insert(id, name);
+                }
+                Ok(SystemRecord::Expiring) if let Some(id) = named_by(key, "expiring/") => {
+                    if !catalog.schema.dropped.contains_key(&id) {
+                        catalog.schema.expiring.insert(id);
                     }
                 }
-                Ok(SystemRecord::FieldRules(rules)) => match field_rules_of(key.key()) {
+                Ok(SystemRecord::Quiesce(quiesce)) if let Some(gtid) = named_by(key, "quiesce/") => {
+                    catalog.schema.quiesces.insert(gtid, quiesce);
+                }
+                Ok(SystemRecord::Keyspace(definition) | SystemRecord::Redefined(definition))
+                    if is_keyspace_name(&definition.name)
+                        && let Some(id) = named_by(key, "keyspace/") =>
+                {
+                    catalog.read_keyspace(id, definition, siblings);
+                }
+                Ok(SystemRecord::FieldRules(rules)) => match named_by(key, "field-rules/") {
+                    Some(id) if catalog.schema.dropped.contains_key(&id) => {}
                     Some(id) => {
                         let lost = siblings.iter().filter(|sibling| sibling.value != winner.value);
                         catalog.field_rules_losers.extend(lost.map(|sibling| (sibling.dot, id)));
@@ -378,6 +404,17 @@ impl Catalog {
         let definition = self.keyspaces.get(&id)?;
         let is_by_name = self.names.get(&definition.name) == Some(&id);
         Some((if is_by_name { definition.name.clone() } else { id.to_string() }, definition))
+    }
+
+    /// The name of a keyspace for messages, also after it was dropped.
+    pub(crate) fn name_of(&self, id: KeyspaceId) -> String {
+        let dropped = || self.schema.dropped_name(id).map_or_else(|| id.to_string(), str::to_owned);
+        self.called(id).map_or_else(dropped, |(name, _)| name)
+    }
+
+    /// The feature level, dropped and expiring keyspaces, and quiesces.
+    pub fn schema(&self) -> &Schema {
+        &self.schema
     }
 
     pub(crate) fn kind(&self, id: KeyspaceId) -> Option<KeyspaceKind> {
@@ -480,6 +517,25 @@ impl Catalog {
         &self.unreadable
     }
 
+    /// `latest` is the definition with the greatest timestamp among `siblings`.
+    fn read_keyspace(&mut self, id: KeyspaceId, latest: KeyspaceDefinition, siblings: &[Sibling]) {
+        let mut redefined = BTreeMap::new();
+        for sibling in siblings {
+            match SystemRecord::decode(&sibling.value) {
+                Ok(SystemRecord::Keyspace(_)) if id.is_derived() && self.schema.dropped.contains_key(&id) => {
+                    self.schema.dropped_creations.insert(sibling.dot, id);
+                }
+                Ok(SystemRecord::Redefined(definition)) if is_keyspace_name(&definition.name) => {
+                    redefined.insert((sibling.hlc, sibling.dot), definition);
+                }
+                _ => {}
+            }
+        }
+        if !self.schema.dropped.contains_key(&id) {
+            self.add_keyspace(id, redefined.into_values().next_back().unwrap_or(latest));
+        }
+    }
+
     fn add_keyspace(&mut self, id: KeyspaceId, definition: KeyspaceDefinition) {
         let age = |id: KeyspaceId, definition: &KeyspaceDefinition| (definition.created, id);
         let holder = self.names.get(&definition.name).copied();
@@ -528,19 +584,7 @@ fn topologies(siblings: &[Sibling]) -> impl Iterator<Item = (Dot, Topology)> {
     })
 }
 
-/// The base that a key of the system keyspace names.
-fn base_name(key: &[u8]) -> Option<Dot> {
-    std::str::from_utf8(key).ok()?.strip_prefix("base/")?.parse().ok()
-}
-
-/// The keyspace whose merge rules lie under a key.
-fn field_rules_of(key: &[u8]) -> Option<KeyspaceId> {
-    std::str::from_utf8(key).ok()?.strip_prefix("field-rules/")?.parse().ok()
-}
-
-/// The keyspace that a key of the system keyspace names: never the system keyspace itself, which no
-/// client may reach.
-fn keyspace_id(key: &[u8]) -> Option<KeyspaceId> {
-    let id = std::str::from_utf8(key).ok()?.strip_prefix("keyspace/")?.parse().ok()?;
-    (id != KeyspaceId::SYSTEM).then_some(id)
+/// The keyspace id or GTID after `prefix` in a key of the system keyspace. No reserved keyspace parses as an id.
+fn named_by<T: std::str::FromStr>(key: &RecordKey, prefix: &str) -> Option<T> {
+    std::str::from_utf8(key.key()).ok()?.strip_prefix(prefix)?.parse().ok()
 }

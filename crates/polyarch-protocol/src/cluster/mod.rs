@@ -5,4 +5,5 @@ pub mod catalog;
 pub(crate) mod flood;
 pub(crate) mod link_state;
 pub(crate) mod progress;
+pub mod schema;
 pub(crate) mod topology;

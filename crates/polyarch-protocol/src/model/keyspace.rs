@@ -11,12 +11,13 @@ use polyarch_crdt::{Dot, Origin};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A keyspace's id: the write set that created the keyspace, and the index of the defining change.
+/// A keyspace's identity, which a rename does not change.
 ///
-/// Keyspaces that two nodes create concurrently under one name are therefore distinct. Printed as `3-9f2c01ab:42.0`.
+/// It is derived from the name and kind, so that concurrent creations yield one keyspace, and is printed as
+/// `0-00000000:HASH.0`. Before a cluster's upgrade is finished it is the GTID of the creation: `3-9f2c01ab:42.0`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyspaceId {
-    /// The write set that created it.
+    /// The write set that created it, or a hash under server id 0.
     pub dot: Dot,
     /// The index of the defining change within that write set.
     pub index: u16,
@@ -37,6 +38,17 @@ impl KeyspaceId {
 
     /// The id's size at the start of a [`RecordKey`].
     pub const BYTES: usize = 18;
+
+    /// The id of a keyspace with this name and these settings. `generation` counts the earlier ones.
+    pub(crate) fn derived(name: &str, settings: &str, generation: u64) -> Self {
+        let hash = blake3::hash(format!("{name}/{settings}/{generation}").as_bytes());
+        let seq = u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a BLAKE3 hash has 32 bytes"));
+        Self { dot: Dot::new(Self::SYSTEM.dot.origin, seq.max(1)), index: 0 }
+    }
+
+    pub(crate) fn is_derived(self) -> bool {
+        self.dot.origin == Self::SYSTEM.dot.origin && self.is_of_clients()
+    }
 
     const fn of_the_ledger(index: u16) -> Self {
         Self { dot: Dot::new(Origin::new(u32::MAX, u32::MAX), u64::MAX), index }
@@ -85,7 +97,11 @@ impl FromStr for KeyspaceId {
 
     fn from_str(text: &str) -> Result<Self, ()> {
         let (dot, index) = text.rsplit_once('.').ok_or(())?;
-        let id = Self { dot: dot.parse().map_err(|_| ())?, index: index.parse().map_err(|_| ())? };
+        let dot = match dot.strip_prefix("0-00000000:") {
+            Some(hash) => Dot::new(Self::SYSTEM.dot.origin, hash.parse().ok().filter(|hash| *hash > 0).ok_or(())?),
+            None => dot.parse().map_err(|_| ())?,
+        };
+        let id = Self { dot, index: index.parse().map_err(|_| ())? };
         // Only the canonical form is an id, or one keyspace had many.
         if id.to_string() == text { Ok(id) } else { Err(()) }
     }

@@ -1,6 +1,7 @@
 //! Write sets, the unit of logging and replication, and their encoding.
 
 use bytes::Bytes;
+use polyarch_crdt::document::FieldWrite;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, append_encoded};
 use serde::{Deserialize, Serialize};
 
@@ -94,6 +95,14 @@ impl Effect {
 }
 
 impl Change {
+    pub(crate) fn of_field(keyspace: KeyspaceId, key: Bytes, FieldWrite { path, supersedes, put }: FieldWrite) -> Self {
+        Self { keyspace, key, field: path, supersedes, effect: put.map_or(Effect::Delete, Effect::Put) }
+    }
+
+    pub(crate) fn into_field_write(self) -> FieldWrite {
+        FieldWrite { put: self.effect.value().cloned(), path: self.field, supersedes: self.supersedes }
+    }
+
     /// The record it changes.
     pub fn record_key(&self) -> RecordKey {
         RecordKey::new(self.keyspace, &self.key)

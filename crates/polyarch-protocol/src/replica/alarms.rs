@@ -30,6 +30,8 @@ impl<S: Storage> Replica<S> {
             self.member_alarms(now),
             self.setting_alarms(),
             self.conflicts.alarms(),
+            super::write::schema::shared_name_alarms(&self.catalog),
+            self.coordination_alarms(),
         ];
         own.into_iter().flatten().chain(several.into_iter().flatten()).collect()
     }

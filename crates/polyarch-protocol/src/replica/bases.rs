@@ -107,6 +107,11 @@ impl<S: Storage> Replica<S> {
         Some(BaseDefinition { parent: self.durable.applied.base().map(|base| base.name()), closed })
     }
 
+    /// Whether this node does the cluster's background work: it publishes bases and sweeps.
+    pub(super) fn is_caretaker(&self) -> bool {
+        self.is_to_publish(&self.reachable())
+    }
+
     /// The members that can be reached now, over whatever links, this one included.
     fn reachable(&self) -> BTreeSet<u32> {
         let mut reachable = self.in_sight();

@@ -61,6 +61,7 @@ impl<S: Storage> Replica<S> {
         }
         let _ = self.commit(write_set, bytes, now)?;
         self.counters.received += 1;
+        self.note_late_writes(write_set);
         self.writes.note_applied(write_set.dot);
         Ok(())
     }
@@ -79,5 +80,7 @@ impl<S: Storage> Replica<S> {
             self.durable.digest = Some(self.frontier.digest.total());
         }
         self.counters.syncs += 1;
+        self.outputs.is_sync_requested = false;
+        self.note_sync_for_concerns();
     }
 }

@@ -39,6 +39,27 @@ pub struct ReplicaConfig {
     /// The merge rules that this program has beside those that every node knows, each with its version, in order of
     /// names.
     pub merge_rules: Vec<(String, u32)>,
+    /// Settings of confirmation and the sweeper.
+    pub coordination: CoordinationConfig,
+}
+
+/// Settings of confirmation and the sweeper.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CoordinationConfig {
+    /// Whether the node's configuration lists other nodes. Default false.
+    pub has_peers: bool,
+    /// Whether an earlier process was confirmed and the operator trusts the disk. Default false.
+    pub is_confirmed: bool,
+    /// How long an expired value is kept while a member does not respond. Default 24 hours.
+    pub expiry_grace_ms: u64,
+    /// The pause between two scans for expired values. Default 10,000.
+    pub sweep_interval_ms: u64,
+}
+
+impl Default for CoordinationConfig {
+    fn default() -> Self {
+        Self { has_peers: false, is_confirmed: false, expiry_grace_ms: 24 * 3_600_000, sweep_interval_ms: 10_000 }
+    }
 }
 
 /// Intervals and time-outs, in milliseconds.

@@ -3,10 +3,13 @@
 use bytes::Bytes;
 use polyarch_crdt::{ClusterKey, Origin};
 
+use crate::api::admin::Command;
+use crate::api::commit::Commit;
 use crate::api::conflict::ReviewRequest;
 use crate::api::edit::EditRequest;
 use crate::api::event::Event;
 use crate::api::{Refusal, Response, WriteRequest};
+use crate::background_scan::{BackgroundScan, Scanned};
 use crate::cluster::catalog::{FieldRules, KeyspaceKind, MemberChange};
 use crate::cluster::topology::Topology;
 use crate::codec::CodecError;
@@ -43,6 +46,16 @@ pub enum Input {
     Write(RequestTag, WriteRequest),
     /// A client's changes of any kind.
     Edit(RequestTag, EditRequest),
+    /// A client's write with conditions, expiry or a write concern.
+    Commit(RequestTag, Box<Commit>),
+    /// An administrator's command, and how many milliseconds it may wait for other members.
+    Administer(RequestTag, Command, u32),
+    /// A request for the upgrade state, confirmation and quiesces.
+    Coordination(RequestTag),
+    /// The result of an [`Output::Scan`].
+    Scanned(Scanned),
+    /// The node stops: requests that wait for other members get their response now.
+    Stop,
     /// What the client of this name does about conflicts.
     Review(RequestTag, String, ReviewRequest),
     /// An administrator's merge rules for a keyspace, which were checked.
@@ -135,6 +148,7 @@ impl Input {
     pub(super) fn is_activity(&self) -> bool {
         match self {
             Self::Tick | Self::Status(_) | Self::Condition(_) | Self::ConflictRates(_) | Self::Digest(_) => false,
+            Self::Coordination(_) => false,
             Self::Message(_, message) => !message.is_periodic(),
             _ => true,
         }
@@ -160,6 +174,8 @@ pub enum Output {
     /// Read the keys of these buckets, in the background; answered by [`Input::BucketsScanned`]. There
     /// is one of these at a time.
     ScanBuckets(BucketsWanted),
+    /// Run this scan in the background, and pass its result to [`Input::Scanned`].
+    Scan(BackgroundScan),
     /// Close the link.
     CloseLink(LinkId, String),
     /// Tell the operator.

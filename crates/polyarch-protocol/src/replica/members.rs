@@ -189,9 +189,7 @@ impl<S: Storage> Replica<S> {
             SystemRecord::Topology(_) => catalog::topology_key(),
             SystemRecord::ClusterKey(held) => catalog::cluster_key_key(held.id),
             SystemRecord::MemberRules(held) => catalog::member_rules_key(held.server_id),
-            SystemRecord::Keyspace(_) | SystemRecord::Base(_) | SystemRecord::FieldRules(_) => {
-                unreachable!("it does not say where it lies")
-            }
+            _ => unreachable!("the record does not contain its key"),
         };
         self.write_system_at(key, record, now)
     }
@@ -205,7 +203,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// What is held under a key of the system keyspace. A storage that cannot say fails for good.
-    fn held(&mut self, key: &[u8]) -> Result<Vec<Dot>, StorageError> {
+    pub(super) fn held(&mut self, key: &[u8]) -> Result<Vec<Dot>, StorageError> {
         let record = self.storage.record(&RecordKey::new(KeyspaceId::SYSTEM, key));
         let record = record.inspect_err(|error| self.fail(error.clone().into_reason()))?;
         Ok(record.siblings(&FieldPath::opaque()).iter().map(|sibling| sibling.dot).collect())
@@ -218,6 +216,8 @@ impl<S: Storage> Replica<S> {
         self.follow_own_record(&before);
         self.tell_of_catalog(&before, &after);
         self.tell_of_rules(&before, &after);
+        self.log_schema_changes(&before, &after);
+        self.follow_schema(&before, &after);
         self.peers.follow_members(&after.present());
         for link in self.peers.links() {
             self.refuse_removed(link);

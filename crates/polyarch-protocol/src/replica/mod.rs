@@ -13,6 +13,7 @@ mod bases;
 mod commit;
 mod config;
 mod conflicts;
+mod coordination;
 mod faults;
 mod io;
 mod members;
@@ -35,8 +36,9 @@ use crate::model::keyspace::KeyspaceId;
 use crate::replication::digest_diff::PeerDigest;
 use crate::storage::{Storage, StorageError};
 use commit::Durable;
-pub use config::{Durability, ReplicaConfig, Timings};
+pub use config::{CoordinationConfig, Durability, ReplicaConfig, Timings};
 use conflicts::Conflicts;
+use coordination::Coordination;
 use faults::Faults;
 pub use io::{Input, Now, Output, RequestTag};
 use members::Membership;
@@ -66,6 +68,7 @@ pub struct Replica<S> {
     faults: Faults,
     counters: CountersView,
     conflicts: Conflicts,
+    coordination: Coordination,
     outputs: OutputQueue,
 }
 
@@ -86,6 +89,7 @@ impl<S: Storage> Replica<S> {
         let catalog = Arc::new(Catalog::load(&storage.keyspace_records(KeyspaceId::SYSTEM)?));
         let peers = Peers::new(&config, &catalog.present(), &durable.applied);
         let mut replica = Self {
+            coordination: Coordination::new(&config, &catalog),
             config,
             storage,
             frontier,
@@ -113,6 +117,7 @@ impl<S: Storage> Replica<S> {
     /// Takes one event. What is to be done about it comes out of [`Replica::poll_output`].
     pub fn handle(&mut self, input: Input, now: Now) {
         self.ticks.note_pause(now);
+        self.writes.note_time(now);
         if input.is_activity() {
             self.ticks.note_activity();
         }
@@ -121,6 +126,14 @@ impl<S: Storage> Replica<S> {
             Input::Found(key) => self.found(key, now),
             Input::Write(tag, request) => self.answer_edit(tag, request.into(), now),
             Input::Edit(tag, request) => self.answer_edit(tag, request, now),
+            Input::Commit(tag, commit) => self.answer_commit(tag, *commit, now),
+            Input::Administer(tag, command, timeout_ms) => self.administer(tag, command, timeout_ms, now),
+            Input::Coordination(tag) => {
+                let view = self.coordination_view();
+                self.answer(tag, Ok(Response::Coordination(Box::new(view))));
+            }
+            Input::Scanned(scanned) => self.take_scan_result(scanned, now),
+            Input::Stop => self.stop_coordination(),
             Input::Review(tag, reviewer, request) => {
                 let result = self.review(&reviewer, request, now);
                 self.answer(tag, result.map(Response::Written));
@@ -193,8 +206,10 @@ impl<S: Storage> Replica<S> {
                 self.publish_base_when_due(now);
                 self.announce_rules(now);
                 self.watch_conflicts(now);
+                self.tick_coordination(now);
             }
         }
+        self.advance_coordination(now);
         self.follow_catalog();
         self.note_regained(now);
         self.plan_links(now);

@@ -18,6 +18,8 @@ pub(super) struct OutputQueue {
     waiting: VecDeque<(LogPosition, Output)>,
     /// Answers that wait for no sync, nor behind what does.
     at_once: VecDeque<Output>,
+    /// Whether a client or a member waits for the next sync, also with `durability = "interval"`.
+    pub(super) is_sync_requested: bool,
 }
 
 impl OutputQueue {
@@ -70,6 +72,30 @@ impl<S: Storage> Replica<S> {
             Durability::Interval => self.outputs.at_once.push_back(answer),
             Durability::Sync => self.output(answer),
         }
+    }
+
+    /// Responds once everything that is staged is durable, in both durability modes.
+    pub(super) fn answer_when_durable(&mut self, tag: RequestTag, result: Result<Response, Refusal>) {
+        self.output_when_durable(Output::Answer(tag, result));
+    }
+
+    /// Sends a message once everything that is staged is durable, in both durability modes.
+    pub(super) fn send_when_durable(&mut self, link: LinkId, message: PeerMessage) {
+        self.output_when_durable(Output::Send(link, message));
+    }
+
+    fn output_when_durable(&mut self, output: Output) {
+        self.request_sync();
+        self.outputs.waiting.push_back((self.position_needed(), output));
+    }
+
+    pub(super) fn request_sync(&mut self) {
+        self.outputs.is_sync_requested |= !self.durable.staged.is_empty();
+    }
+
+    /// Whether a client or a member waits for the next sync. With `durability = "interval"` the driver then syncs early.
+    pub fn is_sync_requested(&self) -> bool {
+        self.outputs.is_sync_requested
     }
 
     /// Says something on a link, if what is spoken there has such a message: the one place that

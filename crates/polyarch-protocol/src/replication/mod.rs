@@ -1,5 +1,6 @@
 //! Replication between members: messages, feeds, snapshots, digest comparison and planning.
 
+pub mod call;
 pub(crate) mod causal_buffer;
 pub(crate) mod digest_diff;
 pub(crate) mod feed;

@@ -16,6 +16,7 @@ use crate::codec::{self, CodecError, Kind};
 use crate::compression::{compress, decompress};
 use crate::limits::wire;
 use crate::model::chain::ChainHead;
+use crate::replication::call::Call;
 use crate::replication::digest_diff::{BucketKeys, PeerDigest};
 
 /// A cluster's identity, drawn at its founding.
@@ -43,7 +44,7 @@ pub enum PeerVersion {
     V1,
     /// Version 1, and the messages that [`PeerMessage::since`] says.
     V2,
-    /// Version 2, clock probes, and [`SnapshotFetch`](crate::SnapshotFetch).
+    /// Version 2, clock probes, routed calls, and [`SnapshotFetch`](crate::SnapshotFetch).
     V3,
 }
 
@@ -101,6 +102,8 @@ pub enum PeerMessage {
     ClockProbe(u64),
     /// The response to a [`PeerMessage::ClockProbe`]. Since version 3.
     ClockReply(ClockReply),
+    /// A routed call. It is sent on a stream of its own, so that a large one never delays a heartbeat. Since version 3.
+    Call(Box<Call>),
 }
 
 /// A reading of the sender's wall clock.
@@ -228,7 +231,7 @@ impl PeerMessage {
             | Self::Base(_)
             | Self::BasedHeartbeat(_)
             | Self::Returned(_) => PeerVersion::V2,
-            Self::ClockProbe(_) | Self::ClockReply(_) => PeerVersion::V3,
+            Self::ClockProbe(_) | Self::ClockReply(_) | Self::Call(_) => PeerVersion::V3,
         }
     }
 

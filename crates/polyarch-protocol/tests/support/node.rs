@@ -36,6 +36,7 @@ pub(crate) fn config(server_id: u32, boot: u128) -> ReplicaConfig {
         timings: Timings::default(),
         conflicts_per_million_max: 1_000,
         merge_rules: Vec::new(),
+        coordination: Default::default(),
     }
 }
 
@@ -142,6 +143,13 @@ impl Node {
                 Output::ScanBuckets(wanted) => {
                     let keys = self.scans.then(|| self.keys_of(wanted));
                     self.handle(Input::BucketsScanned(keys));
+                }
+                Output::Scan(scan) => {
+                    let storage = self.replica.storage();
+                    let scanned = scan.run(|after, budget| {
+                        polyarch_protocol::SnapshotRecords::records(storage, Some(after), budget).ok()
+                    });
+                    self.handle(Input::Scanned(scanned));
                 }
                 Output::GroupTaken(link) => *self.taken.entry(link).or_default() += 1,
                 Output::CloseLink(link, reason) => {

@@ -58,6 +58,7 @@ pub(super) fn replica_config(cluster_id: ClusterId) -> ReplicaConfig {
         timings: Timings::default(),
         conflicts_per_million_max: 1_000,
         merge_rules: Vec::new(),
+        coordination: Default::default(),
     }
 }
 
@@ -171,6 +172,12 @@ impl Node {
                 let page = records.expect("memory is read");
                 page.records.iter().for_each(|(key, record)| _ = reader.take(key, record));
                 self.handle(Input::BucketsScanned(Some(reader.finish())));
+            }
+            Output::Scan(scan) => {
+                let reader = self.replica.storage().reader();
+                let scanned =
+                    scan.run(|after, budget| reader.scan(&ScanRange::everything().after(after.clone()), budget).ok());
+                self.handle(Input::Scanned(scanned));
             }
             Output::FetchSnapshot(_) => self.handle(Input::SnapshotFailed("there is none".to_owned())),
             Output::Event(event) => assert!(!event.to_string().is_empty()),

@@ -144,6 +144,7 @@ impl<'a> Machine<'a> {
             timings: Timings::default(),
             conflicts_per_million_max: 1_000,
             merge_rules: Vec::new(),
+            coordination: Default::default(),
         };
         let now = self.nodes[at].now(self.now_us[at]);
         let started = self.nodes[at].start(config, &store_config(), now);

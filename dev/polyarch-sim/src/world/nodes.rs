@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::{AppliedSet, Dot, seeded_bug};
+use polyarch_protocol::call::CallBody;
 use polyarch_protocol::catalog::{MemberStatus, topology_key};
 use polyarch_protocol::client::ClientResponse;
 use polyarch_protocol::peer::{PeerMessage, PeerVersion};
@@ -125,6 +126,7 @@ impl World {
             timings: Timings { progress_interval_ms: self.scenario.progress_interval_ms, ..Timings::default() },
             conflicts_per_million_max: 1_000,
             merge_rules: Vec::new(),
+            coordination: Default::default(),
         }
     }
 
@@ -543,6 +545,11 @@ impl World {
                 let keys = self.nodes[at].process.as_ref().and_then(|process| process.keys_of(wanted));
                 self.push_input(at, Input::BucketsScanned(keys), None);
             }
+            Output::Scan(scan) => {
+                if let Some(scanned) = self.nodes[at].process.as_ref().map(|process| process.scan(&scan)) {
+                    self.push_input(at, Input::Scanned(scanned), None);
+                }
+            }
             Output::FetchSnapshot(link) => self.fetch_snapshot(at, link),
             Output::CloseLink(link, reason) => {
                 self.note(format_args!("node {server_id} closes link {}: {reason}", link.0));
@@ -631,7 +638,8 @@ impl World {
             | PeerMessage::BasedHeartbeat(_)
             | PeerMessage::Returned(_)
             | PeerMessage::ClockProbe(_)
-            | PeerMessage::ClockReply(_) => {}
+            | PeerMessage::ClockReply(_)
+            | PeerMessage::Call(_) => {}
         }
     }
 
@@ -651,6 +659,19 @@ impl World {
                 let own = entries.iter().filter(|entry| entry.server_id == server_id);
                 let own = own.flat_map(|entry| self.spelled_out(at, &entry.applied).iter().collect::<Vec<_>>());
                 nothing_leaves_before_durable::check(server_id, durable, own, "its progress")
+            }
+            PeerMessage::Call(call) => {
+                let named = match &call.body {
+                    _ if call.from != server_id => None,
+                    CallBody::Reach { set, .. } => Some(set),
+                    CallBody::Reached(report) => report.as_ref().map(|report| &report.applied),
+                };
+                nothing_leaves_before_durable::check(
+                    server_id,
+                    durable,
+                    named.iter().flat_map(|set| set.iter()),
+                    "a call",
+                )
             }
             PeerMessage::Base(name) => nothing_leaves_before_durable::check(server_id, durable, [*name], "a base"),
             PeerMessage::Subscribe(subscribe) => {

@@ -11,7 +11,7 @@ use crate::cluster::catalog::{Member, MemberStatus};
 use crate::cluster::link_state::{Distances, LinkState, LinkStates, Taken};
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::LinkId;
-use crate::replication::peer::{PeerMessage, Twin};
+use crate::replication::peer::{PeerMessage, PeerVersion, Twin};
 use crate::replication::plan::LinkSight;
 use crate::storage::Storage;
 
@@ -44,6 +44,15 @@ pub(super) struct Twins {
 impl Peers {
     pub(in crate::replica) fn link_states(&self) -> &LinkStates {
         &self.link_states
+    }
+
+    /// The link on the shortest known path to a member, among those that carry calls. A call never returns on the link
+    /// that it came `from`.
+    pub(in crate::replica) fn next_hop(&self, to: u32, from: Option<LinkId>) -> Option<LinkId> {
+        let links =
+            self.established().filter(|(link, session)| Some(*link) != from && session.version >= PeerVersion::V3);
+        let paths = links.filter_map(|(link, session)| Some((self.distances.hops(session.server_id, to)?, link)));
+        paths.min().map(|(_, link)| link)
     }
 
     /// A newer process of a server takes the place of an older one.

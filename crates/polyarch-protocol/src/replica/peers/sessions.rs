@@ -172,6 +172,9 @@ impl<S: Storage> Replica<S> {
         if self.peers.cut.contains(&session.server_id) {
             return self.close(link, "the link was cut by an operator");
         }
+        if self.reject_outdated(link, session.server_id, session.version) {
+            return;
+        }
         if self.peers.is_unreadable(session.server_id, now) {
             return self.close(link, "the peer recently sent a message that this version does not support");
         }
@@ -227,6 +230,9 @@ impl<S: Storage> Replica<S> {
             }
             PeerMessage::Base(name) => self.note_base_of(link, name),
             PeerMessage::Returned(because) => session.outlived = because,
+            // Calls have a stream of their own, so one can overtake the hello. Its caller repeats it.
+            PeerMessage::Call(_) if session.established.is_none() => {}
+            PeerMessage::Call(call) => self.take_call(link, call, now),
             _ if session.established.is_none() => self.close(link, "the peer sent a message before its hello"),
             PeerMessage::Heartbeat(heartbeat) => self.heartbeat(link, heartbeat, now),
             PeerMessage::BasedHeartbeat(based) => match based.resolve(self.catalog.bases()) {

@@ -219,6 +219,8 @@ impl<S: Storage> Replica<S> {
         self.subscribe_anew_to(&gained, now);
         self.take_waiting(now);
         self.replan(now);
+        self.note_snapshot_for_sweeper();
+        self.advance_coordination(now);
         self.follow_catalog();
         self.plan_links(now);
         self.gossip(now);

@@ -7,14 +7,15 @@ use polyarch_crdt::{AppliedSet, ClusterKey, Dot, FieldPath, Hlc, Origin, Session
 
 use super::Epoch;
 use super::resolve::Writer;
+use crate::api::commit::{Commit, Condition, KeyExpiry};
 use crate::api::edit::{Edit, EditRequest};
 use crate::api::event::Event;
-use crate::api::{Refusal, Supersede, Written};
-use crate::cluster::catalog::{self, KeyspaceDefinition, KeyspaceKind, MemberStatus, SystemRecord};
+use crate::api::{Refusal, Response, Supersede, Written};
+use crate::cluster::catalog::{self, MemberStatus, SystemRecord};
 use crate::limits::wire;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::{Change, Dependencies, Effect, WriteSet, has_a_place_twice};
-use crate::replica::{Now, Replica};
+use crate::replica::{Now, Replica, RequestTag};
 use crate::storage::{Storage, StorageError};
 
 /// The most that a dot takes in a write set: 5, 5 and 10 bytes.
@@ -31,19 +32,57 @@ pub fn context_scope<'a>(cluster_id: &'a [u8; 16], record_key: &'a crate::Record
 
 impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn edit(&mut self, request: EditRequest, now: Now) -> Result<Written, Refusal> {
-        let changes = self.changes_of(request, Writer::Application)?;
+        self.edit_with(request, &[], now)
+    }
+
+    fn edit_with(&mut self, request: EditRequest, expiries: &[KeyExpiry], now: Now) -> Result<Written, Refusal> {
+        let changes = self.changes_of(request, expiries, Writer::Application)?;
         match changes.is_empty() {
             true => Ok(self.nothing_written()),
             false => self.write_changes(now, |_, _| changes),
         }
     }
 
+    pub(in crate::replica) fn answer_commit(&mut self, tag: RequestTag, commit: Commit, now: Now) {
+        let (concern, deadline_ms) = (commit.concern, now.mono_ms + u64::from(commit.timeout_ms));
+        // The outcome of a condition reveals staged writes, and must not be undone by a power failure.
+        let is_conditional = !commit.conditions.is_empty();
+        match (self.write_commit(commit, now), concern) {
+            (Ok(written), Some(concern)) => self.await_concern(tag, written, concern, deadline_ms),
+            (result, _) if is_conditional => self.answer_when_durable(tag, result.map(Response::Written)),
+            (result, _) => self.answer(tag, result.map(Response::Written)),
+        }
+    }
+
+    fn write_commit(&mut self, commit: Commit, now: Now) -> Result<Written, Refusal> {
+        let Commit { edits, conditions, is_local, expiries, concern, .. } = commit;
+        concern.map_or(Ok(()), |concern| self.check_concern(concern))?;
+        if edits.is_empty() && conditions.is_empty() && expiries.is_empty() {
+            // A draining member accepts no writes, but can wait for its own to replicate.
+            return self.check_administrable().map(|()| self.nothing_written());
+        }
+        self.check_writable()?;
+        if let Some(Condition { keyspace, key, .. }) = conditions.first().filter(|_| !is_local) {
+            self.keyspace_id(keyspace)?;
+            self.check_key(key)?;
+            return Err(Refusal::ConditionNotLocal { keyspace: keyspace.clone(), key: key.clone() });
+        }
+        self.check_conditions(&conditions)?;
+        self.edit_with(EditRequest { edits }, &expiries, now)
+    }
+
     /// What a client's changes become; nothing where they change nothing.
-    pub(super) fn changes_of(&mut self, request: EditRequest, writer: Writer) -> Result<Vec<Change>, Refusal> {
+    pub(super) fn changes_of(
+        &mut self,
+        request: EditRequest,
+        expiries: &[KeyExpiry],
+        writer: Writer,
+    ) -> Result<Vec<Change>, Refusal> {
         self.check_writable()?;
         self.check_size(&request)?;
         let gives_context = |edit: &Edit| matches!(edit.supersede, Supersede::Shown(_));
         self.conflicts.set_gives_context(request.edits.iter().any(gives_context));
+        let updates = self.deadline_updates(&request.edits, expiries, writer)?;
         let mut changes = Vec::with_capacity(request.edits.len());
         let (mut puts, mut documents) = (0, BTreeSet::new());
         for edit in request.edits {
@@ -53,38 +92,20 @@ impl<S: Storage> Replica<S> {
             // more than one writes here, and is to be deleted all the same.
             puts += changes[before..].iter().filter(|change| change.effect.value().is_some()).count();
             self.check_count(puts)?;
-            if changes.len() > wire::CHANGES_MAX {
-                return Err(Refusal::TooManyChanges { len: changes.len() as u64, max: wire::CHANGES_MAX as u64 });
-            }
+            check_wire_count(&changes)?;
         }
         if has_a_place_twice(&changes) {
             return Err(Refusal::DuplicateKey);
+        }
+        if !updates.is_empty() {
+            changes = self.with_deadlines(changes, updates)?;
+            check_wire_count(&changes)?;
         }
         documents.iter().try_for_each(|document| self.check_document(document, &changes))?;
         self.check_length(&changes)?;
         // A delete of nothing changes nothing anywhere.
         changes.retain(|change| change.effect.value().is_some() || !change.supersedes.is_empty());
         Ok(changes)
-    }
-
-    pub(in crate::replica) fn create_keyspace(
-        &mut self,
-        name: String,
-        kind: KeyspaceKind,
-        now: Now,
-    ) -> Result<Written, Refusal> {
-        self.check_writable()?;
-        if !catalog::is_keyspace_name(&name) {
-            return Err(Refusal::KeyspaceName(name));
-        }
-        if self.catalog.keyspace(&name).is_some() {
-            return Err(Refusal::KeyspaceExists(name));
-        }
-        self.write_changes(now, |dot, created| {
-            let id = KeyspaceId { dot, index: 0 };
-            let definition = KeyspaceDefinition { name, kind, created };
-            vec![system_change(catalog::keyspace_key(id), Vec::new(), &SystemRecord::Keyspace(definition))]
-        })
     }
 
     pub(in crate::replica) fn found(&mut self, key: ClusterKey, now: Now) {
@@ -150,7 +171,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    fn check_count(&self, changes: usize) -> Result<(), Refusal> {
+    pub(super) fn check_count(&self, changes: usize) -> Result<(), Refusal> {
         match changes > self.config.limits.changes_max {
             true => Err(Refusal::TooManyChanges { len: changes as u64, max: self.config.limits.changes_max as u64 }),
             false => Ok(()),
@@ -160,10 +181,6 @@ impl<S: Storage> Replica<S> {
     /// Refuses what would not fit its write set, before anything of the epoch is touched. Counts at
     /// least what the encoded form takes: a longer one could not be kept here nor read elsewhere.
     pub(in crate::replica) fn check_length(&self, changes: &[Change]) -> Result<(), Refusal> {
-        let of_change = |c: &Change| {
-            let place = c.key.len() + c.field.as_str().len();
-            CHANGE_BYTES + place + c.effect.value().map_or(0, Bytes::len) + c.supersedes.len() * DOT_BYTES
-        };
         let applied = self.frontier.heads.applied();
         let depends_on = match &self.writes.epoch {
             Some(epoch) if applied.seq(epoch.origin) > 0 => epoch.unsaid.len(),
@@ -171,7 +188,7 @@ impl<S: Storage> Replica<S> {
         };
         let dependencies = depends_on * DOT_BYTES;
         let (len, max) = (
-            WRITE_SET_BYTES + dependencies + changes.iter().map(of_change).sum::<usize>(),
+            WRITE_SET_BYTES + dependencies + changes.iter().map(change_bytes).sum::<usize>(),
             self.config.limits.write_set_bytes_max,
         );
         match len > max {
@@ -284,6 +301,19 @@ impl<S: Storage> Replica<S> {
             .then_some(Refusal::NotJoined)
             .or_else(|| self.writes.clock_refusal())
     }
+}
+
+fn check_wire_count(changes: &[Change]) -> Result<(), Refusal> {
+    match changes.len() > wire::CHANGES_MAX {
+        true => Err(Refusal::TooManyChanges { len: changes.len() as u64, max: wire::CHANGES_MAX as u64 }),
+        false => Ok(()),
+    }
+}
+
+/// An upper bound of a change's encoded size.
+pub(in crate::replica) fn change_bytes(change: &Change) -> usize {
+    let place = change.key.len() + change.field.as_str().len();
+    CHANGE_BYTES + place + change.effect.value().map_or(0, Bytes::len) + change.supersedes.len() * DOT_BYTES
 }
 
 pub(in crate::replica) fn system_change(key: Bytes, supersedes: Vec<Dot>, record: &SystemRecord) -> Change {

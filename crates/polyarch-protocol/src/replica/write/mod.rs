@@ -1,14 +1,17 @@
 //! The write path: from a client's request to a write set.
 
 mod clock;
+mod conditions;
 pub(super) mod coordinator;
+mod deadlines;
 mod resolve;
 mod review;
 pub(super) mod rules;
+pub(super) mod schema;
 
 use std::collections::BTreeSet;
 
-use polyarch_crdt::{AppliedSet, Dot, Hlc, HlcClock, Origin};
+use polyarch_crdt::{AppliedSet, Dot, Hlc, HlcClock, Origin, expiry};
 
 use crate::frontier::Frontier;
 use crate::model::write_set::Dependencies;
@@ -19,6 +22,8 @@ use clock::{ClockAhead, recovered_clock};
 #[derive(Debug)]
 pub(super) struct WritePath {
     clock: HlcClock,
+    /// The wall clock as [`expiry::clock`] follows it.
+    wall_ms: u64,
     /// The wall clock is far ahead of a majority of the members.
     clock_ahead: Option<ClockAhead>,
     epoch: Option<Epoch>,
@@ -39,11 +44,21 @@ impl WritePath {
     pub(super) fn new(frontier: &Frontier, config: &ReplicaConfig, now: Now) -> Self {
         Self {
             clock: recovered_clock(frontier, Hlc::default(), config, now),
+            wall_ms: now.wall_ms,
             clock_ahead: None,
             epoch: None,
             epochs_drawn: 0,
             stamped_ahead: BTreeSet::new(),
         }
+    }
+
+    pub(super) fn note_time(&mut self, now: Now) {
+        self.wall_ms = expiry::clock(self.wall_ms, now.wall_ms);
+    }
+
+    /// The time by which values expire and quiesces end.
+    pub(super) fn wall_ms(&self) -> u64 {
+        self.wall_ms
     }
 
     /// The origin of this process's open epoch, if there is one.

@@ -58,6 +58,7 @@ impl<S: Storage> Replica<S> {
             return Err(Refusal::UnknownKeyspace(name));
         };
         let kind = definition.kind;
+        self.check_not_quiesced(keyspace)?;
         let place = Place::new(keyspace, key);
         if matches!(kind, KeyspaceKind::Set | KeyspaceKind::Counter) && matches!(supersede, Supersede::Shown(_)) {
             let kind = kind.as_str();
@@ -98,7 +99,13 @@ impl<S: Storage> Replica<S> {
     }
 
     fn staged(&mut self, place: &Place) -> Result<Record, Refusal> {
-        self.storage.record(&place.record_key).map_err(|error| Refusal::Unreadable(error.into_reason()))
+        self.visible_record(&place.record_key)
+    }
+
+    /// The staged record without its expired values.
+    pub(super) fn visible_record(&mut self, key: &RecordKey) -> Result<Record, Refusal> {
+        let record = self.storage.record(key).map_err(|error| Refusal::Unreadable(error.into_reason()))?;
+        Ok(if record.has_expiry() { record.visible(self.writes.wall_ms()).into_owned() } else { record })
     }
 
     /// Finds out which siblings of an opaque value a change supersedes.
@@ -220,10 +227,12 @@ impl<S: Storage> Replica<S> {
         let record = self.storage.record(key).map_err(|error| Refusal::Unreadable(error.into_reason()))?;
         let bytes = |field: &Field| ValueBytes::of(field.siblings().iter().map(|sibling| &sibling.value));
         let live = record.fields().iter().filter(|field| !field.siblings().is_empty());
+        let live = live.filter(|field| field.path().is_of_the_application());
         let held = live.map(|field| (field.path(), bytes(field)));
         let mut fields: BTreeMap<&FieldPath, ValueBytes> = held.collect();
         let before = DocumentSize::of(key, &fields);
-        for change in changes.iter().filter(|change| change.keyspace == key.keyspace() && change.key == key.key()) {
+        let changes = changes.iter().filter(|change| change.keyspace == key.keyspace() && change.key == key.key());
+        for change in changes.filter(|change| change.field.is_of_the_application()) {
             let is_kept = |held: &&Sibling| change.supersedes.binary_search(&held.dot).is_err();
             let stay = record.siblings(&change.field).iter().filter(is_kept);
             let mut values = stay.map(|held| &held.value).chain(change.effect.value()).peekable();
@@ -304,21 +313,14 @@ impl<S: Storage> Replica<S> {
         let origin = self.writes.open_origin();
         let writes = match action {
             Action::Increment(amount) => counter::add(&record, origin, *amount),
-            Action::Put(text) => {
-                let number: Option<i128> = std::str::from_utf8(text).ok().and_then(|text| text.trim().parse().ok());
-                let number = number.filter(|number| number.unsigned_abs() <= counter::NUMBER_MAX.unsigned_abs());
-                let number = number.ok_or_else(|| {
-                    Refusal::NotANumber(String::from_utf8_lossy(&text[..text.len().min(48)]).into_owned())
-                })?;
-                counter::set(&record, origin, number)
-            }
+            Action::Put(text) => counter::set(&record, origin, number(text)?),
             _ => counter::reset(&record),
         };
         changes.extend(writes.into_iter().map(|write| place.change(write.path, write.supersedes, write.put)));
         Ok(())
     }
 
-    fn open_context(
+    pub(super) fn open_context(
         &self,
         context: &SealedContext,
         record_key: &RecordKey,
@@ -338,6 +340,13 @@ impl<S: Storage> Replica<S> {
             None => Ok(opened),
         }
     }
+}
+
+/// Parses a counter's value.
+pub(super) fn number(text: &[u8]) -> Result<i128, Refusal> {
+    let number: Option<i128> = std::str::from_utf8(text).ok().and_then(|text| text.trim().parse().ok());
+    let number = number.filter(|number| number.unsigned_abs() <= counter::NUMBER_MAX.unsigned_abs());
+    number.ok_or_else(|| Refusal::NotANumber(String::from_utf8_lossy(&text[..text.len().min(48)]).into_owned()))
 }
 
 /// The bytes of a field's values.

@@ -30,6 +30,7 @@ impl<S: Storage> Replica<S> {
             return Err(Refusal::UnknownKeyspace(keyspace));
         };
         self.check_key(&key)?;
+        self.check_not_quiesced(id)?;
         let review_key = Review::key(&RecordKey::new(id, &key));
         let said = self.storage.record(&review_key).map_err(|error| Refusal::Unreadable(error.into_reason()))?;
         let (own, others): (Vec<_>, Vec<_>) =
@@ -49,7 +50,7 @@ impl<S: Storage> Replica<S> {
             ReviewAction::Release => (Vec::new(), Effect::Delete),
             ReviewAction::Resolve { action, supersede } => {
                 let edits = vec![Edit { keyspace, key, action, supersede }];
-                let mut changes = self.changes_of(EditRequest { edits }, Writer::Reviewer)?;
+                let mut changes = self.changes_of(EditRequest { edits }, &[], Writer::Reviewer)?;
                 if changes.is_empty() {
                     return Ok(self.nothing_written());
                 }

@@ -1,0 +1,176 @@
+//! Administration of the cluster: schema changes, quiesce, confirmation and the upgrade gate.
+
+use bytes::Bytes;
+use polyarch_crdt::{AppliedSet, Dot};
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::catalog::KeyspaceKind;
+use crate::codec;
+use crate::replication::call::MemberReport;
+
+/// An administrator's command. A keyspace is given by its name, or by its id as text.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Command {
+    /// Enables the features that every member must support. Members of older releases can no longer connect.
+    FinishUpgrade,
+    /// Waits until this process is confirmed: it has every write that any member had when the process started.
+    Confirm {
+        /// Members that this process stops waiting for.
+        #[serde(deserialize_with = "codec::link_states")]
+        without: Vec<u32>,
+    },
+    /// Removes a keyspace and its data.
+    Drop {
+        /// The keyspace.
+        keyspace: String,
+    },
+    /// Replaces a keyspace with an empty one of the same name and settings.
+    Truncate {
+        /// The keyspace.
+        keyspace: String,
+    },
+    /// Changes a keyspace's name.
+    Rename {
+        /// The keyspace.
+        keyspace: String,
+        /// The new name.
+        name: String,
+    },
+    /// Changes a quiesced keyspace from `lww` to `mv` or back.
+    Alter {
+        /// The keyspace.
+        keyspace: String,
+        /// The new kind.
+        kind: KeyspaceKind,
+        /// Only checks that the kind can be changed.
+        is_dry_run: bool,
+    },
+    /// Makes every member reject client writes once it has applied this write. The write's GTID names the quiesce.
+    Quiesce {
+        /// The keyspace, or `None` for all.
+        keyspace: Option<String>,
+        /// The time limit, in milliseconds.
+        for_ms: u64,
+    },
+    /// Ends quiesces.
+    Release(Release),
+    /// Runs a membership barrier: every member applies what this node has, and this node applies what they had. Each
+    /// member reports its digest and whether it rejects writes.
+    Barrier {
+        /// The keyspace that the reports are about, which each member scans, or `None` for the whole node.
+        keyspace: Option<String>,
+    },
+}
+
+impl Command {
+    /// Whether a client may repeat the command after losing the response.
+    pub fn is_idempotent(&self) -> bool {
+        match self {
+            Self::FinishUpgrade | Self::Confirm { .. } | Self::Release(_) | Self::Barrier { .. } => true,
+            Self::Alter { is_dry_run, .. } => *is_dry_run,
+            Self::Drop { .. } | Self::Truncate { .. } | Self::Rename { .. } | Self::Quiesce { .. } => false,
+        }
+    }
+}
+
+/// The quiesces that [`Command::Release`] ends.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Release {
+    /// All.
+    All,
+    /// Those of this keyspace alone.
+    Keyspace(String),
+    /// The one with this GTID.
+    One(Dot),
+}
+
+/// The result of a membership barrier.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BarrierView {
+    /// The write sets that every member has on disk.
+    pub reached: AppliedSet,
+    /// The report of each member that is active, joining or draining, in order of server ids.
+    #[serde(deserialize_with = "codec::link_states")]
+    pub members: Vec<MemberReport>,
+    /// A session token that includes all reports.
+    pub token: Bytes,
+}
+
+/// A node's part in the coordination of the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct CoordinationView {
+    /// Whether the upgrade is finished, so that all features are available.
+    pub is_upgraded: bool,
+    /// Whether this process is confirmed. A process confirms itself only when a request needs that.
+    pub is_confirmed: bool,
+    /// The members that confirmation does not wait for.
+    pub excused: Vec<u32>,
+    /// The quiesces that are in force on this node.
+    pub quiesces: Vec<QuiesceView>,
+    /// Totals since the process started.
+    pub counters: CoordinationCounters,
+}
+
+/// A quiesce that is in force.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct QuiesceView {
+    /// The write that began it.
+    pub gtid: Dot,
+    /// The keyspace, or `None` for all.
+    pub keyspace: Option<String>,
+    /// The time limit, in Unix milliseconds.
+    pub until_ms: u64,
+}
+
+/// Totals since the process started.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct CoordinationCounters {
+    /// Calls and responses that this node sent to other members.
+    pub calls_sent: u64,
+    /// Calls and responses that this node passed on for other members.
+    pub calls_relayed: u64,
+    /// Calls and responses that this node dropped because it had no route or too many were waiting.
+    pub calls_dropped: u64,
+    /// Writes whose write concern was not met in time.
+    pub concern_timeouts: u64,
+    /// Writes that were rejected because a condition did not hold.
+    pub conditions_failed: u64,
+    /// Records of dropped keyspaces that this node deleted.
+    pub swept_dropped: u64,
+    /// Records from which this node deleted expired values.
+    pub swept_expired: u64,
+    /// Write sets that arrived with values for a keyspace that was already dropped.
+    pub late_writes: u64,
+}
+
+/// The size of a keyspace, or of one page of it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct KeyspaceStats {
+    /// Keys with a visible value. A set counts once.
+    pub keys: u64,
+    /// Bytes of those keys and their values, including siblings, field paths and set elements.
+    pub bytes: u64,
+    /// Keys with conflicting values.
+    pub conflicting_keys: u64,
+    /// Keys with a deadline.
+    pub expiring_keys: u64,
+    /// Keys that have expired and are not deleted yet. They are not part of `keys`.
+    pub expired_keys: u64,
+}
+
+impl std::ops::AddAssign for KeyspaceStats {
+    fn add_assign(&mut self, other: Self) {
+        self.keys = self.keys.saturating_add(other.keys);
+        self.bytes = self.bytes.saturating_add(other.bytes);
+        self.conflicting_keys = self.conflicting_keys.saturating_add(other.conflicting_keys);
+        self.expiring_keys = self.expiring_keys.saturating_add(other.expiring_keys);
+        self.expired_keys = self.expired_keys.saturating_add(other.expired_keys);
+    }
+}

@@ -1,0 +1,125 @@
+//! Requests and responses of a watch, and its cursor.
+
+use bytes::Bytes;
+use polyarch_crdt::{Dot, FieldPath, Hlc, SessionToken, append_encoded};
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::bases::BasedSet;
+use crate::model::keyspace::KeyspaceId;
+
+const CURSOR_VERSION: u8 = 1;
+
+/// A request for the next changes of a keyspace. The node responds as soon as there are any.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WatchRequest {
+    /// The keyspace's name, or its id as text.
+    pub keyspace: String,
+    /// Only keys that begin with this.
+    pub prefix: Bytes,
+    /// Where to continue. With `None` the node immediately returns the cursor of the present.
+    pub after: Option<Cursor>,
+    /// How long the node may wait for a change, in milliseconds; at most a minute.
+    pub wait_ms: u32,
+}
+
+/// The response to a [`WatchRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WatchPage {
+    /// In causal order. Empty if the wait ended without a change.
+    pub events: Vec<WriteEvent>,
+    /// Where to continue. It also advances past writes that do not match.
+    pub cursor: Cursor,
+}
+
+/// The matching changes of one write set.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WriteEvent {
+    /// Resumes the watch after this event, at any node.
+    pub cursor: Cursor,
+    /// The write set.
+    pub gtid: Dot,
+    /// Its HLC timestamp.
+    pub hlc: Hlc,
+    /// At least one.
+    pub changes: Vec<KeyChange>,
+}
+
+/// A change of one key, or of one field of a document.
+///
+/// It is not the key's merged value: a put can lose against a concurrent one, and a delete removes only the values in
+/// `supersedes`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct KeyChange {
+    /// The key.
+    pub key: Bytes,
+    /// The field of a document as a JSON Pointer. Empty for other kinds.
+    pub field: FieldPath,
+    /// What happened.
+    pub operation: Operation,
+    /// The GTIDs of the values that the change replaces or removes.
+    pub supersedes: Vec<Dot>,
+}
+
+/// What a [`KeyChange`] does.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Operation {
+    /// Writes this value. A field's value is JSON text.
+    Put(Bytes),
+    /// Removes values, by a client's request or because they expired.
+    Delete,
+    /// Adds this element to a set.
+    Add(Bytes),
+    /// Removes this element from a set.
+    Remove(Bytes),
+    /// Increments, sets or deletes a counter. Read the key for its value.
+    Count,
+}
+
+/// A position in the changes of one keyspace. It is valid on every node of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cursor {
+    /// The low bits of the cluster's id.
+    pub(crate) cluster: u32,
+    pub(crate) keyspace: KeyspaceId,
+    /// The write sets that were delivered or skipped. A session token would not do, because it omits what it implies.
+    pub(crate) passed: BasedSet,
+}
+
+impl Cursor {
+    /// The keyspace that is watched.
+    pub fn keyspace(&self) -> KeyspaceId {
+        self.keyspace
+    }
+
+    /// A session token for reads that must include everything up to this position.
+    pub fn token(&self) -> Bytes {
+        let mut seen = self.passed.rest.clone();
+        self.passed.base.into_iter().for_each(|base| seen.reach(base));
+        SessionToken { seen }.to_bytes().into()
+    }
+
+    /// The cursor as opaque bytes: version (1), the cursor in postcard, and a checksum (4).
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = vec![CURSOR_VERSION];
+        append_encoded(self, &mut bytes);
+        bytes.extend(checksum(&bytes));
+        bytes
+    }
+
+    /// Reads the result of [`Cursor::to_bytes`]. Returns `None` for any other bytes.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (bytes, sum) = bytes.split_last_chunk()?;
+        let body = bytes.strip_prefix(&[CURSOR_VERSION]).filter(|_| *sum == checksum(bytes))?;
+        postcard::from_bytes(body).ok()
+    }
+}
+
+/// People copy cursors by hand, and an altered one would skip or repeat changes.
+fn checksum(bytes: &[u8]) -> [u8; 4] {
+    (xxhash_rust::xxh3::xxh3_64(bytes) as u32).to_le_bytes()
+}

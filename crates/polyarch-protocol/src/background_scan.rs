@@ -1,0 +1,102 @@
+//! Scans that the replica requests and the driver runs in the background, on the records that readers see.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use polyarch_crdt::{Record, expiry};
+
+use crate::model::digest::record_hash;
+use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::scan::{ScanBudget, ScanPage};
+
+/// What one step of the sweeper examines. It runs at most ten steps a second.
+const SWEEP_BUDGET: ScanBudget = ScanBudget::new(2_048, 4 << 20);
+
+/// A scan of the keys of one keyspace that begin with a prefix.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BackgroundScan {
+    pub(crate) id: u64,
+    pub(crate) keyspace: KeyspaceId,
+    pub(crate) prefix: Bytes,
+    pub(crate) after: Option<RecordKey>,
+    pub(crate) goal: Goal,
+}
+
+/// What a scan looks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Goal {
+    /// In one page, the records that have a value.
+    Live,
+    /// In one page, the records that have [`expiry::garbage`] at this time.
+    Expired(u64),
+    /// The digest of the whole range.
+    Digest,
+}
+
+/// The result of [`BackgroundScan::run`], for [`Input::Scanned`](crate::Input::Scanned).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Scanned {
+    pub(crate) id: u64,
+    /// `None` if the records could not be read.
+    pub(crate) found: Option<Found>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Found {
+    /// The matching keys, and the last key examined unless the range has ended.
+    Keys(Vec<RecordKey>, Option<RecordKey>),
+    Digest(u128),
+}
+
+impl BackgroundScan {
+    /// Runs the scan. `read` returns a page of the records after a key, in key order, or `None` if it fails. The page may
+    /// continue into the next keyspace.
+    pub fn run(&self, mut read: impl FnMut(&RecordKey, ScanBudget) -> Option<ScanPage<Arc<Record>>>) -> Scanned {
+        let mut page = |after: Option<RecordKey>| self.page(after.as_ref(), &mut read);
+        let found = match self.goal {
+            Goal::Live => page(self.after.clone()).map(|page| keys(page, |record| !record.is_deleted())),
+            Goal::Expired(now_ms) => {
+                page(self.after.clone()).map(|page| keys(page, |record| !expiry::garbage(record, now_ms).is_empty()))
+            }
+            Goal::Digest => digest(page).map(Found::Digest),
+        };
+        Scanned { id: self.id, found }
+    }
+
+    /// The keyspace that is scanned.
+    pub fn keyspace(&self) -> KeyspaceId {
+        self.keyspace
+    }
+
+    fn page(
+        &self,
+        after: Option<&RecordKey>,
+        read: &mut impl FnMut(&RecordKey, ScanBudget) -> Option<ScanPage<Arc<Record>>>,
+    ) -> Option<Page> {
+        // No key is empty, so the prefix itself is before the first key.
+        let start = RecordKey::new(self.keyspace, &self.prefix);
+        let page = read(after.unwrap_or(&start), SWEEP_BUDGET)?;
+        let is_in_range = |key: &RecordKey| key.as_bytes().starts_with(start.as_bytes());
+        let next = page.records.last().map(|(key, _)| key.clone()).filter(|last| page.is_full() && is_in_range(last));
+        Some((page.records.into_iter().take_while(|(key, _)| is_in_range(key)).collect(), next))
+    }
+}
+
+/// Records, and the key after which the next page begins.
+type Page = (Vec<(RecordKey, Arc<Record>)>, Option<RecordKey>);
+
+fn keys((records, next): Page, matches: impl Fn(&Record) -> bool) -> Found {
+    Found::Keys(records.into_iter().filter(|(_, record)| matches(record)).map(|(key, _)| key).collect(), next)
+}
+
+fn digest(mut page: impl FnMut(Option<RecordKey>) -> Option<Page>) -> Option<u128> {
+    let (mut sum, mut after) = (0_u128, None);
+    loop {
+        let (records, next) = page(after)?;
+        sum = records.iter().fold(sum, |sum, (key, record)| sum.wrapping_add(record_hash(key, record)));
+        if next.is_none() {
+            return Some(sum);
+        }
+        after = next;
+    }
+}

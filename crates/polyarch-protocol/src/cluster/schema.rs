@@ -1,0 +1,90 @@
+//! The part of the catalog that concerns the whole cluster's features and the life cycle of keyspaces.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use polyarch_crdt::Dot;
+use serde::{Deserialize, Serialize};
+
+use crate::model::keyspace::KeyspaceId;
+
+/// The feature level that `polyarch upgrade finish` sets. It equals the oldest peer protocol that members may speak.
+pub const LEVEL: u32 = 3;
+
+/// A pause of client writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quiesce {
+    /// The keyspace, or `None` for all.
+    pub keyspace: Option<KeyspaceId>,
+    /// Each member resumes writes when its own clock passes this time, in Unix milliseconds.
+    pub until_ms: u64,
+}
+
+/// The feature level, dropped and expiring keyspaces, and quiesces.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Schema {
+    pub(super) level: u32,
+    /// With the name that each had.
+    pub(super) dropped: BTreeMap<KeyspaceId, String>,
+    /// The write sets that created a keyspace concurrently with its drop.
+    pub(super) dropped_creations: BTreeMap<Dot, KeyspaceId>,
+    pub(super) expiring: BTreeSet<KeyspaceId>,
+    pub(super) quiesces: BTreeMap<Dot, Quiesce>,
+}
+
+impl Schema {
+    /// Whether the upgrade is finished, so that every member supports all features.
+    pub fn is_upgraded(&self) -> bool {
+        self.level >= LEVEL
+    }
+
+    /// The name that a dropped keyspace had, or `None` if the keyspace was not dropped.
+    pub fn dropped_name(&self, keyspace: KeyspaceId) -> Option<&str> {
+        self.dropped.get(&keyspace).map(String::as_str)
+    }
+
+    /// All keyspaces that were ever dropped.
+    pub fn dropped(&self) -> impl ExactSizeIterator<Item = KeyspaceId> {
+        self.dropped.keys().copied()
+    }
+
+    pub(crate) fn dropped_creations(&self) -> &BTreeMap<Dot, KeyspaceId> {
+        &self.dropped_creations
+    }
+
+    /// The keyspaces in which a key was ever given a deadline.
+    pub fn expiring(&self) -> &BTreeSet<KeyspaceId> {
+        &self.expiring
+    }
+
+    /// The quiesces that were not released, by their GTIDs. Some may be past their time limit.
+    pub fn quiesces(&self) -> &BTreeMap<Dot, Quiesce> {
+        &self.quiesces
+    }
+
+    /// Until when writes to a keyspace are rejected, if they are at `now_ms`. With `None`, writes to all keyspaces.
+    pub fn quiesced_until(&self, keyspace: Option<KeyspaceId>, now_ms: u64) -> Option<u64> {
+        let covering = self.quiesces.values().filter(|held| held.keyspace.is_none() || held.keyspace == keyspace);
+        covering.map(|held| held.until_ms).filter(|until_ms| *until_ms > now_ms).max()
+    }
+}
+
+/// The key of the feature level.
+pub fn level_key() -> Bytes {
+    Bytes::from_static(b"level")
+}
+
+/// The key of the record of a keyspace's drop, which is never deleted.
+pub fn dropped_key(id: KeyspaceId) -> Bytes {
+    format!("dropped/{id}").into()
+}
+
+/// The key of the record that makes the sweeper scan a keyspace for expired values.
+pub fn expiring_key(id: KeyspaceId) -> Bytes {
+    format!("expiring/{id}").into()
+}
+
+/// The key of a quiesce.
+pub fn quiesce_key(gtid: Dot) -> Bytes {
+    format!("quiesce/{gtid}").into()
+}

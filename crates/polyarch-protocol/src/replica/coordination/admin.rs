@@ -1,0 +1,61 @@
+//! Dispatch of administrators' commands.
+
+use super::barrier::Purpose;
+use crate::api::admin::Command;
+use crate::api::{Refusal, Response, Written};
+use crate::replica::{Now, Replica, RequestTag};
+use crate::replication::call::Report;
+use crate::storage::Storage;
+
+impl<S: Storage> Replica<S> {
+    pub(in crate::replica) fn administer(&mut self, tag: RequestTag, command: Command, timeout_ms: u32, now: Now) {
+        let result = self.start_command(tag, command, now.mono_ms + u64::from(timeout_ms), now);
+        if let Some(result) = result.transpose() {
+            self.answer_when_durable(tag, result.map(Response::Written));
+        }
+    }
+
+    /// Returns `None` if the command waits for other members and responds later.
+    fn start_command(
+        &mut self,
+        tag: RequestTag,
+        command: Command,
+        deadline_ms: u64,
+        now: Now,
+    ) -> Result<Option<Written>, Refusal> {
+        let waits = |started: Result<(), Refusal>| started.map(|()| None);
+        match command {
+            Command::FinishUpgrade if self.catalog.schema().is_upgraded() => Ok(Some(self.nothing_written())),
+            Command::FinishUpgrade => {
+                waits(self.start_client_barrier(Purpose::FinishUpgrade(tag), Report::Node, deadline_ms, now))
+            }
+            Command::Confirm { without } => waits(self.confirm(tag, &without, deadline_ms, now)),
+            Command::Drop { keyspace } => self.drop_keyspace(&keyspace, now).map(Some),
+            Command::Truncate { keyspace } => self.truncate_keyspace(&keyspace, now).map(Some),
+            Command::Rename { keyspace, name } => self.rename_keyspace(&keyspace, name, now).map(Some),
+            Command::Alter { keyspace, kind, is_dry_run } => {
+                self.alter_keyspace(&keyspace, kind, is_dry_run, now).map(Some)
+            }
+            Command::Quiesce { keyspace, for_ms } => self.quiesce(keyspace.as_deref(), for_ms, now).map(Some),
+            Command::Release(release) => self.release(&release, now).map(Some),
+            Command::Barrier { keyspace } => waits(self.report_members(tag, keyspace.as_deref(), deadline_ms, now)),
+        }
+    }
+
+    fn report_members(
+        &mut self,
+        tag: RequestTag,
+        keyspace: Option<&str>,
+        deadline_ms: u64,
+        now: Now,
+    ) -> Result<(), Refusal> {
+        self.check_upgraded("quiesce")?;
+        let keyspace = keyspace.map(|name| self.keyspace_id(name)).transpose()?;
+        self.start_client_barrier(
+            Purpose::Report(tag),
+            keyspace.map_or(Report::Node, Report::Keyspace),
+            deadline_ms,
+            now,
+        )
+    }
+}

@@ -1,0 +1,160 @@
+//! The membership barrier.
+//!
+//! The node sends its applied-set to every member that can have writes of its own. Each responds with its applied-set once
+//! it has the caller's on disk, and the barrier ends when the caller has applied all responses. Afterwards every member
+//! has what the caller had, and the caller has everything that they wrote before they had it.
+//!
+//! Rejected: a majority. A node that was restored from an old image was itself part of the majority that had a write.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use polyarch_crdt::{AppliedSet, SessionToken, seeded_bug};
+
+use super::RESEND_MS;
+use crate::api::admin::BarrierView;
+use crate::api::{Refusal, Response};
+use crate::replica::{Now, Replica, RequestTag};
+use crate::replication::call::{CallBody, MemberReport, Report};
+use crate::storage::Storage;
+
+/// Barriers that clients may have running on one node.
+const BARRIERS_MAX: usize = 64;
+
+/// Why a barrier runs, and so what follows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// A client gets the reports.
+    Report(RequestTag),
+    FinishUpgrade(RequestTag),
+    Confirmation,
+    Sweep,
+}
+
+/// The running barriers, by the id of their calls.
+#[derive(Debug, Default)]
+pub(super) struct Barriers(BTreeMap<u64, Barrier>);
+
+#[derive(Debug)]
+struct Barrier {
+    purpose: Purpose,
+    report: Report,
+    target: AppliedSet,
+    members: BTreeSet<u32>,
+    reports: BTreeMap<u32, MemberReport>,
+    sent_ms: u64,
+    deadline_ms: u64,
+}
+
+impl Barriers {
+    pub(super) fn is_idle(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn take_report(&mut self, from: u32, id: u64, report: MemberReport) {
+        let barrier = self.0.get_mut(&id).filter(|barrier| barrier.members.contains(&from) && report.server_id == from);
+        if let Some(barrier) = barrier {
+            barrier.reports.entry(from).or_insert(report);
+        }
+    }
+
+    /// The members that the barrier of this purpose still waits for, or `None` if none is running.
+    pub(super) fn missing(&self, purpose: Purpose, applied: &AppliedSet) -> Option<Vec<u32>> {
+        self.0.values().find(|barrier| barrier.purpose == purpose).map(|barrier| barrier.missing(applied))
+    }
+}
+
+impl Barrier {
+    fn missing(&self, applied: &AppliedSet) -> Vec<u32> {
+        let is_applied = |report: &MemberReport| applied.includes_all(&report.applied) || seeded_bug("barrier-one-way");
+        self.members.iter().copied().filter(|member| !self.reports.get(member).is_some_and(is_applied)).collect()
+    }
+}
+
+impl<S: Storage> Replica<S> {
+    /// Starts a barrier for a client's request.
+    pub(super) fn start_client_barrier(
+        &mut self,
+        purpose: Purpose,
+        report: Report,
+        deadline_ms: u64,
+        now: Now,
+    ) -> Result<(), Refusal> {
+        self.check_administrable()?;
+        if self.coordination.barriers.0.len() >= BARRIERS_MAX {
+            return Err(Refusal::Busy);
+        }
+        self.start_barrier(purpose, report, deadline_ms, now);
+        Ok(())
+    }
+
+    pub(super) fn start_barrier(&mut self, purpose: Purpose, report: Report, deadline_ms: u64, now: Now) {
+        let (id, members) = (self.coordination.next_id(), self.members_for(purpose));
+        let target = self.frontier.heads.applied().beyond_base();
+        let barrier = Barrier { purpose, report, target, members, reports: BTreeMap::new(), sent_ms: 0, deadline_ms };
+        self.coordination.barriers.0.insert(id, barrier);
+        self.send_barrier(id, now);
+    }
+
+    fn members_for(&self, purpose: Purpose) -> BTreeSet<u32> {
+        match purpose {
+            Purpose::Confirmation => &self.writing_members() - self.coordination.confirmation.excused(),
+            _ => self.writing_members(),
+        }
+    }
+
+    /// Calls the members that have not responded.
+    fn send_barrier(&mut self, id: u64, now: Now) {
+        let Some(barrier) = self.coordination.barriers.0.get_mut(&id) else { return };
+        barrier.sent_ms = now.mono_ms;
+        let body = CallBody::Reach { set: barrier.target.clone(), report: barrier.report };
+        let silent: Vec<u32> = barrier.members.iter().copied().filter(|id| !barrier.reports.contains_key(id)).collect();
+        silent.into_iter().for_each(|member| self.call(member, id, body.clone(), now));
+    }
+
+    pub(super) fn advance_barriers(&mut self, now: Now) {
+        let ids: Vec<u64> = self.coordination.barriers.0.keys().copied().collect();
+        for id in ids {
+            let Some(barrier) = self.coordination.barriers.0.get(&id) else { continue };
+            let Barrier { purpose, report, sent_ms, deadline_ms, .. } = *barrier;
+            let missing = barrier.missing(self.frontier.heads.applied());
+            // A member that has left may have handed its writes to one that had already responded.
+            if barrier.members != self.members_for(purpose) {
+                self.coordination.barriers.0.remove(&id);
+                self.start_barrier(purpose, report, deadline_ms, now);
+            } else if missing.is_empty() || now.mono_ms >= deadline_ms {
+                self.end_barrier(id, missing, now);
+            } else if now.mono_ms >= sent_ms + RESEND_MS {
+                self.send_barrier(id, now);
+            }
+        }
+    }
+
+    fn end_barrier(&mut self, id: u64, missing: Vec<u32>, now: Now) {
+        let Some(Barrier { purpose, target, reports, .. }) = self.coordination.barriers.0.remove(&id) else { return };
+        let reports: Vec<_> = reports.into_values().filter(|report| !missing.contains(&report.server_id)).collect();
+        match purpose {
+            Purpose::Report(tag) | Purpose::FinishUpgrade(tag) if !missing.is_empty() => {
+                self.answer(tag, Err(Refusal::MembersMissing { missing }));
+            }
+            Purpose::Report(tag) => {
+                let token = SessionToken { seen: self.frontier.heads.applied().beyond_base() }.to_bytes().into();
+                let view = BarrierView { reached: target, members: reports, token };
+                self.answer_when_durable(tag, Ok(Response::Barrier(Box::new(view))));
+            }
+            Purpose::FinishUpgrade(tag) => {
+                let result = self.raise_level(now);
+                self.answer_when_durable(tag, result.map(Response::Written));
+            }
+            Purpose::Confirmation => self.confirm_process(),
+            Purpose::Sweep => self.sweep_after_barrier(&reports, missing.is_empty()),
+        }
+    }
+
+    pub(super) fn abandon_barriers(&mut self, refusal: &Refusal) {
+        for barrier in std::mem::take(&mut self.coordination.barriers.0).into_values() {
+            if let Purpose::Report(tag) | Purpose::FinishUpgrade(tag) = barrier.purpose {
+                self.answer(tag, Err(refusal.clone()));
+            }
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Sending, relaying and dispatch of routed calls.
+
+use crate::replica::{Now, Replica};
+use crate::replication::LinkId;
+use crate::replication::call::{Call, CallBody};
+use crate::replication::peer::PeerMessage;
+use crate::storage::Storage;
+
+/// The other end of a call that this node received.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Caller {
+    pub(super) server_id: u32,
+    pub(super) boot_id: u128,
+    pub(super) id: u64,
+}
+
+impl<S: Storage> Replica<S> {
+    /// Makes a call, which may be to this node.
+    pub(super) fn call(&mut self, to: u32, id: u64, body: CallBody, now: Now) {
+        match self.addressed(to, self.config.boot_id, id, body) {
+            call if to == self.config.server_id => self.dispatch(call, now),
+            call => self.send_call(call),
+        }
+    }
+
+    /// Sends the response to another member's call.
+    pub(super) fn reply(&mut self, caller: Caller, body: CallBody) {
+        let call = self.addressed(caller.server_id, caller.boot_id, caller.id, body);
+        self.send_call(call);
+    }
+
+    fn addressed(&self, to: u32, caller: u128, id: u64, body: CallBody) -> Call {
+        // While link states are spreading, a route can have a loop. No path without one is longer than this.
+        let hops_left = u16::try_from(self.catalog.members().count()).unwrap_or(u16::MAX);
+        Call { from: self.config.server_id, to, caller, id, hops_left, body }
+    }
+
+    /// The message may name staged write sets, so it leaves after they are synced.
+    fn send_call(&mut self, call: Call) {
+        match self.peers.next_hop(call.to, None) {
+            Some(link) => {
+                self.coordination.counters.calls_sent += 1;
+                self.send_when_durable(link, PeerMessage::Call(Box::new(call)));
+            }
+            None => self.coordination.counters.calls_dropped += 1,
+        }
+    }
+
+    /// Handles a call that arrived on `link`.
+    pub(in crate::replica) fn take_call(&mut self, link: LinkId, mut call: Box<Call>, now: Now) {
+        if call.to == self.config.server_id {
+            return self.dispatch(*call, now);
+        }
+        match self.peers.next_hop(call.to, Some(link)).filter(|_| call.hops_left > 0) {
+            Some(next) => {
+                call.hops_left -= 1;
+                self.coordination.counters.calls_relayed += 1;
+                self.send(next, PeerMessage::Call(call));
+            }
+            None => self.coordination.counters.calls_dropped += 1,
+        }
+    }
+
+    fn dispatch(&mut self, Call { from, caller, id, body, .. }: Call, now: Now) {
+        self.coordination.is_busy = true;
+        match body {
+            CallBody::Reach { set, report } => {
+                self.take_reach(Caller { server_id: from, boot_id: caller, id }, set, report, now);
+            }
+            // A response to an earlier process of this server, whose ids this process uses again.
+            CallBody::Reached(_) if caller != self.config.boot_id => {}
+            CallBody::Reached(None) => self.coordination.concerns.acknowledge(from, id),
+            CallBody::Reached(Some(report)) => self.coordination.barriers.take_report(from, id, report),
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Operations that involve other members: routed calls, and the mechanisms built on them.
+//!
+//! A plain write uses none of this. The parts that wait for something continue in [`Replica::advance_coordination`], at
+//! the end of an event.
+
+mod admin;
+mod barrier;
+mod calls;
+mod concern;
+mod confirmation;
+mod quiesce;
+mod responder;
+mod sweeper;
+mod upgrade;
+
+use std::collections::BTreeSet;
+
+use crate::api::Refusal;
+use crate::api::admin::{CoordinationCounters, CoordinationView};
+use crate::api::event::Event;
+use crate::background_scan::Scanned;
+use crate::cluster::catalog::{Catalog, MemberStatus};
+use crate::replica::{Now, Replica, ReplicaConfig};
+use crate::storage::Storage;
+use barrier::Barriers;
+use concern::Concerns;
+use confirmation::Confirmation;
+use responder::Responder;
+use sweeper::Sweeper;
+
+/// How often an unanswered call is repeated.
+const RESEND_MS: u64 = 500;
+
+/// The state of all operations that involve other members. None of it is persistent.
+#[derive(Debug)]
+pub(super) struct Coordination {
+    /// The last id of a call or a background scan.
+    last_id: u64,
+    /// Whether any part may have something to do at the end of an event.
+    is_busy: bool,
+    responder: Responder,
+    barriers: Barriers,
+    concerns: Concerns,
+    confirmation: Confirmation,
+    sweeper: Sweeper,
+    pub(super) counters: CoordinationCounters,
+}
+
+impl Coordination {
+    pub(super) fn new(config: &ReplicaConfig, catalog: &Catalog) -> Self {
+        Self {
+            last_id: 0,
+            is_busy: false,
+            responder: Responder::default(),
+            barriers: Barriers::default(),
+            concerns: Concerns::default(),
+            confirmation: Confirmation::new(config.coordination.is_confirmed),
+            sweeper: Sweeper::new(catalog),
+            counters: CoordinationCounters::default(),
+        }
+    }
+
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+}
+
+impl<S: Storage> Replica<S> {
+    /// Continues whatever waited for this event.
+    #[inline]
+    pub(super) fn advance_coordination(&mut self, now: Now) {
+        if self.coordination.is_busy {
+            self.advance_waits(now);
+        }
+    }
+
+    fn advance_waits(&mut self, now: Now) {
+        if let Some(reason) = self.faults.failure() {
+            let refusal = Refusal::StorageFailed(reason.to_owned());
+            self.fail_concerns(&refusal);
+            return self.abandon_waits(&refusal);
+        }
+        self.advance_concerns(now);
+        self.respond();
+        self.advance_barriers(now);
+        let Coordination { responder, barriers, concerns, .. } = &self.coordination;
+        self.coordination.is_busy = !(responder.is_idle() && barriers.is_idle() && concerns.is_idle());
+    }
+
+    pub(super) fn tick_coordination(&mut self, now: Now) {
+        if self.coordination.is_busy {
+            self.ticks.note_activity();
+            self.coordination.responder.expire(now);
+            self.coordination.concerns.note_change();
+        }
+        self.tick_confirmation(now);
+        self.tick_sweeper(now);
+    }
+
+    /// Responds to every request that waits for other members, because the node stops.
+    pub(super) fn stop_coordination(&mut self) {
+        self.end_concerns();
+        self.abandon_waits(&Refusal::Stopping);
+    }
+
+    fn abandon_waits(&mut self, refusal: &Refusal) {
+        self.abandon_barriers(refusal);
+        self.abandon_confirmation(refusal);
+        self.coordination.responder = Responder::default();
+        self.coordination.is_busy = false;
+    }
+
+    pub(super) fn take_scan_result(&mut self, scanned: Scanned, now: Now) {
+        match self.coordination.sweeper.awaits(scanned.id) {
+            true => self.sweep_scanned(scanned.found, now),
+            false => self.report_scanned(&scanned),
+        }
+    }
+
+    /// Reacts to a change of the catalog.
+    pub(super) fn follow_schema(&mut self, before: &Catalog, after: &Catalog) {
+        self.follow_level(before, after);
+        self.follow_quiesces(before, after);
+        self.coordination.sweeper.follow_drops(before, after);
+        self.coordination.concerns.note_change();
+    }
+
+    /// The members that a barrier waits for and that a write concern counts: those that can have writes that no other
+    /// member has, and this node.
+    fn writing_members(&self) -> BTreeSet<u32> {
+        let writes = |status: MemberStatus| status.takes_writes() || status == MemberStatus::Draining;
+        let members = self.catalog.members().filter(|member| writes(member.status));
+        members.map(|member| member.server_id).chain([self.config.server_id]).collect()
+    }
+
+    pub(super) fn coordination_view(&self) -> CoordinationView {
+        CoordinationView {
+            is_upgraded: self.catalog.schema().is_upgraded(),
+            is_confirmed: self.coordination.confirmation.is_confirmed(),
+            excused: self.coordination.confirmation.excused().iter().copied().collect(),
+            quiesces: self.quiesce_views(),
+            counters: self.coordination.counters.clone(),
+        }
+    }
+
+    pub(super) fn coordination_alarms(&self) -> Vec<Event> {
+        self.confirmation_alarm().into_iter().collect()
+    }
+}

@@ -1,0 +1,99 @@
+//! Quiesce: a replicated pause of client writes. The client drives it, so no node keeps coordinator state.
+
+use polyarch_crdt::{Dot, seeded_bug};
+
+use crate::api::admin::{QuiesceView, Release};
+use crate::api::event::Event;
+use crate::api::{Refusal, Written};
+use crate::cluster::catalog::{Catalog, SystemRecord};
+use crate::cluster::schema::{Quiesce, quiesce_key};
+use crate::model::keyspace::KeyspaceId;
+use crate::model::write_set::Change;
+use crate::replica::write::coordinator::system_change;
+use crate::replica::{Now, Replica};
+use crate::storage::Storage;
+
+/// Quiesces that may be in force together.
+const QUIESCES_MAX: usize = 256;
+
+impl<S: Storage> Replica<S> {
+    /// Rejects a client's write to a quiesced keyspace.
+    #[inline]
+    pub(in crate::replica) fn check_not_quiesced(&self, keyspace: KeyspaceId) -> Result<(), Refusal> {
+        let schema = self.catalog.schema();
+        if schema.quiesces().is_empty() || seeded_bug("quiesced-takes-writes") {
+            return Ok(());
+        }
+        let now_ms = self.writes.wall_ms();
+        schema.quiesced_until(Some(keyspace), now_ms).map_or(Ok(()), |until_ms| {
+            Err(Refusal::Quiesced { keyspace: self.catalog.name_of(keyspace), remaining_ms: until_ms - now_ms })
+        })
+    }
+
+    pub(super) fn quiesce(&mut self, keyspace: Option<&str>, for_ms: u64, now: Now) -> Result<Written, Refusal> {
+        self.check_upgraded("quiesce")?;
+        self.check_administrable()?;
+        let keyspace = keyspace.map(|name| self.keyspace_id(name)).transpose()?;
+        let mut changes = self.quiesce_deletes(|_, _| false)?;
+        if self.catalog.schema().quiesces().len() - changes.len() >= QUIESCES_MAX {
+            return Err(Refusal::Busy);
+        }
+        let record =
+            SystemRecord::Quiesce(Quiesce { keyspace, until_ms: self.writes.wall_ms().saturating_add(for_ms) });
+        self.write_changes(now, |gtid, _| {
+            changes.push(system_change(quiesce_key(gtid), Vec::new(), &record));
+            changes
+        })
+    }
+
+    pub(super) fn release(&mut self, release: &Release, now: Now) -> Result<Written, Refusal> {
+        self.check_upgraded("quiesce")?;
+        self.check_administrable()?;
+        let changes = match release {
+            Release::All => self.quiesce_deletes(|_, _| true)?,
+            Release::One(one) => self.quiesce_deletes(|gtid, _| gtid == *one)?,
+            Release::Keyspace(name) => {
+                let keyspace = self.keyspace_id(name)?;
+                self.quiesce_deletes(|_, held| held.keyspace == Some(keyspace))?
+            }
+        };
+        match changes.is_empty() {
+            true => Ok(self.nothing_written()),
+            false => self.write_changes(now, |_, _| changes),
+        }
+    }
+
+    /// The deletes of the selected quiesces, and of those past their time limit.
+    fn quiesce_deletes(&mut self, is_selected: impl Fn(Dot, &Quiesce) -> bool) -> Result<Vec<Change>, Refusal> {
+        let (catalog, now_ms) = (self.catalog.clone(), self.writes.wall_ms());
+        let quiesces = catalog.schema().quiesces().iter();
+        let ended = quiesces.filter(|(gtid, held)| held.until_ms <= now_ms || is_selected(**gtid, held));
+        self.system_deletes(ended.map(|(gtid, _)| quiesce_key(*gtid)))
+    }
+
+    pub(super) fn follow_quiesces(&mut self, before: &Catalog, after: &Catalog) {
+        let now_ms = self.writes.wall_ms();
+        let only_in = |one: &Catalog, other: &Catalog| -> Vec<(Option<String>, u64)> {
+            let quiesces = one.schema().quiesces().iter();
+            let only =
+                quiesces.filter(|(gtid, held)| held.until_ms > now_ms && !other.schema().quiesces().contains_key(gtid));
+            only.map(|(_, held)| (held.keyspace.map(|id| after.name_of(id)), held.until_ms - now_ms)).collect()
+        };
+        for (keyspace, _) in only_in(before, after) {
+            self.event(Event::Released { keyspace });
+        }
+        for (keyspace, for_ms) in only_in(after, before) {
+            self.event(Event::Quiesced { keyspace, for_ms });
+        }
+    }
+
+    pub(super) fn quiesce_views(&self) -> Vec<QuiesceView> {
+        let quiesces = self.catalog.schema().quiesces().iter();
+        let view = |(gtid, held): (&Dot, &Quiesce)| QuiesceView {
+            gtid: *gtid,
+            keyspace: held.keyspace.map(|id| self.catalog.name_of(id)),
+            until_ms: held.until_ms,
+        };
+        quiesces.filter(|(_, held)| held.until_ms > self.writes.wall_ms()).map(view).collect()
+    }
+}

@@ -1,0 +1,121 @@
+//! The receiving side of barriers and write concerns: responds once this node has the caller's write sets on disk.
+
+use std::collections::BTreeMap;
+
+use polyarch_crdt::{AppliedSet, seeded_bug};
+
+use super::calls::Caller;
+use crate::background_scan::{BackgroundScan, Found, Goal, Scanned};
+use crate::model::keyspace::KeyspaceId;
+use crate::replica::{Now, Output, Replica};
+use crate::replication::call::{CallBody, MemberReport, Report};
+use crate::storage::Storage;
+
+/// A call is forgotten if its caller has not repeated it for this long.
+const FORGET_AFTER_MS: u64 = 10_000;
+/// A member's further calls are dropped while its waiting calls name this many origins in total.
+const WAITING_DOTS_MAX: usize = 4_096;
+/// Keyspace scans that may be queued.
+const SCANS_MAX: usize = 16;
+
+/// The calls that this node has not responded to yet.
+#[derive(Debug, Default)]
+pub(super) struct Responder {
+    waiting: BTreeMap<Caller, Waiting>,
+    /// The calls whose keyspace is being scanned, by the id of the scan.
+    scanning: BTreeMap<u64, (Caller, KeyspaceId)>,
+    /// The number of received write sets when `waiting` was last checked. `None` if a call has arrived since.
+    checked_at: Option<u64>,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    set: AppliedSet,
+    report: Report,
+    until_ms: u64,
+}
+
+impl Responder {
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    pub(super) fn expire(&mut self, now: Now) {
+        self.waiting.retain(|_, waiting| waiting.until_ms > now.mono_ms);
+    }
+
+    fn has_room_for(&self, server_id: u32) -> bool {
+        let of_member = self.waiting.iter().filter(|(caller, _)| caller.server_id == server_id);
+        of_member.map(|(_, waiting)| 1 + waiting.set.len()).sum::<usize>() < WAITING_DOTS_MAX
+    }
+}
+
+impl<S: Storage> Replica<S> {
+    pub(super) fn take_reach(&mut self, caller: Caller, set: AppliedSet, report: Report, now: Now) {
+        let is_member = caller.server_id == self.config.server_id || self.catalog.member(caller.server_id).is_some();
+        let responder = &mut self.coordination.responder;
+        if responder.scanning.values().any(|(scanned_for, _)| *scanned_for == caller) {
+            return;
+        }
+        let is_accepted =
+            responder.waiting.contains_key(&caller) || (is_member && responder.has_room_for(caller.server_id));
+        if !is_accepted {
+            self.coordination.counters.calls_dropped += 1;
+            return;
+        }
+        responder.waiting.insert(caller, Waiting { set, report, until_ms: now.mono_ms + FORGET_AFTER_MS });
+        responder.checked_at = None;
+    }
+
+    /// Responds to the calls whose write sets are applied. The responses leave after the next sync.
+    pub(super) fn respond(&mut self) {
+        let responder = &mut self.coordination.responder;
+        if responder.checked_at.replace(self.counters.received) == Some(self.counters.received) {
+            return;
+        }
+        let applied = self.frontier.heads.applied();
+        let is_reached = |waiting: &Waiting| applied.includes_all(&waiting.set) || seeded_bug("reach-answered-early");
+        let reached: Vec<_> = responder.waiting.extract_if(.., |_, waiting| is_reached(waiting)).collect();
+        for (caller, waiting) in reached {
+            match waiting.report {
+                Report::Nothing => self.reply(caller, CallBody::Reached(None)),
+                Report::Node => self.report(caller, None, self.frontier.digest.total()),
+                Report::Keyspace(keyspace) => self.scan_for(caller, keyspace),
+            }
+        }
+    }
+
+    fn scan_for(&mut self, caller: Caller, keyspace: KeyspaceId) {
+        if self.coordination.responder.scanning.len() >= SCANS_MAX || !keyspace.is_of_clients() {
+            self.coordination.counters.calls_dropped += 1;
+            return;
+        }
+        let id = self.coordination.next_id();
+        self.coordination.responder.scanning.insert(id, (caller, keyspace));
+        let scan = BackgroundScan { id, keyspace, prefix: Default::default(), after: None, goal: Goal::Digest };
+        self.output(Output::Scan(scan));
+    }
+
+    /// After a failed scan nothing is sent, and the caller's next repetition starts another.
+    pub(super) fn report_scanned(&mut self, scanned: &Scanned) {
+        let call = self.coordination.responder.scanning.remove(&scanned.id);
+        if let (Some((caller, keyspace)), Some(Found::Digest(digest))) = (call, &scanned.found) {
+            self.report(caller, Some(keyspace), *digest);
+        }
+    }
+
+    fn report(&mut self, caller: Caller, keyspace: Option<KeyspaceId>, digest: u128) {
+        let (server_id, clock_ms) = (self.config.server_id, self.writes.wall_ms());
+        let report = MemberReport {
+            server_id,
+            applied: self.frontier.heads.applied().beyond_base(),
+            digest,
+            is_quiesced: self.catalog.schema().quiesced_until(keyspace, clock_ms).is_some(),
+            clock_ms,
+        };
+        match caller.server_id == server_id {
+            true => self.coordination.barriers.take_report(server_id, caller.id, report),
+            false => self.reply(caller, CallBody::Reached(Some(report))),
+        }
+    }
+}

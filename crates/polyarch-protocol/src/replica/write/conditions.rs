@@ -1,0 +1,98 @@
+//! The conditions of a commit, checked against the staged state.
+
+use bytes::Bytes;
+use polyarch_crdt::{CausalContext, Dot, FieldPath, Record, counter, document, lww, seeded_bug};
+
+use crate::api::Refusal;
+use crate::api::commit::{Check, Condition};
+use crate::cluster::catalog::KeyspaceKind;
+use crate::model::keyspace::{KeyspaceId, RecordKey, elements_prefix};
+use crate::replica::Replica;
+use crate::storage::Storage;
+
+/// The most GTIDs that an error lists.
+const DOTS_REPORTED_MAX: usize = 16;
+
+impl<S: Storage> Replica<S> {
+    /// Returns [`Refusal::Changed`] for the first condition that does not hold.
+    pub(super) fn check_conditions(&mut self, conditions: &[Condition]) -> Result<(), Refusal> {
+        self.check_count(conditions.len())?;
+        for condition in conditions {
+            self.check_key(&condition.key)?;
+            let (keyspace, definition) = self.definition(&condition.keyspace)?;
+            let kind = definition.kind;
+            let record_key = RecordKey::new(keyspace, &condition.key);
+            let record = match kind {
+                KeyspaceKind::Set => self.any_element(keyspace, &condition.key)?,
+                _ => self.visible_record(&record_key)?,
+            };
+            if !self.holds(condition, kind, &record_key, &record)? && !seeded_bug("conditions-ignored") {
+                self.coordination.counters.conditions_failed += 1;
+                let (keyspace, key) = (condition.keyspace.clone(), condition.key.clone());
+                return Err(Refusal::Changed { keyspace, key, dots: current_dots(&record, kind) });
+            }
+        }
+        Ok(())
+    }
+
+    fn holds(
+        &self,
+        condition: &Condition,
+        kind: KeyspaceKind,
+        record_key: &RecordKey,
+        record: &Record,
+    ) -> Result<bool, Refusal> {
+        let siblings = record.siblings(&FieldPath::opaque());
+        Ok(match (&condition.check, kind) {
+            (Check::Absent, _) => current_dots(record, kind).is_empty(),
+            (Check::Unchanged(context), KeyspaceKind::Lww | KeyspaceKind::Mv | KeyspaceKind::Doc) => {
+                self.open_context(context, record_key, usize::MAX)?.fields() == CausalContext::of(record).fields()
+            }
+            (Check::Value(value), KeyspaceKind::Lww) => lww(siblings).is_some_and(|winner| winner.value == *value),
+            (Check::Value(value), KeyspaceKind::Mv) => {
+                !siblings.is_empty() && siblings.iter().all(|sibling| sibling.value == *value)
+            }
+            (Check::Value(text), KeyspaceKind::Doc) => {
+                // Merge rules run outside the replica, so a document with a conflict has no value here.
+                let (expected, shown) =
+                    (document::parse(text)?, document::show(record, |_, all| document::latest(all)));
+                record.contested().next().is_none() && shown.is_some_and(|shown| shown.value == expected)
+            }
+            (Check::Value(text), KeyspaceKind::Counter) => {
+                counter::value(record) == Some(super::resolve::number(text)?)
+            }
+            (Check::Unchanged(_) | Check::Value(_), _) => {
+                let (keyspace, action) = (condition.keyspace.clone(), "this condition".to_owned());
+                return Err(Refusal::WrongKind { keyspace, kind, action });
+            }
+        })
+    }
+
+    /// The record of one element of a set, or an empty record if the set is empty.
+    fn any_element(&mut self, keyspace: KeyspaceId, set: &Bytes) -> Result<Record, Refusal> {
+        let (prefix, mut limit) = (elements_prefix(set), 1);
+        loop {
+            let records = self.storage.records(keyspace, &prefix, limit);
+            let records = records.map_err(|error| Refusal::Unreadable(error.into_reason()))?;
+            let is_complete = records.len() < limit;
+            // Recently removed elements can still have records.
+            match records.into_iter().find(|(_, record)| !record.is_deleted()) {
+                Some((_, record)) => return Ok(record),
+                None if is_complete => return Ok(Record::default()),
+                None => limit *= 8,
+            }
+        }
+    }
+}
+
+/// The GTIDs of the values that a client would read.
+fn current_dots(record: &Record, kind: KeyspaceKind) -> Vec<Dot> {
+    let mut dots: Vec<Dot> = match kind {
+        KeyspaceKind::Counter => counter::shown(record).map(|shown| shown.dot).into_iter().collect(),
+        _ => CausalContext::of(record).iter().collect(),
+    };
+    dots.sort_unstable();
+    dots.dedup();
+    dots.truncate(DOTS_REPORTED_MAX);
+    dots
+}

@@ -1,0 +1,103 @@
+//! The effect of a write on the deadlines of its keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use polyarch_crdt::document::FieldWrite;
+use polyarch_crdt::expiry::{self, NEVER, Update};
+
+use super::coordinator::system_change;
+use super::resolve::Writer;
+use crate::api::Refusal;
+use crate::api::commit::KeyExpiry;
+use crate::api::edit::{Action, Edit};
+use crate::cluster::catalog::{KeyspaceKind, SystemRecord};
+use crate::cluster::schema::expiring_key;
+use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::model::write_set::Change;
+use crate::replica::Replica;
+use crate::storage::Storage;
+
+/// The records of a write that may have or get a deadline.
+pub(super) type Updates = BTreeMap<RecordKey, Update>;
+
+impl<S: Storage> Replica<S> {
+    /// What a write does to deadlines. Empty if none of its keyspaces has ever had one.
+    #[inline]
+    pub(super) fn deadline_updates(
+        &self,
+        edits: &[Edit],
+        expiries: &[KeyExpiry],
+        writer: Writer,
+    ) -> Result<Updates, Refusal> {
+        match expiries.is_empty() && self.catalog.schema().expiring().is_empty() {
+            true => Ok(Updates::new()),
+            false => self.find_updates(edits, expiries, writer),
+        }
+    }
+
+    fn find_updates(&self, edits: &[Edit], expiries: &[KeyExpiry], writer: Writer) -> Result<Updates, Refusal> {
+        let (mut updates, mut put_siblings) = (Updates::new(), BTreeSet::new());
+        for edit in edits {
+            let (keyspace, definition) = self.definition(&edit.keyspace)?;
+            let key = || RecordKey::new(keyspace, &edit.key);
+            if !expiries.is_empty() && definition.kind == KeyspaceKind::Mv && matches!(edit.action, Action::Put(_)) {
+                put_siblings.insert(key());
+            }
+            if self.catalog.schema().expiring().contains(&keyspace) {
+                let update = match (writer, &edit.action, definition.kind) {
+                    (Writer::Reviewer, ..) | (_, Action::Patch(_) | Action::SetFields(_), _) => Update::Renew,
+                    // The put keeps the fields that it does not change, and they must not expire either.
+                    (_, Action::Put(_), KeyspaceKind::Doc) => Update::All(NEVER),
+                    _ => Update::None,
+                };
+                updates.insert(key(), update);
+            }
+        }
+        self.check_count(expiries.len())?;
+        for KeyExpiry { keyspace: name, key, ttl_ms } in expiries {
+            self.check_upgraded("expiry")?;
+            self.check_key(key)?;
+            let (keyspace, definition) = self.definition(name)?;
+            if matches!(definition.kind, KeyspaceKind::Set | KeyspaceKind::Counter) {
+                let (keyspace, action) = (name.clone(), "expiry".to_owned());
+                return Err(Refusal::WrongKind { keyspace, kind: definition.kind, action });
+            }
+            self.check_not_quiesced(keyspace)?;
+            let key = RecordKey::new(keyspace, key);
+            let update = match ttl_ms.map(|ttl_ms| self.writes.wall_ms().saturating_add(ttl_ms)) {
+                Some(deadline_ms) if put_siblings.contains(&key) => Update::Written(deadline_ms),
+                deadline_ms => Update::All(deadline_ms.unwrap_or(NEVER)),
+            };
+            updates.insert(key, update);
+        }
+        Ok(updates)
+    }
+
+    /// Adds the changes of expiries and expired values to the changes of a write.
+    pub(super) fn with_deadlines(&mut self, changes: Vec<Change>, updates: Updates) -> Result<Vec<Change>, Refusal> {
+        let mut completed = Vec::with_capacity(changes.len() + updates.len());
+        let mut writes: BTreeMap<RecordKey, Vec<FieldWrite>> = BTreeMap::new();
+        for change in changes {
+            let key = change.record_key();
+            match updates.contains_key(&key) {
+                true => writes.entry(key).or_default().push(change.into_field_write()),
+                false => completed.push(change),
+            }
+        }
+        let mut first_expiries: BTreeSet<KeyspaceId> = BTreeSet::new();
+        for (key, update) in updates {
+            let record = self.storage.record(&key).map_err(|error| Refusal::Unreadable(error.into_reason()))?;
+            let writes =
+                expiry::complete(&record, self.writes.wall_ms(), writes.remove(&key).unwrap_or_default(), update);
+            let (keyspace, key) = (key.keyspace(), key.key_bytes());
+            let sets_deadline = writes.last().is_some_and(|write| write.path.as_str() == expiry::FIELD);
+            if sets_deadline && !self.catalog.schema().expiring().contains(&keyspace) {
+                first_expiries.insert(keyspace);
+            }
+            completed.extend(writes.into_iter().map(|write| Change::of_field(keyspace, key.clone(), write)));
+        }
+        let marker = |keyspace| system_change(expiring_key(keyspace), Vec::new(), &SystemRecord::Expiring);
+        completed.extend(first_expiries.into_iter().map(marker));
+        Ok(completed)
+    }
+}

@@ -1,0 +1,196 @@
+//! Creating, dropping, truncating, renaming and altering keyspaces.
+
+use bytes::Bytes;
+use polyarch_crdt::{FieldPath, Hlc, seeded_bug};
+
+use super::coordinator::system_change;
+use crate::api::event::Event;
+use crate::api::{Refusal, Written};
+use crate::cluster::catalog::{
+    self, Catalog, FieldRules, KeyspaceDefinition, KeyspaceKind, MemberStatus, SystemRecord,
+};
+use crate::cluster::schema::{dropped_key, expiring_key};
+use crate::model::keyspace::KeyspaceId;
+use crate::model::write_set::{Change, Effect};
+use crate::replica::{Now, Replica};
+use crate::storage::Storage;
+
+impl<S: Storage> Replica<S> {
+    pub(in crate::replica) fn keyspace_id(&self, name: &str) -> Result<KeyspaceId, Refusal> {
+        self.definition(name).map(|(id, _)| id)
+    }
+
+    pub(super) fn definition(&self, name: &str) -> Result<(KeyspaceId, &KeyspaceDefinition), Refusal> {
+        self.catalog.keyspace(name).ok_or_else(|| Refusal::UnknownKeyspace(name.to_owned()))
+    }
+
+    pub(in crate::replica) fn create_keyspace(
+        &mut self,
+        name: String,
+        kind: KeyspaceKind,
+        now: Now,
+    ) -> Result<Written, Refusal> {
+        self.check_writable()?;
+        self.check_name_is_free(&name)?;
+        let is_derived = self.catalog.schema().is_upgraded() && !seeded_bug("keyspace-id-of-creation");
+        let derived = is_derived.then(|| self.derive_id(&name, kind)).transpose()?;
+        self.write_changes(now, |dot, created| {
+            vec![creation(derived.unwrap_or(KeyspaceId { dot, index: 0 }), name, kind, created)]
+        })
+    }
+
+    fn check_name_is_free(&self, name: &str) -> Result<(), Refusal> {
+        match self.catalog.keyspace(name) {
+            _ if !catalog::is_keyspace_name(name) => Err(Refusal::KeyspaceName(name.to_owned())),
+            Some(_) => Err(Refusal::KeyspaceExists(name.to_owned())),
+            None => Ok(()),
+        }
+    }
+
+    /// The id of the first generation of this name and kind that the catalog does not have. Members that create the same
+    /// keyspace concurrently derive the same id.
+    fn derive_id(&self, name: &str, kind: KeyspaceKind) -> Result<KeyspaceId, Refusal> {
+        // A member that has not caught up may not know of earlier generations.
+        if !self.own_record_is(MemberStatus::Active) {
+            return Err(Refusal::Joining);
+        }
+        let is_dropped = |id| self.catalog.schema().dropped_name(id).is_some() && !seeded_bug("dropped-id-reused");
+        let mut ids = (0..=u64::MAX).map(|generation| KeyspaceId::derived(name, kind.as_str(), generation));
+        Ok(ids.find(|id| self.catalog.kind(*id).is_none() && !is_dropped(*id)).expect("the catalog is finite"))
+    }
+
+    pub(in crate::replica) fn drop_keyspace(&mut self, name: &str, now: Now) -> Result<Written, Refusal> {
+        self.check_upgraded("dropping a keyspace")?;
+        self.check_writable()?;
+        let changes = self.drop_changes(name)?;
+        self.write_changes(now, |_, _| changes)
+    }
+
+    /// A drop deletes the definition too. One that is live afterwards was written concurrently.
+    fn drop_changes(&mut self, name: &str) -> Result<Vec<Change>, Refusal> {
+        let (id, definition) = self.definition(name)?;
+        let dropped = system_change(dropped_key(id), Vec::new(), &SystemRecord::Dropped(definition.name.clone()));
+        let mut changes =
+            self.system_deletes([catalog::keyspace_key(id), catalog::field_rules_key(id), expiring_key(id)])?;
+        changes.push(dropped);
+        Ok(changes)
+    }
+
+    pub(in crate::replica) fn truncate_keyspace(&mut self, name: &str, now: Now) -> Result<Written, Refusal> {
+        self.check_upgraded("truncating a keyspace")?;
+        self.check_writable()?;
+        let (old, definition) = self.definition(name)?;
+        let KeyspaceDefinition { name: new_name, kind, created } = definition.clone();
+        self.check_not_quiesced(old)?;
+        let new = self.derive_id(&new_name, kind)?;
+        let mut changes = self.drop_changes(name)?;
+        // With the old timestamp it keeps its rank among keyspaces of the same name.
+        changes.push(creation(new, new_name, kind, created));
+        let rules = self.catalog.field_rules(old).to_vec();
+        if !rules.is_empty() {
+            let rules = SystemRecord::FieldRules(FieldRules { rules });
+            changes.push(system_change(catalog::field_rules_key(new), Vec::new(), &rules));
+        }
+        self.check_length(&changes)?;
+        self.write_changes(now, |_, _| changes)
+    }
+
+    pub(in crate::replica) fn rename_keyspace(
+        &mut self,
+        name: &str,
+        new: String,
+        now: Now,
+    ) -> Result<Written, Refusal> {
+        self.check_writable()?;
+        let (id, definition) = self.definition(name)?;
+        let kind = definition.kind;
+        self.check_name_is_free(&new)?;
+        // A new timestamp, so that a keyspace that was created with this name concurrently keeps it if it is older.
+        self.redefine(id, now, |created| KeyspaceDefinition { name: new, kind, created })
+    }
+
+    pub(in crate::replica) fn alter_keyspace(
+        &mut self,
+        name: &str,
+        kind: KeyspaceKind,
+        is_dry_run: bool,
+        now: Now,
+    ) -> Result<Written, Refusal> {
+        self.check_upgraded("altering a keyspace")?;
+        self.check_writable()?;
+        let (id, definition) = self.definition(name)?;
+        let (definition, keyspace) = (definition.clone(), name.to_owned());
+        match (definition.kind, kind) {
+            (from, to) if from == to => Ok(self.nothing_written()),
+            (KeyspaceKind::Lww, KeyspaceKind::Mv) | (KeyspaceKind::Mv, KeyspaceKind::Lww) if is_dry_run => {
+                Ok(self.nothing_written())
+            }
+            (KeyspaceKind::Lww, KeyspaceKind::Mv) | (KeyspaceKind::Mv, KeyspaceKind::Lww) => {
+                match self.catalog.schema().quiesced_until(Some(id), self.writes.wall_ms()) {
+                    Some(_) => self.redefine(id, now, |_| KeyspaceDefinition { kind, ..definition }),
+                    None => Err(Refusal::NotQuiesced { keyspace }),
+                }
+            }
+            (from, to) => Err(Refusal::KindChange { keyspace, from, to }),
+        }
+    }
+
+    fn redefine(
+        &mut self,
+        id: KeyspaceId,
+        now: Now,
+        definition: impl FnOnce(Hlc) -> KeyspaceDefinition,
+    ) -> Result<Written, Refusal> {
+        let key = catalog::keyspace_key(id);
+        let held = self.held(&key).map_err(|error| Refusal::StorageFailed(error.into_reason()))?;
+        // Only a derived id can be created twice. Members of older releases must be able to read the other definitions.
+        let record = if id.is_derived() { SystemRecord::Redefined } else { SystemRecord::Keyspace };
+        self.write_changes(now, |_, hlc| vec![system_change(key, held, &record(definition(hlc)))])
+    }
+
+    /// The deletes of those of these system records that exist.
+    pub(in crate::replica) fn system_deletes(
+        &mut self,
+        keys: impl IntoIterator<Item = Bytes>,
+    ) -> Result<Vec<Change>, Refusal> {
+        let mut changes = Vec::new();
+        for key in keys {
+            let supersedes = self.held(&key).map_err(|error| Refusal::StorageFailed(error.into_reason()))?;
+            if !supersedes.is_empty() {
+                let (keyspace, field) = (KeyspaceId::SYSTEM, FieldPath::opaque());
+                changes.push(Change { keyspace, key, field, supersedes, effect: Effect::Delete });
+            }
+        }
+        Ok(changes)
+    }
+
+    /// Logs drops, creations that a drop has overtaken, and names that several keyspaces now have.
+    pub(in crate::replica) fn log_schema_changes(&mut self, before: &Catalog, after: &Catalog) {
+        for id in after.schema().dropped().filter(|id| before.schema().dropped_name(*id).is_none()) {
+            if before.kind(id).is_some() {
+                self.event(Event::KeyspaceDropped { keyspace: after.name_of(id) });
+            }
+        }
+        for (dot, id) in after.schema().dropped_creations() {
+            if !before.schema().dropped_creations().contains_key(dot) {
+                self.event(Event::CreationDropped { keyspace: after.name_of(*id), dot: *dot });
+            }
+        }
+        let known = shared_name_alarms(before);
+        shared_name_alarms(after)
+            .into_iter()
+            .filter(|alarm| !known.contains(alarm))
+            .for_each(|alarm| self.event(alarm));
+    }
+}
+
+fn creation(id: KeyspaceId, name: String, kind: KeyspaceKind, created: Hlc) -> Change {
+    let definition = KeyspaceDefinition { name, kind, created };
+    system_change(catalog::keyspace_key(id), Vec::new(), &SystemRecord::Keyspace(definition))
+}
+
+/// One alarm for each keyspace whose name resolves to another keyspace.
+pub(in crate::replica) fn shared_name_alarms(catalog: &Catalog) -> Vec<Event> {
+    let hidden = catalog.keyspaces().filter(|(_, _, has_name)| !has_name);
+    hidden.map(|(hidden, definition, _)| Event::NameShared { name: definition.name.clone(), hidden }).collect()
+}

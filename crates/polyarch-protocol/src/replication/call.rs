@@ -1,0 +1,69 @@
+//! Routed calls: messages between any two members, relayed over the links that are up.
+
+use polyarch_crdt::AppliedSet;
+use serde::{Deserialize, Serialize};
+
+use crate::codec::Kind;
+use crate::model::keyspace::KeyspaceId;
+
+/// The first frame of the stream that carries a link's calls in one direction. Each further frame is a
+/// [`PeerMessage::Call`](crate::peer::PeerMessage::Call).
+pub const CALL_STREAM_HEADER: [u8; 2] = [Kind::Calls as u8, 1];
+
+/// A call or its response. Delivery is not guaranteed: a caller repeats its call or gives up at a deadline.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Call {
+    /// The sender's server id.
+    pub from: u32,
+    /// The recipient's server id.
+    pub to: u32,
+    /// The boot id of the process that made the call, also in a response.
+    pub caller: u128,
+    /// Unique among the calls of that process. A response repeats it.
+    pub id: u64,
+    /// How many more times the message may be relayed.
+    pub hops_left: u16,
+    /// The content.
+    pub body: CallBody,
+}
+
+/// The content of a [`Call`]. Variants are appended only.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CallBody {
+    /// Requests a response once the recipient has `set` on disk.
+    Reach {
+        /// The write sets to wait for.
+        set: AppliedSet,
+        /// What to respond with.
+        report: Report,
+    },
+    /// The response to [`CallBody::Reach`]; `None` for [`Report::Nothing`].
+    Reached(Option<MemberReport>),
+}
+
+/// What the response to [`CallBody::Reach`] contains.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Report {
+    /// Nothing, which is enough for a write concern.
+    Nothing,
+    /// A [`MemberReport`] of the whole node.
+    Node,
+    /// A [`MemberReport`] of one keyspace, which the recipient scans.
+    Keyspace(KeyspaceId),
+}
+
+/// A member's state in a membership barrier.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MemberReport {
+    /// The member.
+    pub server_id: u32,
+    /// The write sets that it has on disk, without those of its base.
+    pub applied: AppliedSet,
+    /// The digest of its records, or of those of the requested keyspace.
+    pub digest: u128,
+    /// Whether it rejects all client writes, or those to the requested keyspace.
+    pub is_quiesced: bool,
+    /// The time by which it hides expired values, in Unix milliseconds.
+    pub clock_ms: u64,
+}

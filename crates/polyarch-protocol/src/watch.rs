@@ -1,0 +1,194 @@
+//! The server side of a watch: a scan of the durable log for one client.
+//!
+//! The position is an applied-set, not a log offset, so a watch can continue at any node. The scan starts at the last seek
+//! point that the set includes, skips the write sets in it, and returns the others in log order. Each write set is
+//! therefore returned once, after its dependencies.
+
+use bytes::Bytes;
+use polyarch_crdt::{AppliedSet, expiry, seeded_bug};
+
+use crate::api::Refusal;
+use crate::api::watch::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};
+use crate::cluster::bases::BasedSet;
+use crate::cluster::catalog::{Catalog, KeyspaceKind};
+use crate::model::keyspace::{KeyspaceId, split_element};
+use crate::model::write_set::{Change, WriteSet};
+use crate::replication::peer::ClusterId;
+use crate::storage::{LogPosition, LogReadError, LogSource};
+
+/// Bytes of the log that one step reads. Keys and fields are not longer in an event than in the log.
+const STEP_BYTES: usize = 256 << 10;
+/// A step ends when its cursors name this many origins in total.
+const STEP_CURSOR_DOTS_MAX: usize = 16_384;
+
+/// One client's position in this node's log.
+#[derive(Debug)]
+pub struct Watcher {
+    cluster: u32,
+    keyspace: KeyspaceId,
+    prefix: Bytes,
+    passed: AppliedSet,
+    next: Option<LogPosition>,
+}
+
+/// The result of [`Watcher::poll`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use]
+pub enum WatchStep {
+    /// The next events.
+    Events(Vec<WriteEvent>),
+    /// Nothing matched so far: poll again.
+    Again,
+    /// The end of the visible log: poll again when the node has applied more.
+    Idle,
+}
+
+impl Watcher {
+    /// Starts at the request's cursor, or else at `applied`.
+    ///
+    /// # Errors
+    /// [`Refusal::Behind`] if this node is missing the cursor's keyspace or base, [`Refusal::ForeignCursor`],
+    /// [`Refusal::KeyspaceDropped`] and [`Refusal::UnknownKeyspace`].
+    pub fn new(
+        request: &WatchRequest,
+        cluster_id: ClusterId,
+        catalog: &Catalog,
+        applied: &AppliedSet,
+    ) -> Result<Self, Refusal> {
+        let (cluster, named) = (cluster_id.0 as u32, catalog.keyspace(&request.keyspace).map(|(id, _)| id));
+        let (keyspace, passed) = match &request.after {
+            None => (named.ok_or_else(|| Refusal::UnknownKeyspace(request.keyspace.clone()))?, applied.clone()),
+            Some(cursor) if cursor.cluster != cluster => return Err(Refusal::ForeignCursor),
+            Some(cursor) => {
+                kind_of(cursor.keyspace, catalog)?;
+                // A name that is unknown here may have been changed since the cursor was issued.
+                if named.is_some_and(|id| id != cursor.keyspace) {
+                    return Err(Refusal::ForeignCursor);
+                }
+                let behind = || Refusal::Behind { missing: "the cursor's base".to_owned() };
+                (cursor.keyspace, cursor.passed.resolve(catalog.bases()).ok_or_else(behind)?)
+            }
+        };
+        Ok(Self { cluster, keyspace, prefix: request.prefix.clone(), passed, next: None })
+    }
+
+    /// Whether `request` continues where this watcher stands, so that it needs no new seek.
+    pub fn continues(&self, request: &WatchRequest) -> bool {
+        request.prefix == self.prefix && request.after.as_ref() == Some(&self.cursor())
+    }
+
+    /// A response with these events and the current position.
+    pub fn page(&self, events: Vec<WriteEvent>) -> WatchPage {
+        WatchPage { events, cursor: self.cursor() }
+    }
+
+    /// Reads the next part of the log. `catalog` and `applied` are what this node's readers see: the watcher does not
+    /// pass them, so a read after an event includes that event.
+    ///
+    /// # Errors
+    /// [`Refusal::WatchGap`] if this node's log is missing a write set after the cursor, and
+    /// [`Refusal::KeyspaceDropped`].
+    pub fn poll(
+        &mut self,
+        log: &impl LogSource,
+        catalog: &Catalog,
+        applied: &AppliedSet,
+    ) -> Result<WatchStep, Refusal> {
+        let kind = kind_of(self.keyspace, catalog)?;
+        if self.passed.includes_all(applied) {
+            return Ok(WatchStep::Idle);
+        }
+        let seek = || Some(log.last_mark(&|heads| self.passed.includes_all(heads.applied()))?.position);
+        let from = self.next.take().or_else(seek).ok_or(Refusal::WatchGap)?;
+        let batch = match log.read(from, STEP_BYTES) {
+            Ok(batch) => batch,
+            Err(LogReadError::Removed(_)) => return Ok(WatchStep::Again),
+            Err(error) => return Err(Refusal::Unreadable(error.to_string())),
+        };
+        self.follow_base(applied);
+        self.next = Some(from);
+        let (mut events, mut cursor_dots) = (Vec::new(), 0);
+        let or = |events: Vec<WriteEvent>, step| if events.is_empty() { step } else { Ok(WatchStep::Events(events)) };
+        for bytes in &batch.write_sets {
+            let unreadable = |error: crate::model::write_set::WriteSetError| Refusal::Unreadable(error.to_string());
+            let dot = WriteSet::peek_dot(bytes).map_err(unreadable)?;
+            if self.passed.includes(dot) {
+                continue;
+            }
+            if !applied.includes(dot) || cursor_dots > STEP_CURSOR_DOTS_MAX {
+                return or(events, Ok(WatchStep::Idle));
+            }
+            let write_set = WriteSet::decode(bytes).map_err(unreadable)?;
+            if !self.is_next(&write_set) {
+                return or(events, Err(Refusal::WatchGap));
+            }
+            self.passed.reach(dot);
+            let changes = self.changes(write_set.changes, kind);
+            if !changes.is_empty() {
+                cursor_dots += self.passed.len_beyond_base();
+                events.push(WriteEvent { cursor: self.cursor(), gtid: dot, hlc: write_set.hlc, changes });
+            }
+        }
+        let is_skipped = |heads: &crate::model::chain::ChainHeads| !self.passed.includes_all(heads.applied());
+        if batch.joined.as_deref().is_some_and(is_skipped) && !seeded_bug("watch-across-a-snapshot") {
+            return or(events, Err(Refusal::WatchGap));
+        }
+        self.next = Some(batch.next);
+        or(events, Ok(if batch.next == from { WatchStep::Idle } else { WatchStep::Again }))
+    }
+
+    fn cursor(&self) -> Cursor {
+        Cursor { cluster: self.cluster, keyspace: self.keyspace, passed: BasedSet::from(&self.passed) }
+    }
+
+    /// Keeps cursors short by expressing them relative to the node's base.
+    fn follow_base(&mut self, applied: &AppliedSet) {
+        let newer = applied.base().filter(|base| self.passed.base().is_none_or(|own| own.length() < base.length()));
+        if let Some(rebased) = newer.and_then(|base| self.passed.rebased(base)) {
+            self.passed = rebased;
+        }
+    }
+
+    /// Whether everything before a write set was passed. Otherwise a snapshot brought it, and the log does not have it.
+    fn is_next(&self, write_set: &WriteSet) -> bool {
+        let follows = write_set.dot.seq == self.passed.seq(write_set.dot.origin) + 1;
+        (follows && self.passed.includes_all(write_set.dependencies.applied())) || seeded_bug("watch-across-a-snapshot")
+    }
+
+    fn changes(&self, changes: Vec<Change>, kind: KeyspaceKind) -> Vec<KeyChange> {
+        let watched = changes.into_iter().filter(|change| change.keyspace == self.keyspace);
+        let mut changes: Vec<KeyChange> = watched.filter_map(|change| key_change(change, kind)).collect();
+        changes.retain(|change| change.key.starts_with(&self.prefix));
+        // A counter is stored in several fields.
+        changes.dedup();
+        changes
+    }
+}
+
+fn kind_of(keyspace: KeyspaceId, catalog: &Catalog) -> Result<KeyspaceKind, Refusal> {
+    match (catalog.kind(keyspace), catalog.schema().dropped_name(keyspace)) {
+        (Some(kind), _) => Ok(kind),
+        (None, Some(name)) => Err(Refusal::KeyspaceDropped(name.to_owned())),
+        (None, None) => Err(Refusal::Behind { missing: format!("the creation of keyspace {keyspace}") }),
+    }
+}
+
+fn key_change(change: Change, kind: KeyspaceKind) -> Option<KeyChange> {
+    let Change { key, field, supersedes, effect, .. } = change;
+    let value = effect.value().cloned();
+    match kind {
+        KeyspaceKind::Counter => {
+            Some(KeyChange { key, field: Default::default(), operation: Operation::Count, supersedes: Vec::new() })
+        }
+        KeyspaceKind::Set => {
+            let (set, element) = split_element(&key)?;
+            let element = key.slice_ref(element);
+            let operation = if value.is_some() { Operation::Add(element) } else { Operation::Remove(element) };
+            Some(KeyChange { key: set.into(), field, operation, supersedes })
+        }
+        _ if field.as_str() == expiry::FIELD => None,
+        KeyspaceKind::Lww | KeyspaceKind::Mv | KeyspaceKind::Doc => {
+            Some(KeyChange { key, field, operation: value.map_or(Operation::Delete, Operation::Put), supersedes })
+        }
+    }
+}
