@@ -36,7 +36,7 @@ mod service;
 mod view;
 
 pub use backup_reader::{BackupReadError, BackupReader};
-pub use config::settings::{NetworkConfig, NodeSettings};
+pub use config::settings::{ClusterConfig, NetworkConfig, NodeSettings, RestartCheck, WatchConfig};
 pub use config::{
     CompressionConfig, ConfigError, ConflictsConfig, DurabilityConfig, GossipConfig, LimitsConfig, LogRetention,
     MetricsConfig, NodeConfig, Roles, RuntimeConfig, StorageConfig,
@@ -59,10 +59,13 @@ pub use service::local::{LocalConnection, PendingResponse};
 /// element.
 pub mod api {
     pub use bytes::Bytes;
+    pub use polyarch_protocol::admin::{Command, Release};
     pub use polyarch_protocol::catalog::KeyspaceKind;
+    pub use polyarch_protocol::client::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};
     pub use polyarch_protocol::client::{
         RecordView, Refusal, Request, Response, ScanRequest, SiblingView, Supersede, WriteChange, WriteRequest, Written,
     };
+    pub use polyarch_protocol::commit::{Check, Commit, Condition, KeyExpiry, Lifetime, WriteConcern};
     pub use polyarch_protocol::edit::{Action, Edit, EditRequest};
 }
 

@@ -1,12 +1,12 @@
 //! A running node.
 
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use polyarch_crdt::merge::{FieldMerge, MergeRules, RegisterError};
-use polyarch_protocol::{Replica, ReplicaConfig};
+use polyarch_protocol::{CoordinationConfig, Replica, ReplicaConfig};
 use polyarch_store::{DiskStore, LogFinding, OpenReport, Salvage, StateReport};
 use polyarch_transport::{Alpn, ClientName, CloseCode, Endpoint};
 use tokio::runtime::Handle;
@@ -24,6 +24,7 @@ use crate::error::StartError;
 use crate::events::EventLog;
 use crate::latency::Latencies;
 use crate::lifecycle::init::{NodeIdentity, identified};
+use crate::lifecycle::markers::Markers;
 use crate::metrics::{self, Collector};
 use crate::peers::links::{DialConfig, Links};
 use crate::peers::snapshots::Donor;
@@ -121,7 +122,7 @@ impl Node {
     }
 
     fn start_with(settings: &NodeSettings, rules: MergeRules) -> Result<Self, StartError> {
-        let NodeSettings { config, network } = settings;
+        let NodeSettings { config, network, .. } = settings;
         let (credentials, identity) = identified(config)?;
         let NodeIdentity { cluster, server_id, .. } = identity.clone();
         let (mut store, frontier, report) = DiskStore::open_directory(&config.data_dir, &store_config(config))?;
@@ -130,8 +131,17 @@ impl Node {
         let (log, records) = (store.log_reader(), store.reader());
         let cluster_id = identity.parsed_cluster_id().expect("NodeIdentity::read checks it");
         let own_rules = rules.registered().map(|(name, version)| (name.to_owned(), version)).collect();
-        let replica_config = ReplicaConfig { merge_rules: own_rules, ..replica_config(config, server_id, cluster_id) };
+        let mut markers = Markers::open(&config.data_dir, identity, settings.cluster.restart_check)?;
+        let coordination = CoordinationConfig {
+            has_peers: !config.other_peers().is_empty(),
+            is_confirmed: markers.was_confirmed(),
+            expiry_grace_ms: u64::from(settings.cluster.expiry_grace_hours) * 3_600_000,
+            ..CoordinationConfig::default()
+        };
+        let replica_config =
+            ReplicaConfig { merge_rules: own_rules, coordination, ..replica_config(config, server_id, cluster_id) };
         let replica = Replica::open(replica_config, store, frontier, now()).map_err(StartError::Storage)?;
+        markers.raise_format(&replica);
         let published = Published::new(
             replica.durable_applied().clone(),
             replica.catalog().clone(),
@@ -150,9 +160,16 @@ impl Node {
         let events = EventLog::open(&config.data_dir);
         let salvage = Salvage::open(&config.data_dir).map_err(|error| error.to_string());
         let alarms = events.alarm_count();
-        let committer =
-            Committer::new(replica, view.clone(), events, driver.clone(), config.durability(), latencies.clone());
-        let runs = Driver::new(committer, inbox, targets_sender, cluster_id, &config.storage, salvage);
+        let committer = Committer::new(
+            replica,
+            view.clone(),
+            events,
+            driver.clone(),
+            config.durability(),
+            latencies.clone(),
+            markers,
+        );
+        let runs = Driver::new(committer, inbox, targets_sender, cluster_id, settings, salvage);
         let (running_sender, running) = watch::channel(());
         let driver_thread = std::thread::Builder::new()
             .name("driver".to_owned())
@@ -190,6 +207,7 @@ impl Node {
             donor,
             latencies,
             contested_reads: AtomicU64::new(0),
+            waiting_watches: AtomicUsize::new(0),
         });
         let monitoring = listener.map(|listener| {
             let collector = Collector::new(service.clone(), cluster.clone(), alarms);

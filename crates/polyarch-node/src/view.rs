@@ -1,11 +1,13 @@
 //! What reads see: the durable records together with the applied-set they belong to.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::available_parallelism;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use polyarch_crdt::{AppliedSet, SessionToken};
+use polyarch_crdt::{AppliedSet, Record, SessionToken, expiry};
 use polyarch_protocol::LogPosition;
 use polyarch_protocol::catalog::Catalog;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -41,13 +43,21 @@ pub(crate) struct View {
     published: RwLock<Published>,
     advanced: watch::Sender<u64>,
     scans: Arc<Semaphore>,
+    /// The last result of [`View::expiry_clock`].
+    expiry_clock_ms: AtomicU64,
 }
 
 impl View {
     pub(crate) fn new(records: Reader, published: Published) -> Self {
         // At least two, so that one slow scan does not delay all others.
         let scans = Arc::new(Semaphore::new(available_parallelism().map_or(1, usize::from).max(2)));
-        Self { records, published: RwLock::new(published), advanced: watch::Sender::new(0), scans }
+        Self {
+            records,
+            published: RwLock::new(published),
+            advanced: watch::Sender::new(0),
+            scans,
+            expiry_clock_ms: AtomicU64::new(0),
+        }
     }
 
     /// Waits for a permit to scan for a client. There is one per core, which bounds the memory and the threads of scans
@@ -60,6 +70,23 @@ impl View {
         self.published.read().clone()
     }
 
+    /// The time by which values are hidden as expired, in Unix milliseconds.
+    pub(crate) fn expiry_clock(&self) -> u64 {
+        let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let advance = |last_ms| expiry::clock(last_ms, wall_ms);
+        advance(self.expiry_clock_ms.update(Ordering::Relaxed, Ordering::Relaxed, advance))
+    }
+
+    /// A record without its expired values.
+    pub(crate) fn visible(&self, record: Arc<Record>) -> Arc<Record> {
+        if record.has_expiry() { Arc::new(record.visible(self.expiry_clock()).into_owned()) } else { record }
+    }
+
+    /// Wakes those who wait on [`View::advanced`].
+    pub(crate) fn wake(&self) {
+        self.advanced.send_modify(|times| *times += 1);
+    }
+
     /// Wakes with each publication.
     pub(crate) fn advanced(&self) -> watch::Receiver<u64> {
         self.advanced.subscribe()
@@ -70,6 +97,6 @@ impl View {
         let mut published = self.published.write();
         *published = publish();
         drop(published);
-        self.advanced.send_modify(|times| *times += 1);
+        self.wake();
     }
 }

@@ -45,6 +45,7 @@ impl NewestFeed {
 #[derive(Debug)]
 pub(crate) struct LinkHandle {
     pub(crate) control: mpsc::Sender<Control>,
+    pub(crate) calls: super::calls::CallQueue,
     pub(crate) feeds: Arc<NewestFeed>,
     /// More of what the feed serves is durable.
     pub(crate) more: Arc<Notify>,

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{Now, ReplicaConfig};
+use polyarch_protocol::{CoordinationConfig, Now, ReplicaConfig};
 use polyarch_store::log::LogConfig;
 use polyarch_store::state::StateConfig;
 use polyarch_store::{CheckpointConfig, LedgerBounds, StoreConfig};
@@ -31,6 +31,7 @@ pub(crate) fn replica_config(config: &NodeConfig, server_id: u32, cluster_id: Cl
         timings: config.timings(),
         conflicts_per_million_max: config.conflicts_per_million_max(),
         merge_rules: Vec::new(),
+        coordination: CoordinationConfig::default(),
     }
 }
 
@@ -85,9 +86,10 @@ pub(crate) fn transport_config(config: &NodeConfig) -> TransportConfig {
         idle_timeout_ms: peer_idle_timeout_ms.max(20_000),
         // Raising the idle timeout on a metered link makes keep-alives rarer on accepted connections too.
         keep_alive_interval_ms: peer_idle_timeout_ms / 2,
-        // A feed and a snapshot each fill a stream's window on a slow link, and must not block the control stream.
-        receive_window_bytes: 3 * defaults.stream_receive_window_bytes,
-        send_window_bytes: 3 * defaults.stream_receive_window_bytes,
+        // A feed, a snapshot and calls can each fill a stream's window on a slow link, and must not block the control
+        // stream.
+        receive_window_bytes: 4 * defaults.stream_receive_window_bytes,
+        send_window_bytes: 4 * defaults.stream_receive_window_bytes,
         // Closing only notifies peers, because the store is already closed. Dials to unreachable members use the whole
         // timeout.
         close_timeout_ms: 500,

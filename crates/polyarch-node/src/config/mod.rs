@@ -89,6 +89,8 @@ const TOP_LEVEL: &[&str] = &[
     "metrics",
     "conflicts",
     "network",
+    "cluster",
+    "watch",
 ];
 
 const SECTIONS: &[(&str, &[&str])] = &[
@@ -110,6 +112,8 @@ const SECTIONS: &[(&str, &[&str])] = &[
         ],
     ),
     ("roles", &["admin", "write", "read"]),
+    ("cluster", &["restart_check", "expiry_grace_hours"]),
+    ("watch", &["log_mib_min"]),
     (
         "limits",
         &[

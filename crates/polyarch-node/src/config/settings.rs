@@ -27,6 +27,48 @@ pub struct NodeSettings {
     pub config: NodeConfig,
     /// `[network]`
     pub network: NetworkConfig,
+    /// `[cluster]`
+    pub cluster: ClusterConfig,
+    /// `[watch]`
+    pub watch: WatchConfig,
+}
+
+/// `[cluster]`
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ClusterConfig {
+    /// How a process that has just started rules out that its disk is an old image. Default `"all-members"`.
+    pub restart_check: RestartCheck,
+    /// How long an expired value is kept while a member is unreachable, in hours. Default 24.
+    pub expiry_grace_hours: u32,
+}
+
+impl Default for ClusterConfig {
+    fn default() -> Self {
+        Self { restart_check: RestartCheck::default(), expiry_grace_hours: 24 }
+    }
+}
+
+/// `[cluster] restart_check`
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum RestartCheck {
+    /// Each process waits for every member before its first exclusive operation.
+    #[default]
+    AllMembers,
+    /// A confirmation is stored on disk and holds after a restart. Unsafe if a disk image is ever restored.
+    TrustDisk,
+}
+
+/// `[watch]`
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct WatchConfig {
+    /// How much of the newest log is kept for watchers although every member has it, in MiB. Default: one segment.
+    pub log_mib_min: Option<u32>,
 }
 
 /// `[network]`
@@ -67,12 +109,13 @@ impl NodeSettings {
         let malformed = |error: toml::de::Error| ConfigError::malformed(path, text, &error);
         ConfigError::check_keys(path, &text.parse().map_err(malformed)?)?;
         let mut table = DeTable::parse(text).map_err(malformed)?;
-        let network = table.get_mut().remove("network").map(ValueDeserializer::from);
-        let network = network.map(NetworkConfig::deserialize).transpose().map_err(malformed)?.unwrap_or_default();
+        let network = take_table(table.get_mut(), "network").map_err(malformed)?;
+        let cluster = take_table(table.get_mut(), "cluster").map_err(malformed)?;
+        let watch = take_table(table.get_mut(), "watch").map_err(malformed)?;
         let config = NodeConfig::deserialize(Deserializer::from(table)).map_err(malformed)?;
         match config.problem() {
             Some((key, problem)) => Err(ConfigError::OutOfRange { path: path.to_owned(), key, problem }),
-            None => Ok(Self { config, network }),
+            None => Ok(Self { config, network, cluster, watch }),
         }
     }
 }
@@ -80,8 +123,13 @@ impl NodeSettings {
 impl From<NodeConfig> for NodeSettings {
     /// Uses the defaults for all other tables.
     fn from(config: NodeConfig) -> Self {
-        Self { config, network: NetworkConfig::default() }
+        Self { config, network: Default::default(), cluster: Default::default(), watch: Default::default() }
     }
+}
+
+/// Removes a table and reads it. A missing table has its defaults.
+fn take_table<'de, T: Deserialize<'de> + Default>(file: &mut DeTable<'de>, name: &str) -> Result<T, toml::de::Error> {
+    file.remove(name).map_or_else(|| Ok(T::default()), |table| T::deserialize(ValueDeserializer::from(table)))
 }
 
 fn congestion_control<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<CongestionControl, D::Error> {

@@ -9,6 +9,7 @@ use polyarch_store::DiskStore;
 use crate::channels::ToDriverSender;
 use crate::events::EventLog;
 use crate::latency::Latencies;
+use crate::lifecycle::markers::Markers;
 use crate::view::{Published, View};
 
 /// What all parts of the driver work on.
@@ -20,6 +21,7 @@ pub(crate) struct Committer {
     pub(super) inbox: ToDriverSender,
     pub(super) durability: Durability,
     latencies: Arc<Latencies>,
+    markers: Markers,
     /// When the log was last synced.
     pub(super) synced: Instant,
     /// A write or sync failed: nothing is staged, synced or published any more.
@@ -36,9 +38,10 @@ impl Committer {
         inbox: ToDriverSender,
         durability: Durability,
         latencies: Arc<Latencies>,
+        markers: Markers,
     ) -> Self {
         let (synced, started) = (Instant::now(), Instant::now());
-        Self { replica, view, events, inbox, durability, latencies, synced, failed: false, started }
+        Self { replica, view, events, inbox, durability, latencies, markers, synced, failed: false, started }
     }
 
     pub(super) fn handle(&mut self, input: Input) {
@@ -61,6 +64,7 @@ impl Committer {
     }
 
     pub(super) fn sync(&mut self) -> bool {
+        self.markers.raise_format(&self.replica);
         self.synced = Instant::now();
         let synced = self.replica.storage_mut().sync_log();
         self.latencies.syncs.note(self.synced.elapsed());
@@ -74,6 +78,14 @@ impl Committer {
                 self.handle(Input::StorageFailed(error.to_string()));
                 false
             }
+        }
+    }
+
+    /// Updates the marker files after a change that needed no sync, such as the merge of a snapshot.
+    pub(super) fn update_markers(&mut self) {
+        self.markers.raise_format(&self.replica);
+        if !self.failed && !self.is_staged() {
+            self.markers.store_confirmation(&self.replica);
         }
     }
 

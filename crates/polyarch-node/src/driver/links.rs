@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use polyarch_protocol::catalog::MemberStatus;
+use polyarch_protocol::peer::PeerMessage;
 use polyarch_protocol::{LinkId, Replica};
 use polyarch_store::DiskStore;
 use polyarch_transport::CloseCode;
@@ -48,6 +49,9 @@ impl LinkTable {
     }
 
     pub(super) fn send(&self, link: LinkId, control: Control) {
+        if let Control::Message(call @ PeerMessage::Call(_)) = &control {
+            return self.with(link, |handle| handle.calls.push(call.encode()));
+        }
         if let Some(handle) = self.get(link).filter(|handle| handle.control.try_send(control).is_err()) {
             handle.connection.close(CloseCode::NONE, "the peer is not reading its messages");
         }

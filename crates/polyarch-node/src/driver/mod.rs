@@ -7,6 +7,7 @@
 //! **Architecture Invariant:** no other thread touches the replica, and this one never waits for a
 //! peer or a client.
 
+mod background_scans;
 pub(crate) mod chain_hash;
 mod checkpoints;
 mod committer;
@@ -30,7 +31,8 @@ use tokio::sync::watch;
 use crate::channels::ToDriver;
 use crate::channels::answers::Outbox;
 use crate::channels::link::{Control, Targets};
-use crate::config::StorageConfig;
+use crate::config::settings::NodeSettings;
+use background_scans::BackgroundScans;
 use chain_hash::chain_hash;
 use checkpoints::Checkpoints;
 pub(crate) use committer::Committer;
@@ -56,6 +58,7 @@ pub(crate) struct Driver {
     snapshots: Snapshots,
     salvage: SalvageReplay,
     digest_scan: DigestScan,
+    background_scans: BackgroundScans,
 }
 
 impl Driver {
@@ -65,10 +68,12 @@ impl Driver {
         inbox: mpsc::Receiver<ToDriver>,
         targets: watch::Sender<Targets>,
         cluster_id: ClusterId,
-        storage: &StorageConfig,
+        settings: &NodeSettings,
         salvage: Result<Option<Salvage>, String>,
     ) -> Self {
+        let storage = &settings.config.storage;
         let retention = Retention::of(storage);
+        let watch_bytes = settings.watch.log_mib_min.map_or(storage.segment_mib, u64::from) << 20;
         // The log stops at the reserve, and is to find room after a snapshot has stopped.
         let floor_bytes = storage.disk_reserve_mib << 21;
         Self {
@@ -80,9 +85,10 @@ impl Driver {
             sync_interval: Duration::from_millis(storage.sync_interval_ms),
             links: LinkTable::new(targets),
             checkpoints: Checkpoints::new(retention != Retention::All),
-            retention: LogPruner::new(retention),
+            retention: LogPruner::new(retention, watch_bytes),
             snapshots: Snapshots::new(Handle::current(), cluster_id, floor_bytes),
             digest_scan: DigestScan::default(),
+            background_scans: BackgroundScans::default(),
         }
     }
 
@@ -209,11 +215,15 @@ impl Driver {
                     // Nobody who writes waits for the disk.
                     self.perform();
                 }
-                if self.committer.is_staged() && self.committer.synced.elapsed() >= self.sync_interval {
-                    self.committer.sync();
+                let is_due =
+                    self.committer.synced.elapsed() >= self.sync_interval || self.committer.replica.is_sync_requested();
+                if self.committer.is_staged() && is_due && self.committer.sync() {
+                    // Watchers read only the durable log.
+                    self.committer.view.wake();
                 }
             }
         }
+        self.committer.update_markers();
         self.perform();
         self.snapshots.go_on_with_snapshots(&mut self.committer, self.checkpoints.is_running());
     }
@@ -230,6 +240,7 @@ impl Driver {
                 Output::FetchSnapshot(link) => self.snapshots.fetch_snapshot(&mut self.committer, self.links.get(link)),
                 Output::CloseLink(link, reason) => self.links.close(link, reason),
                 Output::ScanBuckets(wanted) => self.digest_scan.scan_buckets(&mut self.committer, wanted),
+                Output::Scan(scan) => self.background_scans.run(&mut self.committer, scan),
                 Output::Event(event) => self.committer.events.tell(&event),
             }
         }
@@ -272,8 +283,10 @@ impl Driver {
         if !self.committer.failed && self.committer.is_staged() && self.committer.sync() {
             self.committer.publish();
         }
+        self.committer.handle(Input::Stop);
         self.perform();
         self.digest_scan.stop();
+        self.background_scans.stop();
         self.snapshots.stop();
         self.checkpoints.stop();
     }

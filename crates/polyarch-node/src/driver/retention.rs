@@ -19,6 +19,8 @@ const REMOVE_LOG_EVERY: Duration = Duration::from_secs(1);
 /// Removes log segments as the policy allows, and reports the members that then need a snapshot.
 pub(super) struct LogPruner {
     policy: Retention,
+    /// Bytes of the newest log that are kept for watchers, within the policy's bounds.
+    watch_bytes: u64,
     /// When the log was last checked.
     reviewed: Instant,
     /// Members that the log no longer reaches back to: reported once, until they have caught up.
@@ -26,8 +28,8 @@ pub(super) struct LogPruner {
 }
 
 impl LogPruner {
-    pub(super) fn new(policy: Retention) -> Self {
-        Self { policy, reviewed: Instant::now(), left_behind: BTreeSet::new() }
+    pub(super) fn new(policy: Retention, watch_bytes: u64) -> Self {
+        Self { policy, watch_bytes, reviewed: Instant::now(), left_behind: BTreeSet::new() }
     }
 
     pub(super) fn tick(&mut self, committer: &mut Committer) {
@@ -80,7 +82,7 @@ impl LogPruner {
                 age: self.policy.asks_for_age().then(|| age(segment.number)).flatten(),
             })
             .collect();
-        self.policy.floor(members_have, &segments)
+        self.policy.floor(members_have.min(before_newest(self.watch_bytes, &segments)), &segments)
     }
 
     /// Says of each of those members that it was left behind, once.
@@ -91,6 +93,18 @@ impl LogPruner {
         }
         self.left_behind = lacking;
     }
+}
+
+/// The end of the last segment that is followed by at least `bytes` of log.
+fn before_newest(bytes: u64, segments: &[Segment]) -> LogPosition {
+    let mut following = 0;
+    for segment in segments.iter().rev() {
+        if following >= bytes {
+            return segment.end;
+        }
+        following += segment.end.offset;
+    }
+    LogPosition::default()
 }
 
 /// Members that are not known to have what the log no longer has.

@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use polyarch_crdt::ClusterKey;
+use polyarch_protocol::admin::Command;
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::{ClusterId, Hello, PeerMessage};
-use polyarch_protocol::{Input, Output, Replica, StorageError, one_line};
+use polyarch_protocol::{Input, Output, Replica, RequestTag, StorageError, one_line};
 use polyarch_store::DiskStore;
 use polyarch_store::files::{Directory, Files, is_lost_and_found};
 use polyarch_transport::{
@@ -24,7 +25,10 @@ use crate::{random_u64, random_u128};
 pub(crate) const IDENTITY_FILE: &str = "identity.toml";
 /// `identity.toml` of a directory that is not restored yet.
 pub(crate) const RESTORING_FILE: &str = "restoring.toml";
-const IDENTITY_FORMAT: u32 = 1;
+/// The format of a directory that all releases can open.
+const FIRST_FORMAT: u32 = 1;
+/// The format of a directory whose cluster has finished its upgrade.
+pub(crate) const UPGRADED_FORMAT: u32 = 2;
 /// How long one address may take to answer who it is.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 /// How long `join` waits for a peer whose port is closed: the peer may be starting.
@@ -32,7 +36,7 @@ const STARTING_MAX: Duration = Duration::from_secs(5);
 /// The pause between two dials of a peer.
 const REDIAL_PAUSE: Duration = Duration::from_millis(200);
 
-/// `identity.toml`: whose data a directory holds. Written once, by `init`, `join` or `restore`.
+/// `identity.toml`: whose data a directory holds. Written by `init`, `join` or `restore`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeIdentity {
@@ -67,13 +71,11 @@ impl NodeIdentity {
     /// Says what is wrong when it cannot be understood.
     pub fn parse(text: &str) -> Result<Self, String> {
         match toml::from_str::<Self>(text) {
-            Ok(identity) if identity.format == IDENTITY_FORMAT && identity.parsed_cluster_id().is_some() => {
-                Ok(identity)
-            }
-            Ok(identity) if identity.format > IDENTITY_FORMAT => Err(format!(
-                "it has format version {}, but this binary supports version {IDENTITY_FORMAT}",
+            Ok(identity) if identity.format > UPGRADED_FORMAT => Err(format!(
+                "it has format version {}, but this binary supports up to version {UPGRADED_FORMAT}",
                 identity.format
             )),
+            Ok(identity) if identity.format >= FIRST_FORMAT && identity.parsed_cluster_id().is_some() => Ok(identity),
             Ok(_) => Err("it contains invalid values".to_owned()),
             Err(error) => Err(one_line(error.message())),
         }
@@ -128,6 +130,8 @@ pub async fn init(config: &NodeConfig) -> Result<Founded, StartError> {
     let replica_config = replica_config(config, server_id, cluster_id);
     let mut replica = Replica::open(replica_config, store, frontier, now()).map_err(StartError::Storage)?;
     replica.handle(Input::Found(ClusterKey { id: 1, secret: random_secret() }), now());
+    // A new cluster has no member of an older release.
+    replica.handle(Input::Administer(RequestTag { connection: 0, request: 0 }, Command::FinishUpgrade, 1), now());
     let end = replica.storage_mut().sync()?;
     replica.handle(Input::Durable(end), now());
     while let Some(output) = replica.poll_output(end) {
@@ -139,7 +143,7 @@ pub async fn init(config: &NodeConfig) -> Result<Founded, StartError> {
         return Err(StartError::Storage(StorageError::Failed(refusal.to_string())));
     }
     // Last, so that a directory with an identity is a founded one.
-    let identity = identity(cluster, cluster_id, server_id);
+    let identity = NodeIdentity { format: UPGRADED_FORMAT, ..identity(cluster, cluster_id, server_id) };
     identity.write(&config.data_dir)?;
     Ok(Founded { identity, unanswered })
 }
@@ -202,7 +206,7 @@ pub(crate) fn identified(config: &NodeConfig) -> Result<(Credentials, NodeIdenti
 }
 
 pub(crate) fn identity(cluster: String, cluster_id: ClusterId, server_id: u32) -> NodeIdentity {
-    NodeIdentity { format: IDENTITY_FORMAT, cluster, cluster_id: cluster_id.to_string(), server_id }
+    NodeIdentity { format: FIRST_FORMAT, cluster, cluster_id: cluster_id.to_string(), server_id }
 }
 
 pub(crate) fn check_vacant(directory: &Path) -> Result<(), StartError> {

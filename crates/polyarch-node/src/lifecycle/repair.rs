@@ -76,6 +76,7 @@ pub fn repair(
     goes_on: impl FnMut(u64) -> bool,
 ) -> Result<RepairReport, RepairDataError> {
     identified(config)?;
+    super::markers::discard_confirmation(&config.data_dir)?;
     Ok(polyarch_store::repair(&config.data_dir, &store_config(config), parting, goes_on)?)
 }
 

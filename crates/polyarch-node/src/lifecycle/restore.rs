@@ -141,7 +141,8 @@ pub fn restore(
     if !source.of_any_authority {
         check_authority(&source.backup, &manifest, credentials.authority_sha256())?;
     }
-    let identity = identity(cluster, cluster_id, server_id);
+    // Backups and directories raise their formats together.
+    let identity = NodeIdentity { format: manifest.format, ..identity(cluster, cluster_id, server_id) };
     match is_begun {
         true => clear(directory)?,
         false => create_directory(directory)?,

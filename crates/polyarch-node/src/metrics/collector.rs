@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use polyarch_protocol::admin::CoordinationView;
 use polyarch_protocol::client::{AlarmView, Request, Response, StatusView};
 use polyarch_protocol::condition::ConditionView;
 use polyarch_protocol::conflict_rate::ConflictRateView;
@@ -27,7 +28,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct Collector {
     service: Arc<Service>,
     /// One for each request, because a connection evaluates one report at a time and each may wait for a sync.
-    connections: [LocalConnection; 4],
+    connections: [LocalConnection; 5],
     /// The cluster's name.
     cluster: String,
     /// How many were told.
@@ -55,7 +56,7 @@ impl Collector {
     pub(crate) fn new(service: Arc<Service>, cluster: String, alarms: Arc<AtomicU64>) -> Self {
         // The collector is no client of `[roles]`, and shares no limit with one.
         let client = Arc::new(Client::new("metrics", Some(Verb::Read)));
-        let connections = [(); 4].map(|()| LocalConnection::open(service.clone(), client.clone(), &Handle::current()));
+        let connections = [(); 5].map(|()| LocalConnection::open(service.clone(), client.clone(), &Handle::current()));
         Self { service, connections, cluster, alarms, latest: Mutex::default() }
     }
 
@@ -85,6 +86,8 @@ impl Collector {
             condition: &answers.condition,
             conflict_rates: &answers.conflict_rates,
             alarms: &answers.alarms,
+            coordination: &answers.coordination,
+            waiting_watches: self.service.waiting_watches.load(Ordering::Relaxed),
             alarms_told: self.alarms.load(Ordering::Relaxed),
             memtable_bytes: self.service.view.records.memtable_bytes(),
             request_bytes: self.service.clients.request_bytes(),
@@ -102,26 +105,29 @@ struct Answers {
     conflict_rates: Vec<ConflictRateView>,
     /// Those that hold now.
     alarms: Vec<AlarmView>,
+    coordination: Box<CoordinationView>,
 }
 
 /// Requests everything that the metrics show. `None` when the node has stopped, or its storage failed at that moment.
-async fn ask(connections: [LocalConnection; 4]) -> Option<Answers> {
-    let [a, b, c, d] = &connections;
+async fn ask(connections: [LocalConnection; 5]) -> Option<Answers> {
+    let [a, b, c, d, e] = &connections;
     let responses = tokio::try_join!(
         a.call(Request::Status),
         b.call(Request::Condition),
         c.call(Request::ConflictRates),
         d.call(Request::Alarms),
+        e.call(Request::Coordination),
     );
     let (
         Response::Status(status),
         Response::Condition(condition),
         Response::ConflictRates(conflict_rates),
         Response::Alarms(mut alarms),
+        Response::Coordination(coordination),
     ) = responses.ok()?
     else {
         return None;
     };
     alarms.retain(|alarm| alarm.holds);
-    Some(Answers { status, condition, conflict_rates, alarms })
+    Some(Answers { status, condition, conflict_rates, alarms, coordination })
 }

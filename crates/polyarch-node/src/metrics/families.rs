@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use polyarch_protocol::admin::CoordinationView;
 use polyarch_protocol::catalog::MemberStatus;
 use polyarch_protocol::client::{AlarmView, PeerView, StatusView};
 use polyarch_protocol::condition::ConditionView;
@@ -19,6 +20,8 @@ pub(super) struct Measured<'a> {
     pub(super) conflict_rates: &'a [ConflictRateView],
     /// Those that hold now.
     pub(super) alarms: &'a [AlarmView],
+    pub(super) coordination: &'a CoordinationView,
+    pub(super) waiting_watches: usize,
     /// Told since the process began.
     pub(super) alarms_told: u64,
     pub(super) memtable_bytes: usize,
@@ -39,6 +42,7 @@ impl Measured<'_> {
         self.storage(&mut text);
         self.links(&mut text);
         self.feeds(&mut text);
+        self.coordination(&mut text);
         text.into_text()
     }
 
@@ -92,6 +96,26 @@ impl Measured<'_> {
             "Field changes that were concurrent with a write of an equal value.",
         )
         .by("keyspace", rates().map(|rate| (&rate.keyspace, rate.total.benign)));
+    }
+
+    fn coordination(&self, text: &mut Exposition) {
+        let CoordinationView { is_upgraded, is_confirmed, quiesces, counters, .. } = self.coordination;
+        text.gauge("polyarch_upgrade_finished", "Whether the cluster's upgrade is finished.")
+            .value(u32::from(*is_upgraded));
+        text.gauge("polyarch_confirmed", "Whether this process is confirmed.").value(u32::from(*is_confirmed));
+        text.gauge("polyarch_quiesces", "Quiesces that are in force on this node.").value(quiesces.len());
+        let calls =
+            [("sent", counters.calls_sent), ("relayed", counters.calls_relayed), ("dropped", counters.calls_dropped)];
+        text.counter("polyarch_routed_calls_total", "Calls and responses between members.").by("outcome", calls);
+        text.counter("polyarch_write_concern_timeouts_total", "Writes whose write concern was not met in time.")
+            .value(counters.concern_timeouts);
+        text.counter("polyarch_failed_conditions_total", "Writes rejected because a condition did not hold.")
+            .value(counters.conditions_failed);
+        text.counter("polyarch_swept_records_total", "Records that this node's sweeper deleted from.")
+            .by("cause", [("dropped", counters.swept_dropped), ("expired", counters.swept_expired)]);
+        text.counter("polyarch_late_writes_total", "Write sets that arrived for a keyspace that was already dropped.")
+            .value(counters.late_writes);
+        text.gauge("polyarch_watchers", "Watchers that are waiting for a change.").value(self.waiting_watches);
     }
 
     fn storage(&self, text: &mut Exposition) {
@@ -246,6 +270,8 @@ mod tests {
             conflict_rates: &[notes],
             alarms: &[alarm("fork"), alarm("disk-full"), alarm("fork")],
             alarms_told: 2,
+            coordination: &CoordinationView::default(),
+            waiting_watches: 0,
             memtable_bytes: 4_096,
             request_bytes: 2_048,
             contested_reads: 6,

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use polyarch_protocol::call::CALL_STREAM_HEADER;
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::{FeedGroup, PeerMessage, PeerVersion};
@@ -21,8 +22,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
+use crate::channels::calls::CallQueue;
 use crate::channels::link::{Control, LinkHandle, NewestFeed, Targets};
 use crate::channels::{ToDriver, ToDriverSender};
+use crate::peers::call_stream::{read_calls, write_calls};
 use crate::peers::dial_log::DialLog;
 use crate::peers::feed_reader::FeedReader;
 use crate::peers::snapshots::{Donor, give_up};
@@ -286,7 +289,9 @@ impl Links {
         let (control, control_queue) = mpsc::channel(CONTROL_MESSAGES_MAX);
         let (feeds, closing) = (Arc::new(NewestFeed::default()), Arc::new(Notify::new()));
         let (more, groups) = (Arc::new(Notify::new()), Arc::new(Semaphore::new(FEED_GROUPS_MAX)));
+        let (calls, call_queue) = CallQueue::new();
         let handle = LinkHandle {
+            calls,
             control: control.clone(),
             feeds: feeds.clone(),
             more: more.clone(),
@@ -306,6 +311,7 @@ impl Links {
         let mut tasks = JoinSet::new();
         // Each says what the peer did wrong, if that ended it.
         tasks.spawn(silent(write_control(connection.clone(), control_writer, control_queue)));
+        tasks.spawn(silent(write_calls(connection.clone(), call_queue)));
         tasks.spawn(read_control(link, control_reader, self.driver.clone()));
         tasks.spawn(silent(self.clone().serve_feeds(connection.clone(), feeds, more, control)));
         let feed = FeedReader {
@@ -315,7 +321,7 @@ impl Links {
             progress_interval: self.config.feed_progress_interval,
         };
         tasks.spawn(feed.run(connection.clone()));
-        tasks.spawn(silent(serve_snapshots(link, connection.clone(), self.donor.clone(), server_id)));
+        tasks.spawn(silent(serve_streams(link, connection.clone(), self.donor.clone(), server_id)));
         tokio::select! {
             reason = connection.closed() => match self.targets.borrow().is_removed {
                 true => debug!(server_id, %reason, "link closed"),
@@ -424,13 +430,16 @@ impl Links {
     }
 }
 
-/// Answers what the peer asks for on streams beside the control stream: snapshots.
-async fn serve_snapshots(link: LinkId, connection: Connection, donor: Arc<Donor>, server_id: u32) {
+/// Serves the streams that the peer opens after the control stream: its calls, and requests for snapshots.
+async fn serve_streams(link: LinkId, connection: Connection, donor: Arc<Donor>, server_id: u32) {
     while let Ok((mut writer, mut reader)) = connection.accept_bi().await {
         let (donor, request_max) = (donor.clone(), CONTROL_OPEN_MAX + connection.delay_max());
         // Not ended with the link: what it had pinned is then held for a while.
         tokio::spawn(async move {
             if let Ok(Ok(Some(frame))) = timeout(request_max, reader.next(wire::CONTROL_BYTES_MAX)).await {
+                if frame[..] == CALL_STREAM_HEADER {
+                    return read_calls(link, reader, donor.driver.clone()).await;
+                }
                 if !donor.knows(link).await {
                     return give_up(&mut writer, "no link is established".to_owned()).await;
                 }
@@ -448,6 +457,8 @@ async fn connect(endpoint: Endpoint, address: &str, expect: Expect, log: &DialLo
 }
 
 async fn write_control(connection: Connection, mut writer: FrameWriter, mut queue: mpsc::Receiver<Control>) {
+    // Before calls, which can be large.
+    writer.set_priority(2);
     while let Some(mut next) = queue.recv().await {
         let closes = loop {
             match next {

@@ -1,6 +1,7 @@
 //! Connections to other members: dialling, links, feeds and snapshot transfers.
 
-pub(crate) mod dial_log;
+pub(crate) mod call_stream;
+mod dial_log;
 pub(crate) mod feed_reader;
 pub(crate) mod links;
 pub(crate) mod snapshots;

@@ -44,10 +44,15 @@ impl Verb {
             | Request::Conflicts(_)
             | Request::ConflictValue(_)
             | Request::ConflictRates
+            | Request::Coordination
+            | Request::KeyspaceStats { .. }
+            | Request::Lifetime { .. }
+            | Request::Watch(_)
             | Request::Events { .. } => Self::Read,
-            Request::Write(_) | Request::Edit(_) | Request::Review(_) => Self::Write,
+            Request::Write(_) | Request::Edit(_) | Request::Commit(_) | Request::Review(_) => Self::Write,
             Request::CreateKeyspace { .. }
             | Request::SetFieldRules { .. }
+            | Request::Administer { .. }
             // It takes a second of the node's time.
             | Request::CheckMergeRule { .. }
             | Request::CutLink { .. }

@@ -315,7 +315,7 @@ impl Telling<'_> {
             return Ok(true);
         }
         let unreadable = |error: polyarch_store::state::StateError| Refusal::Unreadable(error.to_string());
-        let record = self.service.view.records.get(&key).map_err(unreadable)?;
+        let record = self.service.view.visible(self.service.view.records.get(&key).map_err(unreadable)?);
         self.examined_bytes += record.encoded_bytes();
         let reviews = self.service.view.records.get(&Review::key(&key)).map_err(unreadable)?;
         let claims = Review::claims(&reviews, now().wall_ms);

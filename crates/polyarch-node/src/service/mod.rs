@@ -13,14 +13,15 @@ mod quic;
 mod reads;
 pub(crate) mod render;
 mod rule_check;
+mod stats;
+mod watch;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::peer::ClusterId;
-use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 use crate::channels::ToDriverSender;
@@ -41,11 +42,13 @@ pub(crate) struct Service {
     pub(crate) stall_max: Duration,
     pub(crate) clients: Clients,
     pub(crate) next_stream: AtomicU64,
-    pub(crate) open_streams: watch::Sender<usize>,
+    pub(crate) open_streams: tokio::sync::watch::Sender<usize>,
     pub(crate) donor: Arc<Donor>,
     pub(crate) latencies: Arc<Latencies>,
     /// Reads that found a field with siblings.
     pub(crate) contested_reads: AtomicU64,
+    /// Watch requests that are waiting for a change.
+    pub(crate) waiting_watches: AtomicUsize,
 }
 
 /// Runs work on a blocking thread.

@@ -21,7 +21,9 @@ pub(super) enum ReadScope {
 impl ReadScope {
     pub(super) fn of(request: &Request) -> Self {
         match request {
-            Request::Get { key, .. } | Request::Explain { key, .. } => Self::Key(key.clone()),
+            Request::Get { key, .. } | Request::Explain { key, .. } | Request::Lifetime { key, .. } => {
+                Self::Key(key.clone())
+            }
             _ => Self::Everything,
         }
     }
@@ -59,6 +61,7 @@ impl PendingReads {
             _ if self.keys.is_empty() => false,
             Request::Write(write) => write.changes.iter().any(|change| self.keys.contains_key(&change.key)),
             Request::Edit(edit) => edit.edits.iter().any(|edit| self.keys.contains_key(&edit.key)),
+            Request::Commit(commit) => commit.keys().any(|(_, key)| self.keys.contains_key(key)),
             _ => true,
         }
     }

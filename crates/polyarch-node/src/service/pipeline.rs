@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use polyarch_crdt::{AppliedSet, SessionToken};
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response};
-use polyarch_protocol::{Input, RequestTag};
+use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response, WatchRequest};
+use polyarch_protocol::{Input, RequestTag, Watcher};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -82,6 +82,8 @@ pub(super) struct Pipeline<T> {
     /// A request that cannot start yet. No later request is received meanwhile.
     held: Option<Held>,
     advanced: watch::Receiver<u64>,
+    /// The position of the last watch request in the log.
+    watcher: Option<Watcher>,
 }
 
 /// A request that has started.
@@ -99,6 +101,7 @@ struct Held {
     room: Room,
     /// The session token that it waits for, and until when. Without one, it waits for earlier reads.
     token: Option<(SessionToken, Instant)>,
+    since: Instant,
 }
 
 impl<T: Transport> Pipeline<T> {
@@ -109,7 +112,20 @@ impl<T: Transport> Pipeline<T> {
         let _ = service.driver.send(ToDriver::OpenClient(number, sender));
         let advanced = service.view.advanced();
         let (unsent, pending, reads) = Default::default();
-        Self { service, client, transport, number, answers, unsent, pending, reads, next_tag: 0, held: None, advanced }
+        Self {
+            service,
+            client,
+            transport,
+            number,
+            answers,
+            unsent,
+            pending,
+            reads,
+            next_tag: 0,
+            held: None,
+            advanced,
+            watcher: None,
+        }
     }
 
     /// Serves requests until the client sends no more or the node stops.
@@ -183,7 +199,7 @@ impl<T: Transport> Pipeline<T> {
             Err(_) => self.reject(request.id, Refusal::Token),
             Ok(Some(token)) if !self.has_reached(&token) => {
                 let until = Instant::now() + Duration::from_millis(u64::from(request.wait_ms)).min(WAIT_MAX);
-                self.held = Some(Held { request, room, token: Some((token, until)) });
+                self.held = Some(Held { request, room, token: Some((token, until)), since: Instant::now() });
             }
             Ok(_) => self.start(request, room),
         }
@@ -199,7 +215,7 @@ impl<T: Transport> Pipeline<T> {
 
     /// Starts the held request if it may start, or rejects it if its token is late. Returns whether either happened.
     fn release_held(&mut self) -> bool {
-        let Some(held) = self.held.take() else { return false };
+        let Some(mut held) = self.held.take() else { return false };
         match &held.token {
             Some((token, until)) if !self.has_reached(token) => {
                 if Instant::now() < *until {
@@ -209,7 +225,13 @@ impl<T: Transport> Pipeline<T> {
                     self.reject(held.request.id, Refusal::Behind { missing });
                 }
             }
-            _ => self.start(held.request, held.room),
+            _ => {
+                if let Some(timeout_ms) = held.request.request.timeout_ms_mut() {
+                    *timeout_ms =
+                        timeout_ms.saturating_sub(u32::try_from(held.since.elapsed().as_millis()).unwrap_or(u32::MAX));
+                }
+                self.start(held.request, held.room);
+            }
         }
         self.held.is_none()
     }
@@ -226,13 +248,15 @@ impl<T: Transport> Pipeline<T> {
             });
         }
         if self.reads.would_see(&request.request) {
-            self.held = Some(Held { request, room, token: None });
+            self.held = Some(Held { request, room, token: None, since: Instant::now() });
             return;
         }
         let tag = self.take_tag();
         let input = match request.request {
             Request::Write(write) => Input::Write(tag, write),
             Request::Edit(edit) => Input::Edit(tag, edit),
+            Request::Commit(commit) => Input::Commit(tag, commit),
+            Request::Administer { command, timeout_ms } => Input::Administer(tag, command, timeout_ms),
             Request::Review(review) => Input::Review(tag, self.client.name.clone(), review),
             Request::CreateKeyspace { name, kind } => Input::CreateKeyspace(tag, name, kind),
             Request::RetryOrigin { origin } => Input::RetryOrigin(tag, origin),
@@ -242,7 +266,8 @@ impl<T: Transport> Pipeline<T> {
             Request::ChangeMember { server_id, change } => Input::ChangeMember(tag, server_id, change),
             _ => unreachable!("all other requests are deferred"),
         };
-        let written_since = matches!(input, Input::Write(..) | Input::Edit(..) | Input::Review(..)).then(Instant::now);
+        let written_since = matches!(input, Input::Write(..) | Input::Edit(..) | Input::Commit(..) | Input::Review(..))
+            .then(Instant::now);
         self.pending.push_back(Pending::Sent { tag: tag.request, id, written_since, _room: room });
         self.unsent.push(input);
     }
@@ -282,13 +307,23 @@ impl<T: Transport> Pipeline<T> {
     async fn send_answers(&mut self) -> Result<(), String> {
         while self.is_due() {
             let client = self.client.clone();
-            let _turn = client.answering().await;
+            let mut turn = client.answering().await;
             while self.is_due() && !self.transport.is_full() {
                 match self.pending.pop_front() {
                     Some(Pending::Ready(response)) => self.transport.queue(response),
                     Some(Pending::Deferred { id, request, since, room }) => {
                         let scope = ReadScope::of(&request);
-                        let result = self.evaluate(request, since).await?;
+                        let result = match request {
+                            Request::Watch(request) => {
+                                self.transport.flush().await?;
+                                // The client's other streams must not wait for a change.
+                                drop(turn);
+                                let result = self.watch(&request).await;
+                                turn = client.answering().await;
+                                result
+                            }
+                            request => self.evaluate(request, since).await?,
+                        };
                         self.reads.remove(scope);
                         self.transport.queue(ClientResponse { id, result });
                         drop(room);
@@ -297,12 +332,22 @@ impl<T: Transport> Pipeline<T> {
                 }
             }
             self.transport.flush().await?;
+            drop(turn);
         }
         Ok(())
     }
 
     fn is_due(&self) -> bool {
         self.pending.front().is_some_and(|first| !matches!(first, Pending::Sent { .. }))
+    }
+
+    async fn watch(&mut self, request: &WatchRequest) -> Result<Response, Refusal> {
+        tokio::select! {
+            biased;
+            // No request is with the driver, so this returns only when the driver has ended.
+            _ = self.answers.recv() => Err(Refusal::Stopping),
+            result = self.service.watch(request, &mut self.watcher) => result,
+        }
     }
 
     /// Evaluates a deferred request. Before a slow one, it sends the responses that are queued.
@@ -344,6 +389,7 @@ impl<T: Transport> Pipeline<T> {
             }
             Request::Status => Input::Status(tag).into(),
             Request::Condition => Input::Condition(tag).into(),
+            Request::Coordination => Input::Coordination(tag).into(),
             Request::Digest => Input::Digest(tag).into(),
             Request::ConflictRates => Input::ConflictRates(tag).into(),
             Request::ChainHash { dot } => ToDriver::ChainHash(tag, dot),
@@ -396,6 +442,8 @@ fn is_deferred(request: &Request) -> bool {
         request,
         Request::Write(_)
             | Request::Edit(_)
+            | Request::Commit(_)
+            | Request::Administer { .. }
             | Request::Review(_)
             | Request::CreateKeyspace { .. }
             | Request::RetryOrigin { .. }
@@ -416,6 +464,8 @@ fn is_record_read(request: &Request) -> bool {
             | Request::Scan(_)
             | Request::ScanBuckets(_)
             | Request::ListKeyspaces
+            | Request::KeyspaceStats { .. }
+            | Request::Lifetime { .. }
     )
 }
 

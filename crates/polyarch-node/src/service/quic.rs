@@ -98,7 +98,10 @@ impl Transport for QuicStream {
         }
     }
 
-    fn queue(&mut self, response: ClientResponse) {
+    fn queue(&mut self, mut response: ClientResponse) {
+        if response.result.is_err() && self.writer.connection().version() == 1 {
+            response.result = response.result.map_err(Refusal::for_version_1);
+        }
         self.writer.queue(&response.encode());
     }
 

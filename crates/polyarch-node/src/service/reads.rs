@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use polyarch_crdt::{Field, Record};
+use polyarch_crdt::{Field, Record, expiry};
 use polyarch_protocol::catalog::{Catalog, FieldRules, KeyspaceKind};
 use polyarch_protocol::client::{BucketScan, FieldRulesView, KeyspaceView, Refusal, Request, Response, ScanRequest};
+use polyarch_protocol::commit::Lifetime;
 use polyarch_protocol::edit::Explanation;
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::{KeyspaceId, RecordKey, elements_prefix, sets_prefix, split_element};
@@ -48,6 +49,7 @@ pub(crate) enum Read {
 pub(crate) enum RangeRead {
     Scan(ScanRequest),
     Buckets(BucketScan),
+    Stats(String, Option<Bytes>),
     GetSet(KeyspaceId, Bytes),
     ExplainSet(KeyspaceId, Bytes),
 }
@@ -65,6 +67,8 @@ impl Service {
                 found => Read::Done(self.explain(&found, &key)?),
             },
             Request::GetFieldRules { keyspace } => Read::Done(self.field_rules(&keyspace)?),
+            Request::Lifetime { keyspace, key } => Read::Done(self.lifetime(&keyspace, &key)?),
+            Request::KeyspaceStats { keyspace, after } => Read::Range(RangeRead::Stats(keyspace, after)),
             Request::Scan(scan) => Read::Range(RangeRead::Scan(scan)),
             Request::ScanBuckets(scan) => Read::Range(RangeRead::Buckets(scan)),
             Request::ListKeyspaces => Read::Done(Response::Keyspaces(keyspaces(&self.view.published().catalog))),
@@ -80,6 +84,7 @@ impl Service {
             match read {
                 RangeRead::Scan(scan) => self.scan(&scan),
                 RangeRead::Buckets(scan) => buckets::page(&self.view, &scan).map(Response::Buckets),
+                RangeRead::Stats(keyspace, after) => self.keyspace_stats(&keyspace, after.as_deref()),
                 RangeRead::GetSet(keyspace, key) => self.get_set(keyspace, &key),
                 RangeRead::ExplainSet(keyspace, key) => self.explain_set(keyspace, &key),
             }
@@ -90,6 +95,7 @@ impl Service {
     fn get(&self, found: &Found, key: &[u8]) -> Result<Response, Refusal> {
         let record_key = RecordKey::new(found.keyspace, key);
         let record = self.view.records.get(&record_key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
+        let record = self.view.visible(record);
         // After the record, so that the token includes it, and the rules are those that the token speaks of.
         let Published { token, catalog, .. } = self.view.published();
         check_fits(bytes_of(&record))?;
@@ -127,12 +133,29 @@ impl Service {
     fn explain(&self, found: &Found, key: &[u8]) -> Result<Response, Refusal> {
         let record_key = RecordKey::new(found.keyspace, key);
         let record = self.view.records.get(&record_key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
+        let record = self.view.visible(record);
         let Published { token, catalog, .. } = self.view.published();
         // Each value may be there twice: as a sibling, and as what is shown.
         check_fits(2 * bytes_of(&record))?;
         let found = Found { catalog, ..*found };
         let fields = self.renderer(&found).explained(&record);
         Ok(Response::Explained(Box::new(Explanation { kind: found.kind, fields, token })))
+    }
+
+    fn lifetime(&self, name: &str, key: &[u8]) -> Result<Response, Refusal> {
+        let Found { keyspace, kind, .. } = self.resolve(name)?;
+        if matches!(kind, KeyspaceKind::Set | KeyspaceKind::Counter) {
+            return Err(Refusal::WrongKind { keyspace: name.to_owned(), kind, action: "expiry".to_owned() });
+        }
+        let record = self.view.records.get(&RecordKey::new(keyspace, key));
+        let record = record.map_err(|error| Refusal::Unreadable(error.to_string()))?;
+        let now_ms = self.view.expiry_clock();
+        let lifetime = match expiry::deadline(&record, now_ms) {
+            None => Lifetime::Absent,
+            Some(expiry::NEVER) => Lifetime::Unlimited,
+            Some(deadline_ms) => Lifetime::Limited { deadline_ms, ttl_ms: deadline_ms - now_ms },
+        };
+        Ok(Response::Lifetime { lifetime, token: self.view.published().token })
     }
 
     fn field_rules(&self, keyspace: &str) -> Result<Response, Refusal> {
@@ -173,6 +196,7 @@ impl Service {
         let (mut page, mut bytes, mut last) = (Vec::new(), 0, None);
         let mut has_more = read.is_full();
         for (record_key, record) in read.records {
+            let record = self.view.visible(record);
             let len = bytes_of(&record);
             if bytes + len > RESPONSE_BYTES_MAX && !page.is_empty() {
                 has_more = true;
@@ -210,7 +234,7 @@ impl Service {
 /// A keyspace that a request names.
 pub(crate) struct Found {
     pub(crate) keyspace: KeyspaceId,
-    kind: KeyspaceKind,
+    pub(crate) kind: KeyspaceKind,
     catalog: Arc<Catalog>,
 }
 

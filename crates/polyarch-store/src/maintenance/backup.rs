@@ -14,7 +14,10 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
-use polyarch_protocol::{ChainHeads, LogPosition, SnapshotBegin, SnapshotPart, WriteSet, WriteSetError, one_line};
+use polyarch_protocol::schema::level_key;
+use polyarch_protocol::{
+    ChainHeads, KeyspaceId, LogPosition, SnapshotBegin, SnapshotPart, WriteSet, WriteSetError, one_line,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::files::{Directory, Files};
@@ -23,8 +26,10 @@ use crate::snapshot::{BACKUP, Frames, Sequence, SequenceError, SnapshotError, Sn
 
 /// The file that makes a directory a backup.
 const MANIFEST: &str = "manifest.toml";
-/// The manifest's format.
-const FORMAT: u32 = 1;
+/// The format of a backup that all releases can restore.
+const FIRST_FORMAT: u32 = 1;
+/// The format of a backup of a cluster that has finished its upgrade.
+const FORMAT: u32 = 2;
 /// A frontier of very many origins is the longest part of a manifest.
 const MANIFEST_BYTES_MAX: usize = 64 << 20;
 /// Bytes that are hashed at once.
@@ -163,7 +168,7 @@ impl BackupManifest {
     pub fn parse(text: &str) -> Result<Self, String> {
         let parsed = |error: toml::de::Error| one_line(error.message());
         match toml::from_str::<Versioned>(text).map_err(parsed)?.format {
-            FORMAT => toml::from_str(text).map_err(parsed),
+            FIRST_FORMAT | FORMAT => toml::from_str(text).map_err(parsed),
             format => Err(format!("it has format version {format}, but this version of polyarch supports {FORMAT}")),
         }
     }
@@ -174,11 +179,11 @@ impl BackupManifest {
     /// When the file cannot be read or is not what a backup is, or the manifest cannot be written: then
     /// the directory holds a backup that is not completed.
     fn complete(directory: &Path, origin: BackupOrigin) -> Result<Self, SurveyError> {
-        let survey = BackupSurvey::of(directory)?;
+        let (survey, format) = BackupSurvey::with_format(directory)?;
         let files = Directory::existing(directory).map_err(SnapshotError::io("open the directory of"))?;
         let BackupOrigin { cluster, authority, version, time } = origin;
         let manifest = Self {
-            format: FORMAT,
+            format,
             cluster,
             cluster_id: survey.begin.cluster_id.to_string(),
             donor: survey.begin.donor,
@@ -243,6 +248,11 @@ impl BackupSurvey {
     /// # Errors
     /// When the file cannot be read, or is not sound.
     pub fn of(directory: &Path) -> Result<Self, SurveyError> {
+        Self::with_format(directory).map(|(survey, _)| survey)
+    }
+
+    /// Also returns the format that the backup's content requires.
+    fn with_format(directory: &Path) -> Result<(Self, u32), SurveyError> {
         let files = Directory::existing(directory).map_err(SnapshotError::io("open the directory of"))?;
         let file = match files.open_to_read(BACKUP) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(SurveyError::Missing),
@@ -251,17 +261,21 @@ impl BackupSurvey {
         let bytes = crate::files::LogFile::len(&file).map_err(SnapshotError::io("find the length of"))?;
         let mut frames = Frames::new(file, Some(bytes))?;
         let Some(SnapshotPart::Begin(begin)) = frames.next()? else { return Err(SurveyError::NotWhole) };
-        let mut walk = Walk { heads: begin.start.heads.clone(), write_sets: 0 };
+        let mut walk = Walk { heads: begin.start.heads.clone(), write_sets: 0, is_upgraded: false };
         let mut sequence = Sequence::new(begin);
         while let Some(part) = frames.next()? {
             sequence = sequence.followed_by(&part)?;
-            if let SnapshotPart::Log(write_sets) = part {
-                write_sets.iter().try_for_each(|bytes| walk.extend(bytes))?;
+            match part {
+                SnapshotPart::Log(write_sets) => write_sets.iter().try_for_each(|bytes| walk.extend(bytes))?,
+                SnapshotPart::Records { records, .. } => {
+                    walk.is_upgraded |= records.iter().any(|record| is_level(record.key.keyspace(), record.key.key()));
+                }
+                _ => {}
             }
         }
         let Some(end) = sequence.end().cloned() else { return Err(SurveyError::NotWhole) };
         walk.check_end(&end)?;
-        Ok(Self {
+        let survey = Self {
             begin: sequence.begin().clone(),
             end: ChainHeads::clone(&end),
             records: sequence.records(),
@@ -269,7 +283,8 @@ impl BackupSurvey {
             log_end: sequence.log_end(),
             bytes,
             blake3: hash(&directory.join(BACKUP)).map_err(SnapshotError::io("read"))?,
-        })
+        };
+        Ok((survey, if walk.is_upgraded { FORMAT } else { FIRST_FORMAT }))
     }
 }
 
@@ -277,12 +292,19 @@ impl BackupSurvey {
 struct Walk {
     heads: ChainHeads,
     write_sets: u64,
+    is_upgraded: bool,
+}
+
+/// Whether a key is that of the record which finishes an upgrade.
+fn is_level(keyspace: KeyspaceId, key: &[u8]) -> bool {
+    keyspace == KeyspaceId::SYSTEM && key == level_key()
 }
 
 impl Walk {
     /// Takes the next write set, unless it came before: after a resume some come again.
     fn extend(&mut self, bytes: &[u8]) -> Result<(), SurveyError> {
-        let dot = WriteSet::decode(bytes)?.dot;
+        let WriteSet { dot, changes, .. } = WriteSet::decode(bytes)?;
+        self.is_upgraded |= changes.iter().any(|change| is_level(change.keyspace, &change.key));
         let applied = self.heads.applied().seq(dot.origin);
         if dot.seq <= applied {
             return Ok(());

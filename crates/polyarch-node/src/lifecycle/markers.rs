@@ -1,0 +1,93 @@
+//! Files in the data directory that follow the replica's state: the directory's format, and the confirmation.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use polyarch_protocol::Replica;
+use polyarch_store::DiskStore;
+use polyarch_store::files::{Directory, Files};
+use tracing::warn;
+
+use super::init::{IDENTITY_FILE, NodeIdentity, UPGRADED_FORMAT};
+use crate::config::settings::RestartCheck;
+use crate::error::StartError;
+
+/// Exists if a process with `restart_check = "trust-disk"` was confirmed.
+const CONFIRMED_FILE: &str = "confirmed";
+/// The pause after a file could not be written.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+
+/// What is still to be written.
+pub(crate) struct Markers {
+    directory: PathBuf,
+    identity: NodeIdentity,
+    /// Whether [`CONFIRMED_FILE`] existed at the start, and whether it is to be written once the process is confirmed.
+    was_confirmed: bool,
+    stores_confirmation: bool,
+    failed_at: Option<Instant>,
+}
+
+impl Markers {
+    /// Reads the markers of a locked data directory.
+    pub(crate) fn open(directory: &Path, identity: NodeIdentity, check: RestartCheck) -> Result<Self, StartError> {
+        let trusts_disk = check == RestartCheck::TrustDisk;
+        if !trusts_disk {
+            // An image may be restored before the setting changes back.
+            discard_confirmation(directory)?;
+        }
+        let was_confirmed = directory.join(CONFIRMED_FILE).exists();
+        let stores_confirmation = trusts_disk && !was_confirmed;
+        Ok(Self { directory: directory.to_owned(), identity, was_confirmed, stores_confirmation, failed_at: None })
+    }
+
+    pub(crate) fn was_confirmed(&self) -> bool {
+        self.was_confirmed
+    }
+
+    /// Raises the directory's format once the upgrade is finished. Call it before the log is synced, so that an older
+    /// release never opens a directory with records that it would ignore.
+    pub(crate) fn raise_format(&mut self, replica: &Replica<DiskStore>) {
+        if self.identity.format < UPGRADED_FORMAT && replica.catalog().schema().is_upgraded() {
+            let identity = NodeIdentity { format: UPGRADED_FORMAT, ..self.identity.clone() };
+            if self.attempt(|directory| identity.write_as(IDENTITY_FILE, directory)) {
+                self.identity = identity;
+            }
+        }
+    }
+
+    /// Stores the confirmation if the operator trusts the disk. Call it after the log is synced.
+    pub(crate) fn store_confirmation(&mut self, replica: &Replica<DiskStore>) {
+        if self.stores_confirmation && replica.is_confirmed_by_all() {
+            let write = |directory: &Path| Directory::existing(directory)?.write_atomically(CONFIRMED_FILE, b"");
+            self.stores_confirmation = !self.attempt(|directory| write(directory).map_err(failed(directory)));
+        }
+    }
+
+    fn attempt(&mut self, write: impl FnOnce(&Path) -> Result<(), StartError>) -> bool {
+        if self.failed_at.is_some_and(|at| at.elapsed() < RETRY_AFTER) {
+            return false;
+        }
+        let written = write(&self.directory).inspect_err(|error| warn!(%error, "cannot write a file; retrying"));
+        self.failed_at = written.is_err().then(Instant::now);
+        written.is_ok()
+    }
+}
+
+/// Makes the next process run a barrier before it does anything exclusive.
+pub(crate) fn discard_confirmation(directory: &Path) -> Result<(), StartError> {
+    let path = directory.join(CONFIRMED_FILE);
+    if !path.exists() {
+        return Ok(());
+    }
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => Directory::existing(directory).and_then(|files| files.sync_directory()),
+    }
+    .map_err(failed(directory))
+}
+
+fn failed(directory: &Path) -> impl FnOnce(io::Error) -> StartError {
+    let path = directory.join(CONFIRMED_FILE);
+    move |error| StartError::Identity { path, problem: error.to_string() }
+}
