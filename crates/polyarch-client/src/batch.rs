@@ -1,5 +1,6 @@
 use bytes::Bytes;
-use polyarch_protocol::client::{Refusal, Response, Supersede, WriteChange, Written};
+use polyarch_protocol::client::{Refusal, Request, Response, Supersede, WriteChange, Written};
+use polyarch_protocol::commit::Commit;
 use polyarch_protocol::edit::{Action, Edit, EditRequest};
 use polyarch_protocol::limits::wire::CHANGES_MAX;
 
@@ -27,11 +28,13 @@ use crate::error::Error;
 pub struct Batch {
     client: Client,
     edits: Vec<Edit>,
+    /// Conditions and expiries.
+    pub(crate) options: Commit,
 }
 
 impl Batch {
     pub(crate) fn new(client: Client) -> Self {
-        Self { client, edits: Vec::new() }
+        Self { client, edits: Vec::new(), options: Commit::default() }
     }
 
     /// Writes a value that replaces all values of the key on the node.
@@ -117,7 +120,12 @@ impl Batch {
         if changes > CHANGES_MAX {
             return Err(Error::Refused(Refusal::TooManyChanges { len: changes as u64, max: CHANGES_MAX as u64 }));
         }
-        self.client.call(EditRequest { edits: self.edits }.into(), written).await
+        let Self { client, edits, options: mut commit } = self;
+        if commit == Commit::default() {
+            return client.call(EditRequest { edits }.into(), written).await;
+        }
+        commit.edits = edits;
+        client.call(Request::Commit(Box::new(commit)), written).await
     }
 
     fn action(self, keyspace: &str, key: &[u8], action: Action) -> Self {

@@ -15,6 +15,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use polyarch_crdt::SessionToken;
 use polyarch_protocol::client::{BucketPage, ClientRequest, Refusal, Request, Response};
 use polyarch_protocol::edit::Action;
 use polyarch_protocol::limits::wire::{FRAME_BYTES_MAX, KEY_BYTES_MAX, WRITE_SET_BYTES_MAX};
@@ -29,11 +30,20 @@ use crate::nodes::{Nodes, backoff};
 /// A node stops waiting for a session's writes this long before the client's deadline, so that its response arrives in
 /// time. The margin is at most a tenth of the remaining time, plus two round trips.
 const ANSWER_MARGIN: Duration = Duration::from_millis(100);
+/// The least and the most that a node's wait for other members ends before the client's deadline. The node checks its
+/// deadlines ten times a second.
+const MEMBERS_MARGIN: (Duration, Duration) = (Duration::from_millis(150), Duration::from_millis(500));
+/// As a request's `timeout_ms`: the node may wait for other members until the call's deadline.
+pub(crate) const UNTIL_DEADLINE: u32 = u32::MAX;
 
 impl Client {
     /// Sends a request. `extract` converts the response, and returns `None` for a response of the wrong type.
     pub(crate) async fn call<T>(&self, request: Request, extract: fn(Response) -> Option<T>) -> Result<T, Error> {
-        self.call_any(request, extract).await.map(|(_, answer)| answer)
+        match self.concern.filter(|_| is_write(&request)) {
+            // Boxed, so that it does not enlarge the future of every call.
+            Some(concern) => Box::pin(self.call_replicated(request, concern, extract)).await,
+            None => self.call_any(request, extract).await.map(|(_, answer)| answer),
+        }
     }
 
     /// Like [`call`](Self::call), and also returns the index of the node that responded.
@@ -52,8 +62,18 @@ impl Client {
         };
         let mut request =
             ClientRequest { id: 0, wait_ms: 0, token: self.seen.as_ref().and_then(|seen| seen.token()), request };
+        let waits_for_members =
+            request.request.timeout_ms_mut().is_some_and(|timeout_ms| *timeout_ms == UNTIL_DEADLINE);
         loop {
             let (index, link) = course.link().await?;
+            if request.request.since() > link.version() {
+                let feature = format!("this request, which {} is too old for,", self.nodes.address(index));
+                course.take_detour(index, Refusal::UpgradeNotFinished { feature })?;
+                continue;
+            }
+            if let Some(timeout_ms) = request.request.timeout_ms_mut().filter(|_| waits_for_members) {
+                *timeout_ms = course.members_timeout_ms(&link);
+            }
             if request.token.is_some() {
                 request.wait_ms = course.wait_ms(&link);
             }
@@ -65,7 +85,12 @@ impl Client {
                         course.setback(index, &link, Unanswered::Garbled(cause.into())).await?;
                     }
                 },
-                Ok(Err(refusal)) => course.refused(index, &link, refusal).await?,
+                Ok(Err(refusal)) => {
+                    if let (Some(seen), Refusal::Unreplicated { gtid: Some(gtid), .. }) = (&self.seen, &refusal) {
+                        seen.join(&SessionToken::bytes_of_write(*gtid)).ok();
+                    }
+                    course.refused(index, &link, refusal).await?;
+                }
                 Err(Unanswered::TooLong(len)) => return Err(too_long(&request.request, len)),
                 Err(unanswered) => course.setback(index, &link, unanswered).await?,
             }
@@ -84,6 +109,8 @@ impl Client {
                 Some(token.clone())
             }
             Response::Written(written) => Some(written.token.clone()),
+            Response::Lifetime { token, .. } => Some(token.clone()),
+            Response::Barrier(barrier) => Some(barrier.token.clone()),
             Response::Buckets(page) => Some(page.token.clone()),
             Response::Explained(explanation) => Some(explanation.token.clone()),
             Response::Conflicts(page) => Some(page.token.clone()),
@@ -140,6 +167,13 @@ impl Course<'_> {
         u32::try_from(wait.as_millis()).unwrap_or(u32::MAX)
     }
 
+    /// How long a node may wait for other members.
+    fn members_timeout_ms(&self, link: &Link) -> u32 {
+        let remaining = self.deadline.at().saturating_duration_since(Instant::now());
+        let margin = (remaining / 4).clamp(MEMBERS_MARGIN.0, MEMBERS_MARGIN.1) + 2 * link.round_trip();
+        u32::try_from(remaining.saturating_sub(margin).as_millis()).unwrap_or(u32::MAX)
+    }
+
     fn share(&self) -> Duration {
         let not_asked = self.nodes.len().saturating_sub(self.behind.len()).max(1);
         let not_asked = u32::try_from(not_asked).unwrap_or(u32::MAX);
@@ -151,11 +185,11 @@ impl Course<'_> {
         match refusal {
             Refusal::Behind { .. } => self.take_detour(index, refusal),
             // These conditions persist, so the call does not return to this node.
-            Refusal::MemberIs(_) | Refusal::Twin { .. } | Refusal::DiskFull { .. } => {
+            Refusal::MemberIs(_) | Refusal::Twin { .. } | Refusal::DiskFull { .. } | Refusal::WatchGap => {
                 self.nodes.leave(index, link, false);
                 self.take_detour(index, refusal)
             }
-            Refusal::Stopping | Refusal::NotJoined | Refusal::WritesStopped(_) => {
+            Refusal::Stopping | Refusal::NotJoined | Refusal::Joining | Refusal::WritesStopped(_) => {
                 self.nodes.leave(index, link, refusal == Refusal::Stopping);
                 self.go_on(index, Error::Refused(refusal)).await
             }
@@ -224,7 +258,10 @@ impl Course<'_> {
 
 /// Whether the node chooses the size of the response.
 fn is_bulk(request: &Request) -> bool {
-    matches!(request, Request::Scan(_) | Request::ScanBuckets(_) | Request::Conflicts(_) | Request::Digest)
+    matches!(
+        request,
+        Request::Scan(_) | Request::ScanBuckets(_) | Request::Conflicts(_) | Request::Digest | Request::Watch(_)
+    )
 }
 
 fn is_write(request: &Request) -> bool {
@@ -236,6 +273,8 @@ fn is_write(request: &Request) -> bool {
         | Request::SetTopology(_)
         | Request::ChangeMember { .. }
         | Request::Review(_) => true,
+        Request::Commit(commit) => !commit.edits.is_empty() || !commit.expiries.is_empty(),
+        Request::Administer { command, .. } => !command.is_idempotent(),
         // Cutting a link, healing it and retrying a feed are idempotent, and always go to the same node.
         Request::Get { .. }
         | Request::Explain { .. }
@@ -249,6 +288,10 @@ fn is_write(request: &Request) -> bool {
         | Request::Conflicts(_)
         | Request::ConflictValue(_)
         | Request::ConflictRates
+        | Request::Coordination
+        | Request::KeyspaceStats { .. }
+        | Request::Lifetime { .. }
+        | Request::Watch(_)
         | Request::Events { .. }
         | Request::Digest
         | Request::ScanBuckets(_)
@@ -265,6 +308,7 @@ fn moves_on(request: &Request, response: &Response) -> bool {
         (Request::Scan(scan), Response::Page { next: Some(next), .. }) => {
             scan.after.as_ref().is_none_or(|after| next > after)
         }
+        (Request::KeyspaceStats { after, .. }, Response::KeyspaceStats { next: next @ Some(_), .. }) => next > after,
         (Request::ScanBuckets(scan), Response::Buckets(BucketPage { next: Some(next), .. })) => *next > scan.from,
         // The order of the ledger is private to the node.
         (Request::Conflicts(query), Response::Conflicts(page)) => query.after.is_none() || page.next != query.after,

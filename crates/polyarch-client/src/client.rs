@@ -9,6 +9,7 @@ use polyarch_protocol::client::{
     AlarmView, BucketPage, BucketScan, EventView, KeyspaceView, Refusal, Request, Response, StatusView, Supersede,
     WriteRequest, Written,
 };
+use polyarch_protocol::commit::WriteConcern;
 use polyarch_protocol::condition::ConditionView;
 use polyarch_protocol::conflict_rate::ConflictRateView;
 use polyarch_protocol::{ChainHash, PeerDigest, Resume, SnapshotFetch, Topology};
@@ -41,6 +42,7 @@ pub struct Client {
     pub(crate) nodes: Arc<Nodes>,
     pub(crate) timeout: Timeout,
     pub(crate) seen: Option<Arc<Seen>>,
+    pub(crate) concern: Option<WriteConcern>,
 }
 
 impl Client {
@@ -426,6 +428,11 @@ impl Client {
         self.nodes.dialler().endpoint().close(CloseCode::NONE, "the client closed the connection").await;
     }
 
+    /// This client if it is a session, and otherwise a new session: for an operation of several calls.
+    pub(crate) fn in_session(&self) -> Self {
+        Self { seen: Some(self.seen.clone().unwrap_or_default()), ..self.clone() }
+    }
+
     pub(crate) fn within(self, seen: Arc<Seen>) -> Self {
         Self { seen: Some(seen), ..self }
     }
@@ -452,6 +459,6 @@ fn if_understood<T>(answer: Result<T, Error>) -> Result<Option<T>, Error> {
 
 // All extractors take the response by value.
 #[allow(clippy::needless_pass_by_value)]
-fn done(response: Response) -> Option<()> {
+pub(crate) fn done(response: Response) -> Option<()> {
     matches!(response, Response::Done).then_some(())
 }

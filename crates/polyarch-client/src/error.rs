@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
+use polyarch_protocol::call::MemberReport;
 use polyarch_protocol::client::Refusal;
 use polyarch_transport::{BindError, CredentialsError, Obstacle};
 
@@ -83,6 +84,21 @@ pub enum Error {
     /// The client's settings are invalid.
     #[error(transparent)]
     Profile(#[from] ProfileError),
+    /// A quiesce is not in force on every member.
+    #[error(
+        "{}, so the quiesce is not proven: its time limit passed, or a clock is ahead. Quiesce again with a longer limit",
+        accepting(.members)
+    )]
+    NotQuiescent {
+        /// The members that accept writes. Empty if all do.
+        members: Vec<u32>,
+    },
+    /// Quiesced members have different data.
+    #[error("the members are quiesced but not equal: {}. Check `polyarch alarms` and `polyarch diff`", digests(.members))]
+    MembersDiffer {
+        /// The report of each member.
+        members: Vec<MemberReport>,
+    },
     /// The client's certificate, private key or CA certificate is invalid.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
@@ -211,6 +227,19 @@ fn heading(tried: &[Tried]) -> &'static str {
 
 fn place(keyspace: &str, key: &[u8]) -> String {
     format!("key `{}` in keyspace `{}`", String::from_utf8_lossy(key).escape_debug(), keyspace.escape_debug())
+}
+
+fn accepting(members: &[u32]) -> String {
+    match members {
+        [] => "all members accept writes".to_owned(),
+        [one] => format!("member {one} accepts writes"),
+        _ => format!("members {} accept writes", members.iter().map(u32::to_string).collect::<Vec<_>>().join(", ")),
+    }
+}
+
+fn digests(members: &[MemberReport]) -> String {
+    let digest = |report: &MemberReport| format!("member {} has digest {:032x}", report.server_id, report.digest);
+    members.iter().map(digest).collect::<Vec<_>>().join(", ")
 }
 
 fn list(tried: &[Tried]) -> String {

@@ -64,6 +64,8 @@ mod batch;
 mod builder;
 mod call;
 mod client;
+mod concern;
+mod conditions;
 mod conflict;
 mod deadline;
 mod document;
@@ -72,12 +74,15 @@ mod keyspace;
 mod link;
 mod nodes;
 mod profile;
+mod quiesce;
 mod record;
 mod scan;
+mod schema;
 mod session;
 mod snapshot;
 mod typed;
 mod value_search;
+mod watch;
 
 pub use address::{AddressError, NodeAddress};
 pub use batch::Batch;
@@ -86,11 +91,13 @@ pub use client::Client;
 pub use error::{Error, Tried};
 pub use keyspace::Keyspace;
 pub use profile::{PROFILE_ENV, Profile, ProfileError};
+pub use quiesce::QuiesceProof;
 pub use record::{MultipleValues, Record};
 pub use scan::{Page, Scan, ScanStream};
 pub use session::Session;
 pub use snapshot::SnapshotStream;
 pub use typed::Documents;
+pub use watch::{Watch, WatchEvent};
 
 // Types of other crates that appear in this API, so that an application needs no dependency on a matching version.
 #[doc(no_inline)]
@@ -102,11 +109,15 @@ pub use serde_json;
 pub use polyarch_crdt::document::FieldEdit;
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules, RegisterError};
 pub use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin, ParseDotError, SealedContext, TokenError};
+pub use polyarch_protocol::admin::{CoordinationCounters, CoordinationView, KeyspaceStats, QuiesceView, Release};
+pub use polyarch_protocol::call::MemberReport;
 pub use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind, MemberChange, MemberStatus};
 pub use polyarch_protocol::client::{
     AlarmView, BucketPage, BucketScan, CountersView, EventView, FeedView, FieldRulesView, KeyspaceView, PeerView,
     RecordOutline, Refusal, SiblingOutline, SiblingView, StatusView, Supersede, Written,
 };
+pub use polyarch_protocol::client::{Cursor, KeyChange, Operation, WriteEvent};
+pub use polyarch_protocol::commit::{Check, Lifetime, ParseWriteConcernError, WriteConcern};
 pub use polyarch_protocol::condition::{
     ConditionView, DifferentView, ForkMember, ForkSide, MergeRuleView, PauseCause, PausedView, RegainedView,
     SalvageView, SnapshotView,

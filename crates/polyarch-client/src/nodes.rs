@@ -83,6 +83,12 @@ impl Nodes {
         Self { current: AtomicUsize::new(first % nodes.len()), dialler, nodes, rounds: AsyncMutex::default() }
     }
 
+    /// The same nodes, with connections of their own.
+    pub(crate) fn detached(&self) -> Self {
+        let addresses = self.nodes.iter().map(|node| node.address.clone());
+        Self::new(self.dialler.clone(), addresses, self.current.load(Ordering::Acquire))
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.nodes.len()
     }
