@@ -3,6 +3,8 @@
 //! In a binary of its own, since it counts allocations through the global allocator.
 #![allow(unsafe_code, reason = "a global allocator cannot be written without it")]
 
+#[path = "support/coordination_samples.rs"]
+mod coordination_samples;
 #[path = "support/messages.rs"]
 mod messages;
 #[path = "support/samples.rs"]

@@ -8,14 +8,20 @@ use crate::script::WALL_MS;
 /// Read at run time, like the corpus, because a package cannot include files of another package.
 const FIXTURE_DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/polyarch-protocol/tests/fixtures");
 
-const FIXTURES: [&str; 8] = [
+const FIXTURES: [&str; 14] = [
+    "call.v3.hex",
     "client_request.v1.hex",
+    "client_request.v2.hex",
     "client_response.v1.hex",
+    "client_response.v2.hex",
+    "cursor.v1.hex",
+    "expiry.v1.hex",
     "feed_group.v1.hex",
     "peer_message.v1.hex",
     "peer_protocol.v3.hex",
     "snapshot.v1.hex",
     "system_record.v1.hex",
+    "system_record.v3.hex",
     "write_set.v1.hex",
 ];
 

@@ -7,6 +7,7 @@ mod applied_set;
 mod base;
 mod counters;
 mod documents;
+mod expiry;
 mod hlc;
 mod hostile_bytes;
 mod merge_rules;

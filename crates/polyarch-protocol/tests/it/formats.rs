@@ -6,18 +6,21 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
+use polyarch_crdt::expiry::Expiry;
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Sibling};
+use polyarch_protocol::call::CALL_STREAM_HEADER;
 use polyarch_protocol::catalog::SystemRecord;
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Response};
+use polyarch_protocol::client::{ClientRequest, ClientResponse, Cursor, Refusal, Response};
 use polyarch_protocol::codec::CodecError;
-use polyarch_protocol::peer::{ClockReply, FeedGroup, PeerMessage};
+use polyarch_protocol::peer::{ClockReply, FeedGroup, PeerMessage, PeerVersion};
 use polyarch_protocol::{
     Digest, KeysHeld, KeyspaceId, PeerDigest, RecordKey, Resume, Review, SnapshotFetch, SnapshotId, SnapshotPart,
     SnapshotRequest, WriteSet, compress_part, decompress_part,
 };
 
+use crate::coordination_samples;
 use crate::samples::{
-    compressible_feed_group, feed_samples, peer_samples, request_samples, response_samples, review_samples,
+    compressible_feed_group, feed_samples, peer_samples, refusals, request_samples, response_samples, review_samples,
     snapshot_part_samples, snapshot_request_samples, system_samples, write_set_samples,
 };
 
@@ -203,4 +206,58 @@ fn another_version_and_another_kind_are_told_apart() {
     bytes[1] = 1;
     bytes.push(0);
     assert_eq!(PeerMessage::decode(&bytes), Err(CodecError::Malformed), "bytes behind its end");
+}
+
+#[test]
+fn calls_since_peer_protocol_3() {
+    let calls = coordination_samples::calls();
+    check(include_str!("../fixtures/call.v3.hex"), &calls, PeerMessage::encode, PeerMessage::decode);
+    assert!(calls.iter().all(|(_, call)| call.since() == PeerVersion::V3));
+    assert_eq!(CALL_STREAM_HEADER, *b"C\x01");
+}
+
+#[test]
+fn system_records_since_peer_protocol_3() {
+    let fixture = include_str!("../fixtures/system_record.v3.hex");
+    check(fixture, &coordination_samples::system_records(), |r| r.encode().to_vec(), SystemRecord::decode);
+}
+
+#[test]
+fn requests_since_client_protocol_2() {
+    let requests = coordination_samples::requests();
+    check(include_str!("../fixtures/client_request.v2.hex"), &requests, ClientRequest::encode, ClientRequest::decode);
+    assert!(requests.iter().all(|(_, new)| new.request.since() == 2));
+    assert!(request_samples().iter().all(|(_, old)| old.request.since() == 1));
+}
+
+#[test]
+fn responses_since_client_protocol_2() {
+    let fixture = include_str!("../fixtures/client_response.v2.hex");
+    check(fixture, &coordination_samples::responses(), ClientResponse::encode, ClientResponse::decode);
+}
+
+#[test]
+fn expiries() {
+    let (fixture, samples) = (include_str!("../fixtures/expiry.v1.hex"), [("expiry", coordination_samples::expiry())]);
+    check(fixture, &samples, |expiry| expiry.encode().to_vec(), |bytes| Expiry::decode(bytes).ok_or("unreadable"));
+}
+
+#[test]
+fn cursors() {
+    let (fixture, samples) = (include_str!("../fixtures/cursor.v1.hex"), [("cursor", coordination_samples::cursor())]);
+    check(fixture, &samples, Cursor::to_bytes, |bytes| Cursor::from_bytes(bytes).ok_or("unreadable"));
+}
+
+#[test]
+fn a_client_of_protocol_1_gets_an_error_that_it_can_decode() {
+    for (name, old) in refusals() {
+        assert_eq!(old.clone().for_version_1(), old, "{name}");
+    }
+    for (name, new) in coordination_samples::refusals() {
+        match new.clone().for_version_1() {
+            Refusal::NotJoined => assert_eq!(new, Refusal::Joining),
+            old @ Refusal::Context(_) => assert_eq!(old.to_string(), new.to_string()),
+            other => panic!("{name} became {other:?}"),
+        }
+    }
 }

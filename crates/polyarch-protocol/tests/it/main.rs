@@ -1,5 +1,7 @@
 //! The pure replica, from the outside: one binary, for each would compile the whole replica again.
 
+#[path = "../support/coordination_samples.rs"]
+mod coordination_samples;
 #[path = "../support/messages.rs"]
 mod messages;
 #[path = "../support/samples.rs"]
@@ -11,7 +13,9 @@ mod alarms;
 mod amnesia;
 mod bases;
 mod clocks;
+mod commits;
 mod conflict_rates;
+mod coordination;
 mod coordinator;
 mod differences;
 mod disk_full;
@@ -25,6 +29,7 @@ mod progress;
 mod quarantine;
 mod reviews;
 mod salvage;
+mod schema;
 mod scripts;
 mod sessions;
 mod slow_links;
@@ -32,4 +37,5 @@ mod snapshot_source;
 mod snapshots;
 mod topology;
 mod twins;
+mod watch;
 mod wired;

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use polyarch_crdt::document::FieldEdit;
 use polyarch_crdt::{AppliedSet, ClusterKey, Dot, FieldChange, FieldPath, Hlc, Origin, Record, SealedContext, Sibling};
+use polyarch_protocol::call::{Call, CallBody, Report};
 use polyarch_protocol::catalog::{
     BaseDefinition, KeyspaceDefinition, KeyspaceKind, Member, MemberChange, MemberStatus, SystemRecord,
 };
@@ -26,6 +27,7 @@ use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
 
+use crate::coordination_samples;
 use crate::samples::{
     condition, conflict_page, conflict_query, conflict_rates, conflict_value_query, explanation, field_rules,
     field_rules_view, refusals, status,
@@ -78,6 +80,20 @@ fn keyspace() -> BoxedStrategy<KeyspaceId> {
     prop_oneof![3 => id, 1 => Just(KeyspaceId::SYSTEM)].boxed()
 }
 
+/// One of the named samples.
+fn sample<T: Clone + std::fmt::Debug + 'static>(samples: Vec<(&str, T)>) -> BoxedStrategy<T> {
+    prop::sample::select(samples.into_iter().map(|(_, sample)| sample).collect::<Vec<_>>()).boxed()
+}
+
+fn call() -> BoxedStrategy<PeerMessage> {
+    let report = prop_oneof![Just(Report::Nothing), Just(Report::Node), keyspace().prop_map(Report::Keyspace)];
+    let reach = (0..5_u32, 0..5_u32, any::<(u128, u64)>(), 0..3_u16, applied(), report);
+    let reach = reach.prop_map(|(from, to, (caller, id), hops_left, set, report)| {
+        PeerMessage::Call(Box::new(Call { from, to, caller, id, hops_left, body: CallBody::Reach { set, report } }))
+    });
+    prop_oneof![reach, sample(coordination_samples::calls())].boxed()
+}
+
 pub(crate) fn peer_message() -> BoxedStrategy<PeerMessage> {
     let hello = (option::of(any::<u128>()), any::<u32>(), any::<u128>());
     let hello = hello.prop_map(|(cluster, server_id, boot_id)| Hello {
@@ -111,6 +127,7 @@ pub(crate) fn peer_message() -> BoxedStrategy<PeerMessage> {
         dot().prop_map(PeerMessage::Base),
         based_heartbeat().prop_map(PeerMessage::BasedHeartbeat),
         applied().prop_map(PeerMessage::Returned),
+        call(),
     ]
     .boxed()
 }
@@ -298,6 +315,7 @@ pub(crate) fn request() -> BoxedStrategy<ClientRequest> {
         option::of(bytes()).prop_map(|after| Request::Conflicts(conflict_query(ConflictOrder::Ledger, after))),
         dot().prop_map(|dot| Request::ConflictValue(conflict_value_query(dot))),
     ];
+    let request = prop_oneof![2 => request, 1 => sample(coordination_samples::requests()).prop_map(|new| new.request)];
     (any::<u64>(), any::<u32>(), option::of(bytes()), request)
         .prop_map(|(id, wait_ms, token, request)| ClientRequest { id, wait_ms, token, request })
         .boxed()
@@ -361,7 +379,8 @@ pub(crate) fn response() -> BoxedStrategy<ClientResponse> {
         (option::of((hlc(), bytes())), bytes()).prop_map(|(known, token)| Response::ConflictValue { known, token }),
     ];
     let refusals: Vec<Refusal> = refusals().into_iter().map(|(_, refusal)| refusal).collect();
-    let result = prop_oneof![ok.prop_map(Ok), prop::sample::select(refusals).prop_map(Err)];
+    let newer = sample(coordination_samples::responses()).prop_map(|new| new.result);
+    let result = prop_oneof![ok.prop_map(Ok), prop::sample::select(refusals).prop_map(Err), newer];
     (any::<u64>(), result).prop_map(|(id, result)| ClientResponse { id, result }).boxed()
 }
 
@@ -369,6 +388,7 @@ pub(crate) fn system_record() -> BoxedStrategy<SystemRecord> {
     prop_oneof![
         member(any::<u32>()).prop_map(SystemRecord::Member),
         topology().prop_map(SystemRecord::Topology),
+        sample(coordination_samples::system_records()),
         (".{0,9}", hlc()).prop_map(|(name, created)| SystemRecord::Keyspace(KeyspaceDefinition {
             name,
             kind: KeyspaceKind::Lww,

@@ -4,12 +4,14 @@
 
 mod cluster;
 mod node;
+mod requests;
 mod script;
 mod snapshots;
 mod storage;
 
 pub(crate) use cluster::Cluster;
 pub(crate) use node::{CLUSTER, Node, change, config, foreign, heartbeat, key, split};
+pub(crate) use requests::{TIMEOUT_MS, commit_of, put_of, with_ttl};
 pub(crate) use script::run;
 pub(crate) use snapshots::{Fetched, Oracle, digest_of};
 pub(crate) use storage::{MemoryStorage, SEGMENT_WRITE_SETS, position};

@@ -3,8 +3,9 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
+use polyarch_crdt::expiry::Expiry;
 use polyarch_protocol::catalog::SystemRecord;
-use polyarch_protocol::client::{ClientRequest, ClientResponse};
+use polyarch_protocol::client::{ClientRequest, ClientResponse, Cursor};
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::{FeedGroup, PeerMessage, PeerVersion};
 use polyarch_protocol::{SnapshotFetch, SnapshotPart, SnapshotRequest, WriteSet, compress_part, decompress_part};
@@ -84,6 +85,11 @@ pub(super) fn frame(bytes: &[u8]) {
         Some(b'R' | b'G') => snapshot_request(bytes),
         Some(b'N' | b'Y') => snapshot_part(bytes),
         Some(b'W') => write_set(bytes),
+        // Expiries and cursors start with their version, not with a kind.
+        Some(1) => {
+            read_again(bytes, |bytes| Expiry::decode(bytes).ok_or(()), |expiry| expiry.encode().to_vec());
+            read_again(bytes, |bytes| Cursor::from_bytes(bytes).ok_or(()), Cursor::to_bytes);
+        }
         // Each reader refuses what is another's.
         _ => {
             assert!(PeerMessage::decode(bytes).is_err() && ClientRequest::decode(bytes).is_err());
