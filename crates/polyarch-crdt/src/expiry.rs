@@ -107,7 +107,8 @@ pub fn garbage(record: &Record, now_ms: u64) -> Vec<FieldWrite> {
 }
 
 /// Completes the writes that an edit makes to `record.visible(now_ms)`: applies `update`, and removes the record's
-/// [`garbage`]. If the edit changes nothing that is visible, the result is empty.
+/// [`garbage`]. A delete thus also removes values that have expired only by this node's clock. Setting the deadline of
+/// an absent key writes nothing.
 pub fn complete(record: &Record, now_ms: u64, writes: Vec<FieldWrite>, update: Update) -> Vec<FieldWrite> {
     let deadlines = Deadlines::of(record);
     let puts = writes.iter().any(|write| write.put.is_some());
@@ -133,7 +134,7 @@ pub fn complete(record: &Record, now_ms: u64, writes: Vec<FieldWrite>, update: U
         }
         _ => (None, |_| false),
     };
-    if !is_edited && expiry.is_none() {
+    if !is_edited && survivors.is_empty() && matches!(update, Update::All(_)) {
         return Vec::new();
     }
     writes.replace_expiries(record, &survivors, is_replaced, expiry.as_ref());
