@@ -125,6 +125,10 @@ pub fn complete(record: &Record, now_ms: u64, writes: Vec<FieldWrite>, update: U
         Update::All(NEVER) if finite.is_empty() => (None, |_| false),
         Update::All(deadline_ms) if puts || !survivors.is_empty() => (covering(deadline_ms, &survivors), |_| true),
         Update::Written(deadline_ms) if puts => (covering(deadline_ms, &BTreeSet::new()), |_| false),
+        // A resolution replaces whole values, so it inherits their latest deadline even if that is `NEVER`.
+        Update::Renew if record.siblings(&FieldPath::opaque()).iter().any(|one| deadlines.get(one.dot) == NEVER) => {
+            (None, |_| false)
+        }
         Update::Renew if puts && !seeded_bug("patch-drops-deadline") => {
             let current = values(record).map(|(_, sibling)| deadlines.get(sibling.dot));
             match current.filter(|deadline| *deadline > now_ms && *deadline != NEVER).max() {
