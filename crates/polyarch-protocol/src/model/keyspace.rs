@@ -103,7 +103,7 @@ impl FromStr for KeyspaceId {
         };
         let id = Self { dot, index: index.parse().map_err(|_| ())? };
         // Only the canonical form is an id, or one keyspace had many.
-        if id.to_string() == text { Ok(id) } else { Err(()) }
+        if id.is_of_clients() && id.to_string() == text { Ok(id) } else { Err(()) }
     }
 }
 
