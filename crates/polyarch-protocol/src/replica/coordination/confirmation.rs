@@ -37,6 +37,10 @@ impl Confirmation {
         self.is_confirmed
     }
 
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
     pub(super) fn excused(&self) -> &BTreeSet<u32> {
         &self.excused
     }
@@ -72,6 +76,7 @@ impl<S: Storage> Replica<S> {
             }
         }
         self.coordination.confirmation.waiting.push((tag, deadline_ms));
+        self.coordination.is_busy = true;
         match self.coordination.confirmation.is_confirmed {
             true => self.confirm_process(),
             false => self.start_confirmation(now),

@@ -84,8 +84,9 @@ impl<S: Storage> Replica<S> {
         self.advance_concerns(now);
         self.respond();
         self.advance_barriers(now);
-        let Coordination { responder, barriers, concerns, .. } = &self.coordination;
-        self.coordination.is_busy = !(responder.is_idle() && barriers.is_idle() && concerns.is_idle());
+        let Coordination { responder, barriers, concerns, confirmation, .. } = &self.coordination;
+        self.coordination.is_busy =
+            !(responder.is_idle() && barriers.is_idle() && concerns.is_idle() && confirmation.is_idle());
     }
 
     pub(super) fn tick_coordination(&mut self, now: Now) {
