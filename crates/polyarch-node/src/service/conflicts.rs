@@ -70,6 +70,7 @@ impl Service {
     pub(crate) fn conflict_value(&self, query: &ConflictValueQuery) -> Result<Response, Refusal> {
         let place = self.place(&query.keyspace, &query.key, &query.field)?;
         let record = self.view.records.get(&place.key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
+        let record = self.view.visible(record);
         let live = record.siblings(&place.field).iter().find(|sibling| sibling.dot == query.dot).map(value);
         let found = match live {
             None => self.value_in_ledger(&place, query.dot, usize::MAX)?,
