@@ -111,7 +111,7 @@ fn a_quiesce_ends_at_its_release_or_its_time_limit() {
 }
 
 #[test]
-fn a_truncate_keeps_the_merge_rules_and_sweeps_the_records() {
+fn a_truncate_keeps_the_merge_rules_and_its_sweep_outlasts_a_restart_and_a_failed_scan() {
     let mut node = Node::upgraded();
     node.create_keyspace("d", Doc).expect("the name is free");
     let rules = vec![FieldRule { pattern: "/n".into(), rule: "max".into(), is_unlawful: false }];
@@ -123,7 +123,11 @@ fn a_truncate_keeps_the_merge_rules_and_sweeps_the_records() {
     assert!(node.shown("d/k").is_empty());
     assert_eq!(node.replica.catalog().field_rules(id(&node, "d")), rules);
     node.restart();
+    node.scans = false;
     node.run_ms(3_000);
+    assert_eq!(records(&node, old), 1);
+    node.scans = true;
+    node.run_ms(15_000);
     assert_eq!(records(&node, old), 0);
 }
 

@@ -47,7 +47,7 @@ pub(crate) struct Node {
     pub(crate) now: Now,
     pub(crate) ticks: usize,
     pub(crate) syncs: bool,
-    /// Whether its records stand still while they are read for the digest.
+    /// Whether background scans of its records succeed.
     pub(crate) scans: bool,
     pub(crate) feeds: BTreeMap<LinkId, Feed>,
     pub(crate) answers: BTreeMap<u64, Result<Response, Refusal>>,
@@ -147,7 +147,9 @@ impl Node {
                 Output::Scan(scan) => {
                     let storage = self.replica.storage();
                     let scanned = scan.run(|after, budget| {
-                        polyarch_protocol::SnapshotRecords::records(storage, Some(after), budget).ok()
+                        polyarch_protocol::SnapshotRecords::records(storage, Some(after), budget)
+                            .ok()
+                            .filter(|_| self.scans)
                     });
                     self.handle(Input::Scanned(scanned));
                 }

@@ -34,6 +34,8 @@ const WRITE_SET_BYTES: usize = 256 << 10;
 pub(super) struct Sweeper {
     /// Dropped keyspaces that may have records.
     dirty: BTreeSet<KeyspaceId>,
+    /// Dropped keyspaces whose scan failed. They become dirty again with the next pass.
+    failed: BTreeSet<KeyspaceId>,
     /// Dropped keyspaces of which a late write was reported.
     reported: BTreeSet<KeyspaceId>,
     /// The expiring keyspaces that the current pass has not begun.
@@ -117,6 +119,7 @@ impl<S: Storage> Replica<S> {
         let (sweeper, schema) = (&mut self.coordination.sweeper, self.catalog.schema());
         if sweeper.job.is_none() && sweeper.pass.is_empty() && now.mono_ms >= sweeper.next_pass_ms {
             (sweeper.pass, sweeper.horizon_ms) = (schema.expiring().iter().copied().collect(), None);
+            sweeper.dirty.append(&mut sweeper.failed);
             sweeper.next_pass_ms = now.mono_ms + self.config.coordination.sweep_interval_ms;
         }
         if sweeper.job.is_none() {
@@ -166,7 +169,8 @@ impl<S: Storage> Replica<S> {
         let Some(mut job) = self.coordination.sweeper.job.take() else { return };
         job.wait = None;
         let Some(Found::Keys(keys, next)) = found else {
-            // An unreadable page must not block the other keyspaces. The next pass or process tries again.
+            // An unreadable page must not block the other keyspaces. The next pass tries again.
+            self.coordination.sweeper.failed.extend((job.range != Range::Expiring).then_some(job.keyspace));
             return;
         };
         if job.range == Range::Expiring && !keys.is_empty() && self.coordination.sweeper.horizon_ms.is_none() {
