@@ -4,10 +4,15 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, ClusterKey, Dot, FieldPath, SealedContext};
+use polyarch_protocol::admin::{Command, Release};
+use polyarch_protocol::call::{Call, CallBody, Report};
 use polyarch_protocol::catalog::{KeyspaceKind, MemberChange, SystemRecord, base_key, member_key, topology_key};
 use polyarch_protocol::client::{ClientRequest, Refusal, Request, Response, Supersede, WriteChange, WriteRequest};
 use polyarch_protocol::codec::CodecError;
+use polyarch_protocol::commit::{Check, Commit, Condition, KeyExpiry, WriteConcern};
+use polyarch_protocol::edit::{Action, Edit};
 use polyarch_protocol::peer::{ClusterId, FeedGroup, Heartbeat, Hello, PeerMessage, PeerVersion};
+use polyarch_protocol::schema::{dropped_key, expiring_key, level_key, quiesce_key};
 use polyarch_protocol::{
     BucketReader, Change, Dependencies, Durability, Effect, Feed, FeedStep, Input, KeyspaceId, Limits, LinkId, Now,
     Output, Replica, ReplicaConfig, RequestTag, SnapshotRequest, Storage, Timings, WriteSet,
@@ -25,6 +30,8 @@ const BLOWS_MAX: usize = 60;
 const FEED_STEPS: usize = 50;
 /// Messages that so few blows may call forth.
 const SENT_MAX: usize = 3_000;
+/// How long a request waits for other members. It ends before the node is checked.
+const TIMEOUT_MS: u32 = 1_000;
 
 /// An input is a script of links that come and go, of what is said on them byte by byte, of feeds, and of what clients
 /// ask, on links of either version.
@@ -111,7 +118,7 @@ impl Node {
             (6 | 7, Some(link)) => self.fed(link, script),
             (8, Some(link)) => self.fed_bytes(link, &[b"F\x01", script.chunk(100)].concat()),
             (9, Some(link)) => self.decree(link, script),
-            (10, _) => self.requested(&[b"Q\x01", script.chunk(60)].concat()),
+            (10, Some(link)) => self.requested(link, script.chunk(60)),
             (11, _) => self.writes(script),
             (12, _) => self.changes_member(script),
             (13, _) => self.run_ms(20 * u64::from(script.byte())),
@@ -303,6 +310,10 @@ impl Node {
             Ok(SystemRecord::Member(member)) => member_key(member.server_id),
             Ok(SystemRecord::Topology(_)) => topology_key(),
             Ok(SystemRecord::Base(_)) => base_key(write_set.dot),
+            Ok(SystemRecord::Level(_)) => level_key(),
+            Ok(SystemRecord::Dropped(_)) => dropped_key(write_set.changes[0].keyspace),
+            Ok(SystemRecord::Expiring) => expiring_key(write_set.changes[0].keyspace),
+            Ok(SystemRecord::Quiesce(_)) => quiesce_key(write_set.dot),
             _ => Bytes::copy_from_slice(script.chunk(20)),
         };
         let (keyspace, field, supersedes) = (KeyspaceId::SYSTEM, FieldPath::opaque(), script.dots(1));
@@ -320,11 +331,18 @@ impl Node {
         self.handle(Input::FeedGroup { link, subscription, write_sets: vec![write_set.encode()] });
     }
 
-    /// A client's frame, as the service hands it on.
-    fn requested(&mut self, frame: &[u8]) {
-        let Ok(ClientRequest { request, .. }) = ClientRequest::decode(frame) else { return };
+    /// A client's frame, as the service hands it on. Bytes that are not a request are a script of coordination.
+    fn requested(&mut self, link: LinkId, body: &[u8]) {
+        let Ok(ClientRequest { mut request, .. }) = ClientRequest::decode(&[b"Q\x01", body].concat()) else {
+            return self.coordinates(link, &mut Script::new(body));
+        };
+        request.timeout_ms_mut().into_iter().for_each(|timeout_ms| *timeout_ms = TIMEOUT_MS.min(*timeout_ms));
         self.ask(|tag| match request {
             Request::Write(write) => Input::Write(tag, write),
+            Request::Edit(edit) => Input::Edit(tag, edit),
+            Request::Commit(commit) => Input::Commit(tag, commit),
+            Request::Administer { command, timeout_ms } => Input::Administer(tag, command, timeout_ms),
+            Request::Coordination => Input::Coordination(tag),
             Request::Review(review) => Input::Review(tag, "client".to_owned(), review),
             Request::CreateKeyspace { name, kind } => Input::CreateKeyspace(tag, name, kind),
             Request::Status => Input::Status(tag),
@@ -338,6 +356,30 @@ impl Node {
             // Reads do not pass through the replica.
             _ => Input::Digest(tag),
         });
+    }
+
+    /// A few commands, commits and calls.
+    fn coordinates(&mut self, link: LinkId, script: &mut Script<'_>) {
+        for _ in 0..script.below(5) {
+            match script.below(4) {
+                0 => _ = self.ask(|tag| Input::Administer(tag, Command::FinishUpgrade, TIMEOUT_MS)),
+                1 => _ = self.ask(|tag| Input::Administer(tag, command(script), TIMEOUT_MS)),
+                2 => _ = self.ask(|tag| Input::Commit(tag, Box::new(commit(script)))),
+                _ => self.calls(link, script),
+            }
+        }
+    }
+
+    fn calls(&mut self, link: LinkId, script: &mut Script<'_>) {
+        let keyspaces: Vec<_> = self.replica.catalog().keyspaces().map(|(id, ..)| id).collect();
+        let keyspace = script.pick(&keyspaces).unwrap_or(KeyspaceId::SYSTEM);
+        let body = match [Report::Nothing, Report::Node, Report::Keyspace(keyspace)].get(script.below(4)) {
+            Some(report) => CallBody::Reach { set: script.applied(), report: *report },
+            None => CallBody::Reached(None),
+        };
+        let (from, to, caller) = (script.below(5) as u32, script.below(3) as u32, replica_config(CLUSTER).boot_id);
+        let call = Call { from, to, caller, id: script.any_number(), hops_left: script.below(2) as u16, body };
+        self.said(link, &PeerMessage::Call(Box::new(call)).encode());
     }
 
     fn writes(&mut self, script: &mut Script<'_>) {
@@ -414,7 +456,43 @@ impl Node {
             (Some(Err(refusal)), Some(told)) => assert_eq!(*refusal, told),
             // The keyspace may have been redefined, and a member of this very name may have more.
             (Some(Err(Refusal::UnknownKeyspace(_) | Refusal::TooManySiblings { .. })), None) => {}
+            (Some(Err(Refusal::Quiesced { .. })), None) => {}
             (answer, refused) => panic!("{answer:?} where {refused:?} is said of writes in {:?}", status(self)),
         }
     }
+}
+
+fn keyspace_name(script: &mut Script<'_>) -> String {
+    ["m", "l", "n"][script.below(3)].to_owned()
+}
+
+fn command(script: &mut Script<'_>) -> Command {
+    let keyspace = keyspace_name(script);
+    match script.below(8) {
+        0 => Command::Confirm { without: (0..script.below(2)).map(|_| script.below(5) as u32).collect() },
+        1 => Command::Drop { keyspace },
+        2 => Command::Truncate { keyspace },
+        3 => Command::Rename { keyspace, name: keyspace_name(script) },
+        4 => Command::Alter { keyspace, kind: KeyspaceKind::Mv, is_dry_run: script.coin() },
+        5 => Command::Quiesce { keyspace: script.coin().then_some(keyspace), for_ms: script.any_number() },
+        6 => Command::Release(Release::All),
+        _ => Command::Barrier { keyspace: script.coin().then_some(keyspace) },
+    }
+}
+
+fn commit(script: &mut Script<'_>) -> Commit {
+    let (keyspace, key) = (keyspace_name(script), Bytes::from_static(b"a"));
+    let (mut commit, action) = (Commit::default(), Action::Put(key.clone()));
+    if script.coin() {
+        commit.edits.push(Edit { keyspace: keyspace.clone(), key: key.clone(), action, supersede: Supersede::Held });
+    }
+    if script.coin() {
+        commit.conditions.push(Condition { keyspace: keyspace.clone(), key: key.clone(), check: Check::Absent });
+    }
+    if script.coin() {
+        commit.expiries.push(KeyExpiry { keyspace, key, ttl_ms: script.coin().then(|| script.any_number()) });
+    }
+    commit.concern = script.coin().then(|| WriteConcern::Members(script.below(3) as u32));
+    (commit.is_local, commit.timeout_ms) = (true, TIMEOUT_MS);
+    commit
 }
