@@ -1,5 +1,7 @@
 //! Sending, relaying and dispatch of routed calls.
 
+use polyarch_crdt::seeded_bug;
+
 use crate::replica::{Now, Replica};
 use crate::replication::LinkId;
 use crate::replication::call::{Call, CallBody};
@@ -51,7 +53,11 @@ impl<S: Storage> Replica<S> {
         if call.to == self.config.server_id {
             return self.dispatch(*call, now);
         }
-        match self.peers.next_hop(call.to, Some(link)).filter(|_| call.hops_left > 0) {
+        match self
+            .peers
+            .next_hop(call.to, Some(link))
+            .filter(|_| call.hops_left > 0 && !seeded_bug("calls-not-relayed"))
+        {
             Some(next) => {
                 call.hops_left -= 1;
                 self.coordination.counters.calls_relayed += 1;

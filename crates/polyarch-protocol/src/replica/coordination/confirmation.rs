@@ -6,6 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use polyarch_crdt::seeded_bug;
+
 use super::barrier::Purpose;
 use crate::api::event::Event;
 use crate::api::{Refusal, Response};
@@ -77,7 +79,7 @@ impl<S: Storage> Replica<S> {
         }
         self.coordination.confirmation.waiting.push((tag, deadline_ms));
         self.coordination.is_busy = true;
-        match self.coordination.confirmation.is_confirmed {
+        match self.coordination.confirmation.is_confirmed || seeded_bug("confirmed-without-barrier") {
             true => self.confirm_process(),
             false => self.start_confirmation(now),
         }
