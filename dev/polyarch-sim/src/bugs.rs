@@ -7,6 +7,8 @@ use std::cell::Cell;
 use polyarch_crdt::seeded_bug;
 use polyarch_store::StoreConfig;
 
+use crate::coordination::{self, invariants};
+
 /// A bug and the trap it stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bug {
@@ -17,6 +19,30 @@ pub struct Bug {
 }
 
 impl Bug {
+    /// For a bug that only coordination scenarios expose, the invariant of its mechanism. Another may detect it first.
+    pub fn coordination_invariant(self) -> Option<&'static str> {
+        Some(match self.name {
+            "calls-not-relayed" => invariants::calls_are_answered::NAME,
+            "reach-answered-early" => invariants::concern_is_durable::NAME,
+            "barrier-one-way" => invariants::barrier_reaches_every_member::NAME,
+            "confirmed-without-barrier" => invariants::confirmed_has_everything::NAME,
+            "gate-open" => invariants::gate_waits_for_every_member::NAME,
+            "keyspace-id-of-creation" | "dropped-id-reused" => invariants::one_name_is_one_keyspace::NAME,
+            "late-writes-unswept" => invariants::garbage_is_swept::NAME,
+            "quiesced-takes-writes" => invariants::quiesce_stops_writes::NAME,
+            "conditions-ignored" => invariants::conditions_decide_writes::NAME,
+            "patch-drops-deadline" => invariants::deadlines_follow_requests::NAME,
+            "sweep-by-own-clock" | "sweep-without-grace" => invariants::sweeper_deletes_only_garbage::NAME,
+            "watch-across-a-snapshot" => invariants::watch_delivers_once::NAME,
+            _ => return None,
+        })
+    }
+
+    /// The first seed of the scenarios that expose the bug. [`Bug::first_seed`] counts from it.
+    pub fn seeds_begin(self) -> u64 {
+        self.coordination_invariant().map_or(0, |_| coordination::SEEDS.start)
+    }
+
     /// Where `polyarch-sim bugs --near` begins: close below a seed that shows the bug, or 0. When the generators change it
     /// may be far again; without `--near` it is told where the first is.
     pub fn first_seed(self) -> u64 {
@@ -30,7 +56,7 @@ impl Bug {
 }
 
 /// All bugs there are.
-pub const BUGS: [Bug; 52] = [
+pub const BUGS: [Bug; 66] = [
     Bug { name: "no-sync", what: "the log says that it is synced and is not" },
     Bug { name: "no-sync-at-recovery", what: "what a start finds in the page cache is taken for durable" },
     Bug {
@@ -107,6 +133,20 @@ pub const BUGS: [Bug; 52] = [
     },
     Bug { name: "lone-value-unnoted", what: "a value is forgotten that is replaced alone while it has siblings" },
     Bug { name: "slow-feed-is-stalled", what: "a feed is restarted although bytes of a group are still arriving" },
+    Bug { name: "calls-not-relayed", what: "a call reaches only linked members" },
+    Bug { name: "reach-answered-early", what: "a member responds to a call before it has the caller's write sets" },
+    Bug { name: "barrier-one-way", what: "a barrier ends before the caller has applied what the members reported" },
+    Bug { name: "confirmed-without-barrier", what: "a process trusts its disk and confirms itself" },
+    Bug { name: "gate-open", what: "gated features work before the upgrade is finished" },
+    Bug { name: "keyspace-id-of-creation", what: "a keyspace's id is the GTID of its creation" },
+    Bug { name: "dropped-id-reused", what: "a new keyspace gets the id of a dropped one" },
+    Bug { name: "late-writes-unswept", what: "a write that arrives after its keyspace was swept is kept" },
+    Bug { name: "quiesced-takes-writes", what: "a quiesced keyspace accepts writes" },
+    Bug { name: "conditions-ignored", what: "a write is accepted although its condition does not hold" },
+    Bug { name: "patch-drops-deadline", what: "the fields that a patch writes do not expire" },
+    Bug { name: "sweep-by-own-clock", what: "the sweeper ignores the clocks of other members" },
+    Bug { name: "sweep-without-grace", what: "the sweeper does not wait for an unreachable member" },
+    Bug { name: "watch-across-a-snapshot", what: "a watch skips the write sets that a snapshot brought" },
 ];
 
 /// The bug of a name.

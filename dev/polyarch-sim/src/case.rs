@@ -15,6 +15,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::bugs::{self, Bug};
+use crate::coordination;
 use crate::quiet::{Quiet, leave_nodes};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
@@ -71,6 +72,9 @@ impl Case {
     pub fn scenario(&self) -> Scenario {
         let mut scenario = Scenario::draw(&mut Rng::stream(self.seed, "scenario", &[]));
         scenario.draw_links(&mut Rng::stream(self.seed, "links", &[]));
+        if coordination::SEEDS.contains(&self.seed) {
+            scenario.draw_coordination(&mut Rng::stream(self.seed, "coordination", &[]));
+        }
         if let Some(nodes) = self.nodes {
             leave_nodes(&mut scenario, nodes);
         }

@@ -7,6 +7,7 @@ use std::fmt::{self, Debug};
 use polyarch_protocol::Durability;
 use polyarch_protocol::peer::PeerVersion;
 
+use crate::coordination::{self, Outcome};
 use crate::formation::Formation;
 use crate::scenario::{ACTS, FAULTS, LogRemoval, SHAPES, Scenario};
 use crate::workloads::WORKLOADS;
@@ -100,8 +101,12 @@ pub(crate) fn counted(scenario: &Scenario, report: &Report) -> BTreeMap<Kind, Ti
     for (act, _) in &scenario.acts {
         add(Kind::new("act", act), times(report.acts.get(act)));
     }
-    for (workload, _) in &scenario.workloads {
+    let is_coordination = scenario.coordination.is_some();
+    for (workload, _) in scenario.workloads.iter().filter(|_| !is_coordination) {
         add(Kind::new("clients", workload), times(report.workloads.get(workload)));
+    }
+    for outcome in Outcome::ALL.iter().filter(|_| is_coordination) {
+        add(Kind::new("outcome", outcome), times(report.outcomes.get(outcome)));
     }
     add(Kind::new("machines", scenario.formation), 1);
     if scenario.formation == Formation::Drawn {
@@ -118,7 +123,10 @@ pub(crate) fn counted(scenario: &Scenario, report: &Report) -> BTreeMap<Kind, Ti
         (RECORDS_LOST, repairs(false)),
         (SALVAGED, report.salvages_applied),
     ] {
-        add(of_disk(name), happened);
+        // Coordination scenarios corrupt no disk, so they have no repairs.
+        if happened > 0 || !is_coordination {
+            add(of_disk(name), happened);
+        }
     }
     add(Kind::new("logs", scenario.log_removal), 1);
     if scenario.durability.contains(&Durability::Interval) {
@@ -139,6 +147,21 @@ pub(crate) fn counted(scenario: &Scenario, report: &Report) -> BTreeMap<Kind, Ti
 }
 
 impl Coverage {
+    /// The kinds that must occur in a run that begins with this seed.
+    pub fn required_from(seed: u64) -> Self {
+        match coordination::SEEDS.contains(&seed) {
+            true => {
+                Self(Outcome::ALL.iter().map(|outcome| (Kind::new("outcome", outcome), Times::default())).collect())
+            }
+            false => Self::default(),
+        }
+    }
+
+    /// How often an outcome occurred.
+    pub fn times(&self, outcome: Outcome) -> u64 {
+        self.0.get(&Kind::new("outcome", outcome)).map_or(0, |times| times.happened)
+    }
+
     /// Adds what one seed drew and did.
     pub fn add(&mut self, counted: &BTreeMap<Kind, Times>) {
         for (kind, times) in counted {

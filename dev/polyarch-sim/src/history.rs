@@ -427,6 +427,11 @@ impl NodeHistory {
         }
     }
 
+    /// The write sets that the process has written since it started, in order.
+    pub fn own(&self) -> &[Dot] {
+        &self.own
+    }
+
     /// Whether this is what its process wrote last.
     pub fn just_wrote(&self, dot: Dot) -> bool {
         self.own.last() == Some(&dot)

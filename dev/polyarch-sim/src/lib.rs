@@ -9,6 +9,7 @@
 //! - [`workloads`]: what clients do, one a file
 //! - [`invariants`]: what must hold, one a file
 //! - [`judges`]: what clients were promised, judged by what they were told and nothing else
+//! - [`coordination`]: scenarios for barriers, schema changes, quiesce, write concern, expiry and watch
 //! - [`registers`], [`History`]: what should be seen, worked out from the outside
 //! - [`evidence`]: what a damaged disk may cost, worked out from the outside too
 //! - [`script`], [`story`]: small worlds in which nothing happens but what is said
@@ -22,6 +23,7 @@
 pub mod bugs;
 pub mod case;
 pub mod client_history;
+pub mod coordination;
 pub mod coverage;
 pub mod disk;
 pub mod evidence;

@@ -143,7 +143,8 @@ fn count_topologies(nodes: &[u64], json: bool) -> ExitCode {
 fn judge_bugs(seeds: u64) -> ExitCode {
     take_panics();
     println!("{:<32} {:<36} after seeds", "bug", "judged by");
-    for bug in BUGS {
+    // Coordination scenarios have no history checkers.
+    for bug in BUGS.into_iter().filter(|bug| bug.coordination_invariant().is_none()) {
         match first_judged(0..seeds, Some(bug)) {
             Some((after, violation)) => println!("{:<32} {:<36} {after}", bug.name, violation.invariant),
             None => println!("{:<32} {:<36} {seeds}", bug.name, "nobody"),
@@ -158,7 +159,7 @@ fn catch_bugs(seeds: u64, jobs: Option<usize>, near: bool) -> ExitCode {
     println!("{:<32} {:<36} after seeds", "bug", "caught by");
     let mut missed = 0;
     for bug in BUGS {
-        let first = if near { bug.first_seed() } else { 0 };
+        let first = bug.seeds_begin() + if near { bug.first_seed() } else { 0 };
         let totals = run_seeds(first..first + seeds, jobs.unwrap_or_else(processors), Some(bug), 1, &|done| {
             show_progress(done, &|| format!("{done} of {seeds} seeds"));
         });

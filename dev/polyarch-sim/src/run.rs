@@ -263,7 +263,8 @@ impl Plan<'_> {
     /// Runs them. Those that were begun are run to their ends, so they are all from the first on.
     pub fn run(&self) -> Totals {
         let (next, is_enough) = (AtomicU64::new(self.seeds.start), AtomicBool::new(false));
-        let totals = Mutex::new(Totals { seeds: self.seeds.start..self.seeds.start, ..Totals::default() });
+        let (seeds, coverage) = (self.seeds.start..self.seeds.start, Coverage::required_from(self.seeds.start));
+        let totals = Mutex::new(Totals { seeds, coverage, ..Totals::default() });
         let work = || {
             while !is_enough.load(Ordering::Relaxed) && (self.goes_on)() {
                 let seed = next.fetch_add(1, Ordering::Relaxed);

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use polyarch_protocol::peer::PeerVersion;
 use polyarch_protocol::{Durability, Limits};
 
+use crate::coordination;
 use crate::formation::{self, Formation};
 use crate::invariants::links_are_as_planned::Pair;
 use crate::rng::Rng;
@@ -215,6 +216,8 @@ pub struct Scenario {
     pub workloads: Vec<(Workload, u64)>,
     /// Whether nobody looks into nodes, and only what clients are told is judged.
     pub judges_are_alone: bool,
+    /// The settings of a coordination scenario, or `None` in a replication scenario.
+    pub coordination: Option<coordination::Settings>,
 }
 
 impl Scenario {
@@ -316,6 +319,7 @@ impl Scenario {
             base_epochs_min: rng.weighted(&[(16, 2), (4, 3), (1, 3)]),
             workloads: swarm(rng, &WORKLOADS, 400),
             judges_are_alone: false,
+            coordination: None,
         };
         if is_mixed && scenario.reach.is_some() {
             // Over links of version 1 nobody hears that a member which it holds for removed was taken back: where it
@@ -415,6 +419,7 @@ impl Scenario {
             base_epochs_min: Limits::default().base_epochs_min,
             workloads: vec![(Workload::Anything, 1)],
             judges_are_alone: false,
+            coordination: None,
         }
     }
 }
@@ -452,7 +457,7 @@ fn draw_acts(rng: &mut Rng, log_removal: LogRemoval) -> Vec<(Act, u64)> {
 
 /// Leaves out some of `items`, `permille` of each 1,000, and draws new weights for the others.
 /// The first item stays, so that there is always one.
-fn swarm<T: Copy>(rng: &mut Rng, items: &[(T, u64)], permille: u64) -> Vec<(T, u64)> {
+pub(crate) fn swarm<T: Copy>(rng: &mut Rng, items: &[(T, u64)], permille: u64) -> Vec<(T, u64)> {
     let mut drawn = Vec::new();
     for (at, (item, weight)) in items.iter().enumerate() {
         let stays = !rng.chance(permille);

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use polyarch_sim::bugs::Bug;
+use polyarch_sim::coordination;
 use polyarch_sim::ledger::{self, Entry};
 use polyarch_sim::run::{Plan, TWICE_EACH, Totals, take_panics};
 
@@ -21,6 +22,9 @@ pub(crate) struct Seeds {
     /// Run new seeds, starting at a number derived from the clock. The first seed is printed.
     #[arg(long, conflicts_with = "seeds", requires = "minutes")]
     fresh: bool,
+    /// Run coordination scenarios: the seeds count from 9000000000.
+    #[arg(long)]
+    coordination: bool,
     /// Start no new seed after this many minutes.
     #[arg(long)]
     minutes: Option<f64>,
@@ -47,7 +51,7 @@ pub(crate) struct Seeds {
 /// Runs seeds; says with its exit status whether all passed.
 pub(crate) fn run(asked: &Seeds) -> ExitCode {
     let begun = Instant::now();
-    let seeds = if asked.fresh { fresh(asked.json) } else { asked.seeds.clone() };
+    let seeds = seeds_of(asked);
     let time = asked.minutes.map(|minutes| Duration::from_secs_f64(minutes.max(0.0) * 60.0));
     if asked.shrink_seconds > 0 {
         // Of each panic a case is made, which names it.
@@ -85,12 +89,17 @@ pub(crate) fn run(asked: &Seeds) -> ExitCode {
     }
 }
 
-fn fresh(json: bool) -> Range<u64> {
-    let first = outside::fresh_seed();
-    if !json {
-        println!("fresh seeds, from {first} on");
+fn seeds_of(asked: &Seeds) -> Range<u64> {
+    let mut seeds = if asked.fresh { outside::fresh_seed()..u64::MAX } else { asked.seeds.clone() };
+    if asked.coordination {
+        let Range { start, end } = coordination::SEEDS;
+        let first = start + seeds.start % (end - start);
+        seeds = first..end.min(first.saturating_add(seeds.end.saturating_sub(seeds.start)));
     }
-    first..u64::MAX
+    if asked.fresh && !asked.json {
+        println!("fresh seeds, from {} on", seeds.start);
+    }
+    seeds
 }
 
 fn progress_in_words(totals: &Totals, seeds: &Range<u64>, begun: Instant, time: Option<Duration>) -> String {

@@ -105,6 +105,9 @@ impl World {
         };
         let is_due = self.clients[client].pending.len() < pipeline;
         if is_due && self.case.keeps_step(self.step_of(client)) {
+            if self.is_coordinating() {
+                return self.coordination_step(client);
+            }
             self.client_asks(client);
         }
         Ok(())

@@ -6,6 +6,7 @@
 mod bottleneck;
 mod clients;
 mod clones;
+mod coordination;
 mod counted;
 mod damage;
 mod faults;
@@ -36,6 +37,7 @@ use polyarch_store::state::{ScanBudget, ScanRange};
 
 use crate::case::Case;
 use crate::client_history::{COUNTER, ClientHistory, DOC, LWW, MV};
+use crate::coordination::Outcome;
 use crate::coverage::{self, Kind, Times};
 use crate::disk::Devices;
 use crate::evidence::Evidence;
@@ -96,6 +98,8 @@ pub struct Report {
     pub acts: BTreeMap<Act, usize>,
     /// What clients were answered, by what they do.
     pub workloads: BTreeMap<Workload, usize>,
+    /// What the mechanisms of a coordination scenario did.
+    pub outcomes: BTreeMap<Outcome, usize>,
     /// Times that all others knew of a member's removal.
     pub removals: usize,
     /// What kinds of things the world had, and how often they happened.
@@ -221,6 +225,7 @@ pub struct World {
     clones: clones::Clones,
     armed: Vec<faults::Armed>,
     operators: Operators,
+    coordination: coordination::Coordination,
     /// What crosses links, while anyone counts.
     meter: Option<Meter>,
     report: Report,
@@ -369,6 +374,7 @@ impl World {
         secret[..8].copy_from_slice(&rng.bits().to_le_bytes());
         Self {
             history: History::new(nodes.len()),
+            coordination: coordination::Coordination::new(nodes.len()),
             images: nodes.iter().map(|_| images::Images::default()).collect(),
             evidence: vec![Evidence::default(); nodes.len()],
             ever_durable: vec![Seen::default(); nodes.len()],
@@ -557,6 +563,7 @@ impl World {
                 if self.is_safety_over() {
                     self.healed_at_us = Some(self.now_us);
                     self.heal()?;
+                    self.begin_closing()?;
                     let until_us = self.now_us + self.convergence_bound_ms() * 1_000;
                     self.phase = Phase::Liveness { until_us, rest_since_us: None };
                 }
@@ -615,6 +622,7 @@ impl World {
 
     fn review_liveness(&mut self, until_us: u64, rest_since_us: Option<u64>) -> Checked {
         self.rejoin_all();
+        self.continue_closing();
         let is_quiet = self.clients.iter().all(Client::is_quiet)
             && self.nodes[..self.members()].iter().all(|node| {
                 let process = node.process.as_ref();
@@ -627,7 +635,7 @@ impl World {
         };
         // A tick that waits to be handled disturbs no rest, but only what is handled can be looked at.
         let are_salvaged = (0..self.members()).all(|at| self.check_salvage(at).is_ok());
-        let is_rest = are_equal && are_salvaged && self.heed(self.check_order()).is_ok();
+        let is_rest = are_equal && are_salvaged && self.heed(self.check_order()).is_ok() && self.check_closed().is_ok();
         let rest_since_us = is_rest.then(|| rest_since_us.unwrap_or(self.now_us));
         if is_quiet && rest_since_us.is_some_and(|since_us| self.now_us - since_us >= REST_US) {
             let looked = self.check_end();
@@ -650,6 +658,7 @@ impl World {
         converges::check(bound_ms, &nodes)?;
         (0..self.members()).try_for_each(|at| self.check_salvage(at))?;
         self.check_order()?;
+        self.check_closed()?;
         Err(Violation::new(converges::NAME, format!("no rest {bound_ms} ms after all faults ended")))
     }
 
@@ -677,11 +686,15 @@ impl World {
             }
             let applied: Vec<_> = node.order().iter().collect();
             no_lost_sibling::check(server_id, &applied, acked, &shown)?;
-            if let Some(mut told) = self.told_conflicts(at)? {
+            // The ledger's invariant would count concurrent expiries as conflicts.
+            if let Some(mut told) = self.told_conflicts(at)?.filter(|_| !self.is_coordinating()) {
                 ledger_tells_each_conflict::check(server_id, &applied, &mut told)?;
                 ledger_tells_each_conflict::check_shown(server_id, self.siblings_kept(at), &shown, &told)?;
                 ledgers.push(told);
             }
+        }
+        if self.is_coordinating() {
+            return Ok(());
         }
         // A context may name what a node acknowledged and had not synced when it crashed.
         let is_gone = |dot| self.destroyed.contains(&dot) || self.history.is_lost(dot);

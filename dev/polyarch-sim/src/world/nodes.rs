@@ -13,9 +13,11 @@ use polyarch_protocol::{
 };
 use polyarch_store::{CheckpointConfig, StoreConfig};
 
+use super::coordination::CONNECTION;
 use super::faults::End;
 use super::network::Parcel;
 use super::{CLUSTER, Event, KEYSPACES, Phase, World};
+use crate::coordination::Outcome;
 use crate::evidence::Evidence;
 use crate::fault::Fault;
 use crate::history::Intent;
@@ -75,6 +77,7 @@ impl World {
         self.note_damaged_end(at, &recovered)?;
         self.evidence[at].recovered(|dot| recovered.includes(dot));
         let looked = self.history.recovered(at, server_id, self.scenario.durability[at], &heads);
+        self.observe_start(at, now);
         self.drains[at] = None;
         self.note_drain(at);
         let looked = looked.and_then(|()| self.check_digest(at)).and_then(|()| self.inspect(at));
@@ -126,7 +129,7 @@ impl World {
             timings: Timings { progress_interval_ms: self.scenario.progress_interval_ms, ..Timings::default() },
             conflicts_per_million_max: 1_000,
             merge_rules: Vec::new(),
-            coordination: Default::default(),
+            coordination: self.scenario.coordination.as_ref().map(|own| own.config.clone()).unwrap_or_default(),
         }
     }
 
@@ -193,7 +196,7 @@ impl World {
         let Some(process) = self.nodes[at].process_of(boot) else { return };
         let needs_sync = process.is_staged() && !process.has_failed;
         let has_inputs = !process.inputs.is_empty();
-        if needs_sync && process.sync_due_us <= now_us {
+        if needs_sync && (process.sync_due_us <= now_us || process.replica.is_sync_requested()) {
             process.is_syncing = true;
             let delay_us = self.between(self.scenario.sync_us);
             return self.after(delay_us, Event::Synced { at, boot });
@@ -359,6 +362,7 @@ impl World {
             self.note_round_trips(at);
         }
         let now = self.nodes[at].now(self.now_us);
+        let before = self.observe_input(at, &input, now);
         let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
         if let Input::Write(tag, _) = &input {
             process.unanswered.insert(*tag);
@@ -368,6 +372,7 @@ impl World {
         let begins = process.replica.fetches_snapshot_from().filter(|_| fetched_from.is_none());
         let looked = self.note_appended(at, intent);
         let looked = looked.and_then(|()| begins.map_or(Ok(()), |donor| self.check_fetch(at, donor)));
+        let looked = looked.and_then(|()| before.map_or(Ok(()), |before| self.observe_effects(at, before)));
         self.heed(looked)
     }
 
@@ -504,6 +509,10 @@ impl World {
                 }
                 if tag.connection == ADMIN {
                     self.operators.answered = Some(result.map(|_| ()));
+                } else if tag.connection == CONNECTION {
+                    let response = ClientResponse { id: tag.request, result };
+                    self.check_leaving_answer(at, &response)?;
+                    self.observe_answer(at, response.id, &response.result)?;
                 } else {
                     let response = ClientResponse { id: tag.request, result };
                     self.heed(self.check_leaving_answer(at, &response))?;
@@ -582,6 +591,7 @@ impl World {
                         let looked = self.told[at].lost(server_id, &epochs, self.images[at].was_set_back, is_written);
                         self.heed(looked)?;
                     }
+                    polyarch_protocol::Event::LateWrite { .. } => self.count_outcome(Outcome::LateWrite),
                     polyarch_protocol::Event::SnapshotFailed { .. } => self.report.snapshots.failed += 1,
                     polyarch_protocol::Event::OwnWritesRegained { write_sets, .. } => {
                         let durable = self.history.node(at).durable().seen();
@@ -602,6 +612,7 @@ impl World {
         2 * self.scenario.clock_offset_ms + self.scenario.clock_step_ms > Timings::default().clock_offset_max_ms
             || faults.iter().any(|fault| self.report.faults.contains_key(fault))
             || self.scenario.versions.iter().any(|version| *version < PeerVersion::V3)
+            || self.report.outcomes.contains_key(&Outcome::MemberUpgraded)
     }
 
     /// Someone reads the alarm and starts the node again; some think it helps to cut the power.

@@ -678,6 +678,7 @@ impl World {
             return Err(Violation::new(applied_once_and_in_order::NAME, what));
         }
         self.history.check_chains(server_id, &heads)?;
+        self.observe_applied(at)?;
         self.check_digest(at)
     }
 

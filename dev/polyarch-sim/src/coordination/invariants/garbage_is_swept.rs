@@ -1,0 +1,23 @@
+//! Once all faults have ended, dropped keyspaces and expired keys leave no records, including the writes that arrived
+//! after the drop, by log or by snapshot.
+
+use super::require;
+use crate::coordination::model::{Stored, is_dropped};
+use crate::invariants::Checked;
+use crate::registers::Registers;
+
+/// The invariant's name.
+pub const NAME: &str = "garbage_is_swept";
+
+/// Checks a node at the end of a run. Every member's clock has passed `healed_ms`.
+pub fn check(server_id: u32, registers: &Registers, healed_ms: u64) -> Checked {
+    for key in registers.live_places().map(|place| &place.key).filter(|key| key.keyspace().is_of_clients()) {
+        let stored = Stored::of(registers, key);
+        require(NAME, !is_dropped(registers, key.keyspace()), || {
+            format!("node {server_id} keeps {key:?} of a dropped keyspace: {stored:?}")
+        })?;
+        let is_garbage = stored.values.is_empty() || stored.visible(healed_ms).len() < stored.values.len();
+        require(NAME, !is_garbage, || format!("node {server_id} keeps {key:?}, expired by {healed_ms}: {stored:?}"))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,109 @@
+//! The sweeper only deletes, and only values of dropped keyspaces and expired values. Within the grace period it deletes
+//! no value that a member can still read or has extended in time. It does not write to a quiesced keyspace.
+
+use std::collections::BTreeSet;
+
+use polyarch_crdt::Dot;
+use polyarch_crdt::expiry::FIELD;
+use polyarch_protocol::RecordKey;
+
+use super::require;
+use crate::coordination::Outcome;
+use crate::coordination::model::{Model, Stored, is_dropped};
+use crate::history::History;
+use crate::invariants::{Checked, Violation};
+use crate::registers::{FieldKey, Written};
+
+/// The invariant's name.
+pub const NAME: &str = "sweeper_deletes_only_garbage";
+
+/// A write set that a node has just written without a request.
+#[derive(Debug)]
+pub struct Sweep<'a> {
+    /// The node.
+    pub at: usize,
+    /// The write set.
+    pub written: &'a Written,
+    /// The configured grace period.
+    pub grace_ms: u64,
+    /// The model.
+    pub model: &'a Model,
+    /// The history, which includes the write set.
+    pub history: &'a History,
+}
+
+impl Sweep<'_> {
+    /// Checks the changes to client keyspaces. Returns an outcome for each key.
+    pub fn check(&self) -> Result<Vec<Outcome>, Violation> {
+        let keys = self.written.changes.iter().map(|change| &change.place.key);
+        let keys: BTreeSet<&RecordKey> = keys.filter(|key| key.keyspace().is_of_clients()).collect();
+        keys.into_iter().map(|key| self.check_key(key)).collect()
+    }
+
+    fn check_key(&self, key: &RecordKey) -> Result<Outcome, Violation> {
+        let (dot, staged) = (self.written.dot, self.history.node(self.at).staged());
+        let changes = || self.written.changes.iter().filter(|change| change.place.key == *key);
+        require(NAME, changes().all(|change| change.put.is_none()), || format!("{dot} puts a value into {key:?}"))?;
+        if is_dropped(staged, key.keyspace()) {
+            return Ok(Outcome::SweptDropped);
+        }
+        let clock_ms = self.model.nodes[self.at].clock_ms;
+        let is_quiesced = self.model.is_quiesced(self.history, staged.seen(), Some(key.keyspace()), clock_ms);
+        require(NAME, !is_quiesced, || format!("{dot} sweeps {key:?}, which is quiesced"))?;
+        let after = Stored::of(staged, key);
+        let mut before = after.clone();
+        for change in changes() {
+            let deleted = change.names.iter().filter_map(|dot| self.history.written(*dot));
+            deleted.for_each(|written| before.add_put(written, &change.place));
+        }
+        for value in &before.values {
+            let deadline_ms = before.deadline(value.dot);
+            match after.values.contains(value) {
+                true => require(NAME, after.deadline(value.dot) == deadline_ms, || {
+                    format!("{dot} changes the deadline of {value:?} in {key:?}")
+                })?,
+                false => self.check_expired(key, value.dot, deadline_ms)?,
+            }
+        }
+        Ok(Outcome::SweptExpired)
+    }
+
+    fn check_expired(&self, key: &RecordKey, value: Dot, deadline_ms: u64) -> Checked {
+        let (dot, sweeper) = (self.written.dot, &self.model.nodes[self.at]);
+        if deadline_ms.saturating_add(self.grace_ms) <= sweeper.clock_max_ms {
+            return Ok(());
+        }
+        // A member that the sweeper learned of after the deadline may have missed its barrier.
+        let members = sweeper.members.iter().filter(|(_, since)| since.clock_ms < deadline_ms);
+        for at in members.map(|(member, _)| *member as usize - 1).chain([self.at]) {
+            let (member, clock_ms) = (at + 1, self.model.nodes[at].clock_max_ms);
+            require(NAME, deadline_ms <= clock_ms, || {
+                format!(
+                    "{dot} deletes {value} of {key:?}, due at {deadline_ms}; the clock of {member} is at {clock_ms}"
+                )
+            })?;
+            let extension = self.extension(at, key, value, deadline_ms);
+            require(NAME, extension.is_none(), || {
+                format!("{dot} deletes {value} of {key:?}, extended by {extension:?}")
+            })?;
+        }
+        Ok(())
+    }
+
+    /// A write set with which a member extended a value before its clock reached the deadline, and that it still has.
+    fn extension(&self, at: usize, key: &RecordKey, value: Dot, deadline_ms: u64) -> Option<Dot> {
+        let (node, place) = (self.history.node(at), FieldKey { key: key.clone(), field: FIELD.into() });
+        let extends = |written: &Written| {
+            let mut stored = Stored::default();
+            stored.add_put(written, &place);
+            stored.covered_until(value).is_some_and(|until_ms| until_ms > deadline_ms)
+        };
+        let is_in_time = |dot: Dot| self.model.written_by_ms.get(&dot).is_some_and(|by_ms| *by_ms < deadline_ms);
+        let own = node.order().iter().filter(|written| written.dot.origin.server_id as usize == at + 1);
+        let unseen = own.filter(|written| !self.written.saw.includes(written.dot));
+        let mut kept = unseen.filter(|written| node.durable().seen().includes(written.dot));
+        // A restored member may have responded to the barrier before it recovered its own writes.
+        let found = kept.find(|written| is_in_time(written.dot) && extends(written));
+        found.map(|written| written.dot).filter(|_| !self.model.nodes[at].was_restored)
+    }
+}

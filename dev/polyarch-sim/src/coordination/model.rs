@@ -1,0 +1,224 @@
+//! The state that the coordination invariants expect, derived from the requests and the observed write sets.
+//!
+//! The model uses the product's record formats, but none of its rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use polyarch_crdt::expiry::{Expiry, FIELD, NEVER};
+use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc};
+use polyarch_protocol::catalog::{KeyspaceKind, MemberStatus};
+use polyarch_protocol::client::{Refusal, Response};
+use polyarch_protocol::schema::{Quiesce, dropped_key, level_key, quiesce_key};
+use polyarch_protocol::{KeyspaceId, RecordKey};
+
+use super::workload::Request;
+use crate::history::{History, NodeHistory};
+use crate::registers::{FieldKey, Registers, Seen, Written};
+
+/// The largest backward step of the wall clock that a process ignores.
+const STEP_BACK_MS_MAX: u64 = 3_600_000;
+
+/// What was observed of all nodes.
+#[derive(Debug, Default)]
+pub struct Model {
+    /// By node.
+    pub nodes: Vec<NodeModel>,
+    /// The quiesces as they were requested, by their GTIDs.
+    pub quiesces: BTreeMap<Dot, Quiesce>,
+    /// For each write set, the latest time that its node's clock had shown when it was written.
+    pub written_by_ms: BTreeMap<Dot, u64>,
+}
+
+/// What was observed of one node.
+#[derive(Debug, Clone, Default)]
+pub struct NodeModel {
+    /// The time by which the process expires values and quiesces.
+    pub clock_ms: u64,
+    /// The latest such time of any of the node's processes.
+    pub clock_max_ms: u64,
+    /// The members that are active, joining or draining according to this node, and since when they have been.
+    pub members: BTreeMap<u32, Since>,
+    /// What each member had on disk when the process started. A member whose disk was replaced since is left out.
+    pub on_disk_at_start: BTreeMap<u32, Seen>,
+    /// Whether every member has confirmed the process.
+    pub is_confirmed: bool,
+    /// Whether the node's disk was ever replaced.
+    pub was_restored: bool,
+}
+
+/// A moment in the life of a process. The default is its start.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Since {
+    /// In virtual time.
+    pub at_us: u64,
+    /// The node's [`NodeModel::clock_max_ms`].
+    pub clock_ms: u64,
+}
+
+impl NodeModel {
+    /// Records that the process has read its wall clock.
+    pub fn read_clock(&mut self, wall_ms: u64) {
+        if wall_ms > self.clock_ms || self.clock_ms - wall_ms > STEP_BACK_MS_MAX {
+            self.clock_ms = wall_ms;
+        }
+        self.clock_max_ms = self.clock_max_ms.max(wall_ms);
+    }
+
+    /// Updates the members from the write sets that the node has applied.
+    pub fn follow_members(&mut self, history: &NodeHistory, nodes: usize, now: Since) {
+        for server_id in 1..=nodes as u32 {
+            match history.member_status(server_id) {
+                Some(MemberStatus::Active | MemberStatus::Joining | MemberStatus::Draining) => {
+                    self.members.entry(server_id).or_insert(now);
+                }
+                _ => _ = self.members.remove(&server_id),
+            }
+        }
+    }
+
+    /// The members that have been members without interruption since before a virtual time.
+    pub fn members_since(&self, at_us: u64) -> BTreeSet<u32> {
+        self.members.iter().filter(|(_, since)| since.at_us < at_us).map(|(server_id, _)| *server_id).collect()
+    }
+}
+
+impl Model {
+    /// Whether a node that has applied `seen` rejects writes to a keyspace, or with `None` to all keyspaces.
+    pub fn is_quiesced(&self, history: &History, seen: &Seen, keyspace: Option<KeyspaceId>, clock_ms: u64) -> bool {
+        self.quiesces.iter().any(|(gtid, quiesce)| {
+            (quiesce.keyspace.is_none() || quiesce.keyspace == keyspace)
+                && quiesce.until_ms > clock_ms
+                && seen.includes(*gtid)
+                && history.graves.check(0, seen, &FieldKey::system(&quiesce_key(*gtid)), *gtid).is_ok()
+        })
+    }
+}
+
+/// A request with the state in which the replica handled it.
+#[derive(Debug)]
+pub struct Handled {
+    /// The node.
+    pub server_id: u32,
+    /// The request.
+    pub request: Request,
+    /// When it was handled, in virtual time.
+    pub at_us: u64,
+    /// The node's [`NodeModel::clock_ms`].
+    pub clock_ms: u64,
+    /// What the node had applied.
+    pub seen: Seen,
+    /// What each member had on disk. A member whose disk was replaced since is left out.
+    pub on_disk: BTreeMap<u32, Seen>,
+    /// Whether the node had applied the end of the upgrade.
+    pub is_upgraded: bool,
+    /// The keyspace that had the requested name.
+    pub keyspace: Option<(KeyspaceId, KeyspaceKind)>,
+    /// Whether that keyspace was quiesced.
+    pub is_quiesced: bool,
+    /// The values of the read whose context the request has.
+    pub read: Vec<Value>,
+    /// The requested key before the request.
+    pub before: Stored,
+    /// The requested key after the request.
+    pub after: Stored,
+    /// The write set that the request became.
+    pub written: Option<Rc<Written>>,
+}
+
+/// The response to a request.
+pub type Answer = Result<Response, Refusal>;
+
+/// Whether a request took effect. A write stands if its concern times out.
+pub fn is_accepted(answer: &Answer) -> bool {
+    matches!(answer, Ok(_) | Err(Refusal::Unreplicated { .. }))
+}
+
+/// A value of one field.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Value {
+    /// The field.
+    pub field: FieldPath,
+    /// The write set that put it.
+    pub dot: Dot,
+    /// That write set's timestamp.
+    pub hlc: Hlc,
+    /// The value.
+    pub bytes: Bytes,
+}
+
+/// The values and expiries of one key.
+#[derive(Debug, Clone, Default)]
+pub struct Stored {
+    /// The values, including expired ones.
+    pub values: Vec<Value>,
+    /// The expiries, each with its write set.
+    pub expiries: Vec<(Dot, Expiry)>,
+}
+
+impl Stored {
+    /// A key's live registers.
+    pub fn of(registers: &Registers, key: &RecordKey) -> Self {
+        let mut stored = Self::default();
+        for place in registers.live_places().filter(|place| place.key == *key) {
+            for shown in registers.live(place) {
+                stored.add(Value { field: place.field.clone(), dot: shown.dot, hlc: shown.hlc, bytes: shown.value });
+            }
+        }
+        stored
+    }
+
+    /// Adds what a write set puts into a register.
+    pub fn add_put(&mut self, written: &Written, place: &FieldKey) {
+        let changes = written.changes.iter().filter(|change| change.place == *place);
+        for bytes in changes.filter_map(|change| change.put.clone()) {
+            self.add(Value { field: place.field.clone(), dot: written.dot, hlc: written.hlc, bytes });
+        }
+    }
+
+    fn add(&mut self, value: Value) {
+        match value.field.as_str() == FIELD {
+            true => self.expiries.push((value.dot, Expiry::decode(&value.bytes).expect("a node wrote the expiry"))),
+            false => self.values.push(value),
+        }
+    }
+
+    /// The latest deadline among the expiries that cover a value, or `None` if none does.
+    pub fn covered_until(&self, dot: Dot) -> Option<u64> {
+        let covering = self.expiries.iter().filter(|(own, expiry)| *own == dot || expiry.dots.contains(&dot));
+        covering.map(|(_, expiry)| expiry.deadline_ms).max()
+    }
+
+    /// The deadline of a value.
+    pub fn deadline(&self, dot: Dot) -> u64 {
+        self.covered_until(dot).unwrap_or(NEVER)
+    }
+
+    /// The values that have not expired, in order of fields and dots.
+    pub fn visible(&self, clock_ms: u64) -> Vec<Value> {
+        self.values.iter().filter(|value| self.deadline(value.dot) > clock_ms).cloned().collect()
+    }
+}
+
+/// Whether the registers have the end of the upgrade.
+pub fn is_upgraded(registers: &Registers) -> bool {
+    !registers.live_dots(&FieldKey::system(&level_key())).is_empty()
+}
+
+/// Whether the registers have the drop of a keyspace.
+pub fn is_dropped(registers: &Registers, keyspace: KeyspaceId) -> bool {
+    !registers.live_dots(&FieldKey::system(&dropped_key(keyspace))).is_empty()
+}
+
+/// Some write sets together with everything that their writers had applied.
+pub fn with_causes(history: &History, set: &AppliedSet) -> Seen {
+    let mut seen = Seen::from(set);
+    set.iter().filter_map(|dot| history.written(dot)).for_each(|written| seen.join(&written.saw));
+    seen
+}
+
+/// Whether a write set changes a keyspace.
+pub fn changes(written: &Written, keyspace: KeyspaceId) -> bool {
+    written.changes.iter().any(|change| change.place.key.keyspace() == keyspace)
+}

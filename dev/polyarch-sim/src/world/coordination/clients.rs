@@ -1,0 +1,110 @@
+//! The steps of clients. Their requests enter a process's queue directly, without network delay or loss.
+
+use bytes::Bytes;
+use polyarch_crdt::CausalContext;
+use polyarch_protocol::peer::PeerVersion;
+use polyarch_protocol::{RecordKey, RequestTag, context_scope};
+
+use super::{CONNECTION, Queued};
+use crate::coordination::Outcome;
+use crate::coordination::invariants::deadlines_follow_requests;
+use crate::coordination::model::{Stored, Value};
+use crate::coordination::workload::{NAMES, Operation, Read, Request, Turn};
+use crate::invariants::{Checked, Violation};
+use crate::world::faults::End;
+use crate::world::{CLUSTER, Drawn, World};
+
+/// Of 1,000 steps on a node that has not finished the upgrade, those that advance it.
+const UPGRADE_PERMILLE: u64 = 200;
+/// Of 1,000 steps whose keyspace does not exist, those that create it.
+const CREATE_PERMILLE: u64 = 200;
+
+impl World {
+    pub(in crate::world) fn coordination_step(&mut self, client: usize) -> Checked {
+        if self.rng.chance(self.scenario.switch_permille.max(50)) {
+            self.clients[client].home = self.rng.index(self.members());
+        }
+        let (at, step) = (self.clients[client].home, self.step_of(client));
+        let (Some(process), Some(settings)) = (&self.nodes[at].process, &self.scenario.coordination) else {
+            return Ok(());
+        };
+        let (name, usual_kind) = NAMES[self.rng.index(NAMES.len())];
+        let key = Bytes::from(format!("k{}", self.rng.index(self.scenario.keys)));
+        let kind = process.catalog.keyspace(name).map(|(_, definition)| definition.kind);
+        let is_old = self.scenario.versions[at] < PeerVersion::NEWEST;
+        let operation = match self.rng.weighted(&settings.operations) {
+            _ if !process.catalog.schema().is_upgraded() && self.rng.chance(UPGRADE_PERMILLE) => Operation::Upgrade,
+            _ if kind.is_none() && self.rng.chance(CREATE_PERMILLE) => Operation::Create,
+            _ if is_old => Operation::Write,
+            operation => operation,
+        };
+        let read = self.coordination.reads.get(&(name.to_owned(), key.clone()));
+        let mut turn = Turn {
+            rng: &mut self.rng,
+            settings,
+            nodes: self.scenario.nodes,
+            keyspace: name.to_owned(),
+            kind: kind.unwrap_or(usual_kind),
+            key: key.clone(),
+            unique: step.to_string(),
+            read,
+        };
+        let (request, read) = (turn.request(operation), read.map(|read| read.values.clone()).unwrap_or_default());
+        let words = request.as_ref().map_or_else(|| format!("{operation:?} {name}"), Request::to_string);
+        self.has_happened(Drawn::Step(step), format!("client {client}, node {}: {words}", at + 1));
+        self.report.operations += 1;
+        match (operation, request) {
+            (Operation::Upgrade, _) if is_old => self.upgrade_member(at),
+            (_, Some(request)) => {
+                self.submit(at, request, read);
+                Ok(())
+            }
+            (Operation::Watch, None) => self.watch(client, at, name),
+            (_, None) => self.read_visible(at, name, key),
+        }
+    }
+
+    /// Queues a request. `read` are the values of the read whose context it may have.
+    pub(super) fn submit(&mut self, at: usize, request: Request, read: Vec<Value>) {
+        self.requests_made += 1;
+        let (id, server_id) = (self.requests_made, self.nodes[at].server_id);
+        self.note(format_args!("request {id} to node {server_id}: {request}"));
+        self.push_input(at, request.input(RequestTag { connection: CONNECTION, request: id }), None);
+        self.coordination.queued.insert(id, Queued { server_id, request, read });
+    }
+
+    /// Restarts a member with the current release.
+    pub(super) fn upgrade_member(&mut self, at: usize) -> Checked {
+        self.note(format_args!("node {} is upgraded", at + 1));
+        self.scenario.versions[at] = PeerVersion::NEWEST;
+        self.count_outcome(Outcome::MemberUpgraded);
+        self.stop_if(at, self.nodes[at].boot, End::Kill)
+    }
+
+    fn read_visible(&mut self, at: usize, name: &str, key: Bytes) -> Checked {
+        let Some(process) = &self.nodes[at].process else { return Ok(()) };
+        let catalog = &process.catalog;
+        let (Some((id, _)), Some(secret)) = (catalog.keyspace(name), catalog.cluster_keys().sealing()) else {
+            return Ok(());
+        };
+        let (record_key, clock_ms) = (RecordKey::new(id, &key), self.coordination.model.nodes[at].clock_ms);
+        let record = process.reader.get(&record_key);
+        let record = record.map_err(|error| Violation::new(deadlines_follow_requests::NAME, error.to_string()))?;
+        let record = record.visible(clock_ms);
+        let mut values = Vec::new();
+        for field in record.fields() {
+            let (path, siblings) = (field.path(), field.siblings().iter());
+            values.extend(siblings.map(|s| Value {
+                field: path.clone(),
+                dot: s.dot,
+                hlc: s.hlc,
+                bytes: s.value.clone(),
+            }));
+        }
+        let expected = Stored::of(self.history.node(at).published(), &record_key).visible(clock_ms);
+        deadlines_follow_requests::check_read(at as u32 + 1, &values, &expected)?;
+        let context = CausalContext::of(&record).seal(secret, &context_scope(&CLUSTER.to_bytes(), &record_key));
+        self.coordination.reads.insert((name.to_owned(), key), Read { context, values });
+        Ok(())
+    }
+}

@@ -1,0 +1,56 @@
+//! The end of a run: after all faults, every barrier must succeed and the sweeper must finish.
+
+use polyarch_protocol::admin::{Command, Release};
+use polyarch_protocol::peer::PeerVersion;
+
+use crate::coordination::invariants::{calls_are_answered, garbage_is_swept};
+use crate::coordination::model::Handled;
+use crate::coordination::workload::Request;
+use crate::invariants::Checked;
+use crate::world::World;
+
+impl World {
+    /// Upgrades the remaining members, whose links would otherwise be rejected.
+    pub(in crate::world) fn begin_closing(&mut self) -> Checked {
+        if !self.is_coordinating() {
+            return Ok(());
+        }
+        let commands =
+            vec![Command::FinishUpgrade, Command::Confirm { without: Vec::new() }, Command::Barrier { keyspace: None }];
+        self.coordination.closing = vec![commands; self.members()];
+        self.coordination.healed_ms = self.nodes[0].clock.read(self.now_us);
+        let old: Vec<_> = (0..self.members()).filter(|at| self.scenario.versions[*at] < PeerVersion::NEWEST).collect();
+        old.into_iter().try_for_each(|at| self.upgrade_member(at))
+    }
+
+    /// Sends each idle node its next command. A quiesce that was set by a fast clock would outlast the run.
+    pub(in crate::world) fn continue_closing(&mut self) {
+        for at in 0..self.coordination.closing.len() {
+            let Some(process) = &self.nodes[at].process else { continue };
+            let schema = process.replica.catalog().schema();
+            let next = match schema.is_upgraded() {
+                true if !schema.quiesces().is_empty() => Some(Command::Release(Release::All)),
+                true => self.coordination.closing[at].first().cloned(),
+                false => Some(Command::FinishUpgrade),
+            };
+            if let Some(command) = next.filter(|_| self.coordination.waiting_at(at as u32 + 1).is_none()) {
+                self.submit(at, Request::Administer(command), Vec::new());
+            }
+        }
+    }
+
+    pub(super) fn note_closing_success(&mut self, at: usize, handled: &Handled) {
+        if let (Request::Administer(command), Some(left)) = (&handled.request, self.coordination.closing.get_mut(at)) {
+            left.retain(|other| other != command);
+        }
+    }
+
+    /// Checks that nothing is left to do.
+    pub(in crate::world) fn check_closed(&self) -> Checked {
+        let nodes = || (1..).zip(&self.coordination.closing);
+        nodes().try_for_each(|(id, left)| calls_are_answered::check(id, left, self.coordination.waiting_at(id)))?;
+        nodes().try_for_each(|(id, _)| {
+            garbage_is_swept::check(id, self.history.node(id as usize - 1).staged(), self.coordination.healed_ms)
+        })
+    }
+}
