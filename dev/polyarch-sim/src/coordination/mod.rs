@@ -52,10 +52,13 @@ impl Scenario {
         self.has_clones = false;
         self.fault_kinds
             .retain(|(fault, _)| !matches!(fault, Fault::Clone | Fault::StateDamaged) && !fault.may_need_snapshots());
+        // Confirmation exists for restored images, and a restore needs an earlier fault that takes the image.
+        self.fault_kinds.iter_mut().filter(|(fault, _)| *fault == Fault::SetBack).for_each(|(_, weight)| *weight *= 8);
         // In some runs, partitions outlast the sweeper's wait for its barrier.
         if rng.chance(250) {
             (self.fault_lasts_us, self.fault_gap_us) = ((8_000_000, 16_000_000), (1_000_000, 4_000_000));
-            (self.faults, self.think_us) = (10, (100_000, 500_000));
+            // With more keys, an expired value is not overwritten during that wait.
+            (self.faults, self.think_us, self.keys) = (10, (100_000, 500_000), 12);
             self.fault_kinds.push((Fault::Isolate, self.fault_kinds.iter().map(|(_, weight)| weight / 3).sum()));
         }
     }

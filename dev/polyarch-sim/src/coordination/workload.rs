@@ -76,8 +76,8 @@ pub(super) const OPERATIONS: [(Operation, u64); 15] = [
     (Operation::Watch, 40),
     (Operation::Create, 4),
     (Operation::Drop, 2),
-    (Operation::Truncate, 2),
-    (Operation::Rename, 2),
+    (Operation::Truncate, 1),
+    (Operation::Rename, 4),
     (Operation::Quiesce, 2),
     (Operation::Release, 4),
     (Operation::Barrier, 6),
@@ -142,7 +142,10 @@ impl Turn<'_> {
             }
             Operation::Drop => Command::Drop { keyspace },
             Operation::Truncate => Command::Truncate { keyspace },
-            Operation::Rename => Command::Rename { keyspace, name: NAMES[self.rng.index(NAMES.len())].0.to_owned() },
+            Operation::Rename => {
+                let (used, _) = NAMES[self.rng.index(NAMES.len())];
+                Command::Rename { keyspace, name: self.rng.weighted(&[(used, 3), ("archive", 1)]).to_owned() }
+            }
             Operation::Quiesce => Command::Quiesce {
                 keyspace: self.rng.chance(700).then_some(keyspace),
                 for_ms: self.rng.between((200, 3_000)),

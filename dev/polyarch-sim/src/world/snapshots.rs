@@ -647,7 +647,8 @@ impl World {
         self.report.snapshots.joined += 1;
         let looked = self.look_at_adopted(at);
         self.heed(looked)?;
-        self.show_adopted(at)
+        self.show_adopted(at)?;
+        self.watch_after_snapshot(at)
     }
 
     /// A joined state is current.

@@ -1,10 +1,9 @@
 //! The sweeper only deletes, and only values of dropped keyspaces and expired values. Within the grace period it deletes
-//! no value that a member can still read or has extended in time. It does not write to a quiesced keyspace.
+//! no value that a member can still read or may have extended. It does not write to a quiesced keyspace.
 
 use std::collections::BTreeSet;
 
 use polyarch_crdt::Dot;
-use polyarch_crdt::expiry::FIELD;
 use polyarch_protocol::RecordKey;
 
 use super::require;
@@ -12,7 +11,7 @@ use crate::coordination::Outcome;
 use crate::coordination::model::{Model, Stored, is_dropped};
 use crate::history::History;
 use crate::invariants::{Checked, Violation};
-use crate::registers::{FieldKey, Written};
+use crate::registers::Written;
 
 /// The invariant's name.
 pub const NAME: &str = "sweeper_deletes_only_garbage";
@@ -82,28 +81,21 @@ impl Sweep<'_> {
                     "{dot} deletes {value} of {key:?}, due at {deadline_ms}; the clock of {member} is at {clock_ms}"
                 )
             })?;
-            let extension = self.extension(at, key, value, deadline_ms);
-            require(NAME, extension.is_none(), || {
-                format!("{dot} deletes {value} of {key:?}, extended by {extension:?}")
+            let unseen = self.unseen_before(at, deadline_ms);
+            require(NAME, unseen.is_none(), || {
+                format!("{dot} deletes {value} of {key:?} without {unseen:?}, which could have extended it")
             })?;
         }
         Ok(())
     }
 
-    /// A write set with which a member extended a value before its clock reached the deadline, and that it still has.
-    fn extension(&self, at: usize, key: &RecordKey, value: Dot, deadline_ms: u64) -> Option<Dot> {
-        let (node, place) = (self.history.node(at), FieldKey { key: key.clone(), field: FIELD.into() });
-        let extends = |written: &Written| {
-            let mut stored = Stored::default();
-            stored.add_put(written, &place);
-            stored.covered_until(value).is_some_and(|until_ms| until_ms > deadline_ms)
-        };
+    /// A write set that the sweeper is missing, and that a member wrote before its clock reached the deadline.
+    fn unseen_before(&self, at: usize, deadline_ms: u64) -> Option<Dot> {
+        let node = self.history.node(at);
         let is_in_time = |dot: Dot| self.model.written_by_ms.get(&dot).is_some_and(|by_ms| *by_ms < deadline_ms);
-        let own = node.order().iter().filter(|written| written.dot.origin.server_id as usize == at + 1);
-        let unseen = own.filter(|written| !self.written.saw.includes(written.dot));
-        let mut kept = unseen.filter(|written| node.durable().seen().includes(written.dot));
+        let own = node.order().iter().map(|written| written.dot).filter(|dot| dot.origin.server_id as usize == at + 1);
+        let mut unseen = own.filter(|dot| !self.written.saw.includes(*dot) && node.durable().seen().includes(*dot));
         // A restored member may have responded to the barrier before it recovered its own writes.
-        let found = kept.find(|written| is_in_time(written.dot) && extends(written));
-        found.map(|written| written.dot).filter(|_| !self.model.nodes[at].was_restored)
+        unseen.find(|dot| is_in_time(*dot)).filter(|_| !self.model.nodes[at].was_restored)
     }
 }

@@ -27,9 +27,14 @@ pub(super) struct Watch {
 impl World {
     /// Continues a client's watch on a node, or begins a watch of `keyspace`.
     pub(super) fn watch(&mut self, client: usize, at: usize, keyspace: &str) -> Checked {
-        let Some(mut watch) = self.coordination.watches.remove(&client) else {
-            return self.begin_watch(client, at, keyspace);
-        };
+        match self.coordination.watches.contains_key(&client) {
+            true => self.continue_watch(client, at),
+            false => self.begin_watch(client, at, keyspace),
+        }
+    }
+
+    fn continue_watch(&mut self, client: usize, at: usize) -> Checked {
+        let Some(mut watch) = self.coordination.watches.remove(&client) else { return Ok(()) };
         let (server_id, outcome) = (at as u32 + 1, self.next_page(&mut watch, at)?);
         self.note(format_args!("client {client} watches on node {server_id}: {outcome:?}"));
         let node = self.history.node(at);
@@ -50,6 +55,12 @@ impl World {
             self.coordination.watches.insert(client, watch);
         }
         Ok(())
+    }
+
+    /// Moves every watcher to a node that has just installed a snapshot, whose write sets are not in its log.
+    pub(in crate::world) fn watch_after_snapshot(&mut self, at: usize) -> Checked {
+        let clients: Vec<usize> = self.coordination.watches.keys().copied().collect();
+        clients.into_iter().try_for_each(|client| self.continue_watch(client, at))
     }
 
     fn begin_watch(&mut self, client: usize, at: usize, keyspace: &str) -> Checked {
