@@ -50,6 +50,9 @@ impl Bug {
             "twins-take-writes" => 550,
             "lone-value-unnoted" => 120,
             "absorb-removed-at-once" => 345,
+            "late-writes-unswept" => 19,
+            "sweep-by-own-clock" => 12,
+            "sweep-without-grace" => 43,
             _ => 0,
         }
     }
