@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use polyarch_crdt::Record;
@@ -119,7 +120,8 @@ impl NodeBuilder {
 }
 
 impl BackupReader {
-    /// Passes each record of a keyspace to `visit`, in key order. As in a scan, each element of a set is a record.
+    /// Passes each record of a keyspace to `visit`, in key order. As in a scan, each element of a set is a record,
+    /// and values that have expired by this machine's clock are omitted.
     ///
     /// # Errors
     /// [`BackupReadError::UnknownKeyspace`], [`BackupReadError::State`], and the first error of `visit`.
@@ -129,9 +131,10 @@ impl BackupReader {
         mut visit: impl FnMut(&[u8], &RecordView) -> Result<(), E>,
     ) -> Result<(), E> {
         let renderer = self.renderer(keyspace)?;
+        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
         for entry in self.store.reader().iter(ScanRange::prefix(renderer.keyspace, b""), PAGE) {
             let (key, record) = entry.map_err(BackupReadError::State)?;
-            let (key, view) = rendered(&renderer, &key, &record);
+            let (key, view) = rendered(&renderer, &key, &record.visible(now_ms));
             if !view.siblings.is_empty() {
                 visit(&key, &view)?;
             }
