@@ -59,6 +59,13 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             the alarm ends by itself within two minutes.",
     },
     AlarmGuide {
+        name: "creation-dropped",
+        meaning: "A member created a keyspace concurrently with a drop of the same name and kind. The drop applies \
+            to both.",
+        risk: "The writes that were made to the created keyspace. They are deleted.",
+        action: "Create the keyspace again, and repeat those writes.",
+    },
+    AlarmGuide {
         name: "digest-mismatch",
         meaning: "This node and another member have applied the same write sets but store different records. The cause \
             is a corrupt disk or a bug.",
@@ -107,6 +114,21 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         meaning: "Details of a digest-mismatch alarm: the keys in which two members differ.",
         risk: "The results of reads at one of the two members.",
         action: "Follow `polyarch alarms --explain digest-mismatch`.",
+    },
+    AlarmGuide {
+        name: "keyspace-name-shared",
+        meaning: "Two keyspaces have the same name, because they were created concurrently with different kinds or \
+            before the upgrade was finished, or were renamed concurrently. The name resolves to the older one.",
+        risk: "No data is lost. The other keyspace can be reached only by its id.",
+        action: "Run `polyarch keyspace list` for the id. Rename that keyspace with `polyarch keyspace rename ID \
+            NEW`, or copy its data with `polyarch export` and `polyarch import` and drop it.",
+    },
+    AlarmGuide {
+        name: "late-write",
+        meaning: "A member accepted writes to a keyspace before it learned that the keyspace was dropped or \
+            truncated.",
+        risk: "Those writes. They are deleted with the keyspace.",
+        action: "If the writes are needed, repeat them. Stop the writers before the next drop or truncation.",
     },
     AlarmGuide {
         name: "left-behind",
@@ -274,6 +296,14 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         action: "Stop the unwanted process; the alarm's text has both addresses. The other accepts writes again within \
             15 seconds. To keep the second machine, give it its own certificate and an empty data directory, and run \
             `polyarch join`.",
+    },
+    AlarmGuide {
+        name: "unconfirmed",
+        meaning: "Since its start, the node has not received a response from every member, so it cannot rule out \
+            that its disk is an old image. A request that needs confirmation was rejected.",
+        risk: "Nothing. Plain reads and writes continue.",
+        action: "Start or reconnect the named members, or remove those that are gone for good. If this node's disk \
+            was not restored from an image, run `polyarch confirm --without ID --node ADDRESS`.",
     },
     AlarmGuide {
         name: "unreadable",

@@ -1,28 +1,36 @@
 //! The command line and the dispatch to commands.
 
+use std::ffi::OsString;
+
 use clap::{CommandFactory, Parser, Subcommand};
 use polyarch_node::NodeBuilder;
 
 use crate::bench::Bench;
 use crate::commands::certs::Certs;
 use crate::commands::cluster::alarms::Alarms;
+use crate::commands::cluster::confirm::Confirm;
 use crate::commands::cluster::diff::Diff;
 use crate::commands::cluster::events::Events;
 use crate::commands::cluster::link::Link;
 use crate::commands::cluster::members::NodeCommand;
 use crate::commands::cluster::quarantine::Quarantine;
+use crate::commands::cluster::quiesce::Quiesce;
 use crate::commands::cluster::status::Status;
 use crate::commands::cluster::topology::TopologyCommand;
+use crate::commands::cluster::upgrade::Upgrade;
 use crate::commands::conflicts::Conflicts;
 use crate::commands::conflicts::doctor::Doctor;
 use crate::commands::conflicts::review::Review;
 use crate::commands::data::batch::BatchCommand;
+use crate::commands::data::delete::Delete;
 use crate::commands::data::document::{Elements, Explain, Increment, Patch};
+use crate::commands::data::expiry::{Expire, Persist, Ttl};
 use crate::commands::data::keyspace::Keyspace;
 use crate::commands::data::merge::Merge;
-use crate::commands::data::record::{Delete, Get, Put};
+use crate::commands::data::record::{Get, Put};
 use crate::commands::data::scan::ScanCommand;
 use crate::commands::data::transfer::{Export, Import};
+use crate::commands::data::watch::WatchCommand;
 use crate::commands::dev::Dev;
 use crate::commands::maintenance::backup::Backup;
 use crate::commands::maintenance::fork::Fork;
@@ -49,8 +57,9 @@ Exit status:
   0         success, or the reader closed the output early
   1         key not found, difference found, or alarm active
   2         usage error or local error
-  3         rejected by the node
+  3         rejected by the node, or a condition does not hold
   4         unreachable, timed out, or outcome of a write unknown
+  5         the write stands, but its write concern was not met in time
   130, 143  interrupted by Ctrl-C or SIGTERM")]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -78,13 +87,17 @@ enum Command {
     #[command(after_help = "Prints `listening on ADDRESS` when the node accepts connections. SIGTERM or SIGINT \
         stops the node gracefully; a second signal stops it immediately.\n\nExample:\n  polyarch serve --config certs/node-1.toml")]
     Serve(Serve),
-    /// Create and list keyspaces
+    /// Create, list, change and remove keyspaces
     #[command(subcommand)]
     Keyspace(Keyspace),
     Get(Get),
     Put(Put),
     Delete(Delete),
     Scan(ScanCommand),
+    Watch(WatchCommand),
+    Expire(Expire),
+    Persist(Persist),
+    Ttl(Ttl),
     Patch(Patch),
     /// Add elements to a set
     Add(Elements),
@@ -113,6 +126,11 @@ enum Command {
     #[command(subcommand)]
     Node(NodeCommand),
     Events(Events),
+    Quiesce(Quiesce),
+    Confirm(Confirm),
+    /// Show and finish a rolling upgrade
+    #[command(subcommand)]
+    Upgrade(Upgrade),
     /// List and resume quarantined replication feeds
     #[command(subcommand)]
     Quarantine(Quarantine),
@@ -147,12 +165,19 @@ impl Arguments {
             Command::Init(initialize) => initialize.init(),
             Command::Join(initialize) => initialize.join(),
             Command::Serve(serve) => serve.run(node),
+            Command::Bench(_) if connection.has_write_concern() => {
+                Err(Failure::usage("benchmarks do not support --write-concern"))
+            }
             Command::Bench(bench) => bench.run(&connection),
             Command::Keyspace(keyspace) => keyspace.run(connection),
             Command::Get(get) => get.run(connection),
             Command::Put(put) => put.run(connection),
             Command::Delete(delete) => delete.run(connection),
             Command::Scan(scan) => scan.run(connection),
+            Command::Watch(watch) => watch.run(connection),
+            Command::Expire(expire) => expire.run(connection),
+            Command::Persist(persist) => persist.run(connection),
+            Command::Ttl(ttl) => ttl.run(connection),
             Command::Patch(patch) => patch.run(connection),
             Command::Add(elements) => elements.add(connection),
             Command::Remove(elements) => elements.remove(connection),
@@ -171,6 +196,9 @@ impl Arguments {
             Command::Topology(topology) => topology.run(connection),
             Command::Node(node) => node.run(connection),
             Command::Events(events) => events.run(connection),
+            Command::Quiesce(quiesce) => quiesce.run(connection),
+            Command::Confirm(confirm) => confirm.run(connection),
+            Command::Upgrade(upgrade) => upgrade.run(connection),
             Command::Quarantine(quarantine) => quarantine.run(connection),
             Command::Fork(fork) => fork.run(connection),
             Command::Link(link) => link.run(connection),
@@ -183,6 +211,13 @@ impl Arguments {
             Command::Man(man) => man.run(Self::command()),
         }
     }
+}
+
+/// Whether a command line has `--json`.
+pub(crate) fn wants_json(args: &[OsString]) -> bool {
+    let Ok(matches) = Arguments::command().try_get_matches_from(args) else { return false };
+    std::iter::successors(Some(&matches), |matches| Some(matches.subcommand()?.1))
+        .any(|matches| matches!(matches.try_get_one("json"), Ok(Some(true))))
 }
 
 #[cfg(test)]
@@ -214,6 +249,13 @@ mod tests {
             "polyarch serve --config f --log-format json --log-level debug,quinn=warn",
             "polyarch keyspace create k --kind mv",
             "polyarch keyspace list --json",
+            "polyarch keyspace drop k --yes --write-concern all",
+            "polyarch keyspace alter k --kind mv --dry-run --json",
+            "polyarch put k a v --ttl 30s --if-value -5 --local --write-concern majority",
+            "polyarch delete k --prefix p --yes",
+            "polyarch quiesce k --for 5m --json",
+            "polyarch quiesce --release",
+            "polyarch confirm --without 2,3 --without 4",
             "polyarch get k a --json --token T",
             "polyarch put k a -",
             "polyarch put k a -5",
@@ -305,6 +347,13 @@ mod tests {
             ("polyarch", ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand),
             ("polyarch scan k --count --keys-only", ErrorKind::ArgumentConflict),
             ("polyarch dev --nodes 0", ErrorKind::ValueValidation),
+            ("polyarch quiesce", ErrorKind::MissingRequiredArgument),
+            ("polyarch quiesce k --all", ErrorKind::ArgumentConflict),
+            ("polyarch delete k", ErrorKind::MissingRequiredArgument),
+            ("polyarch delete k a --prefix p", ErrorKind::ArgumentConflict),
+            ("polyarch delete k --prefix p --if-absent", ErrorKind::ArgumentConflict),
+            ("polyarch put k a v --write-concern 0", ErrorKind::ValueValidation),
+            ("polyarch watch k --after AAAA", ErrorKind::ValueValidation),
             ("polyarch frob", ErrorKind::InvalidSubcommand),
             ("polyarch put k a v --context C --nothing-seen", ErrorKind::ArgumentConflict),
             ("polyarch status --all --node 127.0.0.1:7401", ErrorKind::ArgumentConflict),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
-use polyarch_client::{Client, NodeAddress, Profile, ProfileError, Session};
+use polyarch_client::{Client, NodeAddress, Profile, ProfileError, Session, WriteConcern};
 use tokio::runtime::Builder;
 
 use crate::failure::Failure;
@@ -30,6 +30,9 @@ pub(crate) struct ConnectionArguments {
     /// profile's, else 15s without progress]
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]
     timeout: Option<Duration>,
+    /// Acknowledge a write only when this many members have it on disk: a number, `majority` or `all`
+    #[arg(long, global = true, value_name = "N|majority|all")]
+    write_concern: Option<WriteConcern>,
 }
 
 /// A client and the settings that it was created with.
@@ -41,6 +44,8 @@ pub(crate) struct Connection {
     pub(crate) is_picked: bool,
     /// How long each call may take.
     pub(crate) timeout: Duration,
+    /// The concern of the client's writes.
+    pub(crate) write_concern: Option<WriteConcern>,
 }
 
 /// The session that a command continues.
@@ -60,7 +65,9 @@ impl ConnectionArguments {
         let runtime = runtime.map_err(|error| Failure::system("start a runtime", &error))?;
         let ended = runtime.block_on(async {
             let (nodes, timeout) = (profile.nodes.clone(), Duration::from_millis(profile.timeout_ms));
-            let connection = Connection { client: Client::connect(profile)?, nodes, is_picked, timeout };
+            let (client, write_concern) = (Client::connect(profile)?, self.write_concern);
+            let client = write_concern.map_or_else(|| client.clone(), |concern| client.with_write_concern(concern));
+            let connection = Connection { client, nodes, is_picked, timeout, write_concern };
             let ended = work(&connection).await;
             // The close is sent immediately, but its acknowledgement takes longer than most commands. A node that misses
             // it drops the connection after its idle timeout.
@@ -70,6 +77,10 @@ impl ConnectionArguments {
         // Names that are still being looked up are not waited for.
         runtime.shutdown_background();
         ended
+    }
+
+    pub(crate) fn has_write_concern(&self) -> bool {
+        self.write_concern.is_some()
     }
 
     /// The profile, with `--node` and `--timeout` applied.

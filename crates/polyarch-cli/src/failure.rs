@@ -15,6 +15,7 @@ use polyarch_transport::CredentialsError;
 use polyarch_transport::certs::IssueError;
 
 use crate::advice::VALUE_LIMIT;
+use crate::json::coordination::ErrorObject;
 use crate::signals::StopSignal;
 use crate::terminal;
 
@@ -24,7 +25,7 @@ pub(crate) enum Failure {
     /// The reader closed standard output. This is not an error.
     BrokenPipe,
     /// Everything else.
-    Said { status: Status, message: String, hint: Option<String> },
+    Said { status: Status, message: String, hint: Option<String>, object: Option<Box<ErrorObject>> },
 }
 
 /// How a command ended; the number is the process's exit status.
@@ -36,6 +37,7 @@ pub(crate) enum Status {
     Usage = 2,
     Refused = 3,
     Unreachable = 4,
+    Unreplicated = 5,
     // As in shells: 128 plus the number of the signal.
     HungUp = 129,
     Interrupted = 130,
@@ -98,7 +100,9 @@ impl Failure {
     pub(crate) fn hint(self, hint: impl Display) -> Self {
         match self {
             Self::BrokenPipe => self,
-            Self::Said { status, message, .. } => Self::Said { status, message, hint: Some(hint.to_string()) },
+            Self::Said { status, message, object, .. } => {
+                Self::Said { status, message, hint: Some(hint.to_string()), object }
+            }
         }
     }
 
@@ -114,9 +118,17 @@ impl Failure {
     pub(crate) fn after(self, progress: impl Display) -> Self {
         match self {
             Self::BrokenPipe => self,
-            Self::Said { status, message, hint } => {
-                Self::Said { status, message: format!("{progress}: {message}"), hint }
+            Self::Said { status, message, hint, object } => {
+                Self::Said { status, message: format!("{progress}: {message}"), hint, object }
             }
+        }
+    }
+
+    /// What `--json` prints about this failure, if anything.
+    pub(crate) fn object(&self) -> Option<&ErrorObject> {
+        match self {
+            Self::BrokenPipe => None,
+            Self::Said { object, .. } => object.as_deref(),
         }
     }
 
@@ -136,14 +148,14 @@ impl Failure {
     }
 
     fn new(status: Status, message: impl Display) -> Self {
-        Self::Said { status, message: one_line(&message.to_string()), hint: None }
+        Self::Said { status, message: one_line(&message.to_string()), hint: None, object: None }
     }
 }
 
 impl From<polyarch_client::Error> for Failure {
     fn from(error: polyarch_client::Error) -> Self {
         use polyarch_client::{Error, Obstacle, Refusal};
-        match &error {
+        let mut failure = match &error {
             // The exit status depends on the outcome of a write; see the table in the crate's documentation.
             _ if error.is_outcome_unknown() => Self::unreachable(&error),
             Error::Refused(Refusal::NotJoined) => {
@@ -153,7 +165,18 @@ impl From<polyarch_client::Error> for Failure {
                 Self::refused(&error).hint("--timeout sets how long to wait for the node to catch up, as in --timeout 30s")
             }
             Error::Refused(Refusal::ValueTooLong { .. }) => Self::refused(&error).hint(VALUE_LIMIT),
-            Error::Refused(_) | Error::SnapshotGivenUp { .. } => Self::refused(&error),
+            Error::Refused(Refusal::Unreplicated { .. }) => Self::new(Status::Unreplicated, &error)
+                .hint("`polyarch status --all` shows the missing members; --timeout sets how long to wait"),
+            Error::Refused(Refusal::ConcernTooHigh { .. }) => {
+                Self::refused(&error).hint("`polyarch node list` shows the members; `majority` and `all` adapt to their number")
+            }
+            Error::Refused(Refusal::MembersMissing { .. }) => Self::unreachable(&error),
+            Error::Refused(Refusal::UpgradeNotFinished { .. }) => {
+                Self::refused(&error).hint("`polyarch upgrade status` shows the members that need the upgrade")
+            }
+            Error::Refused(Refusal::ForeignCursor) => Self::usage(&error),
+            Error::MembersDiffer { .. } => Self::different(&error),
+            Error::Refused(_) | Error::SnapshotGivenUp { .. } | Error::NotQuiescent { .. } => Self::refused(&error),
             Error::ValueNotKnown { .. } => Self::not_found(&error)
                 .hint("`polyarch conflicts show` prints the known values; an offline member may have more"),
             Error::Unreachable { .. } => match error.obstacle() {
@@ -169,7 +192,11 @@ impl From<polyarch_client::Error> for Failure {
                 .hint("pass --profile FILE, or run `polyarch dev` in this directory to start a local cluster"),
             _ if error.is_setup() => Self::usage(&error),
             _ => Self::unreachable(&error),
+        };
+        if let Self::Said { object, .. } = &mut failure {
+            *object = error.refusal().and_then(ErrorObject::of).map(Box::new);
         }
+        failure
     }
 }
 

@@ -29,8 +29,9 @@
 //! | 0 | success; also when the reader closes the output early, as `head` does |
 //! | 1 | negative result: a key or conflict was not found, `diff` found a difference, or an alarm is active |
 //! | 2 | invalid arguments, input, configuration, profile or certificates; or a local error, such as a full disk or a port in use |
-//! | 3 | a node rejected the request or cannot run, or `verify` found a problem |
+//! | 3 | a node rejected the request or cannot run, a condition does not hold, or `verify` found a problem |
 //! | 4 | no node is reachable, the request timed out, or the outcome of a write is unknown |
+//! | 5 | the write stands, but its write concern was not met in time |
 //! | 129, 130, 143 | interrupted by SIGHUP, SIGINT (Ctrl-C) or SIGTERM |
 
 mod advice;
@@ -103,7 +104,14 @@ fn run_with(args: impl IntoIterator<Item = OsString>, node: NodeBuilder) -> Exit
     };
     match arguments.run(&program, node) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.report(),
+        Err(failure) => {
+            if let Some(object) = failure.object().filter(|_| arguments::wants_json(&args)) {
+                // The message and the exit status report the failure even if this output is lost.
+                let mut output = terminal::Output::stdout();
+                let _ = output.json(object).and_then(|()| output.flush());
+            }
+            failure.report()
+        }
     }
 }
 

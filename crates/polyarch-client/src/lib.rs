@@ -68,6 +68,7 @@ mod concern;
 mod conditions;
 mod conflict;
 mod deadline;
+mod delete_prefix;
 mod document;
 mod error;
 mod keyspace;

@@ -36,12 +36,29 @@ impl Client {
     /// # Errors
     /// As for [`Client::prove_quiesced`]. The pause is then released.
     pub async fn quiesce(&self, keyspace: Option<&str>, duration: Duration) -> Result<QuiesceProof, Error> {
+        self.quiesce_with(keyspace, duration, drop).await
+    }
+
+    /// Like [`Client::quiesce`], and passes the quiesce's GTID to `begun` before the proof. A caller that cancels the
+    /// future can then release the quiesce with [`Release::One`].
+    ///
+    /// # Errors
+    /// As for [`Client::quiesce`].
+    pub async fn quiesce_with(
+        &self,
+        keyspace: Option<&str>,
+        duration: Duration,
+        begun: impl FnOnce(Dot),
+    ) -> Result<QuiesceProof, Error> {
         let session = self.in_session();
         // Members that are behind catch up, and an unreachable one is found, before any write is paused.
         session.barrier(None).await?;
         let for_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let gtid =
             session.administer(Command::Quiesce { keyspace: keyspace.map(str::to_owned), for_ms }, written).await?.dot;
+        if let Some(gtid) = gtid {
+            begun(gtid);
+        }
         match session.prove(keyspace, duration).await {
             Ok(proof) => Ok(QuiesceProof { gtid, ..proof }),
             Err(error) => {

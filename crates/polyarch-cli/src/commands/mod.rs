@@ -9,11 +9,15 @@ pub(crate) mod maintenance;
 pub(crate) mod serve;
 pub(crate) mod shell;
 
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use polyarch_client::Written;
 
 use crate::failure::Failure;
 use crate::json::WrittenObject;
-use crate::terminal::Output;
+use crate::terminal::{Output, answer, note};
 
 /// Says with `--json` what became of a write, which is done, also when that cannot be said.
 fn print_written(written: &Written, json: bool) -> Result<(), Failure> {
@@ -23,4 +27,28 @@ fn print_written(written: &Written, json: bool) -> Result<(), Failure> {
     let mut output = Output::stdout();
     let printed = output.json(&WrittenObject::from(written)).and_then(|()| output.flush());
     printed.map_err(|failure| failure.after("the write succeeded"))
+}
+
+/// Asks on a terminal before all data of a keyspace is deleted, and fails without one. `effect` precedes the keyspace.
+async fn confirm_deletion(effect: &str, keyspace: &str) -> Result<(), Failure> {
+    let warning = format!("{effect} keyspace `{keyspace}` on all members, and cannot be undone");
+    if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
+        return Err(Failure::usage(format_args!("{warning}; nothing was changed")).hint("pass --yes to proceed"));
+    }
+    note(&format!("{warning}. Type `{keyspace}` to proceed:"));
+    match answer().await?.is_some_and(|line| line.trim() == keyspace) {
+        true => Ok(()),
+        false => Err(Failure::usage("not confirmed; nothing was changed")),
+    }
+}
+
+/// A running count on standard error. It is drawn only on a terminal, and cleared when it is dropped.
+fn spinner(label: &'static str) -> ProgressBar {
+    let style = ProgressStyle::with_template("{spinner} {msg}: {human_pos}  {elapsed}").expect("the template is valid");
+    let progress =
+        ProgressBar::new_spinner().with_style(style).with_message(label).with_finish(ProgressFinish::AndClear);
+    if !progress.is_hidden() {
+        progress.enable_steady_tick(Duration::from_millis(100));
+    }
+    progress
 }

@@ -9,6 +9,7 @@ use polyarch_client::{
 };
 use serde::Serialize;
 
+use super::coordination::CoordinationObject;
 use super::gtids;
 use super::record::Key;
 use crate::advice::{conflict_remedies, quarantine_remedy, section};
@@ -39,6 +40,8 @@ pub(crate) struct StatusObject<'a> {
     /// By keyspaces; not there of a node older than the question.
     #[serde(skip_serializing_if = "Option::is_none")]
     conflict_rates: Option<Vec<KeyspaceCountsObject<'a>>>,
+    #[serde(flatten)]
+    coordination: Option<CoordinationObject<'a>>,
 }
 
 /// How many writes of a keyspace conflicted in the last minute.
@@ -372,6 +375,10 @@ pub(crate) struct NoStatusObject<'a> {
 }
 
 impl<'a> StatusObject<'a> {
+    pub(crate) fn with(self, coordination: Option<CoordinationObject<'a>>) -> Self {
+        Self { coordination, ..self }
+    }
+
     pub(crate) fn of(
         node: &'a NodeAddress,
         status: &'a StatusView,
@@ -409,6 +416,7 @@ impl<'a> StatusObject<'a> {
         };
         Self {
             node: node.as_str(),
+            coordination: None,
             cluster_id: &status.cluster_id,
             server_id: status.server_id,
             version: &status.version,

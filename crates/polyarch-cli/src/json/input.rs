@@ -2,16 +2,18 @@
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use polyarch_client::{Action, Dot, Edit, Hlc, SealedContext, Supersede};
+use polyarch_client::{Action, Check, Dot, Hlc, SealedContext, Supersede};
 use serde::de::{Error as _, IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::scanner::{cause_of, compact, quoted};
+use crate::connection::parse_duration;
 
 /// The most elements or siblings in one record, which is also the most that `get` returns for a set.
 const LIST_ITEMS_MAX: usize = 250_000;
@@ -102,6 +104,9 @@ enum Operation {
     Add,
     Remove,
     Increment,
+    Check,
+    Expire,
+    Persist,
 }
 
 /// One change in the input of `batch`.
@@ -125,6 +130,39 @@ pub(crate) struct BatchLine<'a> {
     context: Option<String>,
     #[serde(default)]
     nothing_seen: bool,
+    #[serde(default)]
+    if_absent: bool,
+    #[serde(default, deserialize_with = "present")]
+    if_unchanged: Option<Option<String>>,
+    #[serde(borrow, default, deserialize_with = "present")]
+    if_value: Option<&'a RawValue>,
+    if_value_base64: Option<String>,
+    #[serde(borrow)]
+    ttl: Option<&'a RawValue>,
+}
+
+/// Distinguishes `null` from a missing field, so that a null condition cannot make a write unconditional.
+fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(deserializer).map(Some)
+}
+
+/// The meaning of a [`BatchLine`].
+#[derive(Debug)]
+pub(crate) struct BatchStep {
+    pub(crate) keyspace: String,
+    pub(crate) key: Bytes,
+    /// `None` if the line has only conditions or a deadline.
+    pub(crate) action: Option<Action>,
+    pub(crate) supersede: Supersede,
+    pub(crate) checks: Vec<Check>,
+    pub(crate) deadline: Option<Deadline>,
+}
+
+/// The new deadline of a key.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Deadline {
+    After(Duration),
+    Never,
 }
 
 impl BatchLine<'_> {
@@ -133,34 +171,64 @@ impl BatchLine<'_> {
         self.op == Operation::Put && self.value.is_some_and(|value| value.get().starts_with('['))
     }
 
-    pub(crate) fn into_edit(self) -> Result<Edit, String> {
+    pub(crate) fn into_step(self) -> Result<BatchStep, String> {
         self.check_fields()?;
+        let (checks, deadline) = (self.checks()?, self.deadline()?);
         let key = key_of(self.key, self.key_base64)?;
         let supersede = supersede(self.context.as_deref(), self.nothing_seen)?;
         let operand = self.patch.or(self.elements).or(self.amount).or(self.value);
         let is_absent = operand.is_none() && self.value_base64.is_none();
         let content = |field| content_of(field, operand, self.value_base64);
         let action = match self.op {
-            Operation::Put => Action::Put(content("value")?.into_bytes()),
-            Operation::Delete => Action::Delete,
-            Operation::Patch => Action::Patch(content("patch")?.into_bytes()),
-            Operation::Add => Action::Add(content("elements")?.into_elements()?),
-            Operation::Remove => Action::Remove(content("elements")?.into_elements()?),
-            Operation::Increment if is_absent => Action::Increment(1),
+            Operation::Put => Some(Action::Put(content("value")?.into_bytes())),
+            Operation::Delete => Some(Action::Delete),
+            Operation::Patch => Some(Action::Patch(content("patch")?.into_bytes())),
+            Operation::Add => Some(Action::Add(content("elements")?.into_elements()?)),
+            Operation::Remove => Some(Action::Remove(content("elements")?.into_elements()?)),
+            Operation::Increment if is_absent => Some(Action::Increment(1)),
             Operation::Increment => {
                 let amount = content("amount")?.integer()?;
-                Action::Increment(amount.try_into().map_err(|_| format!("the amount {amount} exceeds 64 bits"))?)
+                Some(Action::Increment(amount.try_into().map_err(|_| format!("the amount {amount} exceeds 64 bits"))?))
             }
+            Operation::Check if checks.is_empty() => {
+                return Err("a check needs `if_absent`, `if_unchanged` or `if_value`".to_owned());
+            }
+            Operation::Check | Operation::Expire | Operation::Persist => None,
         };
-        Ok(Edit { keyspace: self.keyspace, key, action, supersede })
+        Ok(BatchStep { keyspace: self.keyspace, key, action, supersede, checks, deadline })
+    }
+
+    fn checks(&self) -> Result<Vec<Check>, String> {
+        let mut checks = Vec::from_iter(self.if_absent.then_some(Check::Absent));
+        if let Some(context) = &self.if_unchanged {
+            checks.push(Check::Unchanged(context_of(context.as_deref().unwrap_or("null"))?));
+        }
+        if self.if_value.is_some() || self.if_value_base64.is_some() {
+            checks
+                .push(Check::Value(content_of("if_value", self.if_value, self.if_value_base64.clone())?.into_bytes()));
+        }
+        Ok(checks)
+    }
+
+    fn deadline(&self) -> Result<Option<Deadline>, String> {
+        match (self.ttl, self.op) {
+            (Some(ttl), _) => {
+                let ttl = parse_duration(&String::from_utf8_lossy(&Content::of(ttl)?.into_bytes()));
+                ttl.map(|ttl| Some(Deadline::After(ttl))).map_err(|problem| format!("ttl: {problem}"))
+            }
+            (None, Operation::Expire) => Err("the record has no `ttl`".to_owned()),
+            (None, Operation::Persist) => Ok(Some(Deadline::Never)),
+            (None, _) => Ok(None),
+        }
     }
 
     /// Rejects fields that the operation would ignore. `value` can stand for the operand of every operation.
     fn check_fields(&self) -> Result<(), String> {
-        use Operation::{Add, Delete, Increment, Patch, Put, Remove};
+        use Operation::{Add, Delete, Expire, Increment, Patch, Put, Remove};
+        let has_operand = matches!(self.op, Put | Patch | Add | Remove | Increment);
         let operands = [
-            ("value", self.value.is_some(), self.op != Delete),
-            ("value_base64", self.value_base64.is_some(), self.op != Delete),
+            ("value", self.value.is_some(), has_operand),
+            ("value_base64", self.value_base64.is_some(), has_operand),
             ("patch", self.patch.is_some(), self.op == Patch),
             ("elements", self.elements.is_some(), matches!(self.op, Add | Remove)),
             ("amount", self.amount.is_some(), self.op == Increment),
@@ -168,6 +236,7 @@ impl BatchLine<'_> {
         let options = [
             ("context", self.context.is_some(), matches!(self.op, Put | Delete | Patch)),
             ("nothing_seen", self.nothing_seen, self.op == Put),
+            ("ttl", self.ttl.is_some(), matches!(self.op, Put | Patch | Expire)),
         ];
         if let Some((name, ..)) = operands.iter().chain(&options).find(|(_, is_given, fits)| *is_given && !fits) {
             return Err(format!("unknown field `{name}` for this operation"));
@@ -196,12 +265,16 @@ impl BatchChange {
     /// Parses a `put` or `delete` line of `batch`.
     ///
     /// # Errors
-    /// A description of the problem, if the line is invalid or has another operation.
+    /// A description of the problem, if the line is invalid or has another operation, a condition or a `ttl`.
     pub fn parse(line: &[u8]) -> Result<Self, String> {
-        let Edit { keyspace, key, action, supersede } = parse::<BatchLine<'_>>(line)?.into_edit()?;
+        let BatchStep { keyspace, key, action, supersede, checks, deadline } =
+            parse::<BatchLine<'_>>(line)?.into_step()?;
         let value = match action {
-            Action::Put(value) => Some(value.into()),
-            Action::Delete => None,
+            _ if !checks.is_empty() || deadline.is_some() => {
+                return Err("the line has a condition or a deadline".to_owned());
+            }
+            Some(Action::Put(value)) => Some(value.into()),
+            Some(Action::Delete) => None,
             _ => return Err("the operation is neither `put` nor `delete`".to_owned()),
         };
         Ok(Self { keyspace, key: key.into(), value, supersede })
@@ -378,7 +451,7 @@ pub(crate) fn checked_key(content: Content) -> Result<Bytes, String> {
 const CONTEXT_BYTES_MIN: usize = 21;
 
 /// The values that a write replaces: those of a context, none, or by default all that the node has.
-pub(crate) fn supersede(context: Option<&str>, nothing_seen: bool) -> Result<Supersede, String> {
+fn supersede(context: Option<&str>, nothing_seen: bool) -> Result<Supersede, String> {
     match (context, nothing_seen) {
         (None, false) => Ok(Supersede::Held),
         (None, true) => Ok(Supersede::Nothing),
@@ -387,7 +460,7 @@ pub(crate) fn supersede(context: Option<&str>, nothing_seen: bool) -> Result<Sup
     }
 }
 
-fn context_of(text: &str) -> Result<SealedContext, String> {
+pub(crate) fn context_of(text: &str) -> Result<SealedContext, String> {
     match BASE64.decode(text) {
         Ok(bytes) if bytes.len() >= CONTEXT_BYTES_MIN => Ok(SealedContext::from_bytes(bytes)),
         _ => Err(invalid_context(text)),

@@ -8,10 +8,12 @@
 
 mod cluster;
 mod conflict;
+pub(crate) mod coordination;
 pub(crate) mod input;
 mod maintenance;
 mod record;
 pub(crate) mod scanner;
+pub(crate) mod watch;
 
 use polyarch_client::Dot;
 
@@ -20,14 +22,14 @@ pub(crate) use cluster::{
     PausedObject, RetriedObject, Shape, StatusObject, TopologyObject,
 };
 pub(crate) use conflict::ConflictObject;
-pub(crate) use input::supersede;
 pub use input::{BatchChange, ImportRecord, ImportValue};
 pub(crate) use maintenance::{
     AbandonedObject, BackupObject, BackupReportObject, CertificateObject, ForkObject, IdentityObject, KeptObject,
     LogEntryObject, RepairedObject, RestoredObject, VerifyObject, WriteSetObject,
 };
 pub(crate) use record::{
-    CountObject, ExplanationObject, FieldRulesObject, KeyObject, KeyspaceObject, RecordObject, WrittenObject,
+    CountObject, DeletedObject, ExplanationObject, FieldRulesObject, KeyObject, KeyspaceObject, LifetimeObject,
+    RecordObject, WrittenObject,
 };
 
 fn gtids(dots: &[Dot]) -> Vec<String> {

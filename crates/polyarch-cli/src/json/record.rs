@@ -3,7 +3,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use polyarch_client::{
-    ExplainedField, Explanation, FieldOutcome, FieldRule, FieldRulesView, KeyspaceView, Record, SiblingView, Written,
+    ExplainedField, Explanation, FieldOutcome, FieldRule, FieldRulesView, KeyspaceView, Lifetime, Record, SiblingView,
+    Written,
 };
 use serde::Serialize;
 
@@ -60,6 +61,46 @@ impl KeyObject {
 #[derive(Debug, Serialize)]
 pub(crate) struct CountObject {
     pub(crate) count: u64,
+}
+
+/// The result of `delete --prefix`.
+#[derive(Debug, Serialize)]
+pub(crate) struct DeletedObject {
+    deleted: u64,
+    token: String,
+}
+
+impl DeletedObject {
+    pub(crate) fn new(deleted: u64, token: &[u8]) -> Self {
+        Self { deleted, token: BASE64.encode(token) }
+    }
+}
+
+/// The result of `ttl`.
+#[derive(Debug, Serialize)]
+pub(crate) struct LifetimeObject {
+    #[serde(flatten)]
+    key: Key,
+    exists: bool,
+    ttl_ms: Option<u64>,
+    deadline_ms: Option<u64>,
+    token: String,
+}
+
+impl LifetimeObject {
+    pub(crate) fn new(key: &[u8], lifetime: Lifetime, token: &[u8]) -> Self {
+        let (ttl_ms, deadline_ms) = match lifetime {
+            Lifetime::Limited { deadline_ms, ttl_ms } => (Some(ttl_ms), Some(deadline_ms)),
+            Lifetime::Absent | Lifetime::Unlimited => (None, None),
+        };
+        Self {
+            key: Key::of(key),
+            exists: lifetime != Lifetime::Absent,
+            ttl_ms,
+            deadline_ms,
+            token: BASE64.encode(token),
+        }
+    }
 }
 
 /// `get` and each line of `scan`: `{"key", "siblings": [..], "context", "token"}`. A line of `export` has no token.

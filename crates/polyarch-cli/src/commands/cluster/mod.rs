@@ -1,10 +1,13 @@
 //! Commands that inspect and change a running cluster.
 
 pub(crate) mod alarms;
+pub(crate) mod confirm;
 pub(crate) mod diff;
 pub(crate) mod events;
 pub(crate) mod link;
 pub(crate) mod members;
 pub(crate) mod quarantine;
+pub(crate) mod quiesce;
 pub(crate) mod status;
 pub(crate) mod topology;
+pub(crate) mod upgrade;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use futures_util::future::join_all;
 use polyarch_client::{
-    Client, ConditionView, ConflictRateView, DIGEST_BUCKETS, Dot, Error, FeedView, MemberStatus, MergeRuleView,
-    NodeAddress, Obstacle, PeerView, Refusal, RegainedView, StatusView, of_all_buckets,
+    Client, ConditionView, ConflictRateView, CoordinationView, DIGEST_BUCKETS, Dot, Error, FeedView, MemberStatus,
+    MergeRuleView, NodeAddress, Obstacle, PeerView, Refusal, RegainedView, StatusView, of_all_buckets,
 };
 
 use crate::advice::quarantine_remedy;
@@ -14,8 +14,9 @@ use crate::commands::cluster::quarantine;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::fan_out::{FanOut, cause};
+use crate::json::coordination::CoordinationObject;
 use crate::json::{NoStatusObject, StatusObject};
-use crate::terminal::{Output, counted};
+use crate::terminal::{Output, counted, moment};
 
 /// Show the status of a node: applied writes, links, replication lag and counters
 #[derive(Debug, Args)]
@@ -35,12 +36,13 @@ With --json, one line per node:
    \"salvage\": {\"write_sets\", \"first\": [GTID..]}|null,
    \"merge_rules\": [{\"keyspace\", \"rule\", \"unlawful\", \"not_applied_for\"}],
    \"different\": [{\"server_id\", \"equal_buckets\"}],
-   \"conflict_rates\": [{\"keyspace\", \"writes\", \"conflicts\", \"alarm\"}]}
+   \"conflict_rates\": [{\"keyspace\", \"writes\", \"conflicts\", \"alarm\"}],
+   \"upgrade_finished\", \"confirmed\", \"excused\": [ID..], \"quiesces\": [{\"gtid\", \"keyspace\", \"until_ms\"}]}
 
 \"node\" is the address that responded. \"skipped\" counts write sets that were received more than once, and \
 \"returned\" those among them that the node wrote itself. \"paused\" has the format of `polyarch quarantine list`. \
 \"regained\" lists the node's own epochs from which it had lost write sets. \"conflict_rates\" covers the last minute. \
-Nodes of version 0.1 omit \"paused\" and all later keys.
+Nodes of older releases omit the later keys.
 
 A node knows the progress of linked members only. For other members, \"behind\" and \"ahead\" are 0 and \"equal\" is null.
 
@@ -134,10 +136,10 @@ impl Status {
     }
 
     fn print(&self, node: &NodeAddress, answer: &Answer, output: &mut Output) -> Result<(), Failure> {
-        let Answer { status, condition, conflict_rates } = answer;
+        let Answer { status, condition, conflict_rates, coordination } = answer;
         if self.json {
             let object = StatusObject::of(node, status, condition.as_ref(), conflict_rates.as_deref());
-            return output.json(&object);
+            return output.json(&object.with(coordination.as_ref().map(CoordinationObject::from)));
         }
         if let Some(alarm) = storage_alarm(node, status) {
             output.line(alarm)?;
@@ -177,6 +179,9 @@ impl Status {
         if let Some(condition) = condition {
             print_condition(condition, output)?;
         }
+        if let Some(coordination) = coordination {
+            print_coordination(coordination, output)?;
+        }
         let in_conflict = conflict_rates.iter().flatten().filter(|rate| rate.is_alarm || rate.minute.conflicts > 0);
         for ConflictRateView { keyspace, minute, is_alarm, .. } in in_conflict {
             let head = if *is_alarm { "CONFLICTS" } else { "conflicts" };
@@ -198,13 +203,30 @@ struct Answer {
     status: StatusView,
     condition: Option<ConditionView>,
     conflict_rates: Option<Vec<ConflictRateView>>,
+    coordination: Option<CoordinationView>,
 }
 
 impl Answer {
     /// Requests the rest, given the node's status.
     async fn with(status: StatusView, client: &Client) -> Result<Self, Error> {
-        Ok(Self { status, condition: client.condition().await?, conflict_rates: client.conflict_rates().await? })
+        let (condition, conflict_rates) = (client.condition().await?, client.conflict_rates().await?);
+        Ok(Self { status, condition, conflict_rates, coordination: client.coordination().await? })
     }
+}
+
+fn print_coordination(view: &CoordinationView, output: &mut Output) -> Result<(), Failure> {
+    if !view.is_upgraded {
+        output.line("  upgrade   not finished; when every member is upgraded, run `polyarch upgrade finish`")?;
+    }
+    for quiesce in &view.quiesces {
+        let scope = quiesce.keyspace.as_ref().map_or("all keyspaces".to_owned(), |name| format!("keyspace {name}"));
+        output.line(format_args!("  QUIESCED  {scope} until {} ({})", moment(quiesce.until_ms), quiesce.gtid))?;
+    }
+    for server_id in &view.excused {
+        output
+            .line(format_args!("  excused   member {server_id}: confirmation of this process does not wait for it"))?;
+    }
+    Ok(())
 }
 
 fn print_condition(condition: &ConditionView, output: &mut Output) -> Result<(), Failure> {

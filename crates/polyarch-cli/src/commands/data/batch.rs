@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use polyarch_client::{Action, Batch, Client, Edit, Error, KeyspaceKind, Refusal, Supersede};
+use polyarch_client::{Action, Batch, Check, Client, Edit, Error, KeyspaceKind, Refusal, Supersede};
 use polyarch_crdt::document;
 use polyarch_protocol::limits::{Limits, wire};
 
@@ -11,7 +11,7 @@ use super::text::{self, kind_of};
 use crate::commands::print_written;
 use crate::connection::{ConnectionArguments, SessionArguments};
 use crate::failure::Failure;
-use crate::json::input::BatchLine;
+use crate::json::input::{BatchLine, BatchStep, Deadline};
 use crate::json::scanner::{InputError, Scanner};
 use crate::terminal::Place;
 
@@ -25,6 +25,12 @@ The input is JSON Lines or a JSON array, with one object per change:
   {\"op\": \"add\",       \"keyspace\": .., \"key\": .., \"elements\": [..]}
   {\"op\": \"remove\",    \"keyspace\": .., \"key\": .., \"elements\": [..]}
   {\"op\": \"increment\", \"keyspace\": .., \"key\": .., \"amount\": 1}
+  {\"op\": \"expire\",    \"keyspace\": .., \"key\": .., \"ttl\": \"30s\"}
+  {\"op\": \"persist\",   \"keyspace\": .., \"key\": ..}
+  {\"op\": \"check\",     \"keyspace\": .., \"key\": .., \"if_value\": ..}
+
+Every line accepts the conditions \"if_absent\": true, \"if_unchanged\": CONTEXT and \"if_value\": VALUE, which need \
+--local. If one does not hold, nothing is written. Put and patch accept a \"ttl\".
 
 Put, delete and patch accept a \"context\", and put accepts \"nothing_seen\": true. For bytes that are not UTF-8, use \
 \"key_base64\" and \"value_base64\". A batch can change each key, document field and set element once. By default a \
@@ -38,6 +44,9 @@ Example:
 pub(crate) struct BatchCommand {
     /// The file of changes, or `-` for standard input
     file: OsString,
+    /// Accept that conditions hold only on the node that receives the batch
+    #[arg(long)]
+    local: bool,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -45,10 +54,10 @@ pub(crate) struct BatchCommand {
     session: SessionArguments,
 }
 
-/// An edit and its place in the input.
+/// A step and its place in the input.
 struct Change {
     line: u64,
-    edit: Edit,
+    step: BatchStep,
     puts_array: bool,
 }
 
@@ -59,7 +68,8 @@ impl BatchCommand {
         connection.run(async |connection| {
             let session = self.session.session(&connection.client)?;
             check_arrays(&session, &changes, &name).await?;
-            let batch = changes.iter().map(|change| change.edit.clone()).fold(session.batch(), Batch::edit);
+            let batch = if self.local { session.batch().local() } else { session.batch() };
+            let batch = changes.iter().map(|change| &change.step).fold(batch, add_step);
             match batch.commit().await {
                 Ok(written) => print_written(&written, self.json),
                 Err(error) => Err(match line_of(&error, &session, &changes).await {
@@ -71,6 +81,18 @@ impl BatchCommand {
     }
 }
 
+fn add_step(mut batch: Batch, BatchStep { keyspace, key, action, supersede, checks, deadline }: &BatchStep) -> Batch {
+    if let Some(action) = action.clone() {
+        batch = batch.edit(Edit { keyspace: keyspace.clone(), key: key.clone(), action, supersede: supersede.clone() });
+    }
+    batch = checks.iter().fold(batch, |batch, check| batch.check(keyspace, key, check.clone()));
+    match deadline {
+        Some(Deadline::After(ttl)) => batch.expire(keyspace, key, *ttl),
+        Some(Deadline::Never) => batch.persist(keyspace, key),
+        None => batch,
+    }
+}
+
 /// Reads all changes, and stops at the first one that exceeds a limit of the protocol.
 fn read_changes(place: &Place) -> Result<Vec<Change>, Failure> {
     let name = place.name();
@@ -79,9 +101,9 @@ fn read_changes(place: &Place) -> Result<Vec<Change>, Failure> {
     let read = Scanner::new(input).items(|piece| {
         let line: BatchLine<'_> = piece.parse()?;
         let puts_array = line.puts_array();
-        let edit = line.into_edit().map_err(|cause| piece.error(cause))?;
-        size.add(&edit).map_err(|cause| piece.error(cause).hint(too_large_hint()))?;
-        changes.push(Change { line: piece.line, edit, puts_array });
+        let step = line.into_step().map_err(|cause| piece.error(cause))?;
+        size.add(&step).map_err(|cause| piece.error(cause).hint(too_large_hint()))?;
+        changes.push(Change { line: piece.line, step, puts_array });
         Ok(())
     });
     read.map_err(|error: InputError| error.in_file(&name))?;
@@ -108,18 +130,25 @@ struct Size {
 }
 
 impl Size {
-    fn add(&mut self, edit: &Edit) -> Result<(), String> {
-        let (changes, value_bytes) = match &edit.action {
-            Action::Put(value) | Action::Patch(value) => (1, value.len()),
-            Action::Add(list) | Action::Remove(list) => (list.len().max(1), list.iter().map(|item| item.len()).sum()),
+    fn add(&mut self, step: &BatchStep) -> Result<(), String> {
+        let (changes, value_bytes) = match &step.action {
+            Some(Action::Put(value) | Action::Patch(value)) => (1, value.len()),
+            Some(Action::Add(list) | Action::Remove(list)) => {
+                (list.len().max(1), list.iter().map(|item| item.len()).sum())
+            }
             _ => (1, 0),
         };
-        let context_bytes = match &edit.supersede {
+        let context_bytes = match &step.supersede {
             Supersede::Shown(context) => context.as_bytes().len(),
             _ => 0,
         };
+        let check_bytes = step.checks.iter().map(|check| match check {
+            Check::Unchanged(context) => context.as_bytes().len(),
+            Check::Value(value) => value.len(),
+            _ => 0,
+        });
         self.changes += changes;
-        self.bytes += edit.keyspace.len() + edit.key.len() + value_bytes + context_bytes;
+        self.bytes += step.keyspace.len() + step.key.len() + check_bytes.sum::<usize>() + value_bytes + context_bytes;
         if self.changes > wire::CHANGES_MAX {
             return Err(format!("the batch exceeds the limit of {} changes", wire::CHANGES_MAX));
         }
@@ -133,15 +162,15 @@ impl Size {
 /// Rejects the `put` of an array into a set, which would store the array's text as one element.
 async fn check_arrays(client: &Client, changes: &[Change], name: &str) -> Result<(), Failure> {
     let mut checked = Vec::new();
-    for Change { line, edit, .. } in changes.iter().filter(|change| change.puts_array) {
-        if checked.contains(&&edit.keyspace) {
+    for Change { line, step, .. } in changes.iter().filter(|change| change.puts_array) {
+        if checked.contains(&&step.keyspace) {
             continue;
         }
-        if kind_of(client, &edit.keyspace).await? == KeyspaceKind::Set {
+        if kind_of(client, &step.keyspace).await? == KeyspaceKind::Set {
             let error = InputError::new(*line, "a put adds one element to a set, but the value is an array");
             return Err(error.hint("use \"op\": \"add\" with \"elements\"").in_file(name));
         }
-        checked.push(&edit.keyspace);
+        checked.push(&step.keyspace);
     }
     Ok(())
 }
@@ -154,14 +183,19 @@ async fn line_of(error: &Error, client: &Client, changes: &[Change]) -> Option<u
         _ => Vec::new(),
     };
     let holds_documents = |name: &str| keyspaces.iter().any(|view| view.name == name && view.kind == KeyspaceKind::Doc);
-    let is_cause = |Edit { keyspace, key, action, .. }: &Edit| match (refusal, action) {
+    let is_cause = |BatchStep { keyspace, key, action, checks, .. }: &BatchStep| match (refusal, action) {
+        (Refusal::Changed { keyspace: name, key: checked, .. }, _) => {
+            keyspace == name && key == checked && !checks.is_empty()
+        }
         (Refusal::UnknownKeyspace(name), _) => keyspace == name,
         (Refusal::KeyTooLong { max, .. }, _) => key.len() as u64 > *max,
-        (Refusal::ValueTooLong { max, .. }, Action::Put(value) | Action::Patch(value)) => value.len() as u64 > *max,
-        (Refusal::Document(_), Action::Put(value) | Action::Patch(value)) => {
+        (Refusal::ValueTooLong { max, .. }, Some(Action::Put(value) | Action::Patch(value))) => {
+            value.len() as u64 > *max
+        }
+        (Refusal::Document(_), Some(Action::Put(value) | Action::Patch(value))) => {
             holds_documents(keyspace) && document::parse(value).is_err()
         }
         _ => false,
     };
-    changes.iter().find(|change| is_cause(&change.edit)).map(|change| change.line)
+    changes.iter().find(|change| is_cause(&change.step)).map(|change| change.line)
 }

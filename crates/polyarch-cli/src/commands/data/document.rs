@@ -2,13 +2,15 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
 
 use clap::Args;
 use polyarch_client::{ExplainedField, FieldOutcome, SiblingView};
 
+use super::conditions::ConditionArguments;
 use super::record::{RecordPlace, value_of};
 use crate::commands::print_written;
-use crate::connection::{ConnectionArguments, SessionArguments};
+use crate::connection::{ConnectionArguments, SessionArguments, parse_duration};
 use crate::failure::Failure;
 use crate::json::ExplanationObject;
 use crate::terminal::{Output, escaped, moment};
@@ -17,6 +19,7 @@ use crate::terminal::{Output, escaped, moment};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The patch is a JSON merge patch (RFC 7396): it sets the fields that it contains, and `null` removes a field.
+Without --ttl, the document keeps its deadline.
 With --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.
 
 Example:
@@ -26,6 +29,11 @@ pub(crate) struct Patch {
     place: RecordPlace,
     /// The patch, or `-` to read it from standard input
     patch: OsString,
+    /// Make the key expire after this time, such as 30s, 15m or 8h
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    ttl: Option<Duration>,
+    #[command(flatten)]
+    conditions: ConditionArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -90,13 +98,16 @@ With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Examples:
   polyarch increment visits home
-  polyarch increment stock apples -3")]
+  polyarch increment stock apples -3
+  polyarch increment stock apples -1 --if-value 1 --local")]
 pub(crate) struct Increment {
     #[command(flatten)]
     place: RecordPlace,
     /// The amount to add; a negative number subtracts
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
     amount: i64,
+    #[command(flatten)]
+    conditions: ConditionArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -106,11 +117,15 @@ pub(crate) struct Increment {
 
 impl Patch {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
-        let patch = super::text::decoded(value_of(&self.patch)?)?;
+        let (patch, conditions) = (super::text::decoded(value_of(&self.patch)?)?, self.conditions.parse()?);
         connection.run(async |connection| {
             let session = self.session.session(&connection.client)?;
-            let written = session.patch(&self.place.keyspace, self.place.key(), patch).await?;
-            print_written(&written, self.json)
+            let (keyspace, key) = (&self.place.keyspace, self.place.key());
+            let mut batch = session.batch().patch(keyspace, key, patch);
+            if let Some(ttl) = self.ttl {
+                batch = batch.expire(keyspace, key, ttl);
+            }
+            print_written(&conditions.add_to(batch, keyspace, key).commit().await?, self.json)
         })
     }
 }
@@ -139,10 +154,11 @@ impl Elements {
 
 impl Increment {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        let conditions = self.conditions.parse()?;
         connection.run(async |connection| {
-            let session = self.session.session(&connection.client)?;
-            let written = session.increment(&self.place.keyspace, self.place.key(), self.amount).await?;
-            print_written(&written, self.json)
+            let (keyspace, key) = (&self.place.keyspace, self.place.key());
+            let batch = self.session.session(&connection.client)?.batch().increment(keyspace, key, self.amount);
+            print_written(&conditions.add_to(batch, keyspace, key).commit().await?, self.json)
         })
     }
 }

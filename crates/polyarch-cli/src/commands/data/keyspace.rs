@@ -1,15 +1,17 @@
-//! `polyarch keyspace`: create and list keyspaces.
+//! `polyarch keyspace`: create, list, change and remove keyspaces.
 
 use clap::{Subcommand, ValueEnum};
-use polyarch_client::{Client, Error, KeyspaceKind, KeyspaceView, Refusal, Written};
+use polyarch_client::{Client, Error, KeyspaceKind, KeyspaceStats, KeyspaceView, Refusal, Written};
 
-use crate::commands::print_written;
+use super::text::kind_of;
+use crate::commands::{confirm_deletion, print_written, spinner};
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::KeyspaceObject;
-use crate::terminal::Output;
+use crate::json::coordination::{AlterPlanObject, StatsObject};
+use crate::terminal::{Output, counted};
 
-/// Create and list keyspaces.
+/// Create, list, change and remove keyspaces.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Keyspace {
     /// Create a keyspace; it replicates to the other nodes like any write
@@ -36,6 +38,102 @@ pub(crate) enum Keyspace {
         If \"by_name\" is false, an older keyspace has the same name, and this one must be addressed by its id.")]
     List {
         /// Print JSON lines
+        #[arg(long)]
+        json: bool,
+    },
+    /// Remove a keyspace and all of its data
+    #[command(after_help = "\
+The name is free immediately, and the records are deleted in the background. Writes that a member accepts before it \
+learns of the drop are deleted too.
+
+With --json: {\"gtid\", \"hlc\", \"token\"}
+
+Example:
+  polyarch keyspace drop carts --yes")]
+    Drop {
+        /// Keyspace name or id
+        name: String,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+        /// Print one JSON object
+        #[arg(long)]
+        json: bool,
+    },
+    /// Replace a keyspace with an empty one of the same name, kind and merge rules
+    #[command(after_help = "\
+The keyspace gets a new id, and its watches end. Writes that a member accepts before it learns of the truncation are \
+deleted too.
+
+With --json: {\"gtid\", \"hlc\", \"token\"}
+
+Example:
+  polyarch keyspace truncate carts --yes")]
+    Truncate {
+        /// Keyspace name or id
+        name: String,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+        /// Print one JSON object
+        #[arg(long)]
+        json: bool,
+    },
+    /// Change the name of a keyspace
+    #[command(after_help = "\
+The keyspace keeps its id, data and watches. The old name stops working on each member when the change arrives there.
+
+With --json: {\"gtid\", \"hlc\", \"token\"}
+
+Example:
+  polyarch keyspace rename carts baskets")]
+    Rename {
+        /// Keyspace name or id
+        old: String,
+        /// The new name
+        new: String,
+        /// Print one JSON object
+        #[arg(long)]
+        json: bool,
+    },
+    /// Change a quiesced keyspace from lww to mv, or from mv to lww
+    #[command(after_help = "\
+The stored values do not change. For any other change of kind, create a keyspace and copy the data.
+
+With --json: {\"gtid\", \"hlc\", \"token\"}
+With --dry-run and --json: {\"dry_run\", \"from\", \"to\"} and the keys of `keyspace stats`
+
+Example:
+  polyarch keyspace alter carts --kind mv --dry-run
+  polyarch quiesce carts
+  polyarch keyspace alter carts --kind mv
+  polyarch quiesce --release")]
+    Alter {
+        /// Keyspace name or id
+        name: String,
+        /// The new kind
+        #[arg(long, value_enum)]
+        kind: Kind,
+        /// Check the change and count the keys with conflicting values; needs no quiesce
+        #[arg(long)]
+        dry_run: bool,
+        /// Print one JSON object
+        #[arg(long)]
+        json: bool,
+    },
+    /// Count the keys and bytes of a keyspace
+    #[command(after_help = "\
+Reads the whole keyspace on one node. Bytes are those of keys and values, not the space on disk. Expired keys are \
+hidden, wait for deletion, and do not count as keys.
+
+With --json: {\"keyspace\", \"keys\", \"bytes\", \"conflicting_keys\", \"expiring_keys\", \"expired_keys\"}
+
+Example:
+  polyarch keyspace stats carts")]
+    Stats {
+        /// Keyspace name or id
+        name: String,
+        /// Print one JSON object
         #[arg(long)]
         json: bool,
     },
@@ -92,8 +190,75 @@ impl Keyspace {
                 }
                 output.flush()
             }),
+            Self::Drop { name, yes, json } => connection.run(async |connection| {
+                confirm(&connection.client, "a drop deletes all data of", &name, yes).await?;
+                print_written(&connection.client.drop_keyspace(&name).await?, json)
+            }),
+            Self::Truncate { name, yes, json } => connection.run(async |connection| {
+                confirm(&connection.client, "a truncation deletes all data of", &name, yes).await?;
+                print_written(&connection.client.truncate_keyspace(&name).await?, json)
+            }),
+            Self::Rename { old, new, json } => connection
+                .run(async |connection| print_written(&connection.client.rename_keyspace(&old, &new).await?, json)),
+            Self::Alter { name, kind, dry_run, json } => connection.run(async |connection| match dry_run {
+                true => print_alter_plan(&connection.bulk_client().session(), &name, kind.into(), json).await,
+                false => print_written(&connection.client.alter_keyspace(&name, kind.into()).await?, json),
+            }),
+            Self::Stats { name, json } => {
+                connection.run(async |connection| print_stats(&connection.bulk_client(), &name, json).await)
+            }
         }
     }
+}
+
+async fn confirm(client: &Client, effect: &str, name: &str, is_confirmed: bool) -> Result<(), Failure> {
+    if is_confirmed {
+        return Ok(());
+    }
+    kind_of(client, name).await?;
+    confirm_deletion(effect, name).await
+}
+
+async fn stats_of(client: &Client, name: &str) -> Result<KeyspaceStats, Error> {
+    let progress = spinner("keys");
+    client.keyspace_stats(name, |stats| progress.set_position(stats.keys)).await
+}
+
+async fn print_stats(client: &Client, name: &str, json: bool) -> Result<(), Failure> {
+    let (stats, mut output) = (stats_of(client, name).await?, Output::stdout());
+    if json {
+        return output.json(&StatsObject::new(name, &stats)).and_then(|()| output.flush());
+    }
+    for (label, count) in [
+        ("keys", stats.keys),
+        ("bytes", stats.bytes),
+        ("conflicting keys", stats.conflicting_keys),
+        ("expiring keys", stats.expiring_keys),
+        ("expired keys", stats.expired_keys),
+    ] {
+        output.line(format_args!("{label:<18}{count}"))?;
+    }
+    output.flush()
+}
+
+async fn print_alter_plan(client: &Client, name: &str, kind: KeyspaceKind, json: bool) -> Result<(), Failure> {
+    client.check_alter_keyspace(name, kind).await?;
+    let (from, to) = (kind_of(client, name).await?.as_str(), kind.as_str());
+    let (stats, mut output) = (stats_of(client, name).await?, Output::stdout());
+    if json {
+        output.json(&AlterPlanObject { dry_run: true, from, to, stats: StatsObject::new(name, &stats) })?;
+    } else if from == to {
+        output.line(format_args!("keyspace `{name}` already has kind {to}"))?;
+    } else {
+        let read = if kind == KeyspaceKind::Mv { "all values" } else { "only the latest value" };
+        output.line(format_args!(
+            "keyspace `{name}` can change from {from} to {to}. Conflicting values: {} of {}; reads of such keys will \
+             return {read}. Nothing was changed",
+            stats.conflicting_keys,
+            counted(stats.keys, "key")
+        ))?;
+    }
+    output.flush()
 }
 
 /// Checks the kind of an existing keyspace, and returns an empty write whose token covers the keyspace's creation.

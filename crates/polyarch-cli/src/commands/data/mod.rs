@@ -1,10 +1,15 @@
 //! Commands that read and write data.
 
 pub(crate) mod batch;
+mod conditions;
+mod context;
+pub(crate) mod delete;
 pub(crate) mod document;
+pub(crate) mod expiry;
 pub(crate) mod keyspace;
 pub(crate) mod merge;
 pub(crate) mod record;
 pub(crate) mod scan;
 pub(crate) mod text;
 pub(crate) mod transfer;
+pub(crate) mod watch;

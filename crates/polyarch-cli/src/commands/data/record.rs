@@ -1,26 +1,24 @@
-//! `polyarch get`, `put` and `delete`: single-key operations.
+//! `polyarch get` and `put`: single-key operations.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
-use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::time::Duration;
 
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use polyarch_client::{Record, Supersede};
 use polyarch_protocol::limits::wire;
 
+use super::conditions::ConditionArguments;
+use super::context::parse_context;
 use crate::advice::VALUE_LIMIT;
 use crate::commands::print_written;
-use crate::connection::{ConnectionArguments, SessionArguments};
+use crate::connection::{ConnectionArguments, SessionArguments, parse_duration};
 use crate::failure::Failure;
-use crate::json::{RecordObject, supersede};
+use crate::json::RecordObject;
 use crate::terminal::{Output, escaped, note, read_bounded, unreadable};
-
-/// Longest file for `--context @FILE`. A context fits in a frame, and base64 adds a third.
-const CONTEXT_FILE_BYTES_MAX: usize = 24 << 20;
 
 /// Print the value of a key
 #[derive(Debug, Args)]
@@ -58,10 +56,14 @@ The effect depends on the kind of the keyspace:
 In an mv or doc keyspace, --context replaces only the values that an earlier read returned. Concurrent writes remain as \
 siblings. A key that does not exist has no context; use --nothing-seen instead.
 
+Without --ttl, the new value does not expire. If a condition does not hold, nothing is written and the exit status is 3.
+
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Examples:
   polyarch put notes hello world
+  polyarch put sessions ada 7f3a --ttl 30m --write-concern 2
+  polyarch put locks job-7 worker-2 --if-absent --local
   polyarch put photos cat - < cat.jpg
   context=$(polyarch get carts ada --json | jq -r .context)
   polyarch put carts ada '3 apples' --context $context")]
@@ -76,28 +78,11 @@ pub(crate) struct Put {
     /// Replace nothing: in an mv keyspace, the value becomes a sibling of any existing values
     #[arg(long, conflicts_with = "context")]
     nothing_seen: bool,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
+    /// Make the key expire after this time, such as 30s, 15m or 8h
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    ttl: Option<Duration>,
     #[command(flatten)]
-    session: SessionArguments,
-}
-
-/// Delete a key
-#[derive(Debug, Args)]
-#[command(after_help = "\
-Deletes all values of the key on the node. With --context, deletes only the values that an earlier read returned; \
-concurrent writes remain. If there is nothing to delete, the exit status is 1.
-
-With --json: {\"gtid\", \"hlc\", \"token\"}; \"gtid\" and \"hlc\" are null if nothing was deleted.
-
-Example:
-  polyarch delete notes hello")]
-pub(crate) struct Delete {
-    #[command(flatten)]
-    place: RecordPlace,
-    #[command(flatten)]
-    seen: Seen,
+    conditions: ConditionArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -117,7 +102,7 @@ pub(crate) struct RecordPlace {
 
 /// The context of an earlier read.
 #[derive(Debug, Args)]
-struct Seen {
+pub(super) struct Seen {
     /// Affect only the values that a read returned: the "context" of `get --json`, or @FILE to read it from a file
     #[arg(long)]
     context: Option<String>,
@@ -129,11 +114,15 @@ impl RecordPlace {
     }
 
     pub(in crate::commands) fn not_found(&self) -> Failure {
-        Failure::not_found(format_args!("keyspace `{}` has no key `{}`", self.keyspace, escaped(self.key())))
+        key_not_found(&self.keyspace, self.key())
     }
 }
 
-fn not_empty(key: OsString) -> Result<OsString, &'static str> {
+pub(super) fn key_not_found(keyspace: &str, key: &[u8]) -> Failure {
+    Failure::not_found(format_args!("keyspace `{keyspace}` has no key `{}`", escaped(key)))
+}
+
+pub(super) fn not_empty(key: OsString) -> Result<OsString, &'static str> {
     match key.is_empty() {
         true => Err("a key must have at least one byte"),
         false => Ok(key),
@@ -141,21 +130,13 @@ fn not_empty(key: OsString) -> Result<OsString, &'static str> {
 }
 
 impl Seen {
-    fn supersede(&self, nothing_seen: bool) -> Result<Supersede, Failure> {
-        let file = self.context.as_deref().and_then(|context| context.strip_prefix('@')).map(Path::new);
-        let from_file = file.map(read_context).transpose()?;
-        let context = from_file.as_deref().map(str::trim).or(self.context.as_deref());
-        supersede(context, nothing_seen).map_err(|problem| Failure::usage(format_args!("--context: {problem}")))
+    pub(super) fn supersede(&self, nothing_seen: bool) -> Result<Supersede, Failure> {
+        match &self.context {
+            Some(context) => parse_context("--context", context).map(Supersede::Shown),
+            None if nothing_seen => Ok(Supersede::Nothing),
+            None => Ok(Supersede::Held),
+        }
     }
-}
-
-fn read_context(path: &Path) -> Result<String, Failure> {
-    let bytes = File::open(path).and_then(|file| read_bounded(file, CONTEXT_FILE_BYTES_MAX));
-    let invalid = |problem: &str| Failure::usage(format_args!("--context: {} {problem}", path.display()));
-    let too_long = || invalid(&format!("is longer than the limit of {CONTEXT_FILE_BYTES_MAX} bytes"));
-    let bytes = bytes.map_err(|error| Failure::file(path, &error))?.ok_or_else(too_long)?;
-    let text = String::from_utf8(bytes).map_err(|_| invalid("is not UTF-8"))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 impl Get {
@@ -197,25 +178,17 @@ fn print_values(record: &Record, output: &mut Output) -> Result<(), Failure> {
 
 impl Put {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
-        let supersede = self.seen.supersede(self.nothing_seen)?;
+        let (supersede, conditions) = (self.seen.supersede(self.nothing_seen)?, self.conditions.parse()?);
         let value = value_of(&self.value)?;
         connection.run(async |connection| {
             let session = self.session.session(&connection.client)?;
             let value = super::text::value_for(&session, &self.place.keyspace, value).await?;
-            let written = session.put_with(&self.place.keyspace, self.place.key(), value, supersede).await?;
-            print_written(&written, self.json)
-        })
-    }
-}
-
-impl Delete {
-    pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
-        let supersede = self.seen.supersede(false)?;
-        connection.run(async |connection| {
-            let session = self.session.session(&connection.client)?;
-            let written = session.delete_with(&self.place.keyspace, self.place.key(), supersede).await?;
-            print_written(&written, self.json)?;
-            written.dot.map(|_| ()).ok_or_else(|| self.place.not_found())
+            let (keyspace, key) = (&self.place.keyspace, self.place.key());
+            let mut batch = session.batch().put_with(keyspace, key, value, supersede);
+            if let Some(ttl) = self.ttl {
+                batch = batch.expire(keyspace, key, ttl);
+            }
+            print_written(&conditions.add_to(batch, keyspace, key).commit().await?, self.json)
         })
     }
 }

@@ -24,7 +24,8 @@ use crate::terminal::{Place, note};
 #[command(after_help = "\
 Each line is a record: {\"key\", \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}], \"context\"}
 Keys and values that are not UTF-8 are written as \"key_base64\" and \"value_base64\". A document is exported as a read \
-returns it, without the concurrent values of its fields. A set has one line per element.
+returns it, without the concurrent values of its fields. A set has one line per element. Expired values are \
+omitted, and deadlines are not exported.
 
 A regular file is replaced atomically, and symbolic links are followed. A pipe or a device is written to directly.
 

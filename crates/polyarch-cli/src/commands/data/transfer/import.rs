@@ -80,15 +80,19 @@ impl Import {
         connection.run(async |connection| {
             let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
             let target = self.target(&connection.bulk_client()).await?;
-            let progress = progress_bar(file_bytes);
+            let (session, progress) = (target.client.clone(), progress_bar(file_bytes));
             let mut messages = read_ahead(progress.wrap_read(input), place.name(), self.options(), target.kind);
             let mut pipeline = Pipeline::new(target, place.name(), progress);
-            let (summary, ended) = tokio::select! {
+            let (summary, mut ended) = tokio::select! {
                 ended = pipeline.run(&mut messages) => pipeline.finish(ended).await,
                 signal = stop_signals.next() => {
                     (pipeline.finish(Ok(())).await.0, Err(Failure::stopped(signal, signal.name())))
                 }
             };
+            if let Some(concern) = connection.write_concern.filter(|_| ended.is_ok() && !self.dry_run) {
+                // Unchanged records were not written, and may be from an earlier import whose concern was not met.
+                ended = session.await_replication(concern).await.map_err(Failure::from);
+            }
             self.report(&summary, ended)
         })
     }

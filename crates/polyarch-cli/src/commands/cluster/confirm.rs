@@ -1,0 +1,50 @@
+//! `polyarch confirm`: confirm a node's process after its start.
+
+use clap::Args;
+
+use crate::connection::ConnectionArguments;
+use crate::failure::Failure;
+use crate::json::coordination::CoordinationObject;
+use crate::terminal::Output;
+
+/// Confirm that a restarted node has every write that the other members have
+#[derive(Debug, Args)]
+#[command(after_help = "\
+A process cannot distinguish a restart from a restored disk image, so it waits for every member before its first \
+exclusive operation. Plain reads and writes never wait for that. This command runs the check now. It needs --node.
+
+Use --without only if the member cannot be reached and this node's disk was not restored from an image. The exception \
+is logged, and lasts until the node restarts.
+
+With --json: {\"upgrade_finished\", \"confirmed\", \"excused\", \"quiesces\"}
+
+Example:
+  polyarch confirm --without 3 --node 127.0.0.1:7401")]
+pub(crate) struct Confirm {
+    /// Do not wait for these members
+    #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..))]
+    without: Vec<u32>,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+impl Confirm {
+    pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        connection.run(async |connection| {
+            if !connection.is_picked {
+                return Err(Failure::usage("confirmation applies to one node").hint("select it with --node ADDRESS"));
+            }
+            connection.client.confirm(&self.without).await?;
+            let mut output = Output::stdout();
+            match self.json {
+                true => {
+                    let view = connection.client.coordination().await?.unwrap_or_default();
+                    output.json(&CoordinationObject::from(&view))?;
+                }
+                false => output.line(format_args!("the node at {} is confirmed", connection.nodes[0]))?,
+            }
+            output.flush()
+        })
+    }
+}

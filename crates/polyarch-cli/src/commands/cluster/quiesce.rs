@@ -1,0 +1,119 @@
+//! `polyarch quiesce`: pause writes on every member, and prove that all members are equal.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use clap::Args;
+use polyarch_client::{Client, Dot, QuiesceProof, Release, Session, WriteConcern};
+
+use crate::commands::print_written;
+use crate::connection::{ConnectionArguments, parse_duration};
+use crate::failure::Failure;
+use crate::json::coordination::ProofObject;
+use crate::signals::{StopSignal, StopSignals};
+use crate::terminal::{Output, counted, note};
+
+/// How long a release waits for the other members, and an interrupted command for its release.
+const RELEASE_WAIT: Duration = Duration::from_secs(3);
+
+/// Pause writes on every member, and prove that all members are equal
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Every member rejects client writes with a retryable error; reads continue. The command succeeds when all members have \
+the same writes and the same digest, which it prints. The pause then lasts until --release or the time limit.
+
+If a member does not respond, the command names it, releases the pause and exits with status 4. Ctrl-C before the proof \
+releases the pause too.
+
+With --json: {\"gtid\", \"keyspace\", \"applied\", \"digest\", \"members\": [{\"server_id\", \"applied\", \"digest\"}]}
+With --release and --json: {\"gtid\", \"hlc\", \"token\"}; \"gtid\" and \"hlc\" are null if nothing was paused.
+
+Examples:
+  polyarch quiesce orders --for 5m
+  polyarch quiesce --all
+  polyarch quiesce --release")]
+pub(crate) struct Quiesce {
+    /// Keyspace name or id
+    #[arg(required_unless_present_any = ["all", "release"])]
+    keyspace: Option<String>,
+    /// Pause writes to all keyspaces
+    #[arg(long, conflicts_with = "keyspace")]
+    all: bool,
+    /// The time limit, after which writes resume
+    #[arg(long = "for", value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
+    time: Duration,
+    /// End the quiesces of the keyspace, or all quiesces
+    #[arg(long, conflicts_with = "time")]
+    release: bool,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+impl Quiesce {
+    pub(crate) fn run(self, arguments: ConnectionArguments) -> Result<(), Failure> {
+        arguments.clone().run(async |connection| {
+            let session = connection.client.session();
+            if self.release {
+                return self.release(&session).await;
+            }
+            let (mut stop_signals, begun) = (StopSignals::listen()?.and_hang_up()?, Cell::new(None));
+            let quiesce = session.quiesce_with(self.keyspace.as_deref(), self.time, |gtid| begun.set(Some(gtid)));
+            tokio::select! {
+                proof = quiesce => self.print(&proof?),
+                signal = stop_signals.next() => Err(interrupted(signal, begun.get(), &session, &arguments).await),
+            }
+        })
+    }
+
+    async fn release(&self, session: &Session) -> Result<(), Failure> {
+        let written = session.release(self.keyspace.clone().map_or(Release::All, Release::Keyspace)).await?;
+        if written.dot.is_none() {
+            note("this node has no such quiesce; `polyarch status` lists the quiesces in force");
+        } else if session.with_timeout(RELEASE_WAIT).await_replication(WriteConcern::All).await.is_err() {
+            note("not every member has confirmed the release; each resumes when it arrives, or at the time limit");
+        }
+        print_written(&written, self.json)
+    }
+
+    fn print(&self, proof: &QuiesceProof) -> Result<(), Failure> {
+        let (object, mut output) = (ProofObject::new(self.keyspace.as_deref(), proof), Output::stdout());
+        if self.json {
+            return output.json(&object).and_then(|()| output.flush());
+        }
+        for member in &object.members {
+            let applied = member.applied.join(", ");
+            output.line(format_args!("member {}  digest {}  applied {applied}", member.server_id, member.digest))?;
+        }
+        let scope = self.keyspace.as_ref().map_or("all keyspaces".to_owned(), |name| format!("keyspace `{name}`"));
+        output.line(format_args!(
+            "quiesced {scope}: equal on {}. Writes resume after `polyarch quiesce --release`, or within {} s",
+            counted(object.members.len() as u64, "member"),
+            self.time.as_millis().div_ceil(1_000)
+        ))?;
+        output.flush()
+    }
+}
+
+/// Releases the quiesce that an interrupted command began.
+async fn interrupted(
+    signal: StopSignal,
+    begun: Option<Dot>,
+    session: &Session,
+    arguments: &ConnectionArguments,
+) -> Failure {
+    let stopped = |outcome: &str| Failure::stopped(signal, format_args!("{}: {outcome}", signal.name()));
+    let Some(gtid) = begun else {
+        return stopped("no node had acknowledged the quiesce").hint("`polyarch status` lists the quiesces in force");
+    };
+    // On the first connection, the response would wait behind that of the abandoned proof.
+    let release = async {
+        let client = Client::connect(arguments.profile().ok()?).ok()?.with_timeout(RELEASE_WAIT);
+        client.resume(&session.token()).ok()?.release(Release::One(gtid)).await.ok()
+    };
+    match release.await {
+        Some(_) => stopped("the quiesce was released"),
+        None => stopped("the quiesce could not be released")
+            .hint("run `polyarch quiesce --release`, or wait for the time limit"),
+    }
+}
