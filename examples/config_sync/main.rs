@@ -1,4 +1,4 @@
-//! Five sites in a ring read their settings from a local node. One value loses a conflict, and is restored from the
+//! Five sites in a ring watch their settings on a local node. One value loses a conflict, and is restored from the
 //! conflict ledger.
 //!
 //! In an `lww` keyspace, the later of two concurrent writes wins. The ledger keeps the losing value, so that it can be
@@ -11,9 +11,14 @@
 #[path = "../cluster/mod.rs"]
 mod cluster;
 
+use std::time::Duration;
+
 use cluster::{AnyError, Cluster};
-use polyarch::client::{ConflictState, ConflictView, Topology};
+use futures_util::StreamExt;
+use polyarch::client::{ConflictState, ConflictView, Error, Record, Topology, Watch};
 use polyarch::{Client, KeyspaceKind, Node, Session};
+use tokio::sync::watch::{Receiver, channel};
+use tokio::time::timeout;
 
 /// The site of each node, in order of server ids.
 const SITES: [&str; 5] = ["Amsterdam", "Bergen", "Cairo", "Delhi", "Evora"];
@@ -26,9 +31,14 @@ async fn main() -> Result<(), AnyError> {
     // Each site is linked only to its two neighbours. Writes travel around the ring in both directions.
     amsterdam.set_topology(&Topology::Ring).await?;
     amsterdam.create_keyspace("settings", KeyspaceKind::Lww).await?;
-    amsterdam.put("settings", "rate-limit", "100").await?;
     cluster.wait_until_equal().await?;
-    println!("The limit is {} everywhere.", shown_by_all(&sites).await?);
+    let mut copies = Vec::new();
+    for server_id in 1..=5 {
+        copies.push(follow(cluster.at(server_id)).await?);
+    }
+    amsterdam.put("settings", "rate-limit", "100").await?;
+    wait_for(&mut copies, "100").await?;
+    println!("The limit is 100 everywhere.");
 
     println!("\nDelhi is cut off. Amsterdam raises the limit, and Delhi lowers it by mistake.");
     cluster.cut_off(4).await?;
@@ -36,9 +46,8 @@ async fn main() -> Result<(), AnyError> {
     delhi.put("settings", "rate-limit", "10").await?;
 
     cluster.bring_back(4).await?;
-    let limit = shown_by_all(&sites).await?;
-    println!("\nDelhi is reconnected. Its write was later, so the limit is {limit} everywhere.");
-    assert_eq!(limit, "10");
+    wait_for(&mut copies, "10").await?;
+    println!("\nDelhi is reconnected. Its write was later, so the limit is 10 everywhere.");
 
     println!("\nEvery site's ledger has both values:");
     let conflict = conflict_at(bergen).await?;
@@ -51,28 +60,43 @@ async fn main() -> Result<(), AnyError> {
     println!("\nBergen restores Amsterdam's value by its GTID.");
     let lost = conflict.values.iter().find(|value| value.dot.origin.server_id == 1).expect("Amsterdam wrote a value");
     bergen.restore("settings", "rate-limit", None, lost.dot).await?;
-    cluster.wait_until_equal().await?;
-    let limit = shown_by_all(&sites).await?;
-    println!("The limit is {limit} everywhere.");
-    assert_eq!(limit, "250");
+    wait_for(&mut copies, "250").await?;
+    println!("The limit is 250 everywhere.");
     // The ledger still has Delhi's value, so the restore can be undone.
     assert_eq!(conflict_at(delhi).await?.state, ConflictState::Settled);
     cluster.stop().await;
     Ok(())
 }
 
-/// The limit, if all sites agree on it.
-async fn shown_by_all(sites: &[Session]) -> Result<String, AnyError> {
-    let mut shown = Vec::new();
-    for site in sites {
-        let limit = site.get("settings", "rate-limit").await?.expect("the limit is set");
-        shown.push(String::from_utf8_lossy(limit.single_value()?).into_owned());
+/// A site's copy of the limit, which a task keeps up to date from the changes of the site's node.
+async fn follow(site: Session) -> Result<Receiver<String>, AnyError> {
+    // The watch starts before the first read, so that no change falls between the two.
+    let mut changes = site.watch("settings", "rate-limit").await?;
+    let (copy, receiver) = channel(read_limit(&site).await?);
+    tokio::spawn(async move {
+        while let Some(change) = changes.next().await {
+            // A change can be the loser of a conflict, so the site reads the merged value. That also handles a reset.
+            match change {
+                Ok(_) => _ = read_limit(&site).await.map(|limit| copy.send_replace(limit)),
+                Err(error) if Watch::is_transient(&error) => {}
+                Err(error) => eprintln!("the watch has ended: {error}"),
+            }
+        }
+    });
+    Ok(receiver)
+}
+
+async fn read_limit(site: &Session) -> Result<String, Error> {
+    let limit = site.get("settings", "rate-limit").await?;
+    Ok(limit.iter().flat_map(Record::values).map(|value| String::from_utf8_lossy(value)).collect())
+}
+
+/// Waits until every site's copy has this value.
+async fn wait_for(copies: &mut [Receiver<String>], expected: &str) -> Result<(), AnyError> {
+    for copy in copies {
+        timeout(Duration::from_secs(30), copy.wait_for(|limit| limit == expected)).await??;
     }
-    let do_agree = shown.windows(2).all(|pair| pair[0] == pair[1]);
-    match do_agree {
-        true => Ok(shown.swap_remove(0)),
-        false => Err(format!("the sites do not agree: {shown:?}").into()),
-    }
+    Ok(())
 }
 
 /// The setting's only conflict, from a site's ledger.
