@@ -19,6 +19,7 @@
 pub(crate) mod clock;
 pub(crate) mod disk;
 pub(crate) mod ledger;
+pub(crate) mod watcher;
 pub(crate) mod writers;
 
 use std::ffi::OsStr;

@@ -22,7 +22,7 @@ pub(crate) struct Sites {
     /// The server id of the node at the far site.
     pub(crate) far: u32,
     /// The public address of node 1.
-    near_address: String,
+    pub(crate) near_address: String,
 }
 
 /// The cost of a transfer to the far site.

@@ -1,0 +1,109 @@
+//! A ring of four nodes, and the faults that the tests apply to it.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use polyarch_client::{BucketScan, Bytes, Client, DIGEST_BUCKETS, RecordOutline};
+
+use crate::support::{Cluster, Finished, eventually};
+
+pub(crate) const ALL: [u32; 4] = [1, 2, 3, 4];
+pub(crate) const WITHIN: Duration = Duration::from_secs(60);
+/// A log that a few MiB of writes truncate, also if a member has not received them.
+pub(crate) const SHORT_LOG: &str = "[storage]\nlog_mib_max = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
+/// The links between the halves of the ring, including those that a bypass would use.
+const ACROSS: [(u32, u32); 4] = [(1, 3), (1, 4), (2, 3), (2, 4)];
+
+/// A converged ring with the `mv` keyspace `k`.
+pub(crate) fn ring(settings: &str) -> Cluster {
+    let cluster = Cluster::start_with(4, settings);
+    cluster.at(1, "topology set ring").ok();
+    cluster.at(1, "keyspace create k --kind mv").ok();
+    eventually("the links outside the ring to close", WITHIN, || {
+        let links = |id| Some(cluster.status(id)?["peers"].as_array()?.iter().filter(|p| p["linked"] == true).count());
+        ALL.iter().all(|id| links(*id) == Some(2)).then_some(())
+    });
+    cluster.converge();
+    cluster
+}
+
+impl Cluster {
+    /// Runs a command on one node. The arguments are separated by spaces.
+    pub(crate) fn at(&self, server_id: u32, line: &str) -> Finished {
+        self.at_with_input(server_id, line, b"")
+    }
+
+    pub(crate) fn at_with_input(&self, server_id: u32, line: &str, input: &[u8]) -> Finished {
+        self.polyarch_with_input(line.split(' ').chain(["--node", &self.address(server_id)]), input)
+    }
+
+    /// Waits for equal applied-sets, and asserts equal digests.
+    pub(crate) fn converge(&self) {
+        self.wait_until_equal(&ALL, WITHIN);
+    }
+
+    /// Separates nodes 1 and 2 from nodes 3 and 4.
+    pub(crate) fn partition(&self) {
+        ACROSS.iter().for_each(|(one, other)| self.cut(*one, *other));
+    }
+
+    pub(crate) fn end_partition(&self) {
+        ACROSS.iter().for_each(|(one, other)| self.mend(*one, *other));
+        self.converge();
+    }
+
+    /// The keys of a keyspace on one node.
+    pub(crate) fn keys(&self, server_id: u32, keyspace: &str) -> Vec<String> {
+        self.at(server_id, &format!("scan {keyspace} --keys-only")).ok().text().lines().map(str::to_owned).collect()
+    }
+
+    pub(crate) fn keyspace_id(&self, name: &str) -> String {
+        let keyspaces = self.at(1, "keyspace list --json").ok().json_lines();
+        let keyspace = keyspaces.iter().find(|keyspace| keyspace["name"] == name).expect("the keyspace exists");
+        keyspace["id"].as_str().expect("an id is text").to_owned()
+    }
+
+    pub(crate) fn has_logged(&self, server_id: u32, text: &str) -> bool {
+        self.at(server_id, "events --limit 1000").ok().text().contains(text)
+    }
+
+    /// Writes to the keyspace `filler` until these nodes have deleted all log segments that they have now. Needs
+    /// [`SHORT_LOG`].
+    pub(crate) fn truncate_logs(&mut self, server_ids: &[u32]) {
+        let logs: Vec<PathBuf> = server_ids.iter().map(|id| self.node(*id).data_dir().join("log")).collect();
+        let files = logs.iter().flat_map(|log| std::fs::read_dir(log).expect("the log exists").flatten());
+        let is_segment = |path: &PathBuf| path.file_stem().and_then(|s| s.to_str()?.parse::<u64>().ok()).is_some();
+        let segments: Vec<PathBuf> = files.map(|file| file.path()).filter(is_segment).collect();
+        self.at(server_ids[0], "keyspace create filler --kind lww --if-not-exists").ok();
+        let put = format!("put filler x - --write-concern {}", server_ids.len());
+        eventually("the logs to be truncated", WITHIN, || {
+            self.at_with_input(server_ids[0], &put, &[b'x'; 300_000]).ok();
+            segments.iter().all(|segment| !segment.exists()).then_some(())
+        });
+    }
+
+    /// Waits until no node stores a record of the keyspace with this id, visible or not.
+    pub(crate) async fn wait_until_swept(&self, keyspace_id: &str) {
+        let swept = async {
+            for client in ALL.map(|id| self.client_of(id)) {
+                while stored_records(&client, keyspace_id).await > 0 {
+                    tokio::time::sleep(Duration::from_millis(200)).await;
+                }
+            }
+        };
+        tokio::time::timeout(WITHIN, swept).await.expect("the sweeper deletes all records");
+    }
+}
+
+/// Counts the records in a node's store, including those that reads hide.
+pub(crate) async fn stored_records(client: &Client, keyspace_id: &str) -> usize {
+    let (mut count, mut next) = (0, Some(Bytes::new()));
+    while let Some(from) = next {
+        let scan = BucketScan { buckets: (0..DIGEST_BUCKETS as u16).collect(), from, limit: 1_000 };
+        let page = client.scan_buckets(scan).await.expect("the node responds");
+        count +=
+            page.records.iter().filter(|RecordOutline { key, .. }| key.keyspace().to_string() == keyspace_id).count();
+        next = page.next;
+    }
+    count
+}

@@ -1,0 +1,37 @@
+//! Write concern and watch across a long link.
+
+use crate::links::INTERCONTINENTAL;
+use crate::sites::Sites;
+use crate::support::watcher::Watcher;
+
+#[test]
+#[ignore = "long; .ci/run runs it"]
+fn a_write_concern_waits_for_the_far_site_and_reports_an_outage() {
+    let mut sites = Sites::start(INTERCONTINENTAL, 2, "");
+    sites.start_far();
+    sites.converge();
+    for key in ["a", "b", "c"] {
+        sites.at(1, &["put", "k", key, "v", "--write-concern", "all"], b"");
+        assert_eq!(sites.at(2, &["get", "k", key], b"").text(), "v");
+    }
+    sites.relay.set_down(true);
+    let put = ["put", "k", "d", "v", "--write-concern", "2", "--timeout", "2s", "--node", &sites.cluster.address(1)];
+    sites.cluster.polyarch(put).exits(5).says("not confirmed by member 2");
+    sites.relay.set_down(false);
+    sites.converge();
+    assert_eq!(sites.at(2, &["get", "k", "d"], b"").text(), "v");
+}
+
+#[test]
+#[ignore = "long; .ci/run runs it"]
+fn a_far_watcher_gets_each_change_once_across_an_outage() {
+    let sites = Sites::start(INTERCONTINENTAL, 2, "");
+    let watcher = Watcher::start(&sites.cluster, &["k", "--node", &sites.near_address]);
+    for is_down in [false, true, false] {
+        sites.relay.set_down(is_down);
+        let put = |at: u32| sites.at(1, &["put", "k", &at.to_string(), "v", "--json"], b"").json();
+        let written: Vec<_> = (0..20).map(put).collect();
+        sites.relay.set_down(false);
+        written.iter().for_each(|write| assert_eq!(watcher.line()["gtid"], write["gtid"]));
+    }
+}
