@@ -152,6 +152,9 @@ async fn a_frame_beyond_the_limit_is_refused_here_and_the_connection_lives() {
     let client = cluster.client();
     let calls = async {
         let error = client.put("k", "great", vec![0; 17 << 20]).await.unwrap_err();
+        assert!(matches!(error.refusal(), Some(Refusal::ValueTooLong { .. })), "{error}");
+        let halves = client.batch().put("k", "a", vec![0; 9 << 20]).put("k", "b", vec![0; 9 << 20]);
+        let error = halves.commit().await.unwrap_err();
         assert!(matches!(error.refusal(), Some(Refusal::WriteTooLong { .. })), "{error}");
         assert!(client.get("k", "small").await.unwrap().is_none());
     };
