@@ -61,12 +61,14 @@ fn sources_include_only_files_of_their_own_package() {
     for package in packages() {
         let sources =
             Path::new(package["manifest_path"].as_str().unwrap()).with_file_name("src").canonicalize().unwrap();
+        // Cargo always packages the README that is beside the manifest.
+        let readme = sources.with_file_name("README.md");
+        let is_packaged = |path: PathBuf| path.starts_with(&sources) || path == readme;
         for file in files_under(&sources).iter().filter(|file| file.extension().is_some_and(|it| it == "rs")) {
             let text = std::fs::read_to_string(file).unwrap();
             for marker in ["include_str!(", "include_bytes!(", "#[path = "] {
                 for included in text.split(marker).skip(1).filter_map(|rest| rest.split('"').nth(1)) {
-                    let is_inside =
-                        file.with_file_name(included).canonicalize().is_ok_and(|it| it.starts_with(&sources));
+                    let is_inside = file.with_file_name(included).canonicalize().is_ok_and(is_packaged);
                     assert!(is_inside, "{}: {included} is not under {}", file.display(), sources.display());
                     includes += 1;
                 }
