@@ -11,6 +11,8 @@ use crate::scan::{ScanBudget, ScanPage};
 
 /// What one step of the sweeper examines. It runs at most ten steps a second.
 const SWEEP_BUDGET: ScanBudget = ScanBudget::new(2_048, 4 << 20);
+/// Receipts are small, and must be deleted as fast as clients write.
+const RECEIPTS_BUDGET: ScanBudget = ScanBudget::new(16_384, 4 << 20);
 
 /// A scan of the keys of one keyspace that begin with a prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,7 +77,8 @@ impl BackgroundScan {
     ) -> Option<Page> {
         // No key is empty, so the prefix itself is before the first key.
         let start = RecordKey::new(self.keyspace, &self.prefix);
-        let page = read(after.unwrap_or(&start), SWEEP_BUDGET)?;
+        let budget = if self.keyspace == KeyspaceId::RECEIPTS { RECEIPTS_BUDGET } else { SWEEP_BUDGET };
+        let page = read(after.unwrap_or(&start), budget)?;
         let is_in_range = |key: &RecordKey| key.as_bytes().starts_with(start.as_bytes());
         let next = page.records.last().map(|(key, _)| key.clone()).filter(|last| page.is_full() && is_in_range(last));
         Some((page.records.into_iter().take_while(|(key, _)| is_in_range(key)).collect(), next))

@@ -31,11 +31,14 @@ pub use api::conflict;
 pub use api::conflict_rate;
 pub use api::edit;
 pub use api::event::{Event, LostEpoch};
+pub use api::forward::{Submission, Work};
 pub use api::health as condition;
+pub use api::ranges;
 pub use background_scan::{BackgroundScan, Scanned};
 pub use cluster::bases::{BasedSet, Bases};
 pub use cluster::catalog;
 pub use cluster::link_state::{Distances, LinkState, LinkStates, Taken};
+pub use cluster::ownership;
 pub use cluster::progress::{MemberProgress, Progress, ProgressTaken};
 pub use cluster::schema;
 pub use cluster::topology::{Edge, ParseTopologyError, Topology, TopologyError};
@@ -49,6 +52,7 @@ pub use model::chain::{ChainHash, ChainHead, ChainHeads};
 pub use model::digest::{Digest, of_all_buckets};
 pub use model::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix, sets_prefix, split_element};
 pub use model::write_set::{Change, Dependencies, Effect, WriteSet, WriteSetError};
+pub use model::{range, sequence};
 pub use replica::{
     CoordinationConfig, Durability, Input, Now, Output, REMOVED_DIAL_INTERVAL_MS, Replica, ReplicaConfig, RequestTag,
     Timings, context_scope,

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::catalog::KeyspaceKind;
 use crate::codec;
+use crate::model::range::{KeyRange, RoutingPolicy};
+use crate::model::sequence::Sequence;
 use crate::replication::call::MemberReport;
 
 /// An administrator's command. A keyspace is given by its name, or by its id as text.
@@ -61,6 +63,55 @@ pub enum Command {
         /// The keyspace that the reports are about, which each member scans, or `None` for the whole node.
         keyspace: Option<String>,
     },
+    /// Creates a keyspace with sequence settings.
+    Create {
+        /// The name.
+        name: String,
+        /// The kind.
+        kind: KeyspaceKind,
+        /// How its sequence ids are divided among servers.
+        sequence: Sequence,
+    },
+    /// Gives each range to a server, and all other keys to nobody.
+    SetRanges {
+        /// The keyspace.
+        keyspace: String,
+        /// The ranges, which must not overlap, each with the server id of its owner.
+        #[serde(deserialize_with = "codec::link_states")]
+        ranges: Vec<(KeyRange, u32)>,
+    },
+    /// Gives one range to a server.
+    MoveRange {
+        /// The keyspace.
+        keyspace: String,
+        /// The range.
+        range: KeyRange,
+        /// The new owner.
+        to: u32,
+        /// Writes the change on this node instead of at the present owner, whose last writes may then conflict.
+        force: bool,
+    },
+    /// Sets what a node does with a write to another member's key.
+    SetPolicy {
+        /// The keyspace.
+        keyspace: String,
+        /// The policy.
+        policy: RoutingPolicy,
+    },
+    /// Gives all keys to one server, or with `None` to anyone.
+    Pin {
+        /// The keyspace.
+        keyspace: String,
+        /// The owner.
+        to: Option<u32>,
+    },
+    /// Makes every server skip sequence ids.
+    SkipIds {
+        /// The keyspace.
+        keyspace: String,
+        /// How many ids each server skips.
+        count: u64,
+    },
 }
 
 impl Command {
@@ -69,7 +120,7 @@ impl Command {
         match self {
             Self::FinishUpgrade | Self::Confirm { .. } | Self::Release(_) | Self::Barrier { .. } => true,
             Self::Alter { is_dry_run, .. } => *is_dry_run,
-            Self::Drop { .. } | Self::Truncate { .. } | Self::Rename { .. } | Self::Quiesce { .. } => false,
+            _ => false,
         }
     }
 }
@@ -147,6 +198,14 @@ pub struct CoordinationCounters {
     pub swept_expired: u64,
     /// Write sets that arrived with values for a keyspace that was already dropped.
     pub late_writes: u64,
+    /// Writes that this node forwarded to another member.
+    pub forwarded_writes: u64,
+    /// Writes to another member's keys that this node accepted itself.
+    pub misrouted_writes: u64,
+    /// Retries that this node answered from a receipt.
+    pub replayed_writes: u64,
+    /// Receipts that this node deleted.
+    pub swept_receipts: u64,
 }
 
 /// The size of a keyspace, or of one page of it.

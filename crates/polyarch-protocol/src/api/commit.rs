@@ -31,6 +31,22 @@ pub struct Commit {
     pub concern: Option<WriteConcern>,
     /// How long the node may wait for other members, in milliseconds.
     pub timeout_ms: u32,
+    /// Makes the commit take effect once, however often it is sent.
+    pub idempotency: Option<Idempotency>,
+}
+
+/// The idempotency key of a commit.
+///
+/// One member decides each key: the owner of the commit's keys, or else the key's home. Any node that has the key's
+/// receipt responds with the first result, and any other forwards the commit to that member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Idempotency {
+    /// A UUIDv7. It is valid for ten minutes after its time, and belongs to the client's name.
+    pub key: u128,
+    /// The server that received the first attempt. `None` selects the member with the lowest server id.
+    pub home: Option<u32>,
+    /// Whether an earlier attempt may have taken effect. The deciding member must then be confirmed.
+    pub is_retry: bool,
 }
 
 impl From<Vec<Edit>> for Commit {

@@ -356,6 +356,13 @@ pub enum Event {
         /// The creation.
         dot: Dot,
     },
+    /// Alarm: ranges or a routing policy were set concurrently, and this setting lost.
+    RangesLost {
+        /// The keyspace.
+        keyspace: String,
+        /// The write set that lost.
+        dot: Dot,
+    },
     /// Alarm: two keyspaces have the same name.
     NameShared {
         /// The name.
@@ -438,6 +445,7 @@ impl Event {
             Self::KeyspaceDropped { .. } => "keyspace-dropped",
             Self::LateWrite { .. } => "late-write",
             Self::CreationDropped { .. } => "creation-dropped",
+            Self::RangesLost { .. } => "ranges-lost",
             Self::NameShared { .. } => "keyspace-name-shared",
         }
     }

@@ -15,7 +15,7 @@ impl fmt::Display for Event {
         match self {
             Self::UpgradeFinished => f.write_str("the upgrade is finished: all features are enabled"),
             Self::Confirmed => f.write_str("this node is confirmed"),
-            Self::Unconfirmed { missing } => f.write_str(&unconfirmed(missing)),
+            Self::Unconfirmed { missing } => f.write_str(&unconfirmed("this node", missing)),
             Self::MemberExcused { server_id } => {
                 write!(f, "an operator excused member {server_id} from confirming this process")
             }
@@ -40,6 +40,11 @@ impl fmt::Display for Event {
                 "member {} created keyspace `{keyspace}` ({dot}) concurrently with its drop, so the creation and its \
                  writes are dropped too. Create the keyspace again",
                 dot.origin.server_id
+            ),
+            Self::RangesLost { keyspace, dot } => write!(
+                f,
+                "a change of the ranges or the policy of keyspace `{keyspace}` ({dot}) lost against a concurrent one. Check \
+                 `polyarch ranges list {keyspace}`, and set them again"
             ),
             Self::NameShared { name, hidden } => write!(
                 f,

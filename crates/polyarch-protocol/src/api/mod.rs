@@ -7,7 +7,9 @@ pub mod conflict_rate;
 pub mod edit;
 pub(crate) mod event;
 mod event_text;
+pub(crate) mod forward;
 pub mod health;
+pub mod ranges;
 mod refusal;
 mod status;
 pub(crate) mod watch;
@@ -22,6 +24,7 @@ use crate::api::conflict::{ConflictPage, ConflictQuery, ConflictValueQuery, Revi
 use crate::api::conflict_rate::ConflictRateView;
 use crate::api::edit::{EditRequest, Explanation};
 use crate::api::health::ConditionView;
+use crate::api::ranges::{IdRequest, RangesView};
 use crate::api::watch::{WatchPage, WatchRequest};
 use crate::cluster::catalog::{FieldRules, KeyspaceKind, MemberChange};
 use crate::cluster::topology::Topology;
@@ -178,6 +181,13 @@ pub enum Request {
     },
     /// The next changes of a keyspace. Later requests of the same stream wait for its response.
     Watch(Box<WatchRequest>),
+    /// The ranges and the routing policy of a keyspace.
+    Ranges {
+        /// The keyspace's name, or its id as text.
+        keyspace: String,
+    },
+    /// New sequence or Snowflake ids.
+    NextIds(Box<IdRequest>),
 }
 
 /// Changes that are applied atomically.
@@ -327,6 +337,15 @@ pub enum Response {
     },
     /// To [`Request::Watch`].
     Changes(Box<WatchPage>),
+    /// To [`Request::Ranges`].
+    Ranges(Box<RangesView>),
+    /// To [`Request::NextIds`].
+    Ids {
+        /// In ascending order.
+        ids: Vec<u64>,
+        /// A session token that includes the reservation of the ids.
+        token: Bytes,
+    },
 }
 
 /// The merge rules of a keyspace, as a node sees them.
@@ -432,6 +451,7 @@ impl Request {
     pub fn timeout_ms_mut(&mut self) -> Option<&mut u32> {
         match self {
             Self::Commit(commit) => Some(&mut commit.timeout_ms),
+            Self::NextIds(request) => Some(&mut request.timeout_ms),
             Self::Administer { timeout_ms, .. } => Some(timeout_ms),
             _ => None,
         }
@@ -445,7 +465,9 @@ impl Request {
             | Self::Coordination
             | Self::KeyspaceStats { .. }
             | Self::Lifetime { .. }
-            | Self::Watch(_) => 2,
+            | Self::Watch(_)
+            | Self::Ranges { .. }
+            | Self::NextIds(_) => 2,
             _ => 1,
         }
     }

@@ -258,8 +258,10 @@ pub enum Refusal {
         missing: Vec<u32>,
     },
     /// Since its start, this process has not been able to rule out that its disk is an old image. Retryable.
-    #[error("{}", unconfirmed(missing))]
+    #[error("{}", unconfirmed(&format!("member {server_id}"), missing))]
     Unconfirmed {
+        /// The member that is not confirmed: the node itself, or the owner of the keys.
+        server_id: u32,
         /// The members that have not responded. Empty if the node does not know any other member yet.
         missing: Vec<u32>,
     },
@@ -340,7 +342,7 @@ pub enum Refusal {
     },
     /// The condition could hold on this node only, and the request does not accept that.
     #[error(
-        "key `{}` of keyspace `{keyspace}` has no owner, so a condition on it holds on one node only, and another node can accept a conflicting write. Pass --local to accept that",
+        "key `{}` of keyspace `{keyspace}` has no owner, so a condition on it holds on one node only, and another node can accept a conflicting write. Give the key an owner (`polyarch ranges set`, `polyarch keyspace pin`), or pass --local to accept that",
         String::from_utf8_lossy(key).escape_debug()
     )]
     ConditionNotLocal {
@@ -361,6 +363,82 @@ pub enum Refusal {
     /// The watched keyspace no longer exists.
     #[error("keyspace `{0}` was dropped or truncated, so the watch has ended")]
     KeyspaceDropped(String),
+    /// The ranges or the sequence settings cannot be used.
+    #[error("{0}; nothing was changed")]
+    InvalidRange(String),
+    /// The key is in no range of its keyspace.
+    #[error(
+        "key `{}` is in no range of keyspace `{keyspace}`, so it has no owner and nothing was written. See `polyarch ranges list {keyspace}`",
+        String::from_utf8_lossy(key).escape_debug()
+    )]
+    NoOwner {
+        /// The keyspace.
+        keyspace: String,
+        /// The key.
+        key: Bytes,
+    },
+    /// Another member owns the key, and the keyspace's policy is not to forward writes.
+    #[error("this node is not the owner, so nothing was written. Send the write to member {owner} at {}", addresses.join(" or "))]
+    NotOwner {
+        /// The owner.
+        owner: u32,
+        /// Its addresses.
+        addresses: Vec<String>,
+    },
+    /// The member that must run the request is unreachable. Retryable.
+    #[error(
+        "the owner, member {owner}, is unreachable, so nothing was written. Retry later, or give the range to another member with `polyarch ranges move --force`"
+    )]
+    OwnerUnreachable {
+        /// The owner of the keys, or the home of the idempotency key.
+        owner: u32,
+    },
+    /// The member that must run the request accepts no writes. Retryable.
+    #[error("the owner, member {owner}, rejected the write, so nothing was written: {reason}")]
+    OwnerUnavailable {
+        /// The owner of the keys, or the home of the idempotency key.
+        owner: u32,
+        /// Its error.
+        reason: String,
+    },
+    /// The keys of one request have different owners.
+    #[error(
+        "the keys belong to different owners, {}, so nothing was written. Send one request for each owner",
+        listed(owners)
+    )]
+    SeveralOwners {
+        /// The owners, in order.
+        owners: Vec<u32>,
+    },
+    /// The write was forwarded, and no response came. **It may or may not have taken effect.**
+    #[error(
+        "the write was forwarded to member {owner}, which did not respond, so its outcome is unknown. Read the keys before writing again"
+    )]
+    OutcomeUnknown {
+        /// The member that it was forwarded to.
+        owner: u32,
+    },
+    /// A server has no more ids of this kind.
+    #[error("{}", exhausted(keyspace, *server_id, *is_snowflake))]
+    IdsExhausted {
+        /// The keyspace.
+        keyspace: String,
+        /// The server.
+        server_id: u32,
+        /// Whether Snowflake ids were requested.
+        is_snowflake: bool,
+    },
+    /// The idempotency key cannot be used now. The write can be sent without one.
+    #[error("the idempotency key cannot be used, so nothing was written: {0}")]
+    IdempotencyUnavailable(String),
+    /// The idempotency key was already used for a different write.
+    #[error("the idempotency key was already used for a different write, so nothing was written. Use a new key")]
+    IdempotencyMismatch,
+    /// The receipts of the key's time were deleted, so it is unknown whether an earlier attempt took effect.
+    #[error(
+        "the idempotency key is older than 10 minutes, so it is unknown whether an earlier attempt took effect. Nothing was written now"
+    )]
+    RetryTooLate,
 }
 
 impl Refusal {
@@ -371,6 +449,10 @@ impl Refusal {
         let index = |refusal: &Self| postcard::to_allocvec(refusal).ok().and_then(|bytes| bytes.first().copied());
         match self {
             Self::Joining => Self::NotJoined,
+            // The only older error that leaves the outcome unknown.
+            Self::OutcomeUnknown { owner } => {
+                Self::StorageFailed(format!("no response from the owner, member {owner}"))
+            }
             // That variant prints its text unchanged.
             newer if index(&newer) >= index(&Self::UpgradeNotFinished { feature: String::new() }) => {
                 Self::Context(newer.to_string())
@@ -380,15 +462,26 @@ impl Refusal {
     }
 }
 
-pub(crate) fn unconfirmed(missing: &[u32]) -> String {
+pub(crate) fn unconfirmed(node: &str, missing: &[u32]) -> String {
     let cause = match missing {
         [] => "no configured peer has joined or responded".to_owned(),
         _ => format!("{} did not respond", listed(missing)),
     };
     format!(
-        "this node is not confirmed since its start, because {cause}. Plain writes continue. Restore the connection, or run \
-         `polyarch confirm --without ID` on this node if its disk was not restored from an image"
+        "{node} is not confirmed since it started or became an owner, because {cause}. Plain writes continue. Restore the \
+         connection, or run `polyarch confirm --without ID` on {node} if the missing member has no writes that {node} needs"
     )
+}
+
+fn exhausted(keyspace: &str, server_id: u32, is_snowflake: bool) -> String {
+    match is_snowflake {
+        true => format!(
+            "server {server_id} cannot issue Snowflake ids: they need a server id up to 1023 and a clock before 2089"
+        ),
+        false => format!(
+            "server {server_id} does not have that many sequence ids left in keyspace `{keyspace}`. Use another node or another scheme"
+        ),
+    }
 }
 
 fn current(dots: &[Dot]) -> String {

@@ -13,11 +13,14 @@ use polyarch_crdt::{ClusterKey, ClusterKeys, Dot, FieldPath, Hlc, Origin, Record
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::bases::{Bases, BasesReader};
+use crate::cluster::ownership::{Boundary, Ownership};
 use crate::cluster::schema::{Quiesce, Schema, level_key};
 use crate::cluster::topology::Topology;
 use crate::codec::{self, CodecError, Kind};
 use crate::model::chain::ChainHead;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::model::range::{KeyOrder, RoutingPolicy};
+use crate::model::sequence::Sequence;
 
 /// The kind of a keyspace, which determines how concurrent writes are merged. Variants are appended only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +87,14 @@ pub enum SystemRecord {
     Expiring,
     /// A pause of client writes.
     Quiesce(Quiesce),
+    /// The start and the owner of a key range.
+    Boundary(Boundary),
+    /// The order of a keyspace's ranges.
+    RangeOrder(KeyOrder),
+    /// A keyspace's routing policy.
+    Routing(RoutingPolicy),
+    /// A keyspace's sequence settings, unless they are the default.
+    Sequence(Sequence),
 }
 
 /// The merge rules of a document keyspace.
@@ -312,6 +323,8 @@ pub struct Catalog {
     topology_losers: Vec<(Dot, Topology)>,
     bases: Bases,
     schema: Schema,
+    ownerships: BTreeMap<KeyspaceId, Ownership>,
+    sequences: BTreeMap<KeyspaceId, Sequence>,
     /// With the write set that set them.
     field_rules: BTreeMap<KeyspaceId, (Dot, FieldRules)>,
     /// Write sets of rules that were set at the same time as those in force, and differ.
@@ -361,6 +374,23 @@ impl Catalog {
                     if !catalog.schema.dropped.contains_key(&id) {
                         catalog.schema.expiring.insert(id);
                     }
+                }
+                Ok(SystemRecord::RangeOrder(order)) if let Some(id) = named_by(key, "range-order/") => {
+                    catalog.read_ownership(id, key, winner, siblings, |held| held.order = Some((winner.dot, order)));
+                }
+                Ok(SystemRecord::Boundary(boundary)) if key.key() == boundary.key() => {
+                    let Boundary { keyspace, order, start, owner } = boundary;
+                    // A concurrent first setting may have chosen another order.
+                    if order.is_none() || order == catalog.ownership(keyspace).and_then(Ownership::order) {
+                        let insert = |held: &mut Ownership| _ = held.boundaries.insert(start, (winner.dot, owner));
+                        catalog.read_ownership(keyspace, key, winner, siblings, insert);
+                    }
+                }
+                Ok(SystemRecord::Routing(policy)) if let Some(id) = named_by(key, "routing/") => {
+                    catalog.read_ownership(id, key, winner, siblings, |held| held.policy = policy);
+                }
+                Ok(SystemRecord::Sequence(sequence)) if let Some(id) = named_by(key, "sequence/") => {
+                    catalog.sequences.insert(id, sequence);
                 }
                 Ok(SystemRecord::Quiesce(quiesce)) if let Some(gtid) = named_by(key, "quiesce/") => {
                     catalog.schema.quiesces.insert(gtid, quiesce);
@@ -415,6 +445,26 @@ impl Catalog {
     /// The feature level, dropped and expiring keyspaces, and quiesces.
     pub fn schema(&self) -> &Schema {
         &self.schema
+    }
+
+    /// Whether any keyspace has ever had an owner or a routing policy.
+    pub fn has_ranges(&self) -> bool {
+        !self.ownerships.is_empty()
+    }
+
+    /// The ranges and the routing policy of a keyspace, if it has either.
+    pub fn ownership(&self, id: KeyspaceId) -> Option<&Ownership> {
+        self.ownerships.get(&id)
+    }
+
+    /// All keyspaces that have ranges or a routing policy.
+    pub fn ownerships(&self) -> impl Iterator<Item = (KeyspaceId, &Ownership)> {
+        self.ownerships.iter().map(|(id, ownership)| (*id, ownership))
+    }
+
+    /// The sequence settings of a keyspace.
+    pub fn sequence(&self, id: KeyspaceId) -> Sequence {
+        self.sequences.get(&id).copied().unwrap_or_default()
     }
 
     pub(crate) fn kind(&self, id: KeyspaceId) -> Option<KeyspaceKind> {
@@ -515,6 +565,23 @@ impl Catalog {
     /// Keys of records that a newer version wrote, or that do not lie where they belong.
     pub fn unreadable(&self) -> &[Bytes] {
         &self.unreadable
+    }
+
+    /// Applies one record of a keyspace's ranges, and notes a concurrent one that lost. `keyspace/` sorts before them.
+    fn read_ownership(
+        &mut self,
+        id: KeyspaceId,
+        key: &RecordKey,
+        winner: &Sibling,
+        siblings: &[Sibling],
+        apply: impl FnOnce(&mut Ownership),
+    ) {
+        if self.keyspaces.contains_key(&id) {
+            let ownership = self.ownerships.entry(id).or_insert_with(|| Ownership::new(id));
+            let loser = siblings.iter().find(|sibling| sibling.value != winner.value);
+            ownership.losers.extend(loser.map(|loser| (key.key_bytes(), loser.dot)));
+            apply(ownership);
+        }
     }
 
     /// `latest` is the definition with the greatest timestamp among `siblings`.

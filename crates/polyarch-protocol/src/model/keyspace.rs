@@ -29,6 +29,10 @@ impl KeyspaceId {
 
     /// Claims and resolutions of conflicts ([`crate::Review`]).
     pub const REVIEWS: Self = Self { index: 1, ..Self::SYSTEM };
+    /// How far each server has reserved ids.
+    pub const IDS: Self = Self { index: 2, ..Self::SYSTEM };
+    /// The receipts of writes with an idempotency key.
+    pub const RECEIPTS: Self = Self { index: 3, ..Self::SYSTEM };
 
     /// The conflict ledger's index of open conflicts. It sorts after all client keyspaces.
     pub const OPEN: Self = Self::of_the_ledger(0xfffe);

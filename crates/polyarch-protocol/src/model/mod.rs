@@ -3,4 +3,6 @@
 pub(crate) mod chain;
 pub(crate) mod digest;
 pub(crate) mod keyspace;
+pub mod range;
+pub mod sequence;
 pub(crate) mod write_set;

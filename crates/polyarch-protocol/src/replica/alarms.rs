@@ -31,6 +31,7 @@ impl<S: Storage> Replica<S> {
             self.setting_alarms(),
             self.conflicts.alarms(),
             super::write::schema::shared_name_alarms(&self.catalog),
+            super::write::ranges::lost_range_alarms(&self.catalog),
             self.coordination_alarms(),
         ];
         own.into_iter().flatten().chain(several.into_iter().flatten()).collect()

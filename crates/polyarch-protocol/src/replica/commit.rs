@@ -40,6 +40,9 @@ impl<S: Storage> Replica<S> {
         self.counters.conflicts += summary.conflicts as u64;
         self.counters.log_bytes += bytes.len() as u64;
         self.count_writes(write_set, &summary.contested);
+        if !summary.contested.is_empty() {
+            self.count_misrouted_conflicts(write_set.dot.origin.server_id, &summary.contested);
+        }
         self.conflicts.note_settled(&write_set.changes, &self.catalog);
         if let Some(key) = summary.crowded.clone() {
             let name = self.catalog.keyspaces().find(|(id, ..)| *id == key.keyspace());
@@ -62,6 +65,7 @@ impl<S: Storage> Replica<S> {
         let _ = self.commit(write_set, bytes, now)?;
         self.counters.received += 1;
         self.note_late_writes(write_set);
+        self.note_receipts(write_set.changes.last());
         self.writes.note_applied(write_set.dot);
         Ok(())
     }

@@ -50,6 +50,8 @@ pub struct CoordinationConfig {
     pub has_peers: bool,
     /// Whether an earlier process was confirmed and the operator trusts the disk. Default false.
     pub is_confirmed: bool,
+    /// With `is_confirmed`: what [`Replica::confirmed_tenures`](crate::Replica::confirmed_tenures) returned in that process.
+    pub confirmed_tenures: Vec<u8>,
     /// How long an expired value is kept while a member does not respond. Default 24 hours.
     pub expiry_grace_ms: u64,
     /// The pause between two scans for expired values. Default 10,000.
@@ -58,7 +60,13 @@ pub struct CoordinationConfig {
 
 impl Default for CoordinationConfig {
     fn default() -> Self {
-        Self { has_peers: false, is_confirmed: false, expiry_grace_ms: 24 * 3_600_000, sweep_interval_ms: 10_000 }
+        Self {
+            has_peers: false,
+            is_confirmed: false,
+            confirmed_tenures: Vec::new(),
+            expiry_grace_ms: 24 * 3_600_000,
+            sweep_interval_ms: 10_000,
+        }
     }
 }
 

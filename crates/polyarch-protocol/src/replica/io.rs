@@ -8,6 +8,7 @@ use crate::api::commit::Commit;
 use crate::api::conflict::ReviewRequest;
 use crate::api::edit::EditRequest;
 use crate::api::event::Event;
+use crate::api::forward::Submission;
 use crate::api::{Refusal, Response, WriteRequest};
 use crate::background_scan::{BackgroundScan, Scanned};
 use crate::cluster::catalog::{FieldRules, KeyspaceKind, MemberChange};
@@ -22,7 +23,7 @@ use crate::storage::LogPosition;
 /// Names a request to whoever made it; the replica only gives it back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestTag {
-    /// The client's connection, as the driver numbers it.
+    /// The client's connection, as the driver numbers it. Numbers from 2^62 to 2^63 are reserved.
     pub connection: u64,
     /// The request on it.
     pub request: u64,
@@ -48,6 +49,10 @@ pub enum Input {
     Edit(RequestTag, EditRequest),
     /// A client's write with conditions, expiry or a write concern.
     Commit(RequestTag, Box<Commit>),
+    /// A client's request with its session, which may be forwarded to the owner of its keys.
+    Submit(RequestTag, Box<Submission>),
+    /// A request for the ranges of a keyspace.
+    Ranges(RequestTag, String),
     /// An administrator's command, and how many milliseconds it may wait for other members.
     Administer(RequestTag, Command, u32),
     /// A request for the upgrade state, confirmation and quiesces.
@@ -148,7 +153,7 @@ impl Input {
     pub(super) fn is_activity(&self) -> bool {
         match self {
             Self::Tick | Self::Status(_) | Self::Condition(_) | Self::ConflictRates(_) | Self::Digest(_) => false,
-            Self::Coordination(_) => false,
+            Self::Coordination(_) | Self::Ranges(..) => false,
             Self::Message(_, message) => !message.is_periodic(),
             _ => true,
         }

@@ -16,6 +16,7 @@ use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{self, Catalog, Member, MemberChange, MemberStatus, SystemRecord};
 use crate::cluster::topology::Topology;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::model::range::Owner;
 use crate::replication::LinkId;
 use crate::replication::peer::PeerMessage;
 use crate::storage::{Storage, StorageError};
@@ -114,8 +115,12 @@ impl<S: Storage> Replica<S> {
         };
         let takes_writes = |other: &&Member| other.server_id != server_id && other.status.takes_writes();
         let is_last = change != MemberChange::Rejoin && !self.catalog.members().any(|other| takes_writes(&other));
+        let needs_no_ranges = matches!(change, MemberChange::Drain | MemberChange::Remove { force: false });
         let changed = match member.status.changed(change) {
             Ok(status) if is_last && status != member.status => Err("no other member would be left to accept writes"),
+            Ok(status) if status != member.status && needs_no_ranges && self.owns_ranges(server_id) => Err(
+                "it owns key ranges (`polyarch node list`); move them first with `polyarch ranges move` or `polyarch keyspace pin`",
+            ),
             changed => changed,
         };
         match changed {
@@ -125,6 +130,10 @@ impl<S: Storage> Replica<S> {
                 Err(Refusal::MemberChange { server_id, status: member.status, instead: instead.to_owned() })
             }
         }
+    }
+
+    fn owns_ranges(&self, server_id: u32) -> bool {
+        self.catalog.ownerships().any(|(_, held)| held.tenures().any(|(_, owner)| owner == Owner::Server(server_id)))
     }
 
     /// Writes this member's record where it is missing or no longer true. `caught_up`: whether this
@@ -314,6 +323,7 @@ impl<S: Storage> Replica<S> {
             self.event(Event::ToldRemoved { by });
         }
         self.membership.told_removed = Some(told);
+        self.lose_confirmation();
     }
 
     /// Says whether salvaged write sets still wait. Until none does a drained member does not hand over: nobody else may have

@@ -29,10 +29,12 @@ use std::sync::Arc;
 use polyarch_crdt::{AppliedSet, Dot, seeded_bug};
 
 use crate::api::edit::EditRequest;
+use crate::api::forward::{Submission, Work};
 use crate::api::{CountersView, Response};
 use crate::cluster::catalog::Catalog;
 use crate::frontier::Frontier;
 use crate::model::keyspace::KeyspaceId;
+use crate::model::sequence::Sequence;
 use crate::replication::digest_diff::PeerDigest;
 use crate::storage::{Storage, StorageError};
 use commit::Durable;
@@ -126,7 +128,12 @@ impl<S: Storage> Replica<S> {
             Input::Found(key) => self.found(key, now),
             Input::Write(tag, request) => self.answer_edit(tag, request.into(), now),
             Input::Edit(tag, request) => self.answer_edit(tag, request, now),
-            Input::Commit(tag, commit) => self.answer_commit(tag, *commit, now),
+            Input::Commit(tag, commit) => self.submit(tag, Work::Commit(*commit).into(), now),
+            Input::Submit(tag, submission) => self.submit(tag, *submission, now),
+            Input::Ranges(tag, keyspace) => {
+                let result = self.ranges_view(&keyspace);
+                self.answer(tag, result.map(|view| Response::Ranges(Box::new(view))));
+            }
             Input::Administer(tag, command, timeout_ms) => self.administer(tag, command, timeout_ms, now),
             Input::Coordination(tag) => {
                 let view = self.coordination_view();
@@ -134,9 +141,8 @@ impl<S: Storage> Replica<S> {
             }
             Input::Scanned(scanned) => self.take_scan_result(scanned, now),
             Input::Stop => self.stop_coordination(),
-            Input::Review(tag, reviewer, request) => {
-                let result = self.review(&reviewer, request, now);
-                self.answer(tag, result.map(Response::Written));
+            Input::Review(tag, client, request) => {
+                self.submit(tag, Submission { client, ..Work::Review(request).into() }, now);
             }
             Input::WithdrawRule(rule) => self.withdraw_rule(&rule),
             Input::SetFieldRules(tag, keyspace, rules) => {
@@ -144,7 +150,7 @@ impl<S: Storage> Replica<S> {
                 self.answer(tag, result.map(Response::Written));
             }
             Input::CreateKeyspace(tag, name, kind) => {
-                let result = self.create_keyspace(name, kind, now);
+                let result = self.create_keyspace(name, kind, Sequence::default(), now);
                 self.answer(tag, result.map(Response::Written));
             }
             Input::Status(tag) => {
@@ -218,6 +224,9 @@ impl<S: Storage> Replica<S> {
     }
 
     fn answer_edit(&mut self, tag: RequestTag, request: EditRequest, now: Now) {
+        if self.routes_writes() {
+            return self.submit(tag, Work::Commit(request.edits.into()).into(), now);
+        }
         let result = self.edit(request, now);
         if !seeded_bug("write-waits-for-a-peer") || self.peers.established().next().is_some() {
             self.answer(tag, result.map(Response::Written));

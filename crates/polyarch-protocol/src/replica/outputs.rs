@@ -67,6 +67,9 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(super) fn answer(&mut self, tag: RequestTag, result: Result<Response, Refusal>) {
+        if tag.is_forwarded() {
+            return self.collect_result(tag, result);
+        }
         let answer = Output::Answer(tag, result);
         match self.config.durability {
             Durability::Interval => self.outputs.at_once.push_back(answer),
@@ -76,7 +79,10 @@ impl<S: Storage> Replica<S> {
 
     /// Responds once everything that is staged is durable, in both durability modes.
     pub(super) fn answer_when_durable(&mut self, tag: RequestTag, result: Result<Response, Refusal>) {
-        self.output_when_durable(Output::Answer(tag, result));
+        match tag.is_forwarded() {
+            true => self.collect_result(tag, result),
+            false => self.output_when_durable(Output::Answer(tag, result)),
+        }
     }
 
     /// Sends a message once everything that is staged is durable, in both durability modes.

@@ -1,5 +1,6 @@
 //! Routed calls: messages between any two members, relayed over the links that are up.
 
+use bytes::Bytes;
 use polyarch_crdt::AppliedSet;
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +40,10 @@ pub enum CallBody {
     },
     /// The response to [`CallBody::Reach`]; `None` for [`Report::Nothing`].
     Reached(Option<MemberReport>),
+    /// Requests of a client for the recipient to run. Relays do not decode them.
+    Forward(Bytes),
+    /// The response to [`CallBody::Forward`].
+    Forwarded(Bytes),
 }
 
 /// What the response to [`CallBody::Reach`] contains.

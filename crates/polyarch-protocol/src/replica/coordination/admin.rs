@@ -1,7 +1,10 @@
 //! Dispatch of administrators' commands.
 
+use polyarch_crdt::seeded_bug;
+
 use super::barrier::Purpose;
 use crate::api::admin::Command;
+use crate::api::forward::Work;
 use crate::api::{Refusal, Response, Written};
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::call::Report;
@@ -37,6 +40,19 @@ impl<S: Storage> Replica<S> {
                 self.alter_keyspace(&keyspace, kind, is_dry_run, now).map(Some)
             }
             Command::Quiesce { keyspace, for_ms } => self.quiesce(keyspace.as_deref(), for_ms, now).map(Some),
+            Command::Create { name, kind, sequence } => self.create_keyspace(name, kind, sequence, now).map(Some),
+            Command::SetRanges { keyspace, ranges } => self.set_ranges(&keyspace, ranges, now).map(Some),
+            Command::MoveRange { keyspace, range, to, force } if force || seeded_bug("move-without-owner") => {
+                self.move_range(&keyspace, range, to, now).map(Some)
+            }
+            Command::MoveRange { keyspace, range, to, .. } => {
+                let timeout_ms = (deadline_ms - now.mono_ms) as u32;
+                self.submit(tag, Work::Move { keyspace, range, to, timeout_ms }.into(), now);
+                Ok(None)
+            }
+            Command::SetPolicy { keyspace, policy } => self.set_policy(&keyspace, policy, now).map(Some),
+            Command::Pin { keyspace, to } => self.pin(&keyspace, to, now).map(Some),
+            Command::SkipIds { keyspace, count } => self.skip_ids(&keyspace, count, now).map(Some),
             Command::Release(release) => self.release(&release, now).map(Some),
             Command::Barrier { keyspace } => waits(self.report_members(tag, keyspace.as_deref(), deadline_ms, now)),
         }

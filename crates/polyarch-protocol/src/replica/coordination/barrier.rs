@@ -50,6 +50,10 @@ impl Barriers {
         self.0.is_empty()
     }
 
+    pub(super) fn cancel(&mut self, purpose: Purpose) {
+        self.0.retain(|_, barrier| barrier.purpose != purpose);
+    }
+
     pub(super) fn take_report(&mut self, from: u32, id: u64, report: MemberReport) {
         let barrier = self.0.get_mut(&id).filter(|barrier| barrier.members.contains(&from) && report.server_id == from);
         if let Some(barrier) = barrier {
@@ -145,7 +149,7 @@ impl<S: Storage> Replica<S> {
                 let result = self.raise_level(now);
                 self.answer_when_durable(tag, result.map(Response::Written));
             }
-            Purpose::Confirmation => self.confirm_process(),
+            Purpose::Confirmation => self.confirm_process(now),
             Purpose::Sweep => self.sweep_after_barrier(&reports, missing.is_empty()),
         }
     }

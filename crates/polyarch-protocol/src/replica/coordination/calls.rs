@@ -21,14 +21,20 @@ impl<S: Storage> Replica<S> {
     pub(super) fn call(&mut self, to: u32, id: u64, body: CallBody, now: Now) {
         match self.addressed(to, self.config.boot_id, id, body) {
             call if to == self.config.server_id => self.dispatch(call, now),
-            call => self.send_call(call),
+            call => self.send_call(call, true),
         }
+    }
+
+    /// Calls another member. Unless the body `names_staged` write sets, it waits for no sync that nothing else needs.
+    pub(super) fn call_member(&mut self, to: u32, id: u64, body: CallBody, names_staged: bool) {
+        let call = self.addressed(to, self.config.boot_id, id, body);
+        self.send_call(call, names_staged);
     }
 
     /// Sends the response to another member's call.
     pub(super) fn reply(&mut self, caller: Caller, body: CallBody) {
         let call = self.addressed(caller.server_id, caller.boot_id, caller.id, body);
-        self.send_call(call);
+        self.send_call(call, true);
     }
 
     fn addressed(&self, to: u32, caller: u128, id: u64, body: CallBody) -> Call {
@@ -37,12 +43,15 @@ impl<S: Storage> Replica<S> {
         Call { from: self.config.server_id, to, caller, id, hops_left, body }
     }
 
-    /// The message may name staged write sets, so it leaves after they are synced.
-    fn send_call(&mut self, call: Call) {
+    /// A message that names staged write sets leaves after they are synced.
+    fn send_call(&mut self, call: Call, names_staged: bool) {
         match self.peers.next_hop(call.to, None) {
             Some(link) => {
                 self.coordination.counters.calls_sent += 1;
-                self.send_when_durable(link, PeerMessage::Call(Box::new(call)));
+                match names_staged {
+                    true => self.send_when_durable(link, PeerMessage::Call(Box::new(call))),
+                    false => self.send(link, PeerMessage::Call(Box::new(call))),
+                }
             }
             None => self.coordination.counters.calls_dropped += 1,
         }
@@ -73,8 +82,10 @@ impl<S: Storage> Replica<S> {
             CallBody::Reach { set, report } => {
                 self.take_reach(Caller { server_id: from, boot_id: caller, id }, set, report, now);
             }
+            CallBody::Forward(group) => self.serve_group(Caller { server_id: from, boot_id: caller, id }, &group, now),
             // A response to an earlier process of this server, whose ids this process uses again.
-            CallBody::Reached(_) if caller != self.config.boot_id => {}
+            CallBody::Reached(_) | CallBody::Forwarded(_) if caller != self.config.boot_id => {}
+            CallBody::Forwarded(results) => self.take_results(from, id, &results, now),
             CallBody::Reached(None) => self.coordination.concerns.acknowledge(from, id),
             CallBody::Reached(Some(report)) => self.coordination.barriers.take_report(from, id, report),
         }

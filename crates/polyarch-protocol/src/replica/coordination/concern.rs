@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use polyarch_crdt::AppliedSet;
+use polyarch_crdt::{AppliedSet, Dot};
 
 use super::RESEND_MS;
 use crate::api::commit::WriteConcern;
-use crate::api::{Refusal, Response, Written};
+use crate::api::{Refusal, Response};
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::call::{CallBody, Report};
 use crate::storage::Storage;
@@ -36,7 +36,8 @@ pub(super) struct Concerns {
 #[derive(Debug)]
 struct Waiting {
     tag: RequestTag,
-    written: Written,
+    response: Response,
+    gtid: Option<Dot>,
     /// The write set, or the node's applied-set if nothing was written.
     target: AppliedSet,
     concern: WriteConcern,
@@ -81,17 +82,18 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn await_concern(
         &mut self,
         tag: RequestTag,
-        written: Written,
+        response: Response,
+        gtid: Option<Dot>,
         concern: WriteConcern,
         deadline_ms: u64,
     ) {
-        let target = match written.dot {
+        let target = match gtid {
             Some(dot) => [dot].into_iter().collect(),
             None => self.frontier.heads.applied().beyond_base(),
         };
         let concerns = &mut self.coordination.concerns;
         concerns.target.join(&target);
-        concerns.waiting.push(Waiting { tag, written, target, concern, round: None, deadline_ms });
+        concerns.waiting.push(Waiting { tag, response, gtid, target, concern, round: None, deadline_ms });
         self.coordination.is_busy = true;
         self.request_sync();
     }
@@ -142,7 +144,7 @@ impl<S: Storage> Replica<S> {
         let finished: Vec<_> = finished.into_iter().map(|waiting| (is_met(&waiting), waiting)).collect();
         for (is_met, finished) in finished {
             match is_met {
-                true => self.answer(finished.tag, Ok(Response::Written(finished.written))),
+                true => self.answer(finished.tag, Ok(finished.response)),
                 false => self.give_up(&finished, &members),
             }
         }
@@ -161,14 +163,11 @@ impl<S: Storage> Replica<S> {
     }
 
     fn give_up(&mut self, waiting: &Waiting, members: &BTreeSet<u32>) {
-        self.coordination.counters.concern_timeouts += u64::from(waiting.written.dot.is_some());
+        self.coordination.counters.concern_timeouts += u64::from(waiting.gtid.is_some());
         let have: Vec<u32> = self.holders(waiting, members).collect();
         let missing = members.iter().copied().filter(|member| !have.contains(member)).collect();
         let copies = waiting.concern.copies(members.len()) as u32;
-        self.answer_when_durable(
-            waiting.tag,
-            Err(Refusal::Unreplicated { gtid: waiting.written.dot, copies, have, missing }),
-        );
+        self.answer_when_durable(waiting.tag, Err(Refusal::Unreplicated { gtid: waiting.gtid, copies, have, missing }));
     }
 
     /// Responds to all waiting writes now.

@@ -3,15 +3,24 @@
 //! A process cannot distinguish a restart from a start on a restored disk image. Before it does anything that only one
 //! node may do, it therefore runs a barrier, which returns any writes that the image is missing. Plain writes never wait
 //! for this.
+//!
+//! The same barrier confirms each *tenure* of an owner: a boundary that stays in force from before the barrier until its
+//! end. Every earlier owner has then learned of the boundary, and this node has all their writes. One rule thereby covers
+//! the first pin, moves, forced moves, concurrent settings and restores.
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use polyarch_crdt::seeded_bug;
 
 use super::barrier::Purpose;
 use crate::api::event::Event;
+use crate::api::forward;
 use crate::api::{Refusal, Response};
-use crate::replica::{Now, Replica, RequestTag};
+use crate::cluster::catalog::{Catalog, MemberStatus};
+use crate::cluster::ownership::Tenure;
+use crate::model::range::Owner;
+use crate::replica::{Now, Replica, ReplicaConfig, RequestTag};
 use crate::replication::call::Report;
 use crate::storage::Storage;
 
@@ -22,6 +31,11 @@ const WAITING_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct Confirmation {
     is_confirmed: bool,
+    tenures: BTreeSet<Tenure>,
+    /// The tenures that have been in force since the running barrier started.
+    confirming: BTreeSet<Tenure>,
+    /// Counts the changes of `is_confirmed` and `tenures`.
+    version: u64,
     /// The members that an operator told this process not to wait for.
     excused: BTreeSet<u32>,
     /// With the deadline of each.
@@ -31,12 +45,22 @@ pub(super) struct Confirmation {
 }
 
 impl Confirmation {
-    pub(super) fn new(is_confirmed: bool) -> Self {
-        Self { is_confirmed, excused: BTreeSet::new(), waiting: Vec::new(), is_overdue: false }
+    pub(super) fn new(config: &ReplicaConfig, catalog: &Catalog) -> Self {
+        let stored: BTreeSet<Tenure> = forward::decode(&config.coordination.confirmed_tenures).unwrap_or_default();
+        Self {
+            is_confirmed: config.coordination.is_confirmed,
+            tenures: &stored & &tenures_of(config.server_id, catalog),
+            confirming: BTreeSet::new(),
+            version: 0,
+            excused: BTreeSet::new(),
+            waiting: Vec::new(),
+            is_overdue: false,
+        }
     }
 
-    pub(super) fn is_confirmed(&self) -> bool {
-        self.is_confirmed
+    /// Whether the process and these tenures are confirmed.
+    pub(super) fn covers(&self, tenures: &BTreeSet<Tenure>) -> bool {
+        self.is_confirmed && tenures.is_subset(&self.tenures)
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -53,6 +77,46 @@ impl<S: Storage> Replica<S> {
     pub fn is_confirmed_by_all(&self) -> bool {
         let Confirmation { is_confirmed, excused, .. } = &self.coordination.confirmation;
         *is_confirmed && excused.is_empty()
+    }
+
+    /// The confirmed tenures, for [`CoordinationConfig::confirmed_tenures`](crate::CoordinationConfig::confirmed_tenures).
+    /// `None` if the process is not confirmed.
+    pub fn confirmed_tenures(&self) -> Option<Bytes> {
+        let Confirmation { is_confirmed, tenures, .. } = &self.coordination.confirmation;
+        is_confirmed.then(|| forward::encode(tenures))
+    }
+
+    /// A number that changes whenever [`Replica::confirmed_tenures`] does.
+    pub fn confirmation_version(&self) -> u64 {
+        self.coordination.confirmation.version
+    }
+
+    pub(super) fn is_fully_confirmed(&self) -> bool {
+        self.coordination.confirmation.covers(&tenures_of(self.config.server_id, &self.catalog))
+    }
+
+    /// Drops the confirmation of tenures that have ended, and all of it if other members may have stopped counting on this
+    /// one.
+    pub(super) fn follow_tenures(&mut self, before: &Catalog, after: &Catalog) {
+        let status = |catalog: &Catalog| catalog.member(self.config.server_id).map(|member| member.status);
+        if status(before).is_some() && status(before) != status(after) && status(before) != Some(MemberStatus::Joining)
+        {
+            self.lose_confirmation();
+        }
+        let (in_force, confirmation) = (tenures_of(self.config.server_id, after), &mut self.coordination.confirmation);
+        confirmation.version += u64::from(!confirmation.tenures.is_subset(&in_force));
+        confirmation.tenures.retain(|tenure| in_force.contains(tenure));
+        confirmation.confirming.retain(|tenure| in_force.contains(tenure));
+        self.coordination.streams.wake();
+    }
+
+    /// Makes the next exclusive operation run a new barrier.
+    pub(in crate::replica) fn lose_confirmation(&mut self) {
+        let confirmation = &mut self.coordination.confirmation;
+        confirmation.version += u64::from(std::mem::take(&mut confirmation.is_confirmed));
+        confirmation.tenures.clear();
+        self.coordination.barriers.cancel(Purpose::Confirmation);
+        self.writes.discard_id_blocks();
     }
 
     /// Responds to `tag` when the process is confirmed, without waiting for the members in `without`.
@@ -79,9 +143,9 @@ impl<S: Storage> Replica<S> {
         }
         self.coordination.confirmation.waiting.push((tag, deadline_ms));
         self.coordination.is_busy = true;
-        match self.coordination.confirmation.is_confirmed || seeded_bug("confirmed-without-barrier") {
-            true => self.confirm_process(),
-            false => self.start_confirmation(now),
+        match seeded_bug("confirmed-without-barrier") {
+            true => self.confirm_process(now),
+            false => self.answer_confirmations(now),
         }
         Ok(())
     }
@@ -94,10 +158,11 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Starts the barrier unless it is running. It has no deadline, so the alarm ends when the last member returns.
-    fn start_confirmation(&mut self, now: Now) {
+    pub(super) fn start_confirmation(&mut self, now: Now) {
         let is_running = self.unconfirmed_by().is_some();
         let knows_members = !self.may_predate_the_cluster() || !self.coordination.confirmation.excused.is_empty();
         if knows_members && !is_running {
+            self.coordination.confirmation.confirming = tenures_of(self.config.server_id, &self.catalog);
             self.start_barrier(Purpose::Confirmation, Report::Node, u64::MAX, now);
         }
     }
@@ -106,15 +171,25 @@ impl<S: Storage> Replica<S> {
         self.coordination.barriers.missing(Purpose::Confirmation, self.frontier.heads.applied())
     }
 
-    pub(super) fn confirm_process(&mut self) {
+    /// Ends a successful barrier.
+    pub(super) fn confirm_process(&mut self, now: Now) {
         let confirmation = &mut self.coordination.confirmation;
-        let was_confirmed = std::mem::replace(&mut confirmation.is_confirmed, true);
-        confirmation.is_overdue = false;
-        for (tag, _) in std::mem::take(&mut confirmation.waiting) {
-            self.answer_when_durable(tag, Ok(Response::Done));
-        }
-        if !was_confirmed {
+        confirmation.tenures.append(&mut confirmation.confirming);
+        (confirmation.is_overdue, confirmation.version) = (false, confirmation.version + 1);
+        if !std::mem::replace(&mut confirmation.is_confirmed, true) {
             self.event(Event::Confirmed);
+        }
+        self.coordination.streams.wake();
+        self.answer_confirmations(now);
+    }
+
+    fn answer_confirmations(&mut self, now: Now) {
+        if self.is_fully_confirmed() {
+            for (tag, _) in std::mem::take(&mut self.coordination.confirmation.waiting) {
+                self.answer_when_durable(tag, Ok(Response::Done));
+            }
+        } else if !self.coordination.confirmation.waiting.is_empty() {
+            self.start_confirmation(now);
         }
     }
 
@@ -133,12 +208,12 @@ impl<S: Storage> Replica<S> {
     }
 
     /// The error for a request that has waited for confirmation until its deadline. Raises the alarm.
-    fn reject_unconfirmed(&mut self) -> Refusal {
+    pub(super) fn reject_unconfirmed(&mut self) -> Refusal {
         let missing = self.unconfirmed_by().unwrap_or_default();
         if !std::mem::replace(&mut self.coordination.confirmation.is_overdue, true) {
             self.event(Event::Unconfirmed { missing: missing.clone() });
         }
-        Refusal::Unconfirmed { missing }
+        Refusal::Unconfirmed { server_id: self.config.server_id, missing }
     }
 
     pub(super) fn abandon_confirmation(&mut self, refusal: &Refusal) {
@@ -151,4 +226,14 @@ impl<S: Storage> Replica<S> {
         let missing = || self.unconfirmed_by().unwrap_or_default();
         self.coordination.confirmation.is_overdue.then(|| Event::Unconfirmed { missing: missing() })
     }
+}
+
+/// The boundaries under which a server runs writes itself. Those of anyone count too, because a retry of a write that went
+/// to an earlier owner must find its receipt.
+fn tenures_of(server_id: u32, catalog: &Catalog) -> BTreeSet<Tenure> {
+    let tenures = catalog.ownerships().flat_map(|(_, ownership)| ownership.tenures());
+    tenures
+        .filter(|(_, owner)| [Owner::Server(server_id), Owner::Anyone].contains(owner))
+        .map(|(tenure, _)| tenure)
+        .collect()
 }

@@ -8,24 +8,31 @@ mod barrier;
 mod calls;
 mod concern;
 mod confirmation;
+mod forwarding;
 mod quiesce;
 mod responder;
+mod routing;
+mod streams;
 mod sweeper;
 mod upgrade;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::Refusal;
 use crate::api::admin::{CoordinationCounters, CoordinationView};
 use crate::api::event::Event;
+use crate::api::ranges::RoutingCounts;
 use crate::background_scan::Scanned;
 use crate::cluster::catalog::{Catalog, MemberStatus};
+use crate::model::keyspace::KeyspaceId;
 use crate::replica::{Now, Replica, ReplicaConfig};
 use crate::storage::Storage;
 use barrier::Barriers;
 use concern::Concerns;
 use confirmation::Confirmation;
+use forwarding::Served;
 use responder::Responder;
+use streams::Streams;
 use sweeper::Sweeper;
 
 /// How often an unanswered call is repeated.
@@ -43,6 +50,9 @@ pub(super) struct Coordination {
     concerns: Concerns,
     confirmation: Confirmation,
     sweeper: Sweeper,
+    streams: Streams,
+    served: Served,
+    routing_counts: BTreeMap<KeyspaceId, RoutingCounts>,
     pub(super) counters: CoordinationCounters,
 }
 
@@ -54,8 +64,11 @@ impl Coordination {
             responder: Responder::default(),
             barriers: Barriers::default(),
             concerns: Concerns::default(),
-            confirmation: Confirmation::new(config.coordination.is_confirmed),
+            confirmation: Confirmation::new(config, catalog),
             sweeper: Sweeper::new(catalog),
+            streams: Streams::default(),
+            served: Served::default(),
+            routing_counts: BTreeMap::new(),
             counters: CoordinationCounters::default(),
         }
     }
@@ -78,21 +91,25 @@ impl<S: Storage> Replica<S> {
     fn advance_waits(&mut self, now: Now) {
         if let Some(reason) = self.faults.failure() {
             let refusal = Refusal::StorageFailed(reason.to_owned());
+            self.abandon_streams(&Refusal::WritesStopped(reason.to_owned()));
             self.fail_concerns(&refusal);
             return self.abandon_waits(&refusal);
         }
-        self.advance_concerns(now);
         self.respond();
         self.advance_barriers(now);
-        let Coordination { responder, barriers, concerns, confirmation, .. } = &self.coordination;
-        self.coordination.is_busy =
-            !(responder.is_idle() && barriers.is_idle() && concerns.is_idle() && confirmation.is_idle());
+        self.advance_streams(now);
+        self.advance_concerns(now);
+        let Coordination { responder, barriers, concerns, confirmation, streams, .. } = &self.coordination;
+        let idle =
+            [responder.is_idle(), barriers.is_idle(), concerns.is_idle(), confirmation.is_idle(), streams.is_idle()];
+        self.coordination.is_busy = idle.contains(&false);
     }
 
     pub(super) fn tick_coordination(&mut self, now: Now) {
         if self.coordination.is_busy {
             self.ticks.note_activity();
             self.coordination.responder.expire(now);
+            self.coordination.streams.wake();
             self.coordination.concerns.note_change();
         }
         self.tick_confirmation(now);
@@ -101,6 +118,7 @@ impl<S: Storage> Replica<S> {
 
     /// Responds to every request that waits for other members, because the node stops.
     pub(super) fn stop_coordination(&mut self) {
+        self.abandon_streams(&Refusal::Stopping);
         self.end_concerns();
         self.abandon_waits(&Refusal::Stopping);
     }
@@ -122,6 +140,8 @@ impl<S: Storage> Replica<S> {
     /// Reacts to a change of the catalog.
     pub(super) fn follow_schema(&mut self, before: &Catalog, after: &Catalog) {
         self.follow_level(before, after);
+        self.follow_tenures(before, after);
+        self.coordination.routing_counts.retain(|keyspace, _| after.kind(*keyspace).is_some());
         self.follow_quiesces(before, after);
         self.coordination.sweeper.follow_drops(before, after);
         self.coordination.concerns.note_change();
@@ -138,7 +158,7 @@ impl<S: Storage> Replica<S> {
     pub(super) fn coordination_view(&self) -> CoordinationView {
         CoordinationView {
             is_upgraded: self.catalog.schema().is_upgraded(),
-            is_confirmed: self.coordination.confirmation.is_confirmed(),
+            is_confirmed: self.is_fully_confirmed(),
             excused: self.coordination.confirmation.excused().iter().copied().collect(),
             quiesces: self.quiesce_views(),
             counters: self.coordination.counters.clone(),

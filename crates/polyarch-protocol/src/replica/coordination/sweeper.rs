@@ -1,4 +1,4 @@
-//! The sweeper, which deletes the records of dropped keyspaces and expired values.
+//! The sweeper, which deletes the records of dropped keyspaces, expired values and old receipts.
 //!
 //! It writes ordinary deletes that name exact dots. Digests therefore stay equal, a concurrent write survives, and two
 //! sweepers at once are harmless. The member that publishes bases sweeps. Scans run in the background and only propose
@@ -20,6 +20,7 @@ use crate::cluster::catalog::Catalog;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, WriteSet};
 use crate::replica::write::coordinator::change_bytes;
+use crate::replica::write::receipts::{RECEIPT_MS, receipt_ms};
 use crate::replica::{Now, Output, Replica};
 use crate::replication::call::{MemberReport, Report};
 use crate::storage::Storage;
@@ -41,11 +42,21 @@ pub(super) struct Sweeper {
     /// The expiring keyspaces that the current pass has not begun.
     pass: Vec<KeyspaceId>,
     next_pass_ms: u64,
-    /// After the barrier of the current pass: the time by which a value must have expired.
-    horizon_ms: Option<u64>,
+    /// Whether there may be receipts.
+    has_receipts: bool,
+    /// The result of the current pass's barrier.
+    horizon: Option<Horizon>,
     job: Option<Job>,
     /// The last write set of deletes, and until when the next step waits for linked members to apply it.
     last_write: Option<(Dot, u64)>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Horizon {
+    /// The earliest clock among the members that responded.
+    clock_ms: u64,
+    /// The time by which a value must have expired.
+    expired_by_ms: u64,
 }
 
 /// The sweep of one key range.
@@ -62,7 +73,10 @@ enum Range {
     Dropped,
     /// The claims on conflicts of a dropped keyspace.
     DroppedClaims,
+    /// The id marks of a dropped keyspace.
+    DroppedMarks,
     Expiring,
+    Receipts,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,7 +87,11 @@ enum Wait {
 
 impl Sweeper {
     pub(super) fn new(catalog: &Catalog) -> Self {
-        Self { dirty: catalog.schema().dropped().collect(), ..Self::default() }
+        Self {
+            dirty: catalog.schema().dropped().collect(),
+            has_receipts: catalog.schema().is_upgraded(),
+            ..Self::default()
+        }
     }
 
     pub(super) fn awaits(&self, scan: u64) -> bool {
@@ -86,7 +104,9 @@ impl Sweeper {
 
     fn next_job(&mut self) -> Option<Job> {
         let dropped = self.dirty.pop_first().map(|keyspace| (keyspace, Range::Dropped));
-        let (keyspace, range) = dropped.or_else(|| Some((self.pass.pop()?, Range::Expiring)))?;
+        let timed =
+            |keyspace| (keyspace, if keyspace == KeyspaceId::RECEIPTS { Range::Receipts } else { Range::Expiring });
+        let (keyspace, range) = dropped.or_else(|| self.pass.pop().map(timed))?;
         Some(Job { keyspace, range, after: None, wait: None })
     }
 }
@@ -109,8 +129,14 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// A snapshot can bring records of any dropped keyspace.
+    /// Notes the last change of a write set, which is where a receipt is.
+    pub(in crate::replica) fn note_receipts(&mut self, last: Option<&Change>) {
+        self.coordination.sweeper.has_receipts |= last.is_some_and(|change| change.keyspace == KeyspaceId::RECEIPTS);
+    }
+
+    /// A snapshot can bring receipts, and records of any dropped keyspace.
     pub(in crate::replica) fn note_snapshot_for_sweeper(&mut self) {
+        self.coordination.sweeper.has_receipts = self.catalog.schema().is_upgraded();
         self.coordination.sweeper.dirty.extend(self.catalog.schema().dropped());
     }
 
@@ -118,7 +144,8 @@ impl<S: Storage> Replica<S> {
     pub(super) fn tick_sweeper(&mut self, now: Now) {
         let (sweeper, schema) = (&mut self.coordination.sweeper, self.catalog.schema());
         if sweeper.job.is_none() && sweeper.pass.is_empty() && now.mono_ms >= sweeper.next_pass_ms {
-            (sweeper.pass, sweeper.horizon_ms) = (schema.expiring().iter().copied().collect(), None);
+            let receipts = sweeper.has_receipts.then_some(KeyspaceId::RECEIPTS);
+            (sweeper.pass, sweeper.horizon) = (schema.expiring().iter().copied().chain(receipts).collect(), None);
             sweeper.dirty.append(&mut sweeper.failed);
             sweeper.next_pass_ms = now.mono_ms + self.config.coordination.sweep_interval_ms;
         }
@@ -153,12 +180,19 @@ impl<S: Storage> Replica<S> {
 
     fn scan_next_page(&mut self) {
         let id = self.coordination.next_id();
-        let expired_by_ms = self.coordination.sweeper.horizon_ms.unwrap_or(self.writes.wall_ms());
+        let expired_by_ms =
+            self.coordination.sweeper.horizon.map_or(self.writes.wall_ms(), |horizon| horizon.expired_by_ms);
         let Some(job) = &mut self.coordination.sweeper.job else { return };
         job.wait = Some(Wait::Scan(id));
         let (keyspace, prefix, goal) = match job.range {
             Range::Dropped => (job.keyspace, Bytes::new(), Goal::Live),
             Range::DroppedClaims => (KeyspaceId::REVIEWS, job.keyspace.to_bytes().to_vec().into(), Goal::Live),
+            Range::DroppedMarks => (KeyspaceId::IDS, job.keyspace.to_bytes().to_vec().into(), Goal::Live),
+            Range::Receipts => {
+                // Set again by the scan's result, or by the next receipt.
+                self.coordination.sweeper.has_receipts = false;
+                (job.keyspace, Bytes::new(), Goal::Live)
+            }
             Range::Expiring => (job.keyspace, Bytes::new(), Goal::Expired(expired_by_ms)),
         };
         let scan = BackgroundScan { id, keyspace, prefix, after: job.after.clone(), goal };
@@ -168,25 +202,41 @@ impl<S: Storage> Replica<S> {
     pub(super) fn sweep_scanned(&mut self, found: Option<Found>, now: Now) {
         let Some(mut job) = self.coordination.sweeper.job.take() else { return };
         job.wait = None;
-        let Some(Found::Keys(keys, next)) = found else {
+        let Some(Found::Keys(mut keys, mut next)) = found else {
             // An unreadable page must not block the other keyspaces. The next pass tries again.
-            self.coordination.sweeper.failed.extend((job.range != Range::Expiring).then_some(job.keyspace));
+            let sweeper = &mut self.coordination.sweeper;
+            match job.range {
+                Range::Expiring => {}
+                Range::Receipts => sweeper.has_receipts = true,
+                _ => sweeper.failed.extend([job.keyspace]),
+            }
             return;
         };
-        if job.range == Range::Expiring && !keys.is_empty() && self.coordination.sweeper.horizon_ms.is_none() {
+        let (sweeper, is_timed) =
+            (&mut self.coordination.sweeper, matches!(job.range, Range::Expiring | Range::Receipts));
+        if job.range == Range::Receipts {
+            let now_ms = sweeper.horizon.map_or(self.writes.wall_ms(), |horizon| horizon.clock_ms);
+            keys.retain(|key| receipt_ms(key).is_some());
+            sweeper.has_receipts |= !keys.is_empty();
+            let old = keys.partition_point(|key| receipt_ms(key) < Some(now_ms.saturating_sub(RECEIPT_MS)));
+            next.take_if(|_| old < keys.len());
+            keys.truncate(old);
+        }
+        if is_timed && !keys.is_empty() && sweeper.horizon.is_none() {
             // The page is scanned again afterwards.
             self.coordination.sweeper.job = Some(Job { wait: Some(Wait::Barrier), ..job });
             return self.start_barrier(Purpose::Sweep, Report::Node, now.mono_ms + WAIT_MS_MAX, now);
         }
         let is_swept = !self.is_sweep_paused(&job) && self.delete_records(&keys, job.range, now);
         let sweeper = &mut self.coordination.sweeper;
-        if job.range == Range::Expiring {
+        if is_timed {
             sweeper.next_pass_ms = now.mono_ms + self.config.coordination.sweep_interval_ms;
         }
         sweeper.job = match (is_swept, next, job.range) {
             (false, ..) => Some(job),
             (true, Some(next), _) => Some(Job { after: Some(next), ..job }),
             (true, None, Range::Dropped) => Some(Job { range: Range::DroppedClaims, after: None, ..job }),
+            (true, None, Range::DroppedClaims) => Some(Job { range: Range::DroppedMarks, after: None, ..job }),
             (true, None, _) => None,
         };
     }
@@ -200,21 +250,27 @@ impl<S: Storage> Replica<S> {
         let is_safe = is_complete || seeded_bug("sweep-without-grace");
         let grace_ms = if is_safe { 0 } else { self.config.coordination.expiry_grace_ms };
         let sweeper = &mut self.coordination.sweeper;
-        sweeper.horizon_ms = Some(earliest_ms.saturating_sub(grace_ms));
+        sweeper.horizon = Some(Horizon { clock_ms: earliest_ms, expired_by_ms: earliest_ms.saturating_sub(grace_ms) });
         sweeper.job.iter_mut().for_each(|job| job.wait = None);
     }
 
     /// Deletes the garbage of these records. Returns false if the node could not write.
     fn delete_records(&mut self, keys: &[RecordKey], range: Range, now: Now) -> bool {
-        let horizon_ms = self.coordination.sweeper.horizon_ms.unwrap_or(0);
+        let horizon_ms = self.coordination.sweeper.horizon.map_or(0, |horizon| horizon.expired_by_ms);
         let bytes_max = WRITE_SET_BYTES.min(self.config.limits.write_set_bytes_max / 2);
         let (mut changes, mut bytes) = (Vec::new(), 0);
+        if let Some(newest_ms) = keys.last().filter(|_| range == Range::Receipts).and_then(receipt_ms) {
+            // In the first write set, so that no node misses a receipt without having the floor.
+            let Ok(floor) = self.floor_change(newest_ms) else { return false };
+            changes.extend(floor);
+        }
         for key in keys {
             let Ok(record) = self.storage.record(key) else { continue };
             let (deletes, swept) = match range {
                 Range::Expiring => {
                     (expiry::garbage(&record, horizon_ms), &mut self.coordination.counters.swept_expired)
                 }
+                Range::Receipts => (delete_all(&record), &mut self.coordination.counters.swept_receipts),
                 _ => (delete_all(&record), &mut self.coordination.counters.swept_dropped),
             };
             *swept += u64::from(!deletes.is_empty());
@@ -241,10 +297,10 @@ impl<S: Storage> Replica<S> {
     }
 }
 
-/// The client keyspace that a change writes to, or whose conflicts it claims.
+/// The client keyspace that a change writes to, whose conflicts it claims, or whose ids it reserves.
 fn data_keyspace(change: &Change) -> Option<KeyspaceId> {
     match change.keyspace {
-        KeyspaceId::REVIEWS => RecordKey::from_bytes(&change.key).map(|key| key.keyspace()),
+        KeyspaceId::REVIEWS | KeyspaceId::IDS => RecordKey::from_bytes(&change.key).map(|key| key.keyspace()),
         keyspace => Some(keyspace),
     }
 }

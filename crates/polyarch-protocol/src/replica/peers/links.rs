@@ -55,6 +55,16 @@ impl Peers {
         paths.min().map(|(_, link)| link)
     }
 
+    /// The first link of a call from `own` to `to`, if `to` is reachable.
+    pub(in crate::replica) fn route_to(&self, own: u32, to: u32) -> Option<LinkId> {
+        self.next_hop(to, None).filter(|_| self.is_linked(to) || self.distances.hops(own, to).is_some())
+    }
+
+    /// The longest that a message on a link is expected to take.
+    pub(in crate::replica) fn delay_ms_max(&self, link: LinkId) -> u64 {
+        self.session(link).map_or(0, |session| session.pace.delay_ms_max())
+    }
+
     /// A newer process of a server takes the place of an older one.
     pub(super) fn displace(&mut self, server_id: u32, boot_id: u128) {
         let newest = self.sessions.keys().next_back().copied();

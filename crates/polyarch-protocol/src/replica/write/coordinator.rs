@@ -7,7 +7,7 @@ use polyarch_crdt::{AppliedSet, ClusterKey, Dot, FieldPath, Hlc, Origin, Session
 
 use super::Epoch;
 use super::resolve::Writer;
-use crate::api::commit::{Commit, Condition, KeyExpiry};
+use crate::api::commit::{Commit, KeyExpiry};
 use crate::api::edit::{Edit, EditRequest};
 use crate::api::event::Event;
 use crate::api::{Refusal, Response, Supersede, Written};
@@ -32,43 +32,59 @@ pub fn context_scope<'a>(cluster_id: &'a [u8; 16], record_key: &'a crate::Record
 
 impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn edit(&mut self, request: EditRequest, now: Now) -> Result<Written, Refusal> {
-        self.edit_with(request, &[], now)
-    }
-
-    fn edit_with(&mut self, request: EditRequest, expiries: &[KeyExpiry], now: Now) -> Result<Written, Refusal> {
-        let changes = self.changes_of(request, expiries, Writer::Application)?;
+        let changes = self.changes_of(request, &[], Writer::Application)?;
         match changes.is_empty() {
             true => Ok(self.nothing_written()),
             false => self.write_changes(now, |_, _| changes),
         }
     }
 
-    pub(in crate::replica) fn answer_commit(&mut self, tag: RequestTag, commit: Commit, now: Now) {
-        let (concern, deadline_ms) = (commit.concern, now.mono_ms + u64::from(commit.timeout_ms));
-        // The outcome of a condition reveals staged writes, and must not be undone by a power failure.
-        let is_conditional = !commit.conditions.is_empty();
-        match (self.write_commit(commit, now), concern) {
-            (Ok(written), Some(concern)) => self.await_concern(tag, written, concern, deadline_ms),
-            (result, _) if is_conditional => self.answer_when_durable(tag, result.map(Response::Written)),
+    /// Runs a commit that was routed to this node.
+    pub(in crate::replica) fn answer_commit(
+        &mut self,
+        tag: RequestTag,
+        commit: Commit,
+        client: &str,
+        deadline_ms: u64,
+        now: Now,
+    ) {
+        // The outcome of a condition or a retry reveals staged writes, and must not be undone by a power failure.
+        let needs_sync = !commit.conditions.is_empty() || commit.idempotency.is_some_and(|key| key.is_retry);
+        let concern = commit.concern;
+        match (self.write_commit(commit, client, now), concern) {
+            (Ok(written), Some(concern)) => {
+                let gtid = written.dot;
+                self.await_concern(tag, Response::Written(written), gtid, concern, deadline_ms);
+            }
+            (result, _) if needs_sync => self.answer_when_durable(tag, result.map(Response::Written)),
             (result, _) => self.answer(tag, result.map(Response::Written)),
         }
     }
 
-    fn write_commit(&mut self, commit: Commit, now: Now) -> Result<Written, Refusal> {
-        let Commit { edits, conditions, is_local, expiries, concern, .. } = commit;
-        concern.map_or(Ok(()), |concern| self.check_concern(concern))?;
-        if edits.is_empty() && conditions.is_empty() && expiries.is_empty() {
+    fn write_commit(&mut self, commit: Commit, client: &str, now: Now) -> Result<Written, Refusal> {
+        commit.concern.map_or(Ok(()), |concern| self.check_concern(concern))?;
+        if commit.keys().next().is_none() {
             // A draining member accepts no writes, but can wait for its own to replicate.
-            return self.check_administrable().map(|()| self.nothing_written());
+            let checked = if commit.concern.is_some() { self.check_administrable() } else { self.check_writable() };
+            return checked.map(|()| self.nothing_written());
         }
-        self.check_writable()?;
-        if let Some(Condition { keyspace, key, .. }) = conditions.first().filter(|_| !is_local) {
-            self.keyspace_id(keyspace)?;
-            self.check_key(key)?;
-            return Err(Refusal::ConditionNotLocal { keyspace: keyspace.clone(), key: key.clone() });
+        if let Some(written) = self.receipt(&commit, client)? {
+            self.coordination.counters.replayed_writes += 1;
+            return Ok(written);
         }
-        self.check_conditions(&conditions)?;
-        self.edit_with(EditRequest { edits }, &expiries, now)
+        let receipt = self.new_receipt(&commit, client)?;
+        self.check_conditions(&commit.conditions)?;
+        let mut changes =
+            self.changes_of(EditRequest { edits: commit.edits }, &commit.expiries, Writer::Application)?;
+        let has_effect = !changes.is_empty();
+        if let Some(receipt) = receipt {
+            changes.push(receipt.into_change(has_effect));
+            check_wire_count(&changes)?;
+            self.check_length(&changes)?;
+            self.note_receipts(changes.last());
+        }
+        let written = (!changes.is_empty()).then(|| self.write_changes(now, |_, _| changes)).transpose()?;
+        Ok(written.filter(|_| has_effect).unwrap_or_else(|| self.nothing_written()))
     }
 
     /// What a client's changes become; nothing where they change nothing.
@@ -128,7 +144,7 @@ impl<S: Storage> Replica<S> {
         Written { dot: None, hlc: None, token: token.to_bytes().into() }
     }
 
-    pub(super) fn check_writable(&self) -> Result<(), Refusal> {
+    pub(in crate::replica) fn check_writable(&self) -> Result<(), Refusal> {
         self.writes_refused().map_or(Ok(()), Err)
     }
 
@@ -162,7 +178,7 @@ impl<S: Storage> Replica<S> {
         Ok(())
     }
 
-    pub(super) fn check_key(&self, key: &[u8]) -> Result<(), Refusal> {
+    pub(in crate::replica) fn check_key(&self, key: &[u8]) -> Result<(), Refusal> {
         let (len, max) = (key.len(), self.config.limits.key_bytes_max);
         match len {
             0 => Err(Refusal::KeyEmpty),
@@ -273,6 +289,7 @@ impl<S: Storage> Replica<S> {
         let (had, peer_has) = (self.frontier.heads.applied().seq(origin), seen.seq(origin));
         if peer_has > had {
             self.writes.epoch = None;
+            self.lose_confirmation();
             self.event(Event::EpochClosed { origin, had, peer_has });
         }
     }

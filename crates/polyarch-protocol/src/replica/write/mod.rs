@@ -4,6 +4,9 @@ mod clock;
 mod conditions;
 pub(super) mod coordinator;
 mod deadlines;
+mod ids;
+pub(super) mod ranges;
+pub(super) mod receipts;
 mod resolve;
 mod review;
 pub(super) mod rules;
@@ -28,6 +31,7 @@ pub(super) struct WritePath {
     clock_ahead: Option<ClockAhead>,
     epoch: Option<Epoch>,
     epochs_drawn: u64,
+    id_blocks: ids::Blocks,
     /// Origins of which an absurd stamp was told.
     stamped_ahead: BTreeSet<Origin>,
 }
@@ -48,8 +52,14 @@ impl WritePath {
             clock_ahead: None,
             epoch: None,
             epochs_drawn: 0,
+            id_blocks: ids::Blocks::new(),
             stamped_ahead: BTreeSet::new(),
         }
+    }
+
+    /// Abandons the reserved ids of this process, which may have been issued before it was reverted.
+    pub(super) fn discard_id_blocks(&mut self) {
+        self.id_blocks.clear();
     }
 
     pub(super) fn note_time(&mut self, now: Now) {

@@ -9,8 +9,10 @@ use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{
     self, Catalog, FieldRules, KeyspaceDefinition, KeyspaceKind, MemberStatus, SystemRecord,
 };
+use crate::cluster::ownership::sequence_key;
 use crate::cluster::schema::{dropped_key, expiring_key};
 use crate::model::keyspace::KeyspaceId;
+use crate::model::sequence::Sequence;
 use crate::model::write_set::{Change, Effect};
 use crate::replica::{Now, Replica};
 use crate::storage::Storage;
@@ -28,14 +30,26 @@ impl<S: Storage> Replica<S> {
         &mut self,
         name: String,
         kind: KeyspaceKind,
+        sequence: Sequence,
         now: Now,
     ) -> Result<Written, Refusal> {
         self.check_writable()?;
         self.check_name_is_free(&name)?;
+        if sequence.capacity() == 0 {
+            return Err(Refusal::InvalidRange(
+                "the id increment must be at least 1, and at most the id span".to_owned(),
+            ));
+        } else if sequence != Sequence::default() {
+            self.check_upgraded("setting the id increment or span")?;
+        }
         let is_derived = self.catalog.schema().is_upgraded() && !seeded_bug("keyspace-id-of-creation");
-        let derived = is_derived.then(|| self.derive_id(&name, kind)).transpose()?;
+        let derived = is_derived.then(|| self.derive_id(&name, kind, sequence)).transpose()?;
         self.write_changes(now, |dot, created| {
-            vec![creation(derived.unwrap_or(KeyspaceId { dot, index: 0 }), name, kind, created)]
+            creation(
+                derived.unwrap_or(KeyspaceId { dot, index: 0 }),
+                KeyspaceDefinition { name, kind, created },
+                sequence,
+            )
         })
     }
 
@@ -47,15 +61,19 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// The id of the first generation of this name and kind that the catalog does not have. Members that create the same
+    /// The id of the first generation of this name and these settings that the catalog does not have. Members that create the same
     /// keyspace concurrently derive the same id.
-    fn derive_id(&self, name: &str, kind: KeyspaceKind) -> Result<KeyspaceId, Refusal> {
+    fn derive_id(&self, name: &str, kind: KeyspaceKind, sequence: Sequence) -> Result<KeyspaceId, Refusal> {
         // A member that has not caught up may not know of earlier generations.
         if !self.own_record_is(MemberStatus::Active) {
             return Err(Refusal::Joining);
         }
         let is_dropped = |id| self.catalog.schema().dropped_name(id).is_some() && !seeded_bug("dropped-id-reused");
-        let mut ids = (0..=u64::MAX).map(|generation| KeyspaceId::derived(name, kind.as_str(), generation));
+        let settings = match sequence == Sequence::default() {
+            true => kind.as_str().to_owned(),
+            false => format!("{},{},{}", kind.as_str(), sequence.increment, sequence.span),
+        };
+        let mut ids = (0..=u64::MAX).map(|generation| KeyspaceId::derived(name, &settings, generation));
         Ok(ids.find(|id| self.catalog.kind(*id).is_none() && !is_dropped(*id)).expect("the catalog is finite"))
     }
 
@@ -70,8 +88,9 @@ impl<S: Storage> Replica<S> {
     fn drop_changes(&mut self, name: &str) -> Result<Vec<Change>, Refusal> {
         let (id, definition) = self.definition(name)?;
         let dropped = system_change(dropped_key(id), Vec::new(), &SystemRecord::Dropped(definition.name.clone()));
-        let mut changes =
-            self.system_deletes([catalog::keyspace_key(id), catalog::field_rules_key(id), expiring_key(id)])?;
+        let settings = [catalog::keyspace_key(id), catalog::field_rules_key(id), expiring_key(id), sequence_key(id)];
+        let ranges = self.ownership_records(id, id).into_iter().map(|record| record.key);
+        let mut changes = self.system_deletes(settings.into_iter().chain(ranges))?;
         changes.push(dropped);
         Ok(changes)
     }
@@ -80,12 +99,13 @@ impl<S: Storage> Replica<S> {
         self.check_upgraded("truncating a keyspace")?;
         self.check_writable()?;
         let (old, definition) = self.definition(name)?;
-        let KeyspaceDefinition { name: new_name, kind, created } = definition.clone();
+        let (definition, sequence) = (definition.clone(), self.catalog.sequence(old));
         self.check_not_quiesced(old)?;
-        let new = self.derive_id(&new_name, kind)?;
+        let new = self.derive_id(&definition.name, definition.kind, sequence)?;
         let mut changes = self.drop_changes(name)?;
         // With the old timestamp it keeps its rank among keyspaces of the same name.
-        changes.push(creation(new, new_name, kind, created));
+        changes.extend(creation(new, definition, sequence));
+        changes.extend(self.ownership_records(old, new));
         let rules = self.catalog.field_rules(old).to_vec();
         if !rules.is_empty() {
             let rules = SystemRecord::FieldRules(FieldRules { rules });
@@ -176,17 +196,16 @@ impl<S: Storage> Replica<S> {
                 self.event(Event::CreationDropped { keyspace: after.name_of(*id), dot: *dot });
             }
         }
-        let known = shared_name_alarms(before);
-        shared_name_alarms(after)
-            .into_iter()
-            .filter(|alarm| !known.contains(alarm))
-            .for_each(|alarm| self.event(alarm));
+        let standing = |catalog| [shared_name_alarms(catalog), super::ranges::lost_range_alarms(catalog)].concat();
+        let known = standing(before);
+        standing(after).into_iter().filter(|alarm| !known.contains(alarm)).for_each(|alarm| self.event(alarm));
     }
 }
 
-fn creation(id: KeyspaceId, name: String, kind: KeyspaceKind, created: Hlc) -> Change {
-    let definition = KeyspaceDefinition { name, kind, created };
-    system_change(catalog::keyspace_key(id), Vec::new(), &SystemRecord::Keyspace(definition))
+fn creation(id: KeyspaceId, definition: KeyspaceDefinition, sequence: Sequence) -> Vec<Change> {
+    let definition = system_change(catalog::keyspace_key(id), Vec::new(), &SystemRecord::Keyspace(definition));
+    let settings = || system_change(sequence_key(id), Vec::new(), &SystemRecord::Sequence(sequence));
+    [definition].into_iter().chain((sequence != Sequence::default()).then(settings)).collect()
 }
 
 /// One alarm for each keyspace whose name resolves to another keyspace.

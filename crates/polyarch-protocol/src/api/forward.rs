@@ -1,0 +1,105 @@
+//! Requests that may have to run on another member, and the messages that take them there.
+
+use bytes::Bytes;
+use polyarch_crdt::AppliedSet;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::api::commit::{Commit, WriteConcern};
+use crate::api::conflict::ReviewRequest;
+use crate::api::ranges::IdRequest;
+use crate::api::{Refusal, Written};
+use crate::codec;
+use crate::model::range::KeyRange;
+
+/// A client's request, with what is needed to forward it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Submission {
+    /// The request.
+    pub work: Work,
+    /// The name in the client's certificate.
+    pub client: String,
+    /// The client's session token, which the owner waits for. With `None` it waits for all that this node has applied.
+    pub seen: Option<AppliedSet>,
+    /// How long to wait for an unreachable owner, in milliseconds.
+    pub wait_ms: u32,
+}
+
+impl From<Work> for Submission {
+    fn from(work: Work) -> Self {
+        Self { work, client: String::new(), seen: None, wait_ms: 0 }
+    }
+}
+
+/// A request that can depend on ownership or confirmation. Variants are appended only.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Work {
+    /// A write.
+    Commit(Commit),
+    /// A claim or a resolution of a conflict.
+    Review(ReviewRequest),
+    /// A change of a range's owner, which its present owner writes.
+    Move {
+        /// The keyspace's name, or its id as text.
+        keyspace: String,
+        /// The range.
+        range: KeyRange,
+        /// The new owner.
+        to: u32,
+        /// How long the node may wait for other members, in milliseconds.
+        timeout_ms: u32,
+    },
+    /// A request for ids. It is never forwarded.
+    Ids(IdRequest),
+}
+
+impl Work {
+    pub(crate) fn concern(&self) -> Option<WriteConcern> {
+        match self {
+            Self::Commit(commit) => commit.concern,
+            Self::Ids(request) => request.concern,
+            Self::Review(_) | Self::Move { .. } => None,
+        }
+    }
+
+    pub(crate) fn timeout_ms(&self) -> u32 {
+        match self {
+            Self::Commit(Commit { timeout_ms, .. }) | Self::Ids(IdRequest { timeout_ms, .. }) => *timeout_ms,
+            Self::Move { timeout_ms, .. } => *timeout_ms,
+            Self::Review(_) => 0,
+        }
+    }
+}
+
+/// The body of [`CallBody::Forward`](crate::call::CallBody::Forward): consecutive requests of one client connection.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ForwardedGroup {
+    /// What the recipient applies first: the client's session, and the boundaries that make it the owner.
+    pub(crate) after: AppliedSet,
+    /// Each is an encoded `(client name, timeout in milliseconds, Work)`.
+    #[serde(deserialize_with = "codec::link_states")]
+    pub(crate) requests: Vec<Bytes>,
+}
+
+/// The body of [`CallBody::Forwarded`](crate::call::CallBody::Forwarded).
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ForwardedResults {
+    /// One for each request. From the first [`Refusal::NotOwner`] on, none was run.
+    #[serde(deserialize_with = "codec::link_states")]
+    pub(crate) results: Vec<Result<Written, Refusal>>,
+    /// With [`Refusal::NotOwner`]: the recipient's applied-set, which includes its newer boundaries.
+    pub(crate) applied: Option<AppliedSet>,
+}
+
+pub(crate) fn encode(value: &impl Serialize) -> Bytes {
+    let mut bytes = Vec::new();
+    polyarch_crdt::append_encoded(value, &mut bytes);
+    bytes.into()
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    match postcard::take_from_bytes(bytes) {
+        Ok((value, [])) => Some(value),
+        _ => None,
+    }
+}

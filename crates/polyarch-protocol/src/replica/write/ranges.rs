@@ -1,0 +1,219 @@
+//! Writing the boundaries and the routing policy of a keyspace.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::coordinator::system_change;
+use crate::api::event::Event;
+use crate::api::ranges::RangesView;
+use crate::api::{Refusal, Written};
+use crate::cluster::catalog::{Catalog, SystemRecord};
+use crate::cluster::ownership::{Boundary, Ownership, order_key, routing_key};
+use crate::model::keyspace::KeyspaceId;
+use crate::model::range::{KeyOrder, KeyRange, Owner, RoutingPolicy};
+use crate::model::write_set::Change;
+use crate::replica::{Now, Replica};
+use crate::storage::Storage;
+
+/// The most boundaries that a node writes for one keyspace.
+const BOUNDARIES_MAX: usize = 1_024;
+
+/// The owner from each position on.
+type Owners = BTreeMap<Bytes, Owner>;
+
+impl<S: Storage> Replica<S> {
+    /// Gives each range to its server, and all other keys to nobody.
+    pub(in crate::replica) fn set_ranges(
+        &mut self,
+        name: &str,
+        mut ranges: Vec<(KeyRange, u32)>,
+        now: Now,
+    ) -> Result<Written, Refusal> {
+        let keyspace = self.keyspace_for_ranges(name)?;
+        let order = ranges.first().map(|(range, _)| range.order).ok_or_else(|| invalid("no range is given"))?;
+        ranges.sort_by(|(one, _), (other, _)| one.start.cmp(&other.start));
+        for (range, server_id) in &ranges {
+            self.check_range(keyspace, range.clone(), *server_id)?;
+            if range.order != order {
+                return Err(invalid("integer ranges and byte ranges cannot be mixed"));
+            }
+        }
+        let overlaps = |(first, _): &(KeyRange, u32), (next, _): &(KeyRange, u32)| {
+            first.end.as_ref().is_none_or(|end| *end > next.start)
+        };
+        if let Some([(one, its), (other, others)]) = ranges.windows(2).find(|pair| overlaps(&pair[0], &pair[1])) {
+            return Err(invalid(format!("the ranges {one}={its} and {other}={others} overlap")));
+        }
+        let mut owners = self.ownership(keyspace).owners();
+        owners.insert(Bytes::new(), Owner::Nobody);
+        owners.values_mut().for_each(|owner| *owner = Owner::Nobody);
+        ranges.iter().for_each(|(range, server_id)| assign(&mut owners, range, Owner::Server(*server_id)));
+        self.write_owners(keyspace, Some(order), &owners, now)
+    }
+
+    /// Gives all keys to one server, or with `None` to anyone.
+    pub(in crate::replica) fn pin(&mut self, name: &str, to: Option<u32>, now: Now) -> Result<Written, Refusal> {
+        let keyspace = self.keyspace_for_ranges(name)?;
+        let mut owners = self.ownership(keyspace).owners();
+        if let Some(server_id) = to {
+            self.check_owner("all keys", server_id)?;
+            owners.insert(Bytes::new(), Owner::Anyone);
+        }
+        owners.values_mut().for_each(|owner| *owner = to.map_or(Owner::Anyone, Owner::Server));
+        self.write_owners(keyspace, self.ownership(keyspace).order(), &owners, now)
+    }
+
+    /// Gives one range to a server. If the present owner runs this, the write set depends on all its earlier writes, so
+    /// the new owner has the data before it learns that it owns the range.
+    pub(in crate::replica) fn move_range(
+        &mut self,
+        name: &str,
+        range: KeyRange,
+        to: u32,
+        now: Now,
+    ) -> Result<Written, Refusal> {
+        let (keyspace, range) = self.check_move(name, range, to)?;
+        let mut owners = self.ownership(keyspace).owners();
+        assign(&mut owners, &range, Owner::Server(to));
+        self.write_owners(keyspace, Some(range.order), &owners, now)
+    }
+
+    pub(in crate::replica) fn check_move(
+        &self,
+        name: &str,
+        range: KeyRange,
+        to: u32,
+    ) -> Result<(KeyspaceId, KeyRange), Refusal> {
+        let keyspace = self.keyspace_for_ranges(name)?;
+        Ok((keyspace, self.check_range(keyspace, range, to)?))
+    }
+
+    pub(in crate::replica) fn set_policy(
+        &mut self,
+        name: &str,
+        policy: RoutingPolicy,
+        now: Now,
+    ) -> Result<Written, Refusal> {
+        let keyspace = self.keyspace_for_ranges(name)?;
+        self.write_system_at(routing_key(keyspace), &SystemRecord::Routing(policy), now)
+    }
+
+    fn keyspace_for_ranges(&self, name: &str) -> Result<KeyspaceId, Refusal> {
+        self.check_upgraded("key ownership")?;
+        self.check_administrable()?;
+        self.keyspace_id(name)
+    }
+
+    fn ownership(&self, keyspace: KeyspaceId) -> Ownership {
+        self.catalog.ownership(keyspace).cloned().unwrap_or_else(|| Ownership::new(keyspace))
+    }
+
+    fn check_range(&self, keyspace: KeyspaceId, range: KeyRange, server_id: u32) -> Result<KeyRange, Refusal> {
+        let range = range.checked().map_err(invalid)?;
+        self.check_owner(&format!("the range {range}"), server_id)?;
+        match self.catalog.ownership(keyspace).and_then(Ownership::order) {
+            Some(order) if order != range.order => Err(invalid(format!(
+                "the ranges of keyspace `{}` are in {} order, which cannot change",
+                self.catalog.name_of(keyspace),
+                order.as_str()
+            ))),
+            _ => Ok(range),
+        }
+    }
+
+    fn check_owner(&self, keys: &str, server_id: u32) -> Result<(), Refusal> {
+        match self.catalog.member(server_id).map(|member| member.status) {
+            Some(status) if status.takes_writes() => Ok(()),
+            Some(status) => Err(invalid(format!("member {server_id} is {status} and cannot own {keys}"))),
+            None => Err(invalid(format!("server {server_id} is not a member and cannot own {keys}"))),
+        }
+    }
+
+    /// Writes the boundaries that differ or are in conflict. The others keep their confirmation.
+    fn write_owners(
+        &mut self,
+        keyspace: KeyspaceId,
+        order: Option<KeyOrder>,
+        owners: &Owners,
+        now: Now,
+    ) -> Result<Written, Refusal> {
+        let ownership = self.ownership(keyspace);
+        let held = ownership.owners();
+        if owners.len() > BOUNDARIES_MAX.max(held.len()) {
+            let len = owners.len();
+            return Err(invalid(format!(
+                "the keyspace would have {len} range boundaries, the limit is {BOUNDARIES_MAX}"
+            )));
+        }
+        let is_current = |key: &Bytes, is_equal: bool| is_equal && !ownership.losers().contains_key(key);
+        let mut records: Vec<_> =
+            order.map(|order| (order_key(keyspace), SystemRecord::RangeOrder(order))).into_iter().collect();
+        records.retain(|(key, _)| !is_current(key, ownership.order() == order));
+        for (start, owner) in owners {
+            let boundary = boundary(keyspace, order, start, *owner);
+            if !is_current(&boundary.key(), held.get(start) == Some(owner)) {
+                records.push((boundary.key(), SystemRecord::Boundary(boundary)));
+            }
+        }
+        let mut changes = Vec::new();
+        for (key, record) in records {
+            let held = self.held(&key).map_err(|error| Refusal::StorageFailed(error.into_reason()))?;
+            changes.push(system_change(key, held, &record));
+        }
+        self.check_length(&changes)?;
+        if changes.is_empty() { Ok(self.nothing_written()) } else { self.write_changes(now, |_, _| changes) }
+    }
+
+    /// The records that give keyspace `to` the ranges and the policy of `from`.
+    pub(super) fn ownership_records(&self, from: KeyspaceId, to: KeyspaceId) -> Vec<Change> {
+        let Some(ownership) = self.catalog.ownership(from) else { return Vec::new() };
+        let boundaries =
+            ownership.owners().into_iter().map(|(start, owner)| boundary(to, ownership.order(), &start, owner));
+        let records = boundaries.map(|boundary| (boundary.key(), SystemRecord::Boundary(boundary)));
+        let order = ownership.order().map(|order| (order_key(to), SystemRecord::RangeOrder(order)));
+        let records = records.chain(order).chain([(routing_key(to), SystemRecord::Routing(ownership.policy()))]);
+        records.map(|(key, record)| system_change(key, Vec::new(), &record)).collect()
+    }
+
+    pub(in crate::replica) fn ranges_view(&self, name: &str) -> Result<RangesView, Refusal> {
+        let keyspace = self.keyspace_id(name)?;
+        let (ownership, counts) = (self.ownership(keyspace), self.routing_counts_of(keyspace));
+        Ok(RangesView {
+            keyspace,
+            order: ownership.order(),
+            policy: ownership.policy(),
+            ranges: ownership.ranges(),
+            counts,
+        })
+    }
+}
+
+fn invalid(problem: impl std::fmt::Display) -> Refusal {
+    Refusal::InvalidRange(problem.to_string())
+}
+
+fn boundary(keyspace: KeyspaceId, order: Option<KeyOrder>, start: &Bytes, owner: Owner) -> Boundary {
+    Boundary { keyspace, order: order.filter(|_| !start.is_empty()), start: start.clone(), owner }
+}
+
+/// Gives a range to `owner`, and leaves all other keys with their owners.
+fn assign(owners: &mut Owners, range: &KeyRange, owner: Owner) {
+    if let Some(end) = &range.end {
+        let next_owner = owners.range(..=end.clone()).next_back().map_or(Owner::Anyone, |(_, owner)| *owner);
+        owners.insert(end.clone(), next_owner);
+    }
+    owners.insert(range.start.clone(), owner);
+    let inside = owners
+        .range_mut(range.start.clone()..)
+        .take_while(|(start, _)| range.end.as_ref().is_none_or(|end| *start < end));
+    inside.for_each(|(_, held)| *held = owner);
+}
+
+/// One alarm for each write set whose ranges or policy lost against a concurrent one.
+pub(in crate::replica) fn lost_range_alarms(catalog: &Catalog) -> Vec<Event> {
+    let losers =
+        catalog.ownerships().flat_map(|(keyspace, held)| held.losers().values().map(move |dot| (keyspace, *dot)));
+    let losers: std::collections::BTreeSet<_> = losers.collect();
+    losers.into_iter().map(|(keyspace, dot)| Event::RangesLost { keyspace: catalog.name_of(keyspace), dot }).collect()
+}

@@ -1,0 +1,101 @@
+//! Receipts of writes with an idempotency key.
+//!
+//! A receipt is in the write set of its write, so any node that has the effect can answer a retry. The sweeper deletes
+//! old receipts after raising a *floor*, and a key at or below the floor is rejected. A wrong clock therefore causes
+//! errors, but never a second effect.
+
+use bytes::Bytes;
+use polyarch_crdt::{FieldPath, append_encoded, seeded_bug};
+
+use super::ids::number_change;
+use crate::api::commit::{Commit, Idempotency};
+use crate::api::{Refusal, Written};
+use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::model::write_set::{Change, Effect};
+use crate::replica::Replica;
+use crate::storage::Storage;
+
+/// How long after its key's time a receipt is kept, and how far a key may be ahead of the node's clock.
+pub(in crate::replica) const RECEIPT_MS: u64 = 600_000;
+/// Shorter than the key of any receipt.
+const FLOOR_KEY: &[u8] = &[0];
+
+/// A receipt that is not written yet.
+pub(super) struct Receipt {
+    key: Bytes,
+    request: [u8; 16],
+}
+
+impl Receipt {
+    fn of(commit: &Commit, idempotency: Idempotency, client: &str) -> Self {
+        let mut request = Vec::new();
+        append_encoded(&(&commit.edits, &commit.conditions, &commit.expiries), &mut request);
+        let request = *blake3::hash(&request).as_bytes().first_chunk().expect("a BLAKE3 hash has 32 bytes");
+        Self { key: receipt_key(idempotency, client), request }
+    }
+
+    /// The value is the hash of the request (16), and whether the write changed anything else (1).
+    pub(super) fn into_change(self, has_effect: bool) -> Change {
+        let effect = Effect::Put([&self.request[..], &[u8::from(has_effect)]].concat().into());
+        Change {
+            keyspace: KeyspaceId::RECEIPTS,
+            key: self.key,
+            field: FieldPath::opaque(),
+            supersedes: Vec::new(),
+            effect,
+        }
+    }
+}
+
+/// A UUIDv7 begins with its time, so receipts are stored in order of age.
+fn receipt_key(idempotency: Idempotency, client: &str) -> Bytes {
+    [&idempotency.key.to_be_bytes()[..], client.as_bytes()].concat().into()
+}
+
+/// The time in the key of a receipt, in Unix milliseconds. `None` for the floor.
+pub(in crate::replica) fn receipt_ms(key: &RecordKey) -> Option<u64> {
+    key.key().first_chunk().map(|uuid| key_ms(u128::from_be_bytes(*uuid)))
+}
+
+fn key_ms(uuid: u128) -> u64 {
+    (uuid >> 80) as u64
+}
+
+impl<S: Storage> Replica<S> {
+    /// The response to a commit that has already taken effect, if this node has its receipt.
+    pub(in crate::replica) fn receipt(&mut self, commit: &Commit, client: &str) -> Result<Option<Written>, Refusal> {
+        let Some(idempotency) = commit.idempotency else { return Ok(None) };
+        self.check_upgraded("an idempotency key")?;
+        let record = self.storage.record(&RecordKey::new(KeyspaceId::RECEIPTS, &receipt_key(idempotency, client)));
+        let record = record.map_err(|error| Refusal::Unreadable(error.into_reason()))?;
+        let Some(held) = record.siblings(&FieldPath::opaque()).first() else { return Ok(None) };
+        // The token is this node's applied-set: the old GTID does not imply what the session has seen since.
+        match held.value.strip_prefix(&Receipt::of(commit, idempotency, client).request) {
+            Some([0]) => Ok(Some(self.nothing_written())),
+            Some(_) => Ok(Some(Written { dot: Some(held.dot), hlc: Some(held.hlc), ..self.nothing_written() })),
+            None => Err(Refusal::IdempotencyMismatch),
+        }
+    }
+
+    /// The receipt for a commit that has none yet, unless its key's time rules that out.
+    pub(super) fn new_receipt(&mut self, commit: &Commit, client: &str) -> Result<Option<Receipt>, Refusal> {
+        let Some(idempotency) = commit.idempotency else { return Ok(None) };
+        let (floor_ms, _) = self.high_water_mark(&RecordKey::new(KeyspaceId::RECEIPTS, FLOOR_KEY))?;
+        let is_too_old = key_ms(idempotency.key) <= floor_ms && !seeded_bug("receipt-floor-ignored");
+        let is_ahead = key_ms(idempotency.key) > self.writes.wall_ms().saturating_add(RECEIPT_MS);
+        match (is_too_old, is_ahead) {
+            (true, _) if idempotency.is_retry => Err(Refusal::RetryTooLate),
+            (false, false) => Ok(Some(Receipt::of(commit, idempotency, client))),
+            _ => Err(Refusal::IdempotencyUnavailable(
+                "its time is more than 10 minutes from the cluster's; check the client's clock".to_owned(),
+            )),
+        }
+    }
+
+    /// The change that raises the floor to `floor_ms`, unless it is already that high.
+    pub(in crate::replica) fn floor_change(&mut self, floor_ms: u64) -> Result<Option<Change>, Refusal> {
+        let (held_ms, held) = self.high_water_mark(&RecordKey::new(KeyspaceId::RECEIPTS, FLOOR_KEY))?;
+        Ok((floor_ms > held_ms)
+            .then(|| number_change(KeyspaceId::RECEIPTS, Bytes::from_static(FLOOR_KEY), held, floor_ms)))
+    }
+}
