@@ -65,8 +65,9 @@ pub mod api {
     pub use polyarch_protocol::client::{
         RecordView, Refusal, Request, Response, ScanRequest, SiblingView, Supersede, WriteChange, WriteRequest, Written,
     };
-    pub use polyarch_protocol::commit::{Check, Commit, Condition, KeyExpiry, Lifetime, WriteConcern};
+    pub use polyarch_protocol::commit::{Check, Commit, Condition, Idempotency, KeyExpiry, Lifetime, WriteConcern};
     pub use polyarch_protocol::edit::{Action, Edit, EditRequest};
+    pub use polyarch_protocol::ranges::IdRequest;
 }
 
 /// Reads records on any thread.

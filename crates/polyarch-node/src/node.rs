@@ -134,7 +134,8 @@ impl Node {
         let mut markers = Markers::open(&config.data_dir, identity, settings.cluster.restart_check)?;
         let coordination = CoordinationConfig {
             has_peers: !config.other_peers().is_empty(),
-            is_confirmed: markers.was_confirmed(),
+            is_confirmed: markers.confirmed().is_some(),
+            confirmed_tenures: markers.confirmed().unwrap_or_default().to_vec(),
             expiry_grace_ms: u64::from(settings.cluster.expiry_grace_hours) * 3_600_000,
             ..CoordinationConfig::default()
         };
@@ -199,6 +200,7 @@ impl Node {
             view,
             driver: driver.clone(),
             cluster_id,
+            server_id,
             requests_max: config.limits.requests_max,
             stall_max: Duration::from_millis(config.limits.client_stall_ms),
             clients: Clients::new(config.roles.clone()),

@@ -1,7 +1,7 @@
 //! What reads see: the durable records together with the applied-set they belong to.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::available_parallelism;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -45,6 +45,8 @@ pub(crate) struct View {
     scans: Arc<Semaphore>,
     /// The last result of [`View::expiry_clock`].
     expiry_clock_ms: AtomicU64,
+    /// A copy from the published catalog, which each write reads.
+    has_ranges: AtomicBool,
 }
 
 impl View {
@@ -52,6 +54,7 @@ impl View {
         // At least two, so that one slow scan does not delay all others.
         let scans = Arc::new(Semaphore::new(available_parallelism().map_or(1, usize::from).max(2)));
         Self {
+            has_ranges: AtomicBool::new(published.catalog.has_ranges()),
             records,
             published: RwLock::new(published),
             advanced: watch::Sender::new(0),
@@ -82,6 +85,11 @@ impl View {
         if record.has_expiry() { Arc::new(record.visible(self.expiry_clock()).into_owned()) } else { record }
     }
 
+    /// Whether any keyspace has ranges, so that writes may be forwarded.
+    pub(crate) fn has_ranges(&self) -> bool {
+        self.has_ranges.load(Ordering::Relaxed)
+    }
+
     /// Wakes those who wait on [`View::advanced`].
     pub(crate) fn wake(&self) {
         self.advanced.send_modify(|times| *times += 1);
@@ -96,6 +104,7 @@ impl View {
     pub(crate) fn advance(&self, publish: impl FnOnce() -> Published) {
         let mut published = self.published.write();
         *published = publish();
+        self.has_ranges.store(published.catalog.has_ranges(), Ordering::Relaxed);
         drop(published);
         self.wake();
     }

@@ -13,7 +13,7 @@ use super::init::{IDENTITY_FILE, NodeIdentity, UPGRADED_FORMAT};
 use crate::config::settings::RestartCheck;
 use crate::error::StartError;
 
-/// Exists if a process with `restart_check = "trust-disk"` was confirmed.
+/// Exists if a process with `restart_check = "trust-disk"` was confirmed, and lists the confirmed range boundaries.
 const CONFIRMED_FILE: &str = "confirmed";
 /// The pause after a file could not be written.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
@@ -22,9 +22,10 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 pub(crate) struct Markers {
     directory: PathBuf,
     identity: NodeIdentity,
-    /// Whether [`CONFIRMED_FILE`] existed at the start, and whether it is to be written once the process is confirmed.
-    was_confirmed: bool,
-    stores_confirmation: bool,
+    /// The content of [`CONFIRMED_FILE`] at the start.
+    confirmed: Option<Vec<u8>>,
+    /// The version of the replica's confirmation that was last stored. `None` if confirmations are not stored.
+    stored_version: Option<u64>,
     failed_at: Option<Instant>,
 }
 
@@ -36,13 +37,14 @@ impl Markers {
             // An image may be restored before the setting changes back.
             discard_confirmation(directory)?;
         }
-        let was_confirmed = directory.join(CONFIRMED_FILE).exists();
-        let stores_confirmation = trusts_disk && !was_confirmed;
-        Ok(Self { directory: directory.to_owned(), identity, was_confirmed, stores_confirmation, failed_at: None })
+        let confirmed = std::fs::read(directory.join(CONFIRMED_FILE)).ok();
+        let stored_version = trusts_disk.then_some(0);
+        Ok(Self { directory: directory.to_owned(), identity, confirmed, stored_version, failed_at: None })
     }
 
-    pub(crate) fn was_confirmed(&self) -> bool {
-        self.was_confirmed
+    /// What the last process had confirmed, if the operator trusts the disk.
+    pub(crate) fn confirmed(&self) -> Option<&[u8]> {
+        self.confirmed.as_deref()
     }
 
     /// Raises the directory's format once the upgrade is finished. Call it before the log is synced, so that an older
@@ -58,9 +60,22 @@ impl Markers {
 
     /// Stores the confirmation if the operator trusts the disk. Call it after the log is synced.
     pub(crate) fn store_confirmation(&mut self, replica: &Replica<DiskStore>) {
-        if self.stores_confirmation && replica.is_confirmed_by_all() {
-            let write = |directory: &Path| Directory::existing(directory)?.write_atomically(CONFIRMED_FILE, b"");
-            self.stores_confirmation = !self.attempt(|directory| write(directory).map_err(failed(directory)));
+        let version = replica.confirmation_version();
+        if self.stored_version.is_none_or(|stored| stored == version) {
+            return;
+        }
+        let is_stored = self.attempt(|directory| match replica.confirmed_tenures() {
+            None => discard_confirmation(directory),
+            // A member is excused for one process only.
+            Some(_) if !replica.is_confirmed_by_all() => Ok(()),
+            Some(tenures) => {
+                let written =
+                    Directory::existing(directory).and_then(|files| files.write_atomically(CONFIRMED_FILE, &tenures));
+                written.map_err(failed(directory))
+            }
+        });
+        if is_stored {
+            self.stored_version = Some(version);
         }
     }
 

@@ -111,10 +111,25 @@ impl Measured<'_> {
             .value(counters.concern_timeouts);
         text.counter("polyarch_failed_conditions_total", "Writes rejected because a condition did not hold.")
             .value(counters.conditions_failed);
-        text.counter("polyarch_swept_records_total", "Records that this node's sweeper deleted from.")
-            .by("cause", [("dropped", counters.swept_dropped), ("expired", counters.swept_expired)]);
+        text.counter("polyarch_swept_records_total", "Records that this node's sweeper deleted from.").by(
+            "cause",
+            [
+                ("dropped", counters.swept_dropped),
+                ("expired", counters.swept_expired),
+                ("receipt", counters.swept_receipts),
+            ],
+        );
         text.counter("polyarch_late_writes_total", "Write sets that arrived for a keyspace that was already dropped.")
             .value(counters.late_writes);
+        text.counter("polyarch_forwarded_writes_total", "Writes that this node forwarded to another member.")
+            .value(counters.forwarded_writes);
+        text.counter(
+            "polyarch_misrouted_writes_total",
+            "Writes to another member's keys that this node accepted itself.",
+        )
+        .value(counters.misrouted_writes);
+        text.counter("polyarch_replayed_writes_total", "Retries that this node answered from a receipt.")
+            .value(counters.replayed_writes);
         text.gauge("polyarch_watchers", "Watchers that are waiting for a change.").value(self.waiting_watches);
     }
 

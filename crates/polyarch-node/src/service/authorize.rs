@@ -48,8 +48,9 @@ impl Verb {
             | Request::KeyspaceStats { .. }
             | Request::Lifetime { .. }
             | Request::Watch(_)
+            | Request::Ranges { .. }
             | Request::Events { .. } => Self::Read,
-            Request::Write(_) | Request::Edit(_) | Request::Commit(_) | Request::Review(_) => Self::Write,
+            Request::Write(_) | Request::Edit(_) | Request::Commit(_) | Request::NextIds(_) | Request::Review(_) => Self::Write,
             Request::CreateKeyspace { .. }
             | Request::SetFieldRules { .. }
             | Request::Administer { .. }

@@ -14,6 +14,7 @@ mod reads;
 pub(crate) mod render;
 mod rule_check;
 mod stats;
+mod submission;
 mod watch;
 
 use std::sync::Arc;
@@ -37,6 +38,7 @@ pub(crate) struct Service {
     pub(crate) view: Arc<View>,
     pub(crate) driver: ToDriverSender,
     pub(crate) cluster_id: ClusterId,
+    pub(crate) server_id: u32,
     pub(crate) requests_max: usize,
     /// How long a client may take no answer, or leave a request unfinished.
     pub(crate) stall_max: Duration,

@@ -61,6 +61,7 @@ impl PendingReads {
             _ if self.keys.is_empty() => false,
             Request::Write(write) => write.changes.iter().any(|change| self.keys.contains_key(&change.key)),
             Request::Edit(edit) => edit.edits.iter().any(|edit| self.keys.contains_key(&edit.key)),
+            Request::NextIds(_) => false,
             Request::Commit(commit) => commit.keys().any(|(_, key)| self.keys.contains_key(key)),
             _ => true,
         }

@@ -12,18 +12,21 @@ use polyarch_crdt::{AppliedSet, SessionToken};
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response, WatchRequest};
 use polyarch_protocol::{Input, RequestTag, Watcher};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::admission::{Client, Room};
 use super::authorize::{Verb, check_role};
 use super::pending_reads::{PendingReads, ReadScope};
 use super::reads::Read;
+use super::submission::{self, is_immediate, is_routed, named_write_sets};
 use super::{Service, blocking};
 use crate::channels::ToDriver;
 use crate::channels::answers::Answer;
 
 /// The longest a request may ask the node to wait for a token.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+/// How long a read waits for the forwarded writes of its connection to be replicated to this node.
+const FORWARDED_WAIT_MAX: Duration = Duration::from_secs(4);
 
 /// The source of a pipeline's requests and the destination of its responses. An error is the reason to end it.
 pub(super) trait Transport {
@@ -84,6 +87,8 @@ pub(super) struct Pipeline<T> {
     advanced: watch::Receiver<u64>,
     /// The position of the last watch request in the log.
     watcher: Option<Watcher>,
+    /// The forwarded writes of this connection that later reads wait for.
+    forwarded: AppliedSet,
 }
 
 /// A request that has started.
@@ -125,6 +130,7 @@ impl<T: Transport> Pipeline<T> {
             held: None,
             advanced,
             watcher: None,
+            forwarded: AppliedSet::new(),
         }
     }
 
@@ -238,7 +244,7 @@ impl<T: Transport> Pipeline<T> {
 
     fn start(&mut self, request: ClientRequest, room: Room) {
         let id = request.id;
-        if is_deferred(&request.request) {
+        if !is_immediate(&request.request) {
             self.reads.add(&ReadScope::of(&request.request));
             return self.pending.push_back(Pending::Deferred {
                 id,
@@ -247,27 +253,16 @@ impl<T: Transport> Pipeline<T> {
                 room,
             });
         }
-        if self.reads.would_see(&request.request) {
+        let has_ranges = self.service.view.has_ranges();
+        let is_sent = |pending: &Pending| matches!(pending, Pending::Sent { .. });
+        let could_overtake = has_ranges && !is_routed(&request.request) && self.pending.iter().any(is_sent);
+        if could_overtake || self.reads.would_see(&request.request) {
             self.held = Some(Held { request, room, token: None, since: Instant::now() });
             return;
         }
         let tag = self.take_tag();
-        let input = match request.request {
-            Request::Write(write) => Input::Write(tag, write),
-            Request::Edit(edit) => Input::Edit(tag, edit),
-            Request::Commit(commit) => Input::Commit(tag, commit),
-            Request::Administer { command, timeout_ms } => Input::Administer(tag, command, timeout_ms),
-            Request::Review(review) => Input::Review(tag, self.client.name.clone(), review),
-            Request::CreateKeyspace { name, kind } => Input::CreateKeyspace(tag, name, kind),
-            Request::RetryOrigin { origin } => Input::RetryOrigin(tag, origin),
-            Request::CutLink { server_id } => Input::CutLink(tag, server_id),
-            Request::HealLink { server_id } => Input::HealLink(tag, server_id),
-            Request::SetTopology(topology) => Input::SetTopology(tag, topology),
-            Request::ChangeMember { server_id, change } => Input::ChangeMember(tag, server_id, change),
-            _ => unreachable!("all other requests are deferred"),
-        };
-        let written_since = matches!(input, Input::Write(..) | Input::Edit(..) | Input::Commit(..) | Input::Review(..))
-            .then(Instant::now);
+        let written_since = is_routed(&request.request).then(Instant::now);
+        let input = submission::input(tag, request, &self.client.name, has_ranges);
         self.pending.push_back(Pending::Sent { tag: tag.request, id, written_since, _room: room });
         self.unsent.push(input);
     }
@@ -296,6 +291,9 @@ impl<T: Transport> Pipeline<T> {
             {
                 if let Some(since) = written_since {
                     self.service.latencies.writes.note(now - since);
+                    let of_others =
+                        named_write_sets(&result).iter().filter(|dot| dot.origin.server_id != self.service.server_id);
+                    of_others.for_each(|dot| self.forwarded.reach(*dot));
                 }
                 self.pending[at] = Pending::Ready(ClientResponse { id, result });
                 last = at;
@@ -322,6 +320,16 @@ impl<T: Transport> Pipeline<T> {
                                 turn = client.answering().await;
                                 result
                             }
+                            request if is_record_read(&request) && !self.has_forwarded_writes() => {
+                                self.transport.flush().await?;
+                                drop(turn);
+                                let waited = self.await_forwarded_writes().await;
+                                turn = client.answering().await;
+                                match waited {
+                                    Ok(()) => self.evaluate(request, since).await?,
+                                    Err(refusal) => Err(refusal),
+                                }
+                            }
                             request => self.evaluate(request, since).await?,
                         };
                         self.reads.remove(scope);
@@ -339,6 +347,27 @@ impl<T: Transport> Pipeline<T> {
 
     fn is_due(&self) -> bool {
         self.pending.front().is_some_and(|first| !matches!(first, Pending::Sent { .. }))
+    }
+
+    /// Whether this node has applied the writes that it forwarded for this connection.
+    fn has_forwarded_writes(&mut self) -> bool {
+        if !self.forwarded.is_empty() {
+            self.forwarded = self.forwarded.since(&self.service.view.published().applied);
+        }
+        self.forwarded.is_empty()
+    }
+
+    /// Only one read fails if they do not arrive: reads must continue while the owner is unreachable.
+    async fn await_forwarded_writes(&mut self) -> Result<(), Refusal> {
+        let until = Instant::now() + FORWARDED_WAIT_MAX;
+        while !self.has_forwarded_writes() {
+            if !matches!(timeout_at(until, self.advanced.changed()).await, Ok(Ok(()))) {
+                return Err(Refusal::Behind {
+                    missing: missing(&std::mem::take(&mut self.forwarded), &AppliedSet::new()),
+                });
+            }
+        }
+        Ok(())
     }
 
     async fn watch(&mut self, request: &WatchRequest) -> Result<Response, Refusal> {
@@ -390,6 +419,7 @@ impl<T: Transport> Pipeline<T> {
             Request::Status => Input::Status(tag).into(),
             Request::Condition => Input::Condition(tag).into(),
             Request::Coordination => Input::Coordination(tag).into(),
+            Request::Ranges { keyspace } => Input::Ranges(tag, keyspace).into(),
             Request::Digest => Input::Digest(tag).into(),
             Request::ConflictRates => Input::ConflictRates(tag).into(),
             Request::ChainHash { dot } => ToDriver::ChainHash(tag, dot),
@@ -433,25 +463,6 @@ impl<T: Transport> Pipeline<T> {
         let _ = timeout(stop_timeout, last_answers).await;
         Err(End::Stopping)
     }
-}
-
-/// Whether a request is evaluated when it is first, instead of going to the driver immediately. Besides reads, this
-/// holds for merge rules, which are checked against the keyspace's values.
-fn is_deferred(request: &Request) -> bool {
-    !matches!(
-        request,
-        Request::Write(_)
-            | Request::Edit(_)
-            | Request::Commit(_)
-            | Request::Administer { .. }
-            | Request::Review(_)
-            | Request::CreateKeyspace { .. }
-            | Request::RetryOrigin { .. }
-            | Request::CutLink { .. }
-            | Request::HealLink { .. }
-            | Request::SetTopology(_)
-            | Request::ChangeMember { .. }
-    )
 }
 
 /// Whether [`Service::read`] evaluates a request.

@@ -1,0 +1,70 @@
+//! Conversion of the requests that go to the driver immediately into inputs of the replica.
+
+use polyarch_crdt::{AppliedSet, Dot, SessionToken};
+use polyarch_protocol::client::{ClientRequest, Refusal, Request, Response};
+use polyarch_protocol::edit::EditRequest;
+use polyarch_protocol::{Input, RequestTag, Submission, Work};
+
+/// The longest that a write may wait for an unreachable owner, in milliseconds.
+const WAIT_MS_MAX: u32 = 60_000;
+
+/// Whether the replica keeps a request in order with the earlier ones of its connection, even if those are forwarded.
+pub(super) fn is_routed(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::Write(_) | Request::Edit(_) | Request::Commit(_) | Request::Review(_) | Request::NextIds(_)
+    )
+}
+
+/// Whether a request goes to the driver immediately. The others are evaluated when all earlier ones are answered.
+/// Besides reads, that includes merge rules, which are checked against the keyspace's values.
+pub(super) fn is_immediate(request: &Request) -> bool {
+    is_routed(request)
+        || matches!(
+            request,
+            Request::Administer { .. }
+                | Request::CreateKeyspace { .. }
+                | Request::RetryOrigin { .. }
+                | Request::CutLink { .. }
+                | Request::HealLink { .. }
+                | Request::SetTopology(_)
+                | Request::ChangeMember { .. }
+        )
+}
+
+/// The input for a request for which [`is_immediate`] holds. Without ranges, a plain write needs no session.
+pub(super) fn input(tag: RequestTag, request: ClientRequest, client: &str, has_ranges: bool) -> Input {
+    let ClientRequest { request, token, wait_ms, .. } = request;
+    let work = match request {
+        Request::Write(write) if !has_ranges => return Input::Write(tag, write),
+        Request::Edit(edit) if !has_ranges => return Input::Edit(tag, edit),
+        Request::Write(write) => Work::Commit(EditRequest::from(write).edits.into()),
+        Request::Edit(edit) => Work::Commit(edit.edits.into()),
+        Request::Commit(commit) => Work::Commit(*commit),
+        Request::Review(review) => Work::Review(review),
+        Request::NextIds(request) => Work::Ids(*request),
+        Request::Administer { command, timeout_ms } => return Input::Administer(tag, command, timeout_ms),
+        Request::CreateKeyspace { name, kind } => return Input::CreateKeyspace(tag, name, kind),
+        Request::RetryOrigin { origin } => return Input::RetryOrigin(tag, origin),
+        Request::CutLink { server_id } => return Input::CutLink(tag, server_id),
+        Request::HealLink { server_id } => return Input::HealLink(tag, server_id),
+        Request::SetTopology(topology) => return Input::SetTopology(tag, topology),
+        Request::ChangeMember { server_id, change } => return Input::ChangeMember(tag, server_id, change),
+        _ => unreachable!("all other requests are deferred"),
+    };
+    let seen = token.map_or(Some(AppliedSet::new()), |token| Some(SessionToken::from_bytes(&token).ok()?.seen));
+    Input::Submit(
+        tag,
+        Box::new(Submission { work, client: client.to_owned(), seen, wait_ms: wait_ms.min(WAIT_MS_MAX) }),
+    )
+}
+
+/// The write sets that the result of a write names. If it was forwarded, this node may not have them yet.
+pub(super) fn named_write_sets(result: &Result<Response, Refusal>) -> &[Dot] {
+    match result {
+        Ok(Response::Written(written)) => written.dot.as_slice(),
+        Err(Refusal::Unreplicated { gtid, .. }) => gtid.as_slice(),
+        Err(Refusal::Changed { dots, .. }) => dots,
+        _ => &[],
+    }
+}
