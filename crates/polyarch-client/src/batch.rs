@@ -4,6 +4,7 @@ use polyarch_protocol::commit::Commit;
 use polyarch_protocol::edit::{Action, Edit, EditRequest};
 use polyarch_protocol::limits::wire::CHANGES_MAX;
 
+use crate::call::UNTIL_DEADLINE;
 use crate::client::Client;
 use crate::error::Error;
 
@@ -28,7 +29,7 @@ use crate::error::Error;
 pub struct Batch {
     client: Client,
     edits: Vec<Edit>,
-    /// Conditions and expiries.
+    /// Conditions, expiries and the idempotency key.
     pub(crate) options: Commit,
 }
 
@@ -124,7 +125,7 @@ impl Batch {
         if commit == Commit::default() {
             return client.call(EditRequest { edits }.into(), written).await;
         }
-        commit.edits = edits;
+        (commit.edits, commit.timeout_ms) = (edits, UNTIL_DEADLINE);
         client.call(Request::Commit(Box::new(commit)), written).await
     }
 

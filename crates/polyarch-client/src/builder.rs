@@ -116,6 +116,12 @@ impl Builder {
         };
         let endpoint = Endpoint::client_with(credentials, self.transport, self.congestion)?;
         let dialler = Dialler::new(endpoint, self.in_flight_max, self.sole_node_timeout);
-        Ok(Client { nodes: Arc::new(Nodes::new(dialler, nodes, self.preferred)), timeout, seen: None, concern: None })
+        Ok(Client {
+            nodes: Arc::new(Nodes::new(dialler, nodes, self.preferred)),
+            timeout,
+            seen: None,
+            concern: None,
+            has_plain_increments: false,
+        })
     }
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use polyarch_crdt::SessionToken;
-use polyarch_protocol::client::{BucketPage, ClientRequest, Refusal, Request, Response};
+use polyarch_protocol::client::{BucketPage, ClientRequest, Refusal, Request, Response, Written};
 use polyarch_protocol::edit::Action;
 use polyarch_protocol::limits::wire::{FRAME_BYTES_MAX, KEY_BYTES_MAX, WRITE_SET_BYTES_MAX};
 use tokio::time::{Instant, sleep_until};
@@ -52,20 +52,38 @@ impl Client {
         request: Request,
         extract: fn(Response) -> Option<T>,
     ) -> Result<(usize, T), Error> {
-        let mut course = Course {
-            nodes: &self.nodes,
-            deadline: Deadline::start(if is_bulk(&request) { self.timeout.for_bulk() } else { self.timeout }),
-            is_write: is_write(&request),
-            setbacks: 0,
-            behind: Vec::new(),
-            detour: None,
+        let mut deadline = Deadline::start(if is_bulk(&request) { self.timeout.for_bulk() } else { self.timeout });
+        let token = match &self.seen {
+            Some(seen) => seen.token(),
+            None if is_record_read(&request) => self.nodes.routes.take_token(),
+            None => None,
         };
-        let mut request =
-            ClientRequest { id: 0, wait_ms: 0, token: self.seen.as_ref().and_then(|seen| seen.token()), request };
+        let mut request = ClientRequest { id: 0, wait_ms: 0, token, request };
+        match self.is_idempotent(&request.request) {
+            true => Box::pin(self.call_idempotent(request, &mut deadline, extract)).await,
+            false => self.send(&mut request, &mut deadline, extract).await,
+        }
+    }
+
+    /// Sends a request until a node responds to it, or until another attempt could repeat its effect.
+    pub(crate) async fn send<T>(
+        &self,
+        request: &mut ClientRequest,
+        deadline: &mut Deadline,
+        extract: fn(Response) -> Option<T>,
+    ) -> Result<(usize, T), Error> {
+        let is_write = is_write(&request.request);
+        let mut course =
+            Course { nodes: &self.nodes, deadline, is_write, setbacks: 0, behind: Vec::new(), detour: None };
         let waits_for_members =
             request.request.timeout_ms_mut().is_some_and(|timeout_ms| *timeout_ms == UNTIL_DEADLINE);
+        let mut owner = self.nodes.routes.owner_of(&request.request).and_then(|owner| self.nodes.link_of(owner));
         loop {
-            let (index, link) = course.link().await?;
+            let is_direct = owner.is_some();
+            let (index, link) = match owner.take() {
+                Some(owner) => owner,
+                None => course.link().await?,
+            };
             if request.request.since() > link.version() {
                 let feature = format!("this request, which {} is too old for,", self.nodes.address(index));
                 course.take_detour(index, Refusal::UpgradeNotFinished { feature })?;
@@ -74,11 +92,27 @@ impl Client {
             if let Some(timeout_ms) = request.request.timeout_ms_mut().filter(|_| waits_for_members) {
                 *timeout_ms = course.members_timeout_ms(&link);
             }
-            if request.token.is_some() {
+            if request.token.is_some() || is_write {
                 request.wait_ms = course.wait_ms(&link);
             }
-            match link.call(&mut request, &mut course.deadline).await {
-                Ok(Ok(response)) => match self.accept(&request, response, extract) {
+            if let Request::Commit(commit) = &mut request.request {
+                commit.idempotency.iter_mut().filter(|key| !key.is_retry).for_each(|key| key.home = link.server_id());
+            }
+            let answer = link.call(request, course.deadline).await;
+            match &answer {
+                Ok(Ok(Response::Written(Written { dot: Some(gtid), .. }))) => {
+                    if Some(gtid.origin.server_id) != link.server_id() {
+                        self.nodes.learn_routes(&request.request, &link);
+                    }
+                    if is_direct && self.seen.is_none() {
+                        self.nodes.routes.note_written(*gtid);
+                    }
+                }
+                Ok(Err(Refusal::NotOwner { .. })) => self.nodes.learn_routes(&request.request, &link),
+                _ => {}
+            }
+            match answer {
+                Ok(Ok(response)) => match self.accept(request, response, extract) {
                     Ok(answer) => return Ok((index, answer)),
                     Err(cause) => {
                         link.end_garbled(cause);
@@ -109,7 +143,7 @@ impl Client {
                 Some(token.clone())
             }
             Response::Written(written) => Some(written.token.clone()),
-            Response::Lifetime { token, .. } => Some(token.clone()),
+            Response::Lifetime { token, .. } | Response::Ids { token, .. } => Some(token.clone()),
             Response::Barrier(barrier) => Some(barrier.token.clone()),
             Response::Buckets(page) => Some(page.token.clone()),
             Response::Explained(explanation) => Some(explanation.token.clone()),
@@ -131,7 +165,7 @@ impl Client {
 /// The retry state of one call.
 struct Course<'a> {
     nodes: &'a Nodes,
-    deadline: Deadline,
+    deadline: &'a mut Deadline,
     is_write: bool,
     /// The number of failed attempts.
     setbacks: u32,
@@ -154,7 +188,7 @@ impl Course<'_> {
                 Err(_) => self.take_detour(index, refusal)?,
             }
         }
-        self.nodes.link(&self.deadline).await
+        self.nodes.link(self.deadline).await
     }
 
     /// How long a node may wait for the session's writes. The nodes not yet tried share the remaining time equally.
@@ -183,7 +217,14 @@ impl Course<'_> {
     /// Moves to another node if the refusal is specific to this node. Any other refusal ends the call.
     async fn refused(&mut self, index: usize, link: &Arc<Link>, refusal: Refusal) -> Result<(), Error> {
         match refusal {
-            Refusal::Behind { .. } => self.take_detour(index, refusal),
+            // Another node may be further, be the owner, or reach it.
+            Refusal::Behind { .. } | Refusal::NotOwner { .. } | Refusal::OwnerUnreachable { .. } => {
+                self.take_detour(index, refusal)
+            }
+            Refusal::OutcomeUnknown { owner } => {
+                let cause = format!("the node forwarded it to member {owner}, which did not respond");
+                Err(Error::OutcomeUnknown { node: self.nodes.address(index).clone(), cause })
+            }
             // These conditions persist, so the call does not return to this node.
             Refusal::MemberIs(_) | Refusal::Twin { .. } | Refusal::DiskFull { .. } | Refusal::WatchGap => {
                 self.nodes.leave(index, link, false);
@@ -264,6 +305,10 @@ fn is_bulk(request: &Request) -> bool {
     )
 }
 
+fn is_record_read(request: &Request) -> bool {
+    matches!(request, Request::Get { .. } | Request::Scan(_) | Request::Explain { .. } | Request::Lifetime { .. })
+}
+
 fn is_write(request: &Request) -> bool {
     match request {
         Request::Write(_)
@@ -289,6 +334,9 @@ fn is_write(request: &Request) -> bool {
         | Request::ConflictValue(_)
         | Request::ConflictRates
         | Request::Coordination
+        | Request::Ranges { .. }
+        // Ids whose response is lost are a gap.
+        | Request::NextIds(_)
         | Request::KeyspaceStats { .. }
         | Request::Lifetime { .. }
         | Request::Watch(_)

@@ -43,6 +43,7 @@ pub struct Client {
     pub(crate) timeout: Timeout,
     pub(crate) seen: Option<Arc<Seen>>,
     pub(crate) concern: Option<WriteConcern>,
+    pub(crate) has_plain_increments: bool,
 }
 
 impl Client {

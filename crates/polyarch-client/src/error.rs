@@ -170,7 +170,10 @@ impl Error {
 
     /// Whether the write may have been applied despite the error.
     pub fn is_outcome_unknown(&self) -> bool {
-        matches!(self, Self::OutcomeUnknown { .. } | Self::Refused(Refusal::StorageFailed(_)))
+        matches!(
+            self,
+            Self::OutcomeUnknown { .. } | Self::Refused(Refusal::StorageFailed(_) | Refusal::OutcomeUnknown { .. })
+        )
     }
 
     /// Whether the profile, the credentials or the socket could not be set up. No request was sent.

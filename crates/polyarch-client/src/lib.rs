@@ -71,12 +71,16 @@ mod deadline;
 mod delete_prefix;
 mod document;
 mod error;
+mod idempotency;
+mod ids;
 mod keyspace;
 mod link;
 mod nodes;
 mod profile;
 mod quiesce;
+mod ranges;
 mod record;
+mod routes;
 mod scan;
 mod schema;
 mod session;
@@ -90,6 +94,7 @@ pub use batch::Batch;
 pub use builder::Builder;
 pub use client::Client;
 pub use error::{Error, Tried};
+pub use ids::{Id, IdScheme};
 pub use keyspace::Keyspace;
 pub use profile::{PROFILE_ENV, Profile, ProfileError};
 pub use quiesce::QuiesceProof;
@@ -106,6 +111,7 @@ pub use bytes::Bytes;
 #[doc(no_inline)]
 pub use futures_util::stream::{Stream, StreamExt, TryStreamExt};
 pub use serde_json;
+pub use uuid::Uuid;
 
 pub use polyarch_crdt::document::FieldEdit;
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules, RegisterError};
@@ -129,6 +135,9 @@ pub use polyarch_protocol::conflict::{
 };
 pub use polyarch_protocol::conflict_rate::{ConflictCause, ConflictRateView, HotKey, WriteCounts};
 pub use polyarch_protocol::edit::{Action, Edit, ExplainedField, Explanation, FieldOutcome};
+pub use polyarch_protocol::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPolicy};
+pub use polyarch_protocol::ranges::{RangesView, RoutingCounts};
+pub use polyarch_protocol::sequence::Sequence;
 pub use polyarch_protocol::{
     ChainHash, DIGEST_BUCKETS, Digest, Edge, KeysHeld, KeyspaceId, ParseTopologyError, PeerDigest, RecordKey, Resume,
     SnapshotId, Topology, TopologyError, of_all_buckets,

@@ -134,6 +134,11 @@ impl Link {
         Sample { frames: self.connection.stream_frames(), request_frames, delay_max: self.connection.delay_max() }
     }
 
+    /// The server id in the node's certificate.
+    pub(crate) fn server_id(&self) -> Option<u32> {
+        self.connection.identity().server_id()
+    }
+
     pub(crate) fn round_trip(&self) -> Duration {
         self.connection.round_trip()
     }

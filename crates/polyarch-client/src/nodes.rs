@@ -21,6 +21,7 @@ use crate::address::NodeAddress;
 use crate::deadline::Deadline;
 use crate::error::{Error, Tried};
 use crate::link::Link;
+use crate::routes::Routes;
 
 /// The backoff between failed rounds. It doubles from the minimum to the maximum, with jitter.
 const BACKOFF_MIN: Duration = Duration::from_millis(25);
@@ -33,6 +34,7 @@ pub(crate) struct Nodes {
     /// The node that calls go to.
     current: AtomicUsize,
     rounds: AsyncMutex<Rounds>,
+    pub(crate) routes: Routes,
 }
 
 /// Opens links.
@@ -80,7 +82,13 @@ impl Nodes {
         let is_sole = addresses.len() == 1;
         let nodes: Arc<[Node]> = addresses.into_iter().map(|address| Node::new(address, is_sole)).collect();
         assert!(!nodes.is_empty(), "a client has at least one node");
-        Self { current: AtomicUsize::new(first % nodes.len()), dialler, nodes, rounds: AsyncMutex::default() }
+        Self {
+            current: AtomicUsize::new(first % nodes.len()),
+            dialler,
+            nodes,
+            rounds: AsyncMutex::default(),
+            routes: Routes::default(),
+        }
     }
 
     /// The same nodes, with connections of their own.
@@ -130,6 +138,12 @@ impl Nodes {
         if is_gone {
             self.nodes[index].forget(link);
         }
+    }
+
+    /// An open link to the node with this server id.
+    pub(crate) fn link_of(&self, server_id: u32) -> Option<(usize, Arc<Link>)> {
+        let mut links = self.nodes.iter().enumerate().filter_map(|(index, node)| Some((index, node.live_link()?)));
+        links.find(|(_, link)| link.server_id() == Some(server_id))
     }
 
     pub(crate) fn current_link(&self) -> Option<(usize, Arc<Link>)> {

@@ -124,7 +124,7 @@ impl Client {
         Err(Error::MembersDiffer { members })
     }
 
-    async fn barrier(&self, keyspace: Option<&str>) -> Result<BarrierView, Error> {
+    pub(crate) async fn barrier(&self, keyspace: Option<&str>) -> Result<BarrierView, Error> {
         let view = |response| match response {
             Response::Barrier(view) => Some(*view),
             _ => None,

@@ -105,6 +105,6 @@ fn client_of(member: &PeerView, like: &Client) -> Option<Client> {
     let should_run = !matches!(member.status, MemberStatus::Down | MemberStatus::Removed);
     (should_run && !addresses.is_empty()).then(|| {
         let nodes = Arc::new(Nodes::new(like.nodes.dialler().clone(), addresses, 0));
-        Client { nodes, timeout: like.timeout, seen: None, concern: None }
+        Client { nodes, seen: None, ..like.clone() }
     })
 }

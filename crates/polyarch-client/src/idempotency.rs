@@ -1,0 +1,116 @@
+//! Writes that take effect once, and are therefore retried when their response is lost.
+
+use polyarch_protocol::client::{ClientRequest, Refusal, Request, Response};
+use polyarch_protocol::commit::{Commit, Idempotency};
+use polyarch_protocol::edit::{Action, Edit};
+use tokio::time::{Instant, sleep_until};
+use uuid::Uuid;
+
+use crate::batch::Batch;
+use crate::call::UNTIL_DEADLINE;
+use crate::client::Client;
+use crate::deadline::Deadline;
+use crate::error::Error;
+use crate::nodes::backoff;
+
+impl Batch {
+    /// Gives the batch a new idempotency key, so that the client retries it when the response is lost, and it takes effect
+    /// once. A batch with an increment gets a key by default. Each key costs a small record for ten minutes.
+    pub fn idempotent(mut self) -> Self {
+        self.options.idempotency = Some(new_key());
+        self
+    }
+
+    /// Like [`Batch::idempotent`] with the caller's key, so that another process can repeat the batch too.
+    ///
+    /// The key must be a UUIDv7 of the last ten minutes, and is private to the client's name. Unless the keys have an
+    /// owner, the member with the lowest server id runs the batch, and must be reachable.
+    pub fn idempotency_key(mut self, key: Uuid) -> Self {
+        self.options.idempotency = Some(Idempotency { key: key.as_u128(), home: None, is_retry: true });
+        self
+    }
+}
+
+impl Client {
+    /// Returns a clone that sends increments without an idempotency key. They cost less, but one whose response is lost
+    /// ends as [`Error::OutcomeUnknown`].
+    #[must_use]
+    pub fn with_plain_increments(&self) -> Self {
+        Self { has_plain_increments: true, ..self.clone() }
+    }
+
+    /// Whether a request has an idempotency key or gets one by default.
+    pub(crate) fn is_idempotent(&self, request: &Request) -> bool {
+        let is_increment = |edit: &Edit| matches!(edit.action, Action::Increment(_));
+        let gets_key = |edits: &[Edit]| !self.has_plain_increments && edits.iter().any(is_increment);
+        match request {
+            Request::Commit(commit) => commit.idempotency.is_some() || gets_key(&commit.edits),
+            Request::Edit(edit) => gets_key(&edit.edits),
+            _ => false,
+        }
+    }
+
+    /// Sends a request for which [`Client::is_idempotent`] holds.
+    pub(crate) async fn call_idempotent<T>(
+        &self,
+        mut plain: ClientRequest,
+        deadline: &mut Deadline,
+        extract: fn(Response) -> Option<T>,
+    ) -> Result<(usize, T), Error> {
+        let mut commit = match &plain.request {
+            Request::Commit(commit) => Commit::clone(commit),
+            Request::Edit(edit) => edit.edits.clone().into(),
+            _ => unreachable!("no other request is idempotent"),
+        };
+        let is_optional = commit.idempotency.is_none();
+        if is_optional && self.nodes.link(deadline).await?.1.version() < 2 {
+            return self.send(&mut plain, deadline, extract).await;
+        }
+        commit.idempotency.get_or_insert_with(new_key);
+        commit.timeout_ms = UNTIL_DEADLINE;
+        let mut keyed =
+            ClientRequest { id: 0, wait_ms: 0, token: plain.token.clone(), request: Request::Commit(commit.into()) };
+        match self.send(&mut keyed, deadline, extract).await {
+            Err(Error::Refused(Refusal::UpgradeNotFinished { .. } | Refusal::IdempotencyUnavailable(_)))
+                if is_optional =>
+            {
+                self.send(&mut plain, deadline, extract).await
+            }
+            Err(unknown) if unknown.is_outcome_unknown() => self.retry(keyed, unknown, deadline, extract).await,
+            result => result,
+        }
+    }
+
+    /// Repeats a request until its outcome is known. Otherwise returns `unknown`: an error of a retry does not show that
+    /// the first attempt had no effect.
+    async fn retry<T>(
+        &self,
+        mut request: ClientRequest,
+        unknown: Error,
+        deadline: &mut Deadline,
+        extract: fn(Response) -> Option<T>,
+    ) -> Result<(usize, T), Error> {
+        let mut failures = 0;
+        while deadline.allows_retry() {
+            if let Request::Commit(commit) = &mut request.request {
+                commit.idempotency.iter_mut().for_each(|key| key.is_retry = true);
+                commit.timeout_ms = UNTIL_DEADLINE;
+            }
+            match self.send(&mut request, deadline, extract).await {
+                Err(Error::Refused(Refusal::RetryTooLate | Refusal::IdempotencyMismatch)) => break,
+                // The deciding member has no receipt and the condition fails, or the write stands.
+                result @ (Ok(_) | Err(Error::Refused(Refusal::Changed { .. } | Refusal::Unreplicated { .. }))) => {
+                    return result;
+                }
+                Err(_) => sleep_until(deadline.at().min(Instant::now() + backoff(failures))).await,
+            }
+            failures += 1;
+        }
+        Err(unknown)
+    }
+}
+
+/// The home is set when the first attempt is sent.
+fn new_key() -> Idempotency {
+    Idempotency { key: Uuid::now_v7().as_u128(), home: None, is_retry: false }
+}

@@ -1,0 +1,115 @@
+//! Sending writes directly to the owners of their keys.
+//!
+//! The client learns a keyspace's ranges after a node has forwarded or rejected one of its writes. It uses only nodes of
+//! its profile. A stale route is harmless, because every node forwards a write that it does not own.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use polyarch_crdt::{AppliedSet, Dot, SessionToken};
+use polyarch_protocol::client::{ClientRequest, Request};
+use polyarch_protocol::range::Owner;
+use polyarch_protocol::ranges::RangesView;
+use tokio::time::Instant;
+
+use crate::deadline::{Deadline, SHORT_TIMEOUT, Timeout};
+use crate::link::Link;
+use crate::nodes::Nodes;
+use crate::ranges::ranges_view;
+
+/// The least time between two requests for the ranges of one keyspace.
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// Ranges are forgotten after this long, so that writes return to the nearest node when a keyspace has no owners any more.
+const AGE_MAX: Duration = Duration::from_secs(60);
+
+/// What a client knows about owners.
+#[derive(Default)]
+pub(crate) struct Routes {
+    /// Whether any ranges were ever requested. Checked without the lock.
+    is_used: AtomicBool,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// When the ranges of each keyspace were last requested, and the last response.
+    keyspaces: HashMap<String, (Instant, Option<RangesView>)>,
+    /// Writes that went directly to their owners, and that no read has waited for yet.
+    written: AppliedSet,
+}
+
+impl Routes {
+    fn state(&self) -> Option<MutexGuard<'_, State>> {
+        self.is_used.load(Ordering::Relaxed).then(|| self.state.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The owner of a write's keys, if it is known.
+    pub(crate) fn owner_of(&self, request: &Request) -> Option<u32> {
+        let state = self.state()?;
+        keys(request).find_map(|(keyspace, key)| match state.keyspaces.get(keyspace)? {
+            (since, Some(ranges)) if since.elapsed() < AGE_MAX => match ranges.owner(key) {
+                Owner::Server(server_id) => Some(server_id),
+                Owner::Anyone | Owner::Nobody => None,
+            },
+            _ => None,
+        })
+    }
+
+    pub(crate) fn note_written(&self, gtid: Dot) {
+        self.state().into_iter().for_each(|mut state| state.written.reach(gtid));
+    }
+
+    /// Takes the token by which a read without a session includes the writes that went to other nodes. Only one read gets
+    /// it, so that reads continue while an owner is unreachable.
+    pub(crate) fn take_token(&self) -> Option<Bytes> {
+        let seen = std::mem::take(&mut self.state()?.written);
+        (!seen.is_empty()).then(|| SessionToken { seen }.to_bytes().into())
+    }
+}
+
+impl Nodes {
+    /// Fetches the ranges of a write's keyspaces over `link` in the background, and connects to all nodes.
+    pub(crate) fn learn_routes(self: &Arc<Self>, request: &Request, link: &Arc<Link>) {
+        if self.len() == 1 {
+            return;
+        }
+        self.routes.is_used.store(true, Ordering::Relaxed);
+        let Some(mut state) = self.routes.state() else { return };
+        state.keyspaces.retain(|_, (since, _)| since.elapsed() < AGE_MAX);
+        for (keyspace, _) in keys(request) {
+            if state.keyspaces.get(keyspace).is_none_or(|(since, _)| since.elapsed() >= REFRESH_INTERVAL_MIN) {
+                state.keyspaces.entry(keyspace.to_owned()).or_insert((Instant::now(), None)).0 = Instant::now();
+                tokio::spawn(Arc::clone(self).fetch_routes(keyspace.to_owned(), Arc::clone(link)));
+            }
+        }
+    }
+
+    async fn fetch_routes(self: Arc<Self>, keyspace: String, link: Arc<Link>) {
+        let mut request =
+            ClientRequest { id: 0, wait_ms: 0, token: None, request: Request::Ranges { keyspace: keyspace.clone() } };
+        let response = link.call(&mut request, &mut Deadline::start(Timeout::Default)).await;
+        let ranges = response.ok().and_then(Result::ok).and_then(ranges_view).filter(|view| !view.ranges.is_empty());
+        let has_ranges = ranges.is_some();
+        if let Some(mut state) = self.routes.state() {
+            state.keyspaces.entry(keyspace).and_modify(|(_, known)| *known = ranges);
+        }
+        if has_ranges {
+            // A node's certificate gives its server id.
+            join_all((0..self.len()).map(|index| self.link_to(index, Instant::now() + SHORT_TIMEOUT))).await;
+        }
+    }
+}
+
+/// The keys of a write, each with its keyspace.
+fn keys(request: &Request) -> Box<dyn Iterator<Item = (&str, &Bytes)> + '_> {
+    match request {
+        Request::Write(write) => Box::new(write.changes.iter().map(|change| (&*change.keyspace, &change.key))),
+        Request::Edit(edit) => Box::new(edit.edits.iter().map(|edit| (&*edit.keyspace, &edit.key))),
+        Request::Commit(commit) => Box::new(commit.keys()),
+        _ => Box::new(std::iter::empty()),
+    }
+}
