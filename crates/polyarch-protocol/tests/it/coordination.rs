@@ -141,7 +141,7 @@ fn concerns_and_conditions_wait_for_the_disk_with_interval_durability() {
 fn confirmation_waits_for_every_member_and_its_alarm_ends_by_itself() {
     let mut cluster = Cluster::upgraded(3);
     cluster.part(&[2]);
-    assert_eq!(cluster.command(0, confirm(&[])), Err(Refusal::Unconfirmed { missing: vec![3] }));
+    assert_eq!(cluster.command(0, confirm(&[])), Err(Refusal::Unconfirmed { server_id: 1, missing: vec![3] }));
     assert!(cluster.nodes[0].alarms().contains(&"unconfirmed"));
     cluster.nodes[0].put("l/k", "v").expect("plain writes continue");
     cluster.heal();
@@ -165,7 +165,7 @@ fn a_member_is_excused_for_one_process() {
     assert!(node.coordination().is_confirmed && !node.replica.is_confirmed_by_all());
     cluster.crash(0);
     cluster.live_ms(3_000);
-    assert_eq!(cluster.command(0, confirm(&[])), Err(Refusal::Unconfirmed { missing: vec![3] }));
+    assert_eq!(cluster.command(0, confirm(&[])), Err(Refusal::Unconfirmed { server_id: 1, missing: vec![3] }));
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn a_node_with_configured_peers_and_no_other_member_is_not_confirmed() {
     node.restart();
     let request = node.ask_command(confirm(&[]));
     node.run_ms(2 * u64::from(TIMEOUT_MS));
-    assert_eq!(node.answer(request), Some(Err(Refusal::Unconfirmed { missing: Vec::new() })));
+    assert_eq!(node.answer(request), Some(Err(Refusal::Unconfirmed { server_id: 1, missing: Vec::new() })));
 
     let request = node.ask_command(confirm(&[]));
     node.handle(Input::StorageFailed("I/O".into()));

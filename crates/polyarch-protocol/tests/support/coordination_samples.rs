@@ -112,7 +112,7 @@ pub(crate) fn refusals() -> Vec<(&'static str, Refusal)> {
     vec![
         ("upgrade-not-finished", Refusal::UpgradeNotFinished { feature: "expiry".into() }),
         ("members-missing", Refusal::MembersMissing { missing: vec![2, 3] }),
-        ("unconfirmed", Refusal::Unconfirmed { missing: vec![2] }),
+        ("unconfirmed", Refusal::Unconfirmed { server_id: 1, missing: vec![2] }),
         ("quiesced", Refusal::Quiesced { keyspace: name(), remaining_ms: 4_000 }),
         ("not-quiesced", Refusal::NotQuiesced { keyspace: name() }),
         ("kind-change", Refusal::KindChange { keyspace: name(), from, to }),

@@ -44,6 +44,7 @@ impl Scenario {
             config: CoordinationConfig {
                 has_peers: true,
                 is_confirmed: false,
+                confirmed_tenures: Vec::new(),
                 expiry_grace_ms: rng.weighted(&[(2_000, 1), (24 * 3_600_000, 3)]),
                 sweep_interval_ms: rng.weighted(&[(200, 2), (1_500, 1)]),
             },
