@@ -32,3 +32,11 @@ fn each_seeded_bug_is_detected_by_the_invariant_of_its_mechanism() {
         assert!(failures.any(|failure| failure.violation.invariant == invariant), "{} is not detected", bug.name);
     }
 }
+
+/// In these runs a member reports write sets to a barrier and then loses them with its disk.
+#[test]
+fn a_process_is_confirmed_although_a_member_is_restored_after_its_report() {
+    for seed in [87, 155] {
+        assert_eq!(run_seed(SEEDS.start + seed, None, Sink::Nowhere).err(), None);
+    }
+}

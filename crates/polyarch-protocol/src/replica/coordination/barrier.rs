@@ -57,7 +57,11 @@ impl Barriers {
     pub(super) fn take_report(&mut self, from: u32, id: u64, report: MemberReport) {
         let barrier = self.0.get_mut(&id).filter(|barrier| barrier.members.contains(&from) && report.server_id == from);
         if let Some(barrier) = barrier {
-            barrier.reports.entry(from).or_insert(report);
+            // Under load, a barrier that followed the newest report might never end. But a member that was restored may
+            // have reported write sets that no longer exist.
+            if barrier.reports.get(&from).is_none_or(|held| !report.applied.includes_all(&held.applied)) {
+                barrier.reports.insert(from, report);
+            }
         }
     }
 
@@ -106,13 +110,13 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Calls the members that have not responded.
+    /// Calls the members that have not responded, or whose reported write sets have not arrived.
     fn send_barrier(&mut self, id: u64, now: Now) {
         let Some(barrier) = self.coordination.barriers.0.get_mut(&id) else { return };
         barrier.sent_ms = now.mono_ms;
         let body = CallBody::Reach { set: barrier.target.clone(), report: barrier.report };
-        let silent: Vec<u32> = barrier.members.iter().copied().filter(|id| !barrier.reports.contains_key(id)).collect();
-        silent.into_iter().for_each(|member| self.call(member, id, body.clone(), now));
+        let missing = barrier.missing(self.frontier.heads.applied());
+        missing.into_iter().for_each(|member| self.call(member, id, body.clone(), now));
     }
 
     pub(super) fn advance_barriers(&mut self, now: Now) {
