@@ -1,13 +1,17 @@
 //! The end of a run: after all faults, every barrier must succeed and the sweeper must finish.
 
 use polyarch_protocol::admin::{Command, Release};
+use polyarch_protocol::catalog::{MemberStatus, member_key};
+use polyarch_protocol::client::Refusal;
 use polyarch_protocol::peer::PeerVersion;
 
 use crate::coordination::invariants::{calls_are_answered, garbage_is_swept};
 use crate::coordination::model::Handled;
 use crate::coordination::workload::Request;
 use crate::invariants::Checked;
-use crate::world::World;
+use crate::registers::FieldKey;
+use crate::world::faults::End;
+use crate::world::{Event, World};
 
 impl World {
     /// Upgrades the remaining members, whose links would otherwise be rejected.
@@ -27,6 +31,10 @@ impl World {
     pub(in crate::world) fn continue_closing(&mut self) {
         for at in 0..self.coordination.closing.len() {
             let Some(process) = &self.nodes[at].process else { continue };
+            if self.is_removed_by_a_lost_write(at) {
+                self.after(1, Event::Stop { at, boot: self.nodes[at].boot, how: End::Kill });
+                continue;
+            }
             let schema = process.replica.catalog().schema();
             let next = match schema.is_upgraded() {
                 true if !schema.quiesces().is_empty() => Some(Command::Release(Release::All)),
@@ -37,6 +45,19 @@ impl World {
                 self.submit(at, Request::Administer(command), Vec::new());
             }
         }
+    }
+
+    /// Whether a process was told of its removal by a member that has since lost that write with its disk. No member can
+    /// readmit it, so it rejects writes until it is restarted.
+    fn is_removed_by_a_lost_write(&self, at: usize) -> bool {
+        let server_id = self.nodes[at].server_id;
+        let refusal = self.nodes[at].process.as_ref().and_then(|process| process.replica.writes_refused());
+        let place = FieldKey::system(&member_key(server_id));
+        let lost = self.history.destroyed().filter_map(|dot| self.history.written(*dot));
+        let mut changes = lost.flat_map(|written| &written.changes);
+        refusal == Some(Refusal::MemberIs(MemberStatus::Removed))
+            && self.history.node(at).member_status(server_id) != Some(MemberStatus::Removed)
+            && changes.any(|change| change.place == place)
     }
 
     pub(super) fn note_closing_success(&mut self, at: usize, handled: &Handled) {
