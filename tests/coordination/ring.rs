@@ -47,8 +47,13 @@ impl Cluster {
         ACROSS.iter().for_each(|(one, other)| self.cut(*one, *other));
     }
 
-    pub(crate) fn end_partition(&self) {
+    pub(crate) fn heal_partition(&self) {
         ACROSS.iter().for_each(|(one, other)| self.mend(*one, *other));
+    }
+
+    /// Heals the partition and waits until all nodes are equal.
+    pub(crate) fn end_partition(&self) {
+        self.heal_partition();
         self.converge();
     }
 

@@ -1,8 +1,5 @@
 //! Members started from an old image of their data directory: what they had lost comes back to them, and is told.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
-
 use super::load::{all, cluster, count, put};
 use super::{EQUAL_WITHIN, turn};
 use crate::support::{Cluster, eventually};
@@ -14,13 +11,13 @@ const MEANWHILE: u64 = 50;
 async fn what_an_old_image_lacks_comes_back_and_is_told_also_twice() {
     let _turn = turn().await;
     let mut cluster = cluster("").await;
-    let image = image_of_stopped(&mut cluster, 2).await;
+    let image = cluster.node(2).stop_and_take_image();
     cluster.node(2).serve();
     put(&cluster.client_of(2), "lost", LOST).await;
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
     for round in 1..=2 {
         cluster.node(2).kill();
-        put_back(&mut cluster, 2, &image);
+        cluster.node(2).restore_image(&image);
         cluster.node(2).serve();
         put(&cluster.client_of(2), &format!("round-{round}"), MEANWHILE).await;
         cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
@@ -37,13 +34,13 @@ async fn an_old_image_takes_writes_while_its_peers_are_down_and_nothing_is_lost(
     let _turn = turn().await;
     for down in [&[1][..], &[1, 3]] {
         let mut cluster = cluster("").await;
-        let image = image_of_stopped(&mut cluster, 2).await;
+        let image = cluster.node(2).stop_and_take_image();
         cluster.node(2).serve();
         put(&cluster.client_of(2), "lost", LOST).await;
         cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
         cluster.node(2).kill();
         down.iter().for_each(|id| cluster.node(*id).kill());
-        put_back(&mut cluster, 2, &image);
+        cluster.node(2).restore_image(&image);
         cluster.node(2).serve();
         put(&cluster.client_of(2), "meanwhile", MEANWHILE).await;
         down.iter().for_each(|id| cluster.node(*id).serve());
@@ -63,7 +60,7 @@ async fn all_members_started_from_images_of_different_ages_end_equal_with_all_th
     for id in [2, 3, 1] {
         put(&cluster.client_of(id), &format!("of-{id}"), LOST).await;
         cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
-        images.push((id, image_of_stopped(&mut cluster, id).await));
+        images.push((id, cluster.node(id).stop_and_take_image()));
         cluster.node(id).serve();
         cluster.wait_until_linked(EQUAL_WITHIN);
     }
@@ -72,7 +69,7 @@ async fn all_members_started_from_images_of_different_ages_end_equal_with_all_th
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
     [1, 2, 3].into_iter().for_each(|id| cluster.node(id).kill());
     for (id, image) in &images {
-        put_back(&mut cluster, *id, image);
+        cluster.node(*id).restore_image(image);
     }
     [1, 2, 3].into_iter().for_each(|id| cluster.node(id).serve());
     put(&cluster.client_of(3), "meanwhile", MEANWHILE).await;
@@ -80,26 +77,6 @@ async fn all_members_started_from_images_of_different_ages_end_equal_with_all_th
     let held = [("of-1", LOST), ("of-2", LOST), ("of-3", LOST), ("meanwhile", MEANWHILE), ("late", 0)];
     assert_counts(&cluster, &held).await;
     finish(cluster).await;
-}
-
-/// Stops a node and copies its data directory.
-async fn image_of_stopped(cluster: &mut Cluster, id: u32) -> PathBuf {
-    cluster.node(id).stop();
-    let image = cluster.directory().join(format!("image-of-{id}"));
-    copy(&cluster.node(id).data_dir(), &image);
-    image
-}
-
-/// Replaces the data directory of a node that does not run.
-fn put_back(cluster: &mut Cluster, id: u32, image: &Path) {
-    let data = cluster.node(id).data_dir();
-    std::fs::remove_dir_all(&data).expect("the data directory can be removed");
-    copy(image, &data);
-}
-
-fn copy(from: &Path, to: &Path) {
-    let copied = Command::new("cp").arg("-a").args([from, to]).status().expect("every Unix has cp");
-    assert!(copied.success(), "cp -a {} {}", from.display(), to.display());
 }
 
 /// The node has told its operator that it had lost writes of its own, and that they are back.
