@@ -35,3 +35,27 @@ fn a_far_watcher_gets_each_change_once_across_an_outage() {
         written.iter().for_each(|write| assert_eq!(watcher.line()["gtid"], write["gtid"]));
     }
 }
+
+#[test]
+#[ignore = "long; .ci/run runs it"]
+fn a_far_site_writes_through_the_owner_and_is_refused_during_an_outage() {
+    let mut sites = Sites::start(INTERCONTINENTAL, 2, "");
+    sites.start_far();
+    sites.converge();
+    sites.at(1, &["keyspace", "pin", "k", "1"], b"");
+    let far = |line: &str| sites.cluster.polyarch(line.split(' ').chain(["--node", &sites.cluster.address(2)]));
+    let written = far("put k a one --if-absent --json").ok().json();
+    assert!(written["gtid"].as_str().unwrap().starts_with("1-"), "{written}");
+    far("put k a two --if-absent").exits(3);
+
+    let key = far("id next k --scheme uuid7").ok().text();
+    let put = format!("put k a two --if-value one --json --idempotency-key {}", key.trim());
+    sites.relay.set_down(true);
+    assert_ne!(far(&format!("{put} --timeout 2s")).code, Some(0));
+    assert_eq!(sites.at(1, &["get", "k", "a"], b"").text(), "one");
+    sites.relay.set_down(false);
+    // The first attempt may still arrive. The condition would fail if the write ran twice.
+    assert_eq!(far(&format!("{put} --timeout 60s")).ok().json()["gtid"], far(&put).ok().json()["gtid"]);
+    sites.converge();
+    assert_eq!(sites.at(2, &["get", "k", "a"], b"").text(), "two");
+}
