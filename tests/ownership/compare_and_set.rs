@@ -71,7 +71,7 @@ fn count(value: &str) -> usize {
 
 async fn read(client: &Client) -> Result<String, Error> {
     let record = client.get("k", KEY).await?.expect("the key exists");
-    Ok(String::from_utf8(record.value().unwrap().to_vec()).unwrap())
+    Ok(String::from_utf8(record.values().next().unwrap().to_vec()).unwrap())
 }
 
 /// `None` if the write was rejected before its condition was checked.
