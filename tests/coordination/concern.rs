@@ -39,6 +39,10 @@ fn a_write_concern_that_times_out_reports_the_members_and_the_write_stands() {
         // The repetition writes nothing, and still has to wait.
         ("import k -", r#"{"key": "d", "value": "v"}"#),
         ("keyspace create other --kind lww", ""),
+        ("keyspace create other --kind lww --if-not-exists", ""),
+        ("put other a v", ""),
+        ("delete other --prefix a", ""),
+        ("delete other --prefix a", ""),
     ] {
         cluster.at_with_input(1, &format!("{command} --write-concern all --timeout 1s"), input.as_bytes()).exits(5);
     }

@@ -49,6 +49,10 @@ impl Client {
             session.commit_in_parts(edits, found.kind).await?;
             progress(keys);
         }
+        // Keys that are already gone may be from an earlier call whose concern was not met.
+        if let Some(concern) = self.concern {
+            session.await_replication(concern).await?;
+        }
         Ok(keys)
     }
 

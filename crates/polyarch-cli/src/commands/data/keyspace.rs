@@ -5,7 +5,7 @@ use polyarch_client::{Client, Error, KeyspaceKind, KeyspaceStats, KeyspaceView, 
 
 use super::text::kind_of;
 use crate::commands::{confirm_deletion, print_written, spinner};
-use crate::connection::ConnectionArguments;
+use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::json::KeyspaceObject;
 use crate::json::coordination::{AlterPlanObject, StatsObject};
@@ -171,7 +171,7 @@ impl Keyspace {
             Self::Create { name, kind, if_not_exists, json } => connection.run(async |connection| {
                 let written = match connection.client.create_keyspace(&name, kind.into()).await {
                     Err(Error::Refused(Refusal::KeyspaceExists(_))) if if_not_exists => {
-                        existing(&connection.client, &name, kind.into()).await?
+                        existing(connection, &name, kind.into()).await?
                     }
                     written => written?,
                 };
@@ -262,8 +262,8 @@ async fn print_alter_plan(client: &Client, name: &str, kind: KeyspaceKind, json:
 }
 
 /// Checks the kind of an existing keyspace, and returns an empty write whose token covers the keyspace's creation.
-async fn existing(client: &Client, name: &str, kind: KeyspaceKind) -> Result<Written, Failure> {
-    let session = client.session();
+async fn existing(connection: &Connection, name: &str, kind: KeyspaceKind) -> Result<Written, Failure> {
+    let session = connection.client.session();
     // The key is irrelevant: every read gives the session the node's token.
     session.get(name, [0]).await?;
     let keyspaces = session.keyspaces().await?;
@@ -273,7 +273,12 @@ async fn existing(client: &Client, name: &str, kind: KeyspaceKind) -> Result<Wri
             other.kind.as_str(),
             kind.as_str()
         ))),
-        None => Ok(Written { dot: None, hlc: None, token: session.token() }),
+        None => {
+            if let Some(concern) = connection.write_concern {
+                session.await_replication(concern).await?;
+            }
+            Ok(Written { dot: None, hlc: None, token: session.token() })
+        }
     }
 }
 
