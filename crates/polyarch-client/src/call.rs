@@ -85,7 +85,8 @@ impl Client {
                 None => course.link().await?,
             };
             if request.request.since() > link.version() {
-                let feature = format!("this request, which {} is too old for,", self.nodes.address(index));
+                let feature =
+                    format!("the node at {} runs an older release, so this request", self.nodes.address(index));
                 course.take_detour(index, Refusal::UpgradeNotFinished { feature })?;
                 continue;
             }

@@ -54,6 +54,11 @@ impl Client {
     pub async fn alter_keyspace(&self, keyspace: &str, kind: KeyspaceKind) -> Result<Written, Error> {
         let session = self.in_session();
         session.check_alter_keyspace(keyspace, kind).await?;
+        let views = session.keyspaces().await?;
+        if views.iter().any(|view| view.by_name && view.name == keyspace && view.kind == kind) {
+            let command = Command::Alter { keyspace: keyspace.to_owned(), kind, is_dry_run: true };
+            return session.administer(command, written).await;
+        }
         session.prove_quiesced(Some(keyspace)).await?;
         session.administer(Command::Alter { keyspace: keyspace.to_owned(), kind, is_dry_run: false }, written).await
     }

@@ -303,7 +303,7 @@ pub enum Refusal {
     Joining,
     /// **The write stands**, but its write concern was not met in time. It continues to replicate.
     #[error(
-        "{}, but the write concern of {copies} was not met in time: it is on {} and not confirmed by {}. It continues to replicate; do not repeat it",
+        "{}, but the write concern of {copies} was not met in time: it is on {} and not confirmed by {}. It continues to replicate without a retry",
         gtid.map_or_else(|| "the request took effect".to_owned(), |gtid| format!("write {gtid} stands")),
         listed(have),
         listed(missing)

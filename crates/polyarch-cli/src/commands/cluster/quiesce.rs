@@ -69,7 +69,9 @@ impl Quiesce {
     async fn release(&self, session: &Session) -> Result<(), Failure> {
         let written = session.release(self.keyspace.clone().map_or(Release::All, Release::Keyspace)).await?;
         if written.dot.is_none() {
-            note("this node has no such quiesce; `polyarch status` lists the quiesces in force");
+            note(
+                "nothing was released; `polyarch status` lists the quiesces, and `quiesce --release` ends all of them",
+            );
         } else if session.with_timeout(RELEASE_WAIT).await_replication(WriteConcern::All).await.is_err() {
             note("not every member has confirmed the release; each resumes when it arrives, or at the time limit");
         }
