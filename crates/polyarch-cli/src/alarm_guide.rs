@@ -60,10 +60,17 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "creation-dropped",
-        meaning: "A member created a keyspace concurrently with a drop of the same name and kind. The drop applies \
-            to both.",
-        risk: "The writes that were made to the created keyspace. They are deleted.",
-        action: "Create the keyspace again, and repeat those writes.",
+        meaning: "A member created, renamed or altered a keyspace while another dropped or truncated it. Keyspaces that \
+            were created concurrently with one name and kind are one keyspace, also after a rename.",
+        risk: "The writes to the keyspace that the alarm names. They are deleted.",
+        action: "Create the keyspace again, and repeat those writes or import them from a backup.",
+    },
+    AlarmGuide {
+        name: "creation-renamed",
+        meaning: "Two members created a keyspace with one name and kind concurrently, and one of them renamed it. The \
+            rename applies to both.",
+        risk: "Nothing is lost, but the other member's writes are now under the new name.",
+        action: "Move those writes with `polyarch export` and `polyarch import`, or use the new name.",
     },
     AlarmGuide {
         name: "digest-mismatch",

@@ -31,8 +31,16 @@ const TEXT_CHARS_MAX: usize = 4_096;
 /// How many of the last events are looked through for the same one.
 const REPEATS_AMONG: usize = 32;
 /// Alarms that tell of a moment: nothing is left by which to see whether somebody has seen to it.
-const OF_A_MOMENT: [&str; 7] =
-    ["refused", "epoch-closed", "rule-failed", "many-siblings", "stamp-ahead", "late-write", "creation-dropped"];
+const OF_A_MOMENT: [&str; 8] = [
+    "refused",
+    "epoch-closed",
+    "rule-failed",
+    "many-siblings",
+    "stamp-ahead",
+    "late-write",
+    "creation-dropped",
+    "creation-renamed",
+];
 /// They are shown among the alarms for so long.
 const MOMENT_SHOWN_MS: u64 = 24 * 60 * 60 * 1_000;
 
@@ -265,6 +273,7 @@ mod tests {
             Event::StampAhead { dot: Dot::new(origin, 1), hlc: Hlc::default(), ahead_ms: 1 },
             Event::LateWrite { keyspace: text(), dot: Dot::new(origin, 1) },
             Event::CreationDropped { keyspace: text(), dot: Dot::new(origin, 1) },
+            Event::CreationRenamed { keyspace: text(), name: text(), dot: Dot::new(origin, 1) },
         ];
         assert_eq!(moments.each_ref().map(Event::name), OF_A_MOMENT);
         moments.iter().for_each(|event| ledger.tell(event));

@@ -349,10 +349,19 @@ pub enum Event {
         /// The first such write.
         dot: Dot,
     },
-    /// Alarm: a member created a keyspace concurrently with its drop, so the creation has no effect.
+    /// Alarm: a member created, renamed or altered a keyspace concurrently with its drop, and the drop won.
     CreationDropped {
-        /// The name that the keyspace had.
+        /// The name that the member gave it.
         keyspace: String,
+        /// The member's write.
+        dot: Dot,
+    },
+    /// Alarm: a member created a keyspace concurrently with its renaming, so its writes are under the new name.
+    CreationRenamed {
+        /// The name that the member gave it.
+        keyspace: String,
+        /// The name that it has now.
+        name: String,
         /// The creation.
         dot: Dot,
     },
@@ -445,6 +454,7 @@ impl Event {
             Self::KeyspaceDropped { .. } => "keyspace-dropped",
             Self::LateWrite { .. } => "late-write",
             Self::CreationDropped { .. } => "creation-dropped",
+            Self::CreationRenamed { .. } => "creation-renamed",
             Self::RangesLost { .. } => "ranges-lost",
             Self::NameShared { .. } => "keyspace-name-shared",
         }

@@ -37,8 +37,14 @@ impl fmt::Display for Event {
             ),
             Self::CreationDropped { keyspace, dot } => write!(
                 f,
-                "member {} created keyspace `{keyspace}` ({dot}) concurrently with its drop, so the creation and its \
-                 writes are dropped too. Create the keyspace again",
+                "member {} created, renamed or altered keyspace `{keyspace}` ({dot}) concurrently with its drop or \
+                 truncation, so `{keyspace}` and its writes are dropped too",
+                dot.origin.server_id
+            ),
+            Self::CreationRenamed { keyspace, name, dot } => write!(
+                f,
+                "member {} created keyspace `{keyspace}` ({dot}) while another member created and renamed it, so its \
+                 writes are now in `{name}`",
                 dot.origin.server_id
             ),
             Self::RangesLost { keyspace, dot } => write!(

@@ -586,11 +586,11 @@ impl Catalog {
 
     /// `latest` is the definition with the greatest timestamp among `siblings`.
     fn read_keyspace(&mut self, id: KeyspaceId, latest: KeyspaceDefinition, siblings: &[Sibling]) {
-        let mut redefined = BTreeMap::new();
+        let (mut created, mut redefined) = (Vec::new(), BTreeMap::new());
         for sibling in siblings {
             match SystemRecord::decode(&sibling.value) {
-                Ok(SystemRecord::Keyspace(_)) if id.is_derived() && self.schema.dropped.contains_key(&id) => {
-                    self.schema.dropped_creations.insert(sibling.dot, id);
+                Ok(SystemRecord::Keyspace(definition)) if is_keyspace_name(&definition.name) => {
+                    created.push((sibling.dot, definition.name));
                 }
                 Ok(SystemRecord::Redefined(definition)) if is_keyspace_name(&definition.name) => {
                     redefined.insert((sibling.hlc, sibling.dot), definition);
@@ -598,9 +598,14 @@ impl Catalog {
                 _ => {}
             }
         }
-        if !self.schema.dropped.contains_key(&id) {
-            self.add_keyspace(id, redefined.into_values().next_back().unwrap_or(latest));
+        if self.schema.dropped.contains_key(&id) {
+            let redefined = redefined.into_iter().map(|((_, dot), definition)| (dot, definition.name));
+            return self.schema.dropped_creations.extend(created.into_iter().chain(redefined));
         }
+        let Some(definition) = redefined.into_values().next_back() else { return self.add_keyspace(id, latest) };
+        let renamed = created.into_iter().filter(|(_, name)| *name != definition.name);
+        self.schema.renamed_creations.extend(renamed.map(|(dot, name)| (dot, (id, name))));
+        self.add_keyspace(id, definition);
     }
 
     fn add_keyspace(&mut self, id: KeyspaceId, definition: KeyspaceDefinition) {

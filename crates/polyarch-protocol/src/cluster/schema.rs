@@ -26,8 +26,10 @@ pub struct Schema {
     pub(super) level: u32,
     /// With the name that each had.
     pub(super) dropped: BTreeMap<KeyspaceId, String>,
-    /// The write sets that created a keyspace concurrently with its drop.
-    pub(super) dropped_creations: BTreeMap<Dot, KeyspaceId>,
+    /// The write sets that created or redefined a keyspace concurrently with its drop, with the name that each gave it.
+    pub(super) dropped_creations: BTreeMap<Dot, String>,
+    /// The write sets that created a keyspace concurrently with its renaming, with the name that each gave it.
+    pub(super) renamed_creations: BTreeMap<Dot, (KeyspaceId, String)>,
     pub(super) expiring: BTreeSet<KeyspaceId>,
     pub(super) quiesces: BTreeMap<Dot, Quiesce>,
 }
@@ -48,8 +50,12 @@ impl Schema {
         self.dropped.keys().copied()
     }
 
-    pub(crate) fn dropped_creations(&self) -> &BTreeMap<Dot, KeyspaceId> {
+    pub(crate) fn dropped_creations(&self) -> &BTreeMap<Dot, String> {
         &self.dropped_creations
+    }
+
+    pub(crate) fn renamed_creations(&self) -> &BTreeMap<Dot, (KeyspaceId, String)> {
+        &self.renamed_creations
     }
 
     /// The keyspaces in which a key was ever given a deadline.

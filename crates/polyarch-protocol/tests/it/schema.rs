@@ -212,3 +212,40 @@ fn a_creation_concurrent_with_a_drop_is_dropped_and_reported() {
         assert_eq!(node.put("x/k", "v"), Err(Refusal::UnknownKeyspace("x".into())));
     }
 }
+
+#[test]
+fn a_rename_that_a_concurrent_drop_overtakes_is_reported_under_the_new_name() {
+    let mut cluster = parted();
+    cluster.nodes.iter_mut().for_each(|node| _ = node.create_keyspace("stage", Mv).expect("the name is free"));
+    cluster.nodes[0].command(rename("stage", "live")).expect("it exists");
+    cluster.nodes[1].command(truncate("stage")).expect("it exists");
+    cluster.heal();
+    for node in &cluster.nodes {
+        assert_eq!(
+            node.count(|event| matches!(event, Event::CreationDropped { keyspace, .. } if keyspace == "live")),
+            1
+        );
+    }
+}
+
+#[test]
+fn a_creation_concurrent_with_a_rename_is_reported() {
+    let mut cluster = parted();
+    cluster.nodes[0].create_keyspace("x", Mv).expect("the name is free");
+    cluster.nodes[0].command(rename("x", "y")).expect("it exists");
+    let dot = cluster.nodes[1].create_keyspace("x", Mv).expect("the name is free").dot.expect("it is a write");
+    cluster.nodes[1].put("x/k", "v").expect("it exists");
+    cluster.heal();
+    for node in &mut cluster.nodes {
+        let expected = Event::CreationRenamed { keyspace: "x".into(), name: "y".into(), dot };
+        assert_eq!((node.count(|event| *event == expected), node.shown("y/k")), (1, vec!["v".to_owned()]));
+    }
+}
+
+#[test]
+fn the_quiesce_of_a_dropped_keyspace_is_not_listed() {
+    let mut cluster = parted();
+    cluster.nodes[0].command(quiesce(Some("m"))).expect("it exists");
+    cluster.nodes[0].command(drop_of("m")).expect("it exists");
+    assert_eq!(cluster.nodes[0].coordination().quiesces, []);
+}

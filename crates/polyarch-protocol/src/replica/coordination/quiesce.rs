@@ -94,6 +94,7 @@ impl<S: Storage> Replica<S> {
             keyspace: held.keyspace.map(|id| self.catalog.name_of(id)),
             until_ms: held.until_ms,
         };
-        quiesces.filter(|(_, held)| held.until_ms > self.writes.wall_ms()).map(view).collect()
+        let exists = |held: &Quiesce| held.keyspace.is_none_or(|id| self.catalog.kind(id).is_some());
+        quiesces.filter(|(_, held)| held.until_ms > self.writes.wall_ms() && exists(held)).map(view).collect()
     }
 }

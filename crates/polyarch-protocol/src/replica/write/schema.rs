@@ -184,16 +184,21 @@ impl<S: Storage> Replica<S> {
         Ok(changes)
     }
 
-    /// Logs drops, creations that a drop has overtaken, and names that several keyspaces now have.
+    /// Logs drops, definitions that a drop or a rename has overtaken, and names that several keyspaces now have.
     pub(in crate::replica) fn log_schema_changes(&mut self, before: &Catalog, after: &Catalog) {
         for id in after.schema().dropped().filter(|id| before.schema().dropped_name(*id).is_none()) {
             if before.kind(id).is_some() {
                 self.event(Event::KeyspaceDropped { keyspace: after.name_of(id) });
             }
         }
-        for (dot, id) in after.schema().dropped_creations() {
+        for (dot, name) in after.schema().dropped_creations() {
             if !before.schema().dropped_creations().contains_key(dot) {
-                self.event(Event::CreationDropped { keyspace: after.name_of(*id), dot: *dot });
+                self.event(Event::CreationDropped { keyspace: name.clone(), dot: *dot });
+            }
+        }
+        for (dot, (id, name)) in after.schema().renamed_creations() {
+            if !before.schema().renamed_creations().contains_key(dot) {
+                self.event(Event::CreationRenamed { keyspace: name.clone(), name: after.name_of(*id), dot: *dot });
             }
         }
         let standing = |catalog| [shared_name_alarms(catalog), super::ranges::lost_range_alarms(catalog)].concat();
