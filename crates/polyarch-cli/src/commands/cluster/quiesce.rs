@@ -52,7 +52,8 @@ pub(crate) struct Quiesce {
 
 impl Quiesce {
     pub(crate) fn run(self, arguments: ConnectionArguments) -> Result<(), Failure> {
-        arguments.clone().run(async |connection| {
+        let for_release = arguments.clone();
+        arguments.run(async |connection| {
             let session = connection.client.session();
             if self.release {
                 return self.release(&session).await;
@@ -61,7 +62,7 @@ impl Quiesce {
             let quiesce = session.quiesce_with(self.keyspace.as_deref(), self.time, |gtid| begun.set(Some(gtid)));
             tokio::select! {
                 proof = quiesce => self.print(&proof?),
-                signal = stop_signals.next() => Err(interrupted(signal, begun.get(), &session, &arguments).await),
+                signal = stop_signals.next() => Err(interrupted(signal, begun.get(), &session, &for_release).await),
             }
         })
     }
