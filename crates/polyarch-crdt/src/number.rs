@@ -1,7 +1,8 @@
 //! Detection of JSON numbers that a document cannot store exactly.
 //!
 //! A document stores a number as a 64-bit integer or a 64-bit float, and prints a float in its shortest form. A number
-//! is exact if the printed form has the same decimal value as the input: `19.90` and `0.1` are, 2^64 + 1 is not.
+//! is exact if the printed form has the same decimal value as the input: `19.90` and `0.1` are, 2^64 + 1 is not. A
+//! float printed with 17 significant digits, such as `0.10000000000000001`, is exact too: it identifies the stored float.
 
 use serde_json::Number;
 
@@ -77,7 +78,10 @@ fn is_exact(text: &str) -> bool {
     if text.len() <= 15 && !text.contains(['e', 'E']) {
         return true;
     }
-    text.parse::<Number>().is_ok_and(|stored| !stored.is_f64() || magnitude(&stored.to_string()) == magnitude(text))
+    let Ok(stored) = text.parse::<Number>() else { return false };
+    let Some(float) = stored.as_f64().filter(|_| stored.is_f64()) else { return true };
+    let is_printed_as = |printed: String| magnitude(&printed) == magnitude(text);
+    is_printed_as(stored.to_string()) || (text.contains('.') && is_printed_as(format!("{float:.16e}")))
 }
 
 /// The significant digits of a number and their power of ten; `None` if the exponent overflows.
@@ -106,7 +110,12 @@ mod tests {
         for text in exact.into_iter().chain(["-9223372036854775808", "100000000000000000000", "1.50000000000000000"]) {
             assert!(is_exact(text), "{text}");
         }
-        let long = ["18446744073709551617", "-9223372036854775809", "1234567890123456.789", "0.10000000000000001"];
+        for text in ["0.10000000000000001", "51.507350899999999", "-1.0000000000000001e-01"] {
+            assert!(is_exact(text), "{text}");
+        }
+        assert!(!is_exact("0.30000000000000001") && !is_exact("18446744073709551616"));
+        let long =
+            ["18446744073709551617", "-9223372036854775809", "1234567890123456.789", "0.10000000000000002000001"];
         for text in long.into_iter().chain(["9007199254740993.0", "1e400", "1e-400", "1e-99999999999999999999"]) {
             assert!(!is_exact(text), "{text}");
         }
