@@ -71,8 +71,8 @@ fn all_members_are_queried_and_a_silent_one_is_named() {
     // A stopped process keeps its port open and sends nothing.
     cluster.node(3).signal("STOP");
     let expected = format!("the 2 members that responded have converged; NO RESPONSE from member 3 ({third})");
-    assert_eq!(last_line(cluster.polyarch(["status", "--all", "--timeout", "2s"]).exits(4).text()), expected);
-    let lines = cluster.polyarch(["status", "--all", "--json", "--timeout", "2s"]).exits(4).json_lines();
+    assert_eq!(last_line(cluster.polyarch(["status", "--all", "--timeout", "2s"]).ok().text()), expected);
+    let lines = cluster.polyarch(["status", "--all", "--json", "--timeout", "2s"]).ok().json_lines();
     assert_eq!((lines.len(), &lines[2]["node"], &lines[2]["member"]), (3, &json!(third), &json!(3)));
 
     // This reason is given only if the command stops waiting before the timeout.
@@ -82,6 +82,23 @@ fn all_members_are_queried_and_a_silent_one_is_named() {
     assert!(alarms.contains("ALARM no-answer  node 3") && alarms.contains("--explain no-answer"), "{alarms}");
     let silent = cluster.polyarch(["status", "--node", &third, "--timeout", "7s"]).exits(4);
     assert!(!silent.stderr.contains("5s"), "{}", silent.stderr);
+
+    profile["nodes"] = vec![first, third].into();
+    fs::write(cluster.profile(), profile.to_string()).unwrap();
+    cluster.polyarch(["status", "--all", "--timeout", "2s"]).exits(4).says("no response from member 3");
+}
+
+#[test]
+fn an_unusable_peer_address_is_only_a_warning() {
+    let mut cluster = Cluster::start(1);
+    let list = format!("{0}, {0}", cluster.unused_address());
+    let node = cluster.node(1);
+    node.stop();
+    let mut config: toml::Table = fs::read_to_string(node.config()).unwrap().parse().unwrap();
+    config.insert("peers".to_owned(), vec![list].into());
+    fs::write(node.config(), config.to_string()).unwrap();
+    node.serve();
+    assert!(fs::read_to_string(node.log()).unwrap().contains("an element of `peers` is unusable"));
 }
 
 fn a_node_that_is_behind_a_session_suggests_the_timeout(cluster: &Cluster) {

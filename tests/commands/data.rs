@@ -36,8 +36,9 @@ fn a_scan_selects_a_range_and_counts_keys() {
     }
     assert_eq!(scan("s --count"), "3\n");
     assert_eq!(scan("s --keys-only --before c"), "a\nb\n");
-    assert_eq!(scan("s --limit 1"), "a\t1\na\t2\na\t3\n", "a limit does not split a set");
-    assert_eq!(scan("s --limit 1 --after a"), "b\t1\nb\t2\n", "`put` adds to a set");
+    assert_eq!(scan("s --limit 2"), "a\t1\na\t2\n", "a limit counts elements");
+    assert_eq!(scan("s --limit 2 --keys-only"), "a\nb\n");
+    assert_eq!(scan("s --limit 2 --after a"), "b\t1\nb\t2\n", "`put` adds to a set");
 }
 
 #[test]

@@ -113,6 +113,7 @@ impl NodeSettings {
         let cluster = take_table(table.get_mut(), "cluster").map_err(malformed)?;
         let watch = take_table(table.get_mut(), "watch").map_err(malformed)?;
         let config = NodeConfig::deserialize(Deserializer::from(table)).map_err(malformed)?;
+        config.warn_of_unusable_addresses();
         match config.problem() {
             Some((key, problem)) => Err(ConfigError::OutOfRange { path: path.to_owned(), key, problem }),
             None => Ok(Self { config, network, cluster, watch }),

@@ -12,6 +12,16 @@ use super::NodeConfig;
 const WRITE_SET_OVERHEAD_BYTES: usize = 512;
 
 impl NodeConfig {
+    /// Logs each address that looks like a list or a URL. It will not resolve, but the node can run without it.
+    pub(super) fn warn_of_unusable_addresses(&self) {
+        let is_separator = |character: char| character.is_whitespace() || matches!(character, ',' | ';' | '/');
+        for (key, addresses) in [("advertise", &self.advertise), ("peers", &self.peers)] {
+            for address in addresses.iter().filter(|address| address.contains(is_separator)) {
+                tracing::warn!(?address, "an element of `{key}` is unusable; each element must be one HOST:PORT");
+            }
+        }
+    }
+
     /// The first setting with an invalid value, and a description of the problem.
     pub(crate) fn problem(&self) -> Option<(&'static str, String)> {
         let (storage, limits, gossip) = (&self.storage, &self.limits, &self.gossip);
@@ -116,10 +126,9 @@ pub(super) fn metrics_listen<'de, D: Deserializer<'de>>(deserializer: D) -> Resu
     address.map_err(|_| D::Error::custom("`metrics.listen` takes IP:PORT, such as \"127.0.0.1:9401\""))
 }
 
-/// The host is resolved later. Separators are rejected here because they indicate a list or a URL in one string.
+/// The host is resolved later.
 fn is_host_port(address: &str) -> bool {
-    let is_separator = |character: char| character.is_whitespace() || matches!(character, ',' | ';' | '/');
-    address.rsplit_once(':').is_some_and(|(host, port)| {
-        !host.is_empty() && !host.contains(is_separator) && port.parse::<u16>().is_ok_and(|port| port != 0)
-    })
+    address
+        .rsplit_once(':')
+        .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port != 0))
 }

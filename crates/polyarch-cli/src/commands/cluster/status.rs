@@ -46,7 +46,8 @@ Nodes of older releases omit the later keys.
 
 A node knows the progress of linked members only. For other members, \"behind\" and \"ahead\" are 0 and \"equal\" is null.
 
-If a node does not respond, --all prints {\"node\", \"member\", \"error\"} for it and exits with status 4.
+If a node does not respond, --all prints {\"node\", \"member\", \"error\"} for it. The exit status is 4 if the \
+profile lists that node.
 
 Examples:
   polyarch status --node 127.0.0.1:7401
@@ -101,7 +102,9 @@ impl Status {
             };
             unreported.retain(|silent| Some(silent.server_id) != member);
             missing.push(self.print_missing(node.as_str(), member, &cause(&error), &mut output)?);
-            first_error.get_or_insert(error);
+            if connection.nodes.contains(&node) {
+                first_error.get_or_insert(error);
+            }
         }
         for member in unreported {
             let node = member.addresses.first().map_or("", NodeAddress::as_str);
@@ -112,7 +115,7 @@ impl Status {
         }
         output.flush()?;
         match first_error {
-            _ if missing.is_empty() => Ok(()),
+            None => Ok(()),
             // These errors have their own exit status and hint.
             Some(error) if statuses.is_empty() || error.obstacle() != Some(Obstacle::NoAnswer) => Err(error.into()),
             _ => Err(Failure::unreachable(format_args!("no response from {}", missing.join(", ")))),
@@ -356,11 +359,10 @@ fn described(peer: &PeerView) -> String {
             format!("equal: NO, despite equal applied-sets; `polyarch diff {}` lists the keys", peer.server_id)
         }
         (0, 0, None) if !peer.linked => "not compared here".to_owned(),
-        (0, 0, None) => "equal: not comparable now".to_owned(),
-        (behind, ahead, None) => format!(
-            "equal: not comparable now, {} apart: it has {behind} more and is missing {ahead}",
-            counted(behind.saturating_add(ahead), "write set")
-        ),
+        (0, 0, None) => "digests not compared yet".to_owned(),
+        (behind, ahead, None) => {
+            format!("replicating: this node lacks {}, the member lacks {ahead}", counted(behind, "write set"))
+        }
     };
     let clock = peer.clock_offset_ms.map(|offset| format!(", clock {offset:+} ms")).unwrap_or_default();
     let standing = match peer.status {

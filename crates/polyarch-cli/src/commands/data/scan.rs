@@ -43,7 +43,7 @@ pub(crate) struct ScanCommand {
     /// Only keys less than this one
     #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
     before: Option<OsString>,
-    /// Stop after this many keys
+    /// Stop after this many keys; in a set keyspace, this many elements, except with --keys-only or --count
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
     /// Print each key once, without values
@@ -82,7 +82,8 @@ impl ScanCommand {
         if let Some(after) = &self.after {
             scan = scan.after(after.as_bytes());
         }
-        // A set arrives as one record per element, and those records have no context.
+        // A set arrives as one record per element, and those records have no context. Each counts towards the limit,
+        // unless only keys are printed or counted.
         let (mut keys, mut current_set) = (0, None::<Bytes>);
         while keys < limit || current_set.is_some() {
             let Some((key, record)) = scan.next().await? else { break };
@@ -97,7 +98,7 @@ impl ScanCommand {
                 (false, true) if is_new_key => self.print_key(&key, output)?,
                 _ => {}
             }
-            current_set = record.context().is_none().then_some(key);
+            current_set = ((self.count || self.keys_only) && record.context().is_none()).then_some(key);
             if current_set.is_some() {
                 scan = scan.page_records(PAGE_RECORDS);
             }
