@@ -21,6 +21,11 @@ fn help_is_a_subcommand_at_every_level() {
 }
 
 #[test]
+fn set_suggests_put() {
+    polyarch(&["set", "k", "a", "v"]).exits(2).says("'put'");
+}
+
+#[test]
 fn completions_know_commands_and_options() {
     for shell in ["bash", "zsh", "fish"] {
         let script = polyarch(&["completions", shell]).ok().keeps_silent().text();
@@ -37,6 +42,9 @@ fn each_command_has_a_man_page() {
     let page = |name: &str| fs::read_to_string(directory.join(name)).unwrap();
     assert!(page("polyarch.1").contains(r"polyarch\-dev(1)"));
     assert!(page("polyarch-keyspace-create.1").contains(r"if\-not\-exists"));
+    let import = page("polyarch-import.1");
+    assert!(import.contains(r"[\fB\-\-key\-field\fR\ \fINAME\fR]"), "{import}");
+    assert!(import.contains(".SH \"EXAMPLES\"\n.nf\n") && !import.contains("EXTRA"), "{import}");
     let file = directory.join("polyarch.1");
     polyarch(&["man", file.to_str().unwrap()]).exits(2).says("polyarch.1");
 }

@@ -56,6 +56,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
 use clap::Parser;
+use clap::error::{ContextKind, ContextValue};
 use polyarch_node::{Node, NodeBuilder};
 
 use crate::arguments::Arguments;
@@ -100,7 +101,7 @@ fn run_with(args: impl IntoIterator<Item = OsString>, node: NodeBuilder) -> Exit
     let program = args.first().map_or("polyarch".into(), |name| name.to_string_lossy().into_owned());
     let arguments = match Arguments::try_parse_from(&args) {
         Ok(arguments) => arguments,
-        Err(error) => return explain(&error, &args),
+        Err(error) => return explain(&with_synonym(error), &args),
     };
     match arguments.run(&program, node) {
         Ok(()) => ExitCode::SUCCESS,
@@ -113,6 +114,16 @@ fn run_with(args: impl IntoIterator<Item = OsString>, node: NodeBuilder) -> Exit
             failure.report()
         }
     }
+}
+
+/// Suggests `put` for `set`, where the most similar spelling is `get`.
+fn with_synonym(mut error: clap::Error) -> clap::Error {
+    let has =
+        |kind, name: &str| error.get(kind).is_some_and(|names| names.to_string().split(", ").any(|it| it == name));
+    if has(ContextKind::InvalidSubcommand, "set") && has(ContextKind::SuggestedSubcommand, "get") {
+        error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(vec!["put".to_owned()]));
+    }
+    error
 }
 
 /// Prints help or a usage error.

@@ -144,9 +144,11 @@ impl BackupReader {
 
     fn renderer(&self, name: &str) -> Result<Renderer<'_>, BackupReadError> {
         let Self { catalog, merging, cluster_id, .. } = self;
-        let (keyspace, definition) = catalog.keyspace(name).ok_or_else(|| BackupReadError::UnknownKeyspace {
-            name: name.to_owned(),
-            known: catalog.keyspaces().map(|(_, definition, _)| definition.name.clone()).collect(),
+        let (keyspace, definition) = catalog.keyspace(name).ok_or_else(|| {
+            let mut known: Vec<String> =
+                catalog.keyspaces().map(|(_, definition, _)| definition.name.clone()).collect();
+            known.sort_unstable();
+            BackupReadError::UnknownKeyspace { name: name.to_owned(), known }
         })?;
         Ok(Renderer { catalog, merging, cluster_id: *cluster_id, keyspace, kind: definition.kind })
     }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Command};
 use clap_complete::Shell;
 
+use super::man_page;
 use crate::failure::Failure;
 use crate::terminal::Output;
 
@@ -46,8 +47,7 @@ impl Completions {
 
 impl Man {
     pub(crate) fn run(&self, command: Command) -> Result<(), Failure> {
-        let written =
-            fs::create_dir_all(&self.directory).and_then(|()| clap_mangen::generate_to(command, &self.directory));
+        let written = fs::create_dir_all(&self.directory).and_then(|()| man_page::write_all(command, &self.directory));
         written.map_err(|error| Failure::file(&self.directory, &error))?;
         let mut output = Output::stdout();
         output.line(format_args!("wrote the man pages to {}", self.directory.display()))?;

@@ -129,7 +129,8 @@ impl Dev {
             let log = files.log(server_id);
             output.line(format_args!("  node {server_id}  {}  pid {pid}  log {}", node.address, log.display()))?;
         }
-        let keyspaces: Vec<String> = client.keyspaces().await?.into_iter().map(|keyspace| keyspace.name).collect();
+        let mut keyspaces: Vec<String> = client.keyspaces().await?.into_iter().map(|keyspace| keyspace.name).collect();
+        keyspaces.sort_unstable();
         output.line(format_args!("  keyspaces  {}", keyspaces.join(", ")))?;
         output.line(self.next_steps(&cluster.profile_path(), program))?;
         output.flush()

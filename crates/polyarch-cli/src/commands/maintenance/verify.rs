@@ -128,12 +128,12 @@ fn print_backup(report: &BackupReport, output: &mut Output) -> Result<(), Failur
         let gtids =
             |heads: &ChainHeads| heads.applied().iter().map(|dot| dot.to_string()).collect::<Vec<_>>().join(", ");
         output.line(format_args!(
-            "holds   {records}, {write_sets}, {bytes} bytes",
+            "content {records}, {write_sets}, {bytes} bytes",
             records = plural(records, "record"),
             write_sets = plural(write_sets, "write set")
         ))?;
-        output.line(format_args!("began   with {}", gtids(&begin.start.heads)))?;
-        output.line(format_args!("applied {}", gtids(end)))?;
+        output.line(format_args!("start   applied-set {}", gtids(&begin.start.heads)))?;
+        output.line(format_args!("end     applied-set {}", gtids(end)))?;
         if let Some(log_end) = log_end {
             output.line(format_args!("log     of the server, up to {log_end}"))?;
         }
