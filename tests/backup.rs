@@ -244,8 +244,8 @@ fn an_import_leaves_what_was_written_since_the_export() {
     // Twice: what an import has put is there for the next.
     let said = [["2 put, 2 unchanged", "1 put, 1 unchanged"], ["0 put, 4 unchanged", "0 put, 2 unchanged"]];
     for [mv, lww] in said {
-        import("mv", &files[0]).says(&format!("imported 4 records: {mv}"));
-        import("lww", &files[1]).says(&format!("imported 3 records: {lww}, 1 with a newer value there"));
+        import("mv", &files[0]).says(&format!("read 4 records: {mv}"));
+        import("lww", &files[1]).says(&format!("read 3 records: {lww}, 1 with a newer value there"));
         assert_eq!(gtid("kept"), kept, "it was not written again");
         assert_eq!(values(&cluster, "mv", "deleted"), ["old"]);
         assert_eq!(values(&cluster, "mv", "replaced"), ["new", "old"]);

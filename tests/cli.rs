@@ -170,10 +170,7 @@ fn an_export_can_be_imported(cluster: &Cluster) {
 
     cluster.polyarch(["keyspace", "create", "copy", "--kind", "mv", "--node", &at_1]).ok();
     // A context is of one keyspace.
-    cluster
-        .polyarch(["import", "copy", file, "--node", &at_1])
-        .exits(3)
-        .says("another keyspace or cluster; with --replace");
+    cluster.polyarch(["import", "copy", file, "--node", &at_1]).ok().says("from another keyspace or cluster");
     // Twice: to repeat an import does no harm.
     cluster.polyarch(["import", "copy", file, "--replace", "--node", &at_1]).ok();
     cluster.polyarch(["import", "copy", file, "--replace", "--node", &at_1]).ok();
@@ -189,12 +186,12 @@ fn an_export_can_be_imported(cluster: &Cluster) {
     let lines: String =
         (0..1_200).map(|n| format!("{}\n", json!({"key": format!("s{}", n / 900), "value": n.to_string()}))).collect();
     let import = ["import", "tags", "-", "--node", &at_1];
-    cluster.polyarch_with_input(import, lines.as_bytes()).ok().says("1200 records");
+    cluster.polyarch_with_input(import, lines.as_bytes()).ok().says("1200 set elements");
     let exported = cluster.polyarch(["export", "tags", "--node", &at_1]).ok();
     assert_eq!(exported.json_lines().len(), 1_200);
     let whole = cluster.polyarch(["get", "tags", "s0", "--json", "--node", &at_1]).ok().json_lines();
     cluster.polyarch(["delete", "tags", "s0", "--node", &at_1]).ok();
-    cluster.polyarch_with_input(import, whole[0].to_string().as_bytes()).ok().says("900 records");
+    cluster.polyarch_with_input(import, whole[0].to_string().as_bytes()).ok().says("900 set elements");
 
     let broken = "{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"2\"}\n\nnonsense\n";
     cluster

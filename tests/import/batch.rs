@@ -48,3 +48,20 @@ async fn the_client_batches_all_operations_and_names_the_limit() {
     let contents = ["lww", "doc", "set", "counter"].map(|keyspace| node.contents(keyspace)).concat();
     assert_eq!(contents, [r#"d={"n":1}"#, "s=x", "c=3"]);
 }
+
+#[test]
+fn a_rejected_change_is_named_by_line_and_key() {
+    let node = Fixture::start();
+    let change = |op, keyspace, value| json!({"op": op, "keyspace": keyspace, "key": "k", "value": value});
+    let valid = [("put", "lww", json!("v")), ("add", "set", json!("x")), ("add", "set", json!("y"))];
+    let valid: String = valid.map(|(op, keyspace, value)| format!("{}\n", change(op, keyspace, value))).concat();
+    for (last, place) in [
+        (change("put", "lww", json!("w")), "lines 1 and 4: key `k`"),
+        (change("add", "set", json!("x")), "lines 2 and 4: key `k`"),
+        (change("increment", "lww", json!(1)), "line 4: key `k`"),
+        (change("put", "doc", json!("oops")), "line 4: key `k`"),
+        (change("put", "counter", json!("oops")), "line 4: key `k`"),
+    ] {
+        node.run("batch -", format!("{valid}{last}")).exits(3).says(place);
+    }
+}

@@ -50,3 +50,40 @@ fn documents_are_decoded_and_other_values_keep_their_bytes() {
     }
     node.run("put doc k -", b"{\"a\":\"caf\xe9\"}").exits(2).says("not UTF-8");
 }
+
+#[test]
+fn duplicate_member_names_are_rejected_in_documents_only() {
+    let node = Fixture::start();
+    let document = r#"{"x":[{"twice":1,"twice":2}]}"#;
+    let change = |op: &str, to: &str| format!(r#"{{"op":"{op}","keyspace":"{to}","key":"k","value":{document}}}"#);
+    for (arguments, input) in [
+        ("put doc k -", document.to_owned()),
+        ("patch doc k -", document.to_owned()),
+        ("import doc -", format!(r#"{{"k":{document}}}"#)),
+        ("import lww - --key-field twice", r#"{"twice":1,"twice":2}"#.to_owned()),
+        ("batch -", change("put", "doc")),
+        ("batch -", change("patch", "doc")),
+    ] {
+        node.run(arguments, input).exits(2).says("several fields named `twice`");
+    }
+    node.run("put lww k -", document).ok();
+    node.run("batch -", change("put", "lww")).ok();
+    node.run("put doc k -", r#"{"a":{"a":1},"b":{"a":51.507350899999999}}"#).ok();
+    assert_eq!(node.contents("doc"), [r#"k={"a":{"a":1},"b":{"a":51.5073509}}"#]);
+}
+
+#[test]
+fn strings_stay_strings_and_null_is_not_a_value() {
+    let node = Fixture::start();
+    assert_eq!(node.imported("doc", "", r#"{"zip":"12345","f":"true"}"#), [r#"f="true""#, r#"zip="12345""#]);
+    let selected = "--key-field id --value-field zip";
+    assert_eq!(node.imported("doc", selected, r#"{"id":1,"zip":"12345"}"#), [r#"1="12345""#]);
+    node.run(&format!("import lww - {selected}"), r#"{"id":1,"zip":null}"#).exits(2).says("field `zip`: null");
+    node.run("import lww -", r#"{"a":null}"#).exits(2).says("key `a`: null");
+    node.run("import set -", r#"{"a":["x",null]}"#).exits(2).says("null");
+    node.run("import lww -", r#"{"key":"a","value":null}"#).exits(2).says("null");
+    for field in ["amount", "value"] {
+        let change = format!(r#"{{"op":"increment","keyspace":"counter","key":"k","{field}":null}}"#);
+        node.run("batch -", change).exits(2).says("null");
+    }
+}

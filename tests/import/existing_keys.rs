@@ -12,10 +12,14 @@ fn a_key_with_another_value_is_left_alone_without_replace() {
         node.run(&format!("put {kind} equal 2"), "").ok();
         node.run(&format!("put {kind} other 30"), "").ok();
         let mut expected = json!({
-            "records": 4, "put": 1, "unchanged": 1, "newer": 0, "skipped": 2, "overwritten": 0, "dropped": 0, "dry_run": true
+            "records": 4, "put": 1, "unchanged": 1, "newer": 0, "skipped": 2, "replaced": 0,
+            "invalid_contexts": 0, "repeated": 0, "dropped": 0, "dry_run": true
         });
         assert_eq!(node.run(&format!("import {kind} - --json --dry-run"), file).ok().json(), expected);
-        node.run(&format!("import {kind} - --replace --dry-run"), file).ok().says("nothing was written");
+        node.run(&format!("import {kind} - --replace --dry-run"), file)
+            .ok()
+            .says("nothing was written")
+            .says("the value of 1 key would be replaced: `other` (line 4)");
         assert_eq!(node.contents(kind), ["equal=2", "other=30"]);
 
         expected["dry_run"] = false.into();
@@ -58,4 +62,18 @@ fn an_export_of_another_kind_loses_nothing_silently() {
     node.run("import counter -", &counters).ok().says("imported 1 record\n");
     node.run("import counter -", &counters).ok().says("1 unchanged");
     assert_eq!(node.contents("counter"), ["visits=10"]);
+}
+
+#[test]
+fn a_context_from_another_keyspace_is_ignored() {
+    let node = Fixture::start();
+    for kind in ["lww", "mv", "doc"] {
+        let copy = node.keyspace(kind);
+        node.run(&format!("put {copy} taken 9"), "").ok();
+        node.run(&format!("import {kind} -"), "key,value\nfree,1\ntaken,2\n").ok();
+        let imported = node.shell(&format!("polyarch export {kind} | polyarch import {copy} -")).ok();
+        imported.says("from another keyspace or cluster").says("read 2 records: 1 put");
+        assert_eq!(node.contents(&copy), ["free=1", "taken=9"]);
+    }
+    node.run("import set -", r#"{"s":["x","y"]}"#).ok().says("imported 2 set elements");
 }

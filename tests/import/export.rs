@@ -28,6 +28,7 @@ fn links_are_followed_and_streams_are_written_directly() {
         assert_eq!(node.shell(script).ok().text(), format!("before\n{line}after\n"), "{script}");
     }
     node.shell("polyarch export lww link").ok().says("exported 1 record\n");
+    node.shell("polyarch export lww out.csv").ok().says("JSON Lines");
     node.shell("polyarch export nowhere link").exits(3);
     assert_eq!(node.shell("cat link").ok().text(), line, "a failed export leaves the file intact");
 }
@@ -60,7 +61,7 @@ fn a_backup_exports_offline_what_the_node_exported() {
     };
     let stdout = Path::new("-");
     assert_eq!(KINDS.map(|keyspace| export(keyspace, stdout).ok().text()), live);
-    export("nowhere", stdout).exits(3).says("no keyspace `nowhere`").says("counter");
+    export("nowhere", stdout).exits(3).says("no keyspace `nowhere`").says("counter, doc, lww, mv, set");
     for name in ["manifest.toml", "new.jsonl"] {
         export("lww", &backup.join(name)).exits(2).says("inside the backup");
     }

@@ -75,6 +75,10 @@ fn an_error_names_the_line_and_the_cause() {
         ("lww -", b"key,value\r\na,1\r\nb,caf\xe9 noir\r\n", &["line 3: the file is not UTF-8"]),
         ("lww -", b"// dump\n{\"key\":\"a\",\"value\":1}", &["line 1: `// dump` precedes the JSON"]),
         ("lww -", b"key\na\n", &["no header has both `key` and `value`; this row has `key`"]),
+        ("lww -", b"BZh91AY&SY\xc5", &["bzip2"]),
+        ("lww -", b"\xfd7zXZ\0\0", &["with xz"]),
+        ("lww -", b"\x28\xb5\x2f\xfd\x04\x58", &["zstd"]),
+        ("doc - --key-field id", b"{\"users\":[{\"id\":1}]}", &["array of objects in `users`", "jq"]),
         ("lww -", b"PK\x03\x04\x14\0", &["save the sheet as CSV"]),
         ("lww -", &compressed[..compressed.len() - 6], &["gzip"]),
         ("lww -", b"key,value\r\n\r\na,\"x\ny\"\r\nb,1,5\r\n", &["line 5: the row has 3 columns"]),
@@ -99,6 +103,7 @@ fn an_error_names_the_line_and_the_cause() {
         assert!(!failed.stderr.contains('\x1b'), "{:?}", failed.stderr);
         messages.iter().fold(failed, |failed, message| failed.says(message));
     }
+    assert!(!node.shell("polyarch import lww .").exits(2).stderr.contains("safe to repeat"));
     let documents = "key,value\nfirst,{}\nsecond,oops\nthird,{}\n";
     node.run("import doc - --replace", documents).exits(2).says("after 1 record: standard input, line 3: key `second`");
     assert_eq!(node.contents("doc"), ["first={}"]);

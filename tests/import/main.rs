@@ -10,3 +10,5 @@ mod export;
 mod fixture;
 mod formats;
 mod limits;
+mod signals;
+mod tables;

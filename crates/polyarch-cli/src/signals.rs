@@ -46,10 +46,11 @@ impl StopSignals {
         Ok(Self { interrupt, terminate, hang_up: None })
     }
 
-    /// Also handles SIGHUP, for commands that must clean up when the terminal closes. A node does not use this, because
-    /// it would override `nohup`.
+    /// Also handles SIGHUP, for commands that must clean up when the terminal closes. If the signal is ignored, as
+    /// under `nohup`, it stays ignored.
     pub(crate) fn and_hang_up(self) -> Result<Self, Failure> {
-        Ok(Self { hang_up: Some(of(SignalKind::hangup())?), ..self })
+        let hang_up = (!is_ignored(SignalKind::hangup())).then(|| of(SignalKind::hangup())).transpose()?;
+        Ok(Self { hang_up, ..self })
     }
 
     /// Waits for the next signal. Cancel safe.
@@ -102,6 +103,16 @@ pub(crate) async fn stoppable<T: Send + 'static>(
     };
     let ended = ended.map_err(|error| Failure::refused(format_args!("the {what} failed: {error}")))?;
     Ok((ended, signal))
+}
+
+#[expect(unsafe_code, reason = "the standard library cannot query the disposition of a signal")]
+fn is_ignored(kind: SignalKind) -> bool {
+    // SAFETY: all zeros is a valid `sigaction`, and without a new action the call only writes the current one to it.
+    unsafe {
+        let mut current: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(kind.as_raw_value(), std::ptr::null(), &raw mut current) == 0
+            && current.sa_sigaction == libc::SIG_IGN
+    }
 }
 
 fn of(kind: SignalKind) -> Result<Signal, Failure> {

@@ -23,6 +23,8 @@ const LIST_ITEMS_MAX: usize = 250_000;
 pub(crate) enum Content {
     /// A JSON string, a cell of a table, or decoded base64.
     Text(Bytes),
+    /// A string in a map or in a plain object, which is never the text of a document.
+    String(Bytes),
     /// Any other JSON value, as compact text.
     Json(Bytes),
 }
@@ -30,6 +32,9 @@ pub(crate) enum Content {
 impl Content {
     pub(crate) fn of(json: &RawValue) -> Result<Self, String> {
         match json.get().starts_with('"') {
+            false if json.get() == "null" => {
+                Err("null is not a value; remove it, or replace it with a string".to_owned())
+            }
             true => Ok(Self::Text(parse::<String>(json.get().as_bytes())?.into())),
             false => Ok(Self::Json(compact(json.get()).into())),
         }
@@ -37,7 +42,7 @@ impl Content {
 
     pub(crate) fn into_bytes(self) -> Bytes {
         match self {
-            Self::Text(bytes) | Self::Json(bytes) => bytes,
+            Self::Text(bytes) | Self::String(bytes) | Self::Json(bytes) => bytes,
         }
     }
 
@@ -54,7 +59,7 @@ impl Content {
 
     /// The value as an integer. JSON's `5.0` is one. The text `5.000` is not, because it means 5,000 in some locales.
     pub(crate) fn integer(&self) -> Result<i128, String> {
-        let (Self::Text(bytes) | Self::Json(bytes)) = self;
+        let (Self::Text(bytes) | Self::String(bytes) | Self::Json(bytes)) = self;
         let text = str::from_utf8(bytes).unwrap_or_default().trim();
         let digits = match (self, text.split_once('.')) {
             (Self::Json(_), Some((whole, fraction))) if fraction.bytes().all(|digit| digit == b'0') => whole,
@@ -118,14 +123,14 @@ pub(crate) struct BatchLine<'a> {
     #[serde(borrow)]
     key: Option<&'a RawValue>,
     key_base64: Option<String>,
-    #[serde(borrow)]
+    #[serde(borrow, default, deserialize_with = "even_null")]
     value: Option<&'a RawValue>,
     value_base64: Option<String>,
     #[serde(borrow)]
     patch: Option<&'a RawValue>,
     #[serde(borrow)]
     elements: Option<&'a RawValue>,
-    #[serde(borrow)]
+    #[serde(borrow, default, deserialize_with = "even_null")]
     amount: Option<&'a RawValue>,
     context: Option<String>,
     #[serde(default)]
@@ -171,7 +176,9 @@ impl BatchLine<'_> {
         self.op == Operation::Put && self.value.is_some_and(|value| value.get().starts_with('['))
     }
 
-    pub(crate) fn into_step(self) -> Result<BatchStep, String> {
+    pub(crate) fn into_step(mut self) -> Result<BatchStep, String> {
+        // A null operand is missing, but does not select the default amount.
+        let nulls = [&mut self.value, &mut self.amount].map(|field| field.take_if(|json| json.get() == "null"));
         self.check_fields()?;
         let (checks, deadline) = (self.checks()?, self.deadline()?);
         let key = key_of(self.key, self.key_base64)?;
@@ -185,7 +192,7 @@ impl BatchLine<'_> {
             Operation::Patch => Some(Action::Patch(content("patch")?.into_bytes())),
             Operation::Add => Some(Action::Add(content("elements")?.into_elements()?)),
             Operation::Remove => Some(Action::Remove(content("elements")?.into_elements()?)),
-            Operation::Increment if is_absent => Some(Action::Increment(1)),
+            Operation::Increment if is_absent && nulls.iter().all(Option::is_none) => Some(Action::Increment(1)),
             Operation::Increment => {
                 let amount = content("amount")?.integer()?;
                 Some(Action::Increment(amount.try_into().map_err(|_| format!("the amount {amount} exceeds 64 bits"))?))
@@ -407,6 +414,11 @@ fn parse<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, String> {
     })
 }
 
+/// Distinguishes a field that is null from one that is absent.
+fn even_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
+    <&RawValue>::deserialize(deserializer).map(Some)
+}
+
 fn hlc_of(text: &str) -> Result<Hlc, String> {
     let problem = || format!("hlc: {} is not a timestamp such as 1764950400000.3", quoted(text));
     let (millis, counter) = text.split_once('.').ok_or_else(problem)?;
@@ -427,7 +439,7 @@ fn content_of(field: &str, json: Option<&RawValue>, base64: Option<String>) -> R
     match (json, base64) {
         (Some(json), None) => Content::of(json),
         (None, Some(base64)) => from_base64(&format!("{field}_base64"), &base64).map(Content::Text),
-        (None, None) => Err(format!("the record has no `{field}`")),
+        (None, None) => Err(format!("the record has no `{field}`, or it is null")),
         (Some(_), Some(_)) => Err(format!("the record has both `{field}` and `{field}_base64`")),
     }
 }

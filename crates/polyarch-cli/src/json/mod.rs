@@ -9,6 +9,7 @@
 mod cluster;
 mod conflict;
 pub(crate) mod coordination;
+pub(crate) mod duplicates;
 pub(crate) mod input;
 mod maintenance;
 mod record;

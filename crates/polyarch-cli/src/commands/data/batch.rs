@@ -3,16 +3,17 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use polyarch_client::{Action, Batch, Check, Client, Edit, Error, KeyspaceKind, Refusal, Supersede};
-use polyarch_crdt::document;
+use polyarch_client::{Action, Batch, Check, Client, Edit, KeyspaceKind, Supersede};
 use polyarch_protocol::limits::{Limits, wire};
 
+use super::rejected_change::locate;
 use super::text::{self, kind_of};
 use crate::commands::print_written;
 use crate::connection::{ConnectionArguments, SessionArguments};
 use crate::failure::Failure;
+use crate::json::duplicates::check_unique_names;
 use crate::json::input::{BatchLine, BatchStep, Deadline};
-use crate::json::scanner::{InputError, Scanner};
+use crate::json::scanner::{InputError, Scanner, quoted};
 use crate::terminal::Place;
 
 /// Change several keys atomically
@@ -55,9 +56,9 @@ pub(crate) struct BatchCommand {
 }
 
 /// A step and its place in the input.
-struct Change {
-    line: u64,
-    step: BatchStep,
+pub(super) struct Change {
+    pub(super) line: u64,
+    pub(super) step: BatchStep,
     puts_array: bool,
 }
 
@@ -68,12 +69,13 @@ impl BatchCommand {
         connection.run(async |connection| {
             let session = self.session.session(&connection.client)?;
             check_arrays(&session, &changes, &name).await?;
+            check_names(&session, &changes, &name).await?;
             let batch = if self.local { session.batch().local() } else { session.batch() };
             let batch = changes.iter().map(|change| &change.step).fold(batch, add_step);
             match batch.commit().await {
                 Ok(written) => print_written(&written, self.json),
-                Err(error) => Err(match line_of(&error, &session, &changes).await {
-                    Some(line) => Failure::from(error).after(format_args!("{name}, line {line}")),
+                Err(error) => Err(match locate(&error, &session, &changes).await {
+                    Some(place) => Failure::from(error).after(format_args!("{name}, {place}")),
                     None => error.into(),
                 }),
             }
@@ -175,27 +177,19 @@ async fn check_arrays(client: &Client, changes: &[Change], name: &str) -> Result
     Ok(())
 }
 
-/// Finds the line that caused a node to reject the batch. The node's error does not identify the change.
-async fn line_of(error: &Error, client: &Client, changes: &[Change]) -> Option<u64> {
-    let refusal = error.refusal()?;
-    let keyspaces = match refusal {
-        Refusal::Document(_) => client.keyspaces().await.ok()?,
-        _ => Vec::new(),
-    };
-    let holds_documents = |name: &str| keyspaces.iter().any(|view| view.name == name && view.kind == KeyspaceKind::Doc);
-    let is_cause = |BatchStep { keyspace, key, action, checks, .. }: &BatchStep| match (refusal, action) {
-        (Refusal::Changed { keyspace: name, key: checked, .. }, _) => {
-            keyspace == name && key == checked && !checks.is_empty()
+/// Rejects a document or a patch with duplicate member names, of which the node would keep only the last.
+async fn check_names(client: &Client, changes: &[Change], name: &str) -> Result<(), Failure> {
+    let mut opaque = Vec::new();
+    for Change { line, step, .. } in changes {
+        let Some(Action::Put(json) | Action::Patch(json)) = &step.action else { continue };
+        let Err(cause) = check_unique_names(json) else { continue };
+        if opaque.contains(&&step.keyspace) {
+            continue;
         }
-        (Refusal::UnknownKeyspace(name), _) => keyspace == name,
-        (Refusal::KeyTooLong { max, .. }, _) => key.len() as u64 > *max,
-        (Refusal::ValueTooLong { max, .. }, Some(Action::Put(value) | Action::Patch(value))) => {
-            value.len() as u64 > *max
+        if matches!(kind_of(client, &step.keyspace).await, Ok(KeyspaceKind::Doc)) {
+            return Err(InputError::new(*line, format_args!("key {}: {cause}", quoted(&step.key))).in_file(name));
         }
-        (Refusal::Document(_), Some(Action::Put(value) | Action::Patch(value))) => {
-            holds_documents(keyspace) && document::parse(value).is_err()
-        }
-        _ => false,
-    };
-    changes.iter().find(|change| is_cause(&change.step)).map(|change| change.line)
+        opaque.push(&step.keyspace);
+    }
+    Ok(())
 }

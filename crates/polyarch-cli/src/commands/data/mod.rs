@@ -9,6 +9,7 @@ pub(crate) mod expiry;
 pub(crate) mod keyspace;
 pub(crate) mod merge;
 pub(crate) mod record;
+mod rejected_change;
 pub(crate) mod scan;
 pub(crate) mod text;
 pub(crate) mod transfer;

@@ -8,6 +8,7 @@ use polyarch_crdt::document::{self, DocumentError};
 use serde_json::Value;
 
 use crate::failure::Failure;
+use crate::json::duplicates::check_unique_names;
 
 /// Enough bytes to recognize every signature below.
 const SIGNATURE_BYTES: u64 = 6;
@@ -20,6 +21,8 @@ const UNSUPPORTED: &[(&[u8], &str)] = &[
     (b"PK\x03\x04", "the file is a ZIP archive or a workbook; unpack it, or save the sheet as CSV"),
     (b"\xd0\xcf\x11\xe0", "the file is a binary workbook; save the sheet as CSV"),
     (b"\x28\xb5\x2f\xfd", "the file is compressed with zstd; decompress it first"),
+    (b"7z\xbc\xaf\x27\x1c", "the file is a 7z archive; unpack it first"),
+    (b"\x04\x22\x4d\x18", "the file is compressed with lz4; decompress it first"),
     (b"\xfd7zXZ\0", "the file is compressed with xz; decompress it first"),
 ];
 
@@ -32,14 +35,18 @@ pub(crate) fn open<'a>(input: impl Read + 'a) -> io::Result<Box<dyn BufRead + 'a
     })
 }
 
-/// Converts a document or a patch to UTF-8 without a BOM.
+/// Converts a document or a patch to UTF-8 without a BOM, and rejects duplicate member names.
 pub(crate) fn decoded(bytes: Vec<u8>) -> Result<Vec<u8>, Failure> {
-    decode(Cursor::new(bytes)).map_err(Failure::usage)
+    let text = decode(Cursor::new(bytes)).map_err(Failure::usage)?;
+    check_unique_names(&text).map_err(Failure::usage)?;
+    Ok(text)
 }
 
 /// Parses a document in any supported encoding.
 pub(crate) fn parse_document(bytes: &[u8]) -> Result<Value, DocumentError> {
-    document::parse(&decode(bytes).map_err(|error| DocumentError::NotJson(error.to_string()))?)
+    let text = decode(bytes).map_err(|error| DocumentError::NotJson(error.to_string()))?;
+    check_unique_names(&text).map_err(DocumentError::NotJson)?;
+    document::parse(&text)
 }
 
 /// Parses the value of one document field. Text that is not JSON becomes a string.
@@ -58,7 +65,7 @@ pub(crate) async fn value_for(client: &Client, keyspace: &str, value: Vec<u8>) -
     let is_misencoded_json =
         matches!(value.trim_ascii_start().first(), Some(b'{' | b'[')) && str::from_utf8(&value).is_err();
     // Ordinary values need no extra request.
-    if Encoding::of(&value) == (Encoding::Utf8, 0) && !is_misencoded_json {
+    if Encoding::of(&value) == (Encoding::Utf8, 0) && !is_misencoded_json && check_unique_names(&value).is_ok() {
         return Ok(value);
     }
     match kind_of(client, keyspace).await {
@@ -156,6 +163,12 @@ impl<R: Read> Decoder<R> {
         input.by_ref().take(SIGNATURE_BYTES).read_to_end(&mut raw)?;
         if let Some((_, message)) = UNSUPPORTED.iter().find(|(signature, _)| raw.starts_with(signature)) {
             return Err(io::Error::new(ErrorKind::InvalidData, *message));
+        }
+        if matches!(raw[..], [b'B', b'Z', b'h', b'1'..=b'9', b'1', b'A']) {
+            return Err(io::Error::new(
+                ErrorKind::InvalidData,
+                "the file is compressed with bzip2; decompress it first",
+            ));
         }
         let (encoding, bom_bytes) = Encoding::of(&raw);
         raw.drain(..bom_bytes);

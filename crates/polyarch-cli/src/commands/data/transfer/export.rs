@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -10,14 +11,19 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use polyarch_client::Client;
 use polyarch_node::{BackupReadError, NodeBuilder};
 use tokio::runtime::Builder;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
 use super::destination::Destination;
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::RecordObject;
-use crate::signals::{StopSignal, StopSignals, stoppable};
+use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::counted;
 use crate::terminal::{Place, note};
+
+/// After a signal, how long to wait for a write to a pipe that nobody may be reading.
+const STALLED_WAIT: Duration = Duration::from_secs(1);
 
 /// Write all records of a keyspace as JSON Lines
 #[derive(Debug, Args)]
@@ -50,6 +56,9 @@ pub(crate) struct Export {
 impl Export {
     pub(crate) fn run(self, connection: ConnectionArguments, node: NodeBuilder) -> Result<(), Failure> {
         let place = Place::from(self.file.as_os_str());
+        if let Some(extension) = misleading_extension(&place) {
+            note(&format!("the export is uncompressed JSON Lines, although the file's name ends with .{extension}"));
+        }
         match self.from_backup {
             Some(backup) => {
                 check_outside(&place, &backup)?;
@@ -85,21 +94,44 @@ async fn from_node(client: &Client, keyspace: &str, mut exporter: Exporter) -> R
 }
 
 fn from_backup(node: NodeBuilder, backup: PathBuf, keyspace: String, mut exporter: Exporter) -> Result<(), Failure> {
-    let export = move |is_stopped: &AtomicBool| {
-        let proceeds = || !is_stopped.load(Ordering::Relaxed);
-        let scratch = private_directory()?;
-        let reader = node.read_backup(&backup, scratch.path(), |_| proceeds())?;
-        reader.scan(&keyspace, |key, record| match proceeds() {
-            true => exporter.write(&RecordObject::exported_view(key, record)),
-            false => Err(stopped(StopSignal::Interrupt)),
-        })?;
-        exporter.finish()
-    };
     let runtime = Builder::new_current_thread().enable_all().build();
-    match runtime.map_err(|error| Failure::system("start", &error))?.block_on(stoppable("export", export))? {
-        (Err(_), Some(signal)) => Err(stopped(signal)),
-        (ended, _) => ended,
-    }
+    let runtime = runtime.map_err(|error| Failure::system("start", &error))?;
+    let ended = runtime.block_on(async {
+        let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
+        let (scratch, is_stopped) = (private_directory()?, Arc::new(AtomicBool::new(false)));
+        let (directory, stop) = (scratch.path().to_owned(), Arc::clone(&is_stopped));
+        let can_stall = !exporter.destination.is_temporary();
+        let mut working = spawn_blocking(move || {
+            let proceeds = || !stop.load(Ordering::Relaxed);
+            let reader = node.read_backup(&backup, &directory, |_| proceeds())?;
+            reader.scan(&keyspace, |key, record| match proceeds() {
+                true => exporter.write(&RecordObject::exported_view(key, record)),
+                false => Err(stopped(StopSignal::Interrupt)),
+            })?;
+            exporter.finish()
+        });
+        let signal = tokio::select! {
+            ended = &mut working => {
+                return ended.map_err(|error| Failure::refused(format_args!("the export failed: {error}")))?;
+            }
+            signal = stop_signals.next() => signal,
+        };
+        is_stopped.store(true, Ordering::Relaxed);
+        match timeout(if can_stall { STALLED_WAIT } else { Duration::MAX }, working).await {
+            Ok(Ok(Ok(()))) => Ok(()),
+            _ => Err(stopped(signal)),
+        }
+    });
+    // The thread may still be blocked in a write.
+    runtime.shutdown_background();
+    ended
+}
+
+/// The extension of an output file, if it suggests another format than plain JSON Lines.
+fn misleading_extension(place: &Place) -> Option<String> {
+    let Place::File(path) = place else { return None };
+    let extension = path.extension()?.to_str()?.to_lowercase();
+    ["csv", "tsv", "xlsx", "xml", "yaml", "yml", "sql", "gz", "zip"].contains(&extension.as_str()).then_some(extension)
 }
 
 /// A backup contains the cluster's key, so other users must not be able to read its unpacked copy.

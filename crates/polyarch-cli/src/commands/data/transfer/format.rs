@@ -5,7 +5,7 @@ use std::io::{self, BufRead, Cursor, Read};
 use clap::ValueEnum;
 
 use super::json_records::{self, ID_FIELDS};
-use super::source::{Selection, Sink};
+use super::source::{Dialect, Selection, Sink};
 use super::table;
 use crate::json::input::ImportLine;
 use crate::json::scanner::{InputError, RECORD_BYTES_MAX, Scanner, quoted};
@@ -34,23 +34,25 @@ pub(super) enum Format {
 #[derive(Debug, Default)]
 pub(super) struct ReadOptions {
     pub(super) format: Option<Format>,
-    pub(super) delimiter: Option<u8>,
+    pub(super) dialect: Dialect,
     pub(super) selection: Selection,
 }
 
 /// Passes all records of UTF-8 text to `sink`.
 pub(super) fn read(input: impl BufRead, options: &ReadOptions, sink: &mut impl Sink) -> Result<(), InputError> {
-    let ReadOptions { format, delimiter, selection } = options;
+    let ReadOptions { format, dialect, selection } = options;
     let mut lookahead = Lookahead { input, seen: Vec::new(), position: 0 };
     let format = match format {
-        None if delimiter.is_some() => Format::Csv,
+        None if *dialect != Dialect::default() => Format::Csv,
         None | Some(Format::Json) => recognize(&mut lookahead, selection, format.is_some())?,
         Some(format) => *format,
     };
     let input = Cursor::new(lookahead.seen).chain(lookahead.input);
     match format {
-        Format::Csv => table::read(input, *delimiter, selection, sink),
-        Format::Tsv => table::read(input, delimiter.or(Some(b'\t')), selection, sink),
+        Format::Csv => table::read(input, *dialect, selection, sink),
+        Format::Tsv => {
+            table::read(input, Dialect { delimiter: dialect.delimiter.or(Some(b'\t')), ..*dialect }, selection, sink)
+        }
         Format::Jsonl | Format::Array | Format::Json => json_records::objects(Scanner::new(input), selection, sink),
         _ if !selection.is_default() => Err(InputError::new(
             1,
@@ -156,13 +158,16 @@ impl FirstObject {
         }
         match arrays[..] {
             _ if !is_alone => Ok(Format::Jsonl),
+            _ if !selection.is_default() => match self.of_kind(&[ArrayOfObjects])[..] {
+                [list, ..] => Err(self.wrapper(list, selection)),
+                [] => Ok(Format::Jsonl),
+            },
             [list] if list.kind == ArrayOfObjects && self.members.len() <= 5 => {
                 let name = quoted(&list.name);
                 let extract =
                     format!("extract the array first, for example with `jq`, to import the objects in {name}");
                 Err(self.ambiguous(&format!("a wrapper around the records in {name}"), &extract))
             }
-            _ if !selection.is_default() => Ok(Format::Jsonl),
             _ if self.members.len() > MEMBERS_INSPECTED => Ok(Format::Map),
             _ => self.check_is_no_record().map(|()| Format::Map),
         }
@@ -180,6 +185,15 @@ impl FirstObject {
         };
         let field = id.map_or("NAME", |id| &id.name);
         Err(self.ambiguous(&record, &format!("use --key-field {field} to import the object as one document")))
+    }
+
+    fn wrapper(&self, list: &Member, selection: &Selection) -> InputError {
+        let (key, list) = (quoted(selection.key_name()), quoted(&list.name));
+        InputError::new(
+            self.line,
+            format_args!("the object has no field {key}, but it has an array of objects in {list}"),
+        )
+        .hint("extract the array first, as in `jq .NAME FILE | polyarch import KEYSPACE - --key-field FIELD`")
     }
 
     fn ambiguous(&self, other: &str, remedy: &str) -> InputError {

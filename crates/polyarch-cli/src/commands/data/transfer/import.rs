@@ -9,12 +9,12 @@ use polyarch_client::{Client, KeyspaceKind};
 
 use super::format::{Format, ReadOptions};
 use super::pipeline::{Pipeline, read_ahead};
-use super::source::Selection;
+use super::source::{Dialect, Selection};
 use super::summary::Summary;
 use super::target::Target;
 use crate::commands::data::text::kind_of;
 use crate::connection::ConnectionArguments;
-use crate::failure::Failure;
+use crate::failure::{Failure, Status};
 use crate::signals::StopSignals;
 use crate::terminal::{Output, Place, note};
 
@@ -25,6 +25,7 @@ The format is recognized from the content. The file can be UTF-8 or UTF-16, and 
   jsonl     {\"key\": \"a\", \"value\": \"one\"} on each line, or the output of `polyarch export`
   array     [{\"key\": \"a\", \"value\": \"one\"}, ..]
   map       {\"a\": \"one\", \"b\": \"two\"}
+  json      any JSON format in this list, recognized from the content
   csv, tsv  a table whose header has the columns `key` and `value`
   etcd      the output of `etcdctl get \"\" --prefix --write-out json`
   couchdb   the response to `_all_docs?include_docs=true`
@@ -38,7 +39,17 @@ added to a set. A record from `polyarch export` has a context, and never replace
 
 An import is not atomic. After an error it reports the number of imported records, and it is safe to repeat.
 
-With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"overwritten\", \"dropped\", \"dry_run\"}
+With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"replaced\", \"invalid_contexts\", \"repeated\", \
+\"dropped\", \"dry_run\"}
+  records           the sum of the next four counts; for a set, they count elements
+  put               written
+  unchanged         the key has this value already
+  newer             the key was written after the export
+  skipped           the key has another value
+  replaced          keys whose value was overwritten; with --replace, null except in a dry run
+  invalid_contexts  exported elsewhere, and treated as records without a context
+  repeated          overwritten by a later record of the file with the same key
+  dropped           siblings that the keyspace cannot store
 
 Examples:
   polyarch import notes notes.csv
@@ -62,6 +73,15 @@ pub(crate) struct Import {
     /// The delimiter of a table: one character, or `tab` [default: recognized from the header]
     #[arg(long, value_name = "CHAR", value_parser = parse_delimiter)]
     delimiter: Option<u8>,
+    /// The line of a table's header; the lines above it are skipped [default: recognized from the column names]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    header_line: Option<u64>,
+    /// Read quotes in a table as ordinary characters
+    #[arg(long)]
+    no_quotes: bool,
+    /// Read a cell that starts with a quote as quoted, even if it then spans lines that look like rows
+    #[arg(long, conflicts_with = "no_quotes")]
+    quotes: bool,
     /// Overwrite keys that have another value
     #[arg(long)]
     replace: bool,
@@ -111,7 +131,9 @@ impl Import {
 
     fn options(&self) -> ReadOptions {
         let selection = Selection { key: self.key_field.clone(), value: self.value_field.clone() };
-        ReadOptions { format: self.format, delimiter: self.delimiter, selection }
+        let has_quotes = (self.quotes || self.no_quotes).then_some(self.quotes);
+        let dialect = Dialect { delimiter: self.delimiter, has_quotes, header_line: self.header_line };
+        ReadOptions { format: self.format, dialect, selection }
     }
 
     fn report(&self, summary: &Summary, ended: Result<(), Failure>) -> Result<(), Failure> {
@@ -125,6 +147,7 @@ impl Import {
                 note(&summary.total());
                 Ok(())
             }
+            Err(failure @ Failure::Said { status: Status::Usage, .. }) if summary.records == 0 => Err(failure),
             Err(failure) if self.dry_run => Err(failure.after(summary.stopped())),
             Err(failure) => {
                 Err(failure.after(summary.stopped()).or_hint("fix the cause; the import is safe to repeat"))

@@ -51,15 +51,25 @@ fn record(piece: &Piece) -> Result<Entry, InputError> {
 fn selected(piece: &Piece, selection: &Selection) -> Result<Entry, InputError> {
     let object: &RawValue = piece.parse()?;
     let field = |name: &str| match member(piece, name)? {
-        Some(value) => content(&value).map_err(|error| piece.error(error.cause)),
+        Some(value) => {
+            content(&value).map_err(|error| piece.error(format_args!("field {}: {}", quoted(name), error.cause)))
+        }
         None => Err(piece.error(format_args!("the object has no field {}", quoted(name)))),
     };
     let key = checked_key(object_id(field(selection.key_name())?)).map_err(|cause| piece.error(cause))?;
     let value = match selection.value_name() {
-        Some(name) => field(name)?,
+        Some(name) => literal(field(name)?),
         None => Content::of(object).map_err(|cause| piece.error(cause))?,
     };
     Ok(Entry::new(key, value))
+}
+
+/// Keeps a string from being parsed as a document, which would turn `"12345"` into a number.
+fn literal(content: Content) -> Content {
+    match content {
+        Content::Text(text) => Content::String(text),
+        other => other,
+    }
 }
 
 /// Unwraps the `{"$oid": ".."}` in which MongoDB exports an id.
@@ -78,13 +88,13 @@ fn object_id(key: Content) -> Content {
     }
 }
 
-/// The value of an object's member. As in a document, the last of several with one name counts.
+/// The value of an object's member. Fails if several have the name.
 fn member(object: &Piece, wanted: &str) -> Result<Option<Piece>, InputError> {
     let mut found = None;
     let scanned = Scanner::new(&object.bytes[..]).object(|scanner, name| {
         let value = scanner.value()?;
-        if name == wanted {
-            found = Some(value);
+        if name == wanted && found.replace(value).is_some() {
+            return Err(object.error(format_args!("the object has several fields named {}", quoted(wanted))));
         }
         Ok(())
     });
@@ -102,7 +112,10 @@ pub(super) fn map(mut scanner: Scanner<impl BufRead>, sink: &mut impl Sink) -> R
         scanner.object(|scanner, name| {
             let line = scanner.line();
             let key = checked_key(Content::Text(name.into())).map_err(|cause| InputError::new(line, cause))?;
-            sink.record(line, Entry::new(key, content(&scanner.value()?)?))
+            let in_key =
+                |error: InputError| InputError { cause: format!("key {}: {}", quoted(&key), error.cause), ..error };
+            let value = content(&scanner.value()?).map_err(in_key)?;
+            sink.record(line, Entry::new(key, literal(value)))
         })?;
     }
     Ok(())

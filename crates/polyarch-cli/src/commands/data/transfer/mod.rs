@@ -2,7 +2,7 @@
 //!
 //! An import reads its file on one thread and writes from another, in these stages:
 //!
-//! - `format`: recognizes the format and starts its reader, `json_records` or `table` (with `rows`).
+//! - `format`: recognizes the format and starts its reader, `json_records` or `table` (with `header` and `rows`).
 //! - `shape`: converts each record for the kind of the keyspace.
 //! - `pipeline`: keeps a bounded number of records in flight, in file order for each key.
 //! - `target`: the rules for keys that already exist.
@@ -13,6 +13,7 @@
 mod destination;
 mod export;
 mod format;
+mod header;
 mod import;
 mod json_records;
 mod pipeline;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use polyarch_client::{Error, KeyspaceKind, Refusal};
+use polyarch_client::{Error, KeyspaceKind};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -22,7 +22,6 @@ use crate::failure::Failure;
 use crate::json::ImportRecord;
 use crate::json::input::Entry;
 use crate::json::scanner::{InputError, quoted};
-use crate::terminal::counted;
 use crate::terminal::note;
 
 const IN_FLIGHT_MAX: usize = 512;
@@ -106,7 +105,7 @@ struct Done {
     key: Bytes,
     lines: (u64, u64),
     records: u64,
-    outcome: Result<Outcome, Error>,
+    outcome: Result<(Outcome, bool), Error>,
 }
 
 /// The writes of a running import.
@@ -127,7 +126,7 @@ pub(super) struct Pipeline {
 impl Pipeline {
     pub(super) fn new(target: Target, file_name: String, progress: ProgressBar) -> Self {
         Self {
-            summary: Summary::new(target.is_dry_run),
+            summary: Summary::new(&target),
             target: Arc::new(target),
             file_name,
             progress,
@@ -210,7 +209,7 @@ impl Pipeline {
         if self.failed.is_some() {
             return;
         }
-        let if_put = self.outcome_if_put(&job);
+        let if_repeated = self.outcome_if_repeated(&job);
         self.keys_in_flight.insert(job.record.key.clone());
         let target = Arc::clone(&self.target);
         self.jobs.spawn(async move {
@@ -218,26 +217,29 @@ impl Pipeline {
             let outcome = target.import(&record).await;
             drop(memory);
             let records = if target.kind == KeyspaceKind::Set { record.values.len() as u64 } else { 1 };
-            let outcome = outcome.map(|outcome| if outcome == Outcome::Put { if_put } else { outcome });
+            let outcome = outcome.map(|(outcome, is_foreign)| match outcome {
+                Outcome::Put | Outcome::Replaced => (if_repeated.unwrap_or(outcome), is_foreign),
+                _ => (outcome, is_foreign),
+            });
             Done { key: record.key, lines: (first_line, last_line), records, outcome }
         });
     }
 
     /// Accounts for an earlier record with the same key, which the node does not show to a dry run or to `--replace`.
-    fn outcome_if_put(&mut self, Job { record, first_line, .. }: &Job) -> Outcome {
+    fn outcome_if_repeated(&mut self, Job { record, first_line, .. }: &Job) -> Option<Outcome> {
         let Target { kind, replaces, is_dry_run, .. } = *self.target;
         if kind == KeyspaceKind::Set || !(replaces || (is_dry_run && record.context.is_none())) {
-            return Outcome::Put;
+            return None;
         }
-        match (self.earlier.has_equal(record, replaces), replaces) {
-            (Some(true), false) => Outcome::Unchanged,
-            (Some(false), false) => Outcome::Skipped,
-            (Some(false), true) => {
-                self.summary.overwritten.add(1, *first_line, &record.key);
+        Some(match (self.earlier.has_equal(record, replaces)?, replaces) {
+            (true, false) => Outcome::Unchanged,
+            (false, false) => Outcome::Skipped,
+            (false, true) => {
+                self.summary.repeated.add(1, *first_line, &record.key);
                 Outcome::Put
             }
-            _ => Outcome::Put,
-        }
+            (true, true) => Outcome::Put,
+        })
     }
 
     /// Waits for one job; `false` if none is in flight.
@@ -250,26 +252,21 @@ impl Pipeline {
     fn complete(&mut self, Done { key, lines, records, outcome }: Done) {
         self.keys_in_flight.remove(&key);
         match outcome {
-            Ok(outcome) => self.summary.count(outcome, records, lines.0, &key),
+            Ok((outcome, is_foreign)) => {
+                self.summary.count(outcome, records, lines.0, &key);
+                self.summary.invalid_contexts.add(u64::from(is_foreign), lines.0, &key);
+            }
             Err(_) if self.failed.as_ref().is_some_and(|(line, _)| *line <= lines.0) => {}
             Err(error) => self.failed = Some((lines.0, self.failure(error, &key, lines))),
         }
         if !self.progress.is_hidden() {
-            self.progress.set_message(counted(self.summary.records, "record"));
+            self.progress.set_message(self.summary.counted_records());
         }
     }
 
     fn failure(&self, error: Error, key: &[u8], (first, last): (u64, u64)) -> Failure {
-        let is_context = matches!(error, Error::Refused(Refusal::Context(_)));
         let lines = if first == last { format!("line {first}") } else { format!("lines {first} to {last}") };
-        let failure = Failure::from(error).after(format_args!("{}, {lines}: key {}", self.file_name, quoted(key)));
-        match is_context {
-            true => failure.hint(
-                "the record was exported from another keyspace or cluster; with --replace its context is ignored and it \
-                 replaces the key's value",
-            ),
-            false => failure,
-        }
+        Failure::from(error).after(format_args!("{}, {lines}: key {}", self.file_name, quoted(key)))
     }
 }
 

@@ -13,6 +13,9 @@ use crate::json::scanner::{InputError, RECORD_BYTES_MAX};
 /// The most cells in a row, as in common spreadsheets.
 const COLUMNS_MAX: usize = 16_384;
 
+const QUOTING_HINT: &str = "close every quoted cell, and double each quote inside one: \"a \"\"b\"\" c\". If quotes \
+                            are ordinary characters in this file, use --no-quotes";
+
 /// A reader of the rows that have any content.
 pub(super) struct Rows<R> {
     input: R,
@@ -22,11 +25,12 @@ pub(super) struct Rows<R> {
 
 impl<R: BufRead> Rows<R> {
     /// `skipped` is the text that preceded `input`. With `is_padded`, spaces around unquoted cells are removed.
-    pub(super) fn new(input: R, skipped: &[u8], delimiter: u8, is_padded: bool) -> Self {
-        let mut splitter = Splitter { delimiter, is_padded, line: 1, ..Splitter::default() };
+    /// Without `has_quotes`, a quote is an ordinary character.
+    pub(super) fn new(input: R, skipped: &[u8], delimiter: u8, is_padded: bool, has_quotes: bool) -> Self {
+        let mut splitter = Splitter { delimiter, is_padded, has_quotes, line: 1, ..Splitter::default() };
         skipped.iter().for_each(|byte| splitter.count_line(*byte));
         let mut builder = ReaderBuilder::new();
-        builder.delimiter(delimiter).has_headers(false).flexible(true);
+        builder.delimiter(delimiter).quoting(has_quotes).has_headers(false).flexible(true);
         Self { input, splitter, cells: builder.from_reader(VecDeque::new()) }
     }
 
@@ -94,6 +98,7 @@ enum State {
 struct Splitter {
     delimiter: u8,
     is_padded: bool,
+    has_quotes: bool,
     state: State,
     row: Row,
     line: u64,
@@ -128,7 +133,7 @@ impl Splitter {
             }
             (State::Quoted, _) => self.row.has_content |= byte != b' ',
             (_, _) if byte == self.delimiter => self.end_cell()?,
-            (State::CellStart, b'"') => self.state = State::Quoted,
+            (State::CellStart, b'"') if self.has_quotes => self.state = State::Quoted,
             (State::CellStart, b' ') if self.is_padded => return Ok(None),
             (State::Quote, b'"') => (self.state, self.row.has_content) = (State::Quoted, true),
             (State::Quote | State::Closed, b' ') => {
@@ -137,7 +142,7 @@ impl Splitter {
             }
             (State::Quote | State::Closed, _) => {
                 let error = InputError::new(self.row.line, format_args!("text follows a closing quote on line {line}"));
-                return Err(error.hint("close every quoted cell, and double each quote inside one: \"a \"\"b\"\" c\""));
+                return Err(error.hint(QUOTING_HINT));
             }
             (State::CellStart | State::Unquoted, _) => {
                 self.state = State::Unquoted;
@@ -145,6 +150,10 @@ impl Splitter {
             }
         }
         self.row.text.push(byte);
+        // Concatenated files have a byte order mark at the start of each.
+        if self.row.text == "\u{feff}".as_bytes() {
+            (self.row, self.state) = (Row::default(), State::CellStart);
+        }
         Ok(None)
     }
 
@@ -175,7 +184,8 @@ impl Splitter {
     fn finish(&mut self) -> Result<Option<Row>, InputError> {
         match self.state {
             State::Quoted => {
-                Err(InputError::new(self.row.line, "a quoted cell is not closed before the end of the file"))
+                Err(InputError::new(self.row.line, "a quoted cell is not closed before the end of the file")
+                    .hint(QUOTING_HINT))
             }
             _ => Ok(self.end_row()),
         }
@@ -195,7 +205,7 @@ mod tests {
     use super::*;
 
     fn rows(text: &str, is_padded: bool) -> Result<Vec<String>, InputError> {
-        let mut rows = Rows::new(text.as_bytes(), b"", b',', is_padded);
+        let mut rows = Rows::new(text.as_bytes(), b"", b',', is_padded, true);
         let (mut cells, mut found) = (ByteRecord::new(), Vec::new());
         while let Some(line) = rows.next(&mut cells)? {
             found.push(format!("{line}:{}", cells.iter().map(String::from_utf8_lossy).collect::<Vec<_>>().join("|")));

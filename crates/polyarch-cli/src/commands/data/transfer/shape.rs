@@ -6,6 +6,7 @@ use polyarch_crdt::counter::NUMBER_MAX;
 use polyarch_crdt::document::{self, DocumentError};
 use polyarch_protocol::limits::{Limits, wire};
 
+use crate::json::duplicates::check_unique_names;
 use crate::json::input::{Content, Entry};
 use crate::json::scanner::quoted;
 use crate::json::{ImportRecord, ImportValue};
@@ -51,7 +52,10 @@ fn convert(entry: Entry, kind: KeyspaceKind) -> Result<Shaped, String> {
 
 fn single_value(content: Content, kind: KeyspaceKind) -> Result<Bytes, String> {
     match kind {
-        KeyspaceKind::Doc => canonical_document(content.into_bytes()),
+        KeyspaceKind::Doc => match content {
+            Content::String(text) => Ok(document::text(&String::from_utf8_lossy(&text).into())),
+            other => canonical_document(other.into_bytes()),
+        },
         KeyspaceKind::Counter => match content.integer()? {
             number if number.unsigned_abs() <= NUMBER_MAX.unsigned_abs() => Ok(number.to_string().into()),
             number => Err(format!("{number} exceeds a counter's limit of 2^126")),
@@ -61,6 +65,7 @@ fn single_value(content: Content, kind: KeyspaceKind) -> Result<Bytes, String> {
 }
 
 fn canonical_document(text: Bytes) -> Result<Bytes, String> {
+    check_unique_names(&text)?;
     // A parsed document can take 100 times the memory of its text. The node checks a larger one, if it accepts its size.
     if text.len() > Limits::default().value_bytes_max {
         return Ok(text);

@@ -25,6 +25,15 @@ impl Selection {
     }
 }
 
+/// What the user specified about a table.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Dialect {
+    pub(super) delimiter: Option<u8>,
+    /// Whether a cell that starts with `"` is quoted.
+    pub(super) has_quotes: Option<bool>,
+    pub(super) header_line: Option<u64>,
+}
+
 /// The receiver of a reader's output.
 pub(super) trait Sink {
     /// Accepts the record that starts on `line`.

@@ -1,8 +1,9 @@
 //! The counts of an import, and the report at its end.
 
+use polyarch_client::KeyspaceKind;
 use serde::Serialize;
 
-use super::target::Outcome;
+use super::target::{Outcome, Target};
 use crate::json::scanner::quoted;
 use crate::terminal::counted;
 
@@ -39,30 +40,46 @@ impl Cases {
 /// The result of an import; also the object that `--json` prints.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Summary {
+    /// The sum of `put`, `unchanged`, `newer` and `skipped`. For a set, these count elements.
     pub(super) records: u64,
     put: u64,
     unchanged: u64,
     newer: u64,
     skipped: Cases,
+    /// Keys whose value was overwritten. `None` with `--replace` outside a dry run, which writes without reading.
+    replaced: Option<Cases>,
+    /// Records whose context the node rejected.
+    pub(super) invalid_contexts: Cases,
     /// Records that a later record with the same key replaced.
-    pub(super) overwritten: Cases,
+    pub(super) repeated: Cases,
     /// Siblings that the keyspace cannot store.
     pub(super) dropped: Cases,
     /// Counted in a dry run only; a real import has the node's verdict.
     #[serde(skip)]
     pub(super) oversized: Cases,
     dry_run: bool,
+    #[serde(skip)]
+    is_set: bool,
 }
 
 impl Summary {
-    pub(super) fn new(dry_run: bool) -> Self {
-        Self { dry_run, ..Self::default() }
+    pub(super) fn new(target: &Target) -> Self {
+        let (dry_run, is_set) = (target.is_dry_run, target.kind == KeyspaceKind::Set);
+        Self { dry_run, is_set, replaced: (dry_run || !target.replaces).then(Cases::default), ..Self::default() }
+    }
+
+    pub(super) fn counted_records(&self) -> String {
+        counted(self.records, if self.is_set { "set element" } else { "record" })
     }
 
     pub(super) fn count(&mut self, outcome: Outcome, records: u64, line: u64, key: &[u8]) {
         self.records += records;
         match outcome {
             Outcome::Put => self.put += records,
+            Outcome::Replaced => {
+                self.put += records;
+                self.replaced.get_or_insert_default().add(records, line, key);
+            }
             Outcome::Unchanged => self.unchanged += records,
             Outcome::Newer => self.newer += records,
             Outcome::Skipped => self.skipped.add(records, line, key),
@@ -72,11 +89,13 @@ impl Summary {
     /// The line that concludes a successful import.
     pub(super) fn total(&self) -> String {
         let Self { records, put, unchanged, newer, .. } = *self;
-        let verb = if self.dry_run { "dry run, nothing was written; would have imported" } else { "imported" };
-        let mut text = format!("{verb} {}", counted(records, "record"));
-        if put < records {
-            text += &format!(": {put} put, {unchanged} unchanged");
-        }
+        let all = self.counted_records();
+        let mut text = match (self.dry_run, put == records) {
+            (false, true) => format!("imported {all}"),
+            (false, false) => format!("read {all}: {put} put, {unchanged} unchanged"),
+            (true, true) => format!("dry run, nothing was written; would have imported {all}"),
+            (true, false) => format!("dry run, nothing was written; read {all}: {put} to put, {unchanged} unchanged"),
+        };
         if newer > 0 {
             text += &format!(", {newer} with a newer value there");
         }
@@ -88,10 +107,15 @@ impl Summary {
 
     /// One note for each way in which the keyspace differs from the file.
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+        let verb = if self.dry_run { "would be" } else { "was" };
         let notes = [
+            self.replaced.as_ref().and_then(|keys| keys.note("key", |n| format!("the value of {n} {verb} replaced"))),
+            self.invalid_contexts.note("record", |n| {
+                format!("ignored the context of {n} from another keyspace or cluster, and wrote only absent keys")
+            }),
             self.skipped
                 .note("record", |n| format!("{n} skipped because the key has another value (--replace overwrites it)")),
-            self.overwritten.note("record", |n| format!("{n} overwritten by a later record with the same key")),
+            self.repeated.note("record", |n| format!("{n} overwritten by a later record with the same key")),
             self.dropped.note("older value", |n| format!("{n} dropped because the keyspace stores one value per key")),
             self.oversized.note("record", |n| format!("{n} too large for a node with the default limits")),
         ];
@@ -101,6 +125,6 @@ impl Summary {
     /// The prefix of the error of a failed import.
     pub(super) fn stopped(&self) -> String {
         let subject = if self.dry_run { "dry run" } else { "import" };
-        format!("the {subject} stopped after {}", counted(self.records, "record"))
+        format!("the {subject} stopped after {}", self.counted_records())
     }
 }

@@ -1,26 +1,25 @@
-//! The reader for CSV and TSV: finds the header and converts rows to records.
+//! The reader for CSV and TSV: converts rows to records.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, Read};
 
 use bytes::Bytes;
-use csv::{ByteRecord, ReaderBuilder};
+use csv::ByteRecord;
 use serde::Serializer as _;
 
+use super::header::{Header, is_named, line_at, name_of};
 use super::rows::Rows;
-use super::source::{Selection, Sink};
+use super::source::{Dialect, Selection, Sink};
 use crate::json::input::{Content, Entry, checked_key};
 use crate::json::scanner::{InputError, quoted};
 use crate::terminal::counted;
 
-const DELIMITERS: [u8; 4] = *b",;\t|";
-/// The header must be within this many bytes and rows of the start.
+/// The header must be within this many bytes of the start.
 const SAMPLE_BYTES: u64 = 256 << 10;
-const SAMPLE_ROWS: usize = 50;
 
 pub(super) fn read(
     mut input: impl BufRead,
-    delimiter: Option<u8>,
+    dialect: Dialect,
     selection: &Selection,
     sink: &mut impl Sink,
 ) -> Result<(), InputError> {
@@ -31,9 +30,10 @@ pub(super) fn read(
     if sample.trim_ascii().is_empty() && input.fill_buf().is_ok_and(<[u8]>::is_empty) {
         return Ok(());
     }
-    let header = Header::find(&sample, delimiter.as_ref().map_or(&DELIMITERS, std::slice::from_ref), selection)?;
+    let header = Header::find(&sample, dialect, selection)?;
     let (title, rest) = sample.split_at(header.offset);
-    let mut rows = Rows::new(rest.chain(input), title, header.delimiter, header.is_padded);
+    let mut rows =
+        Rows::new(rest.chain(input), title, header.delimiter, header.is_padded, dialect.has_quotes != Some(false));
     let mut cells = ByteRecord::new();
     let Some(line) = rows.next(&mut cells)? else { return Ok(()) };
     let mut columns = Columns::new(&cells, selection).map_err(|cause| InputError::new(line, cause))?;
@@ -43,7 +43,18 @@ pub(super) fn read(
     if header.is_padded {
         sink.note("the header has spaces around its names, so spaces around unquoted cells are removed".to_owned());
     }
+    let mut is_first = true;
     while let Some(line) = rows.next(&mut cells)? {
+        if std::mem::take(&mut is_first) && is_rule(&cells, header.delimiter) {
+            sink.note(format!("line {line} underlines the header and is not imported"));
+            continue;
+        }
+        if dialect.has_quotes.is_none() {
+            check_quotes(&cells, header.delimiter, line)?;
+        }
+        if columns.is_header(&cells, line, sink)? {
+            continue;
+        }
         let entry = columns.entry(&cells, line, sink)?;
         sink.record(line, entry)?;
     }
@@ -53,94 +64,24 @@ pub(super) fn read(
     Ok(())
 }
 
-/// The number of the line that follows `text`.
-fn line_at(text: &[u8]) -> u64 {
-    1 + text.iter().filter(|byte| **byte == b'\n').count() as u64
+/// Whether a row is the line of dashes under the header of a Markdown table or of a database shell's output.
+fn is_rule(cells: &ByteRecord, delimiter: u8) -> bool {
+    let dashes_min = if delimiter == b'|' { 1 } else { 2 };
+    cells.iter().map(<[u8]>::trim_ascii).filter(|cell| !cell.is_empty()).all(|cell| {
+        cell.iter().all(|byte| b"-:+".contains(byte)) && cell.iter().filter(|byte| **byte == b'-').count() >= dashes_min
+    })
 }
 
-/// A row that has the selected columns when it is split at `delimiter`.
-struct Header {
-    offset: usize,
-    delimiter: u8,
-    is_single_column: bool,
-    is_padded: bool,
-}
-
-impl Header {
-    fn find(sample: &[u8], delimiters: &[u8], selection: &Selection) -> Result<Self, InputError> {
-        let mut found: Vec<Self> =
-            delimiters.iter().flat_map(|delimiter| Self::candidates(sample, *delimiter, selection)).collect();
-        // A title can consist of the key column's name, so rows with several columns come first.
-        found.sort_by_key(|header| (header.is_single_column, header.offset));
-        match &found[..] {
-            [] => Err(no_header(sample, delimiters, selection)),
-            [one, other, ..] if one.offset == other.offset && !other.is_single_column => {
-                let (line, [one, other]) =
-                    (line_at(&sample[..one.offset]), [one, other].map(|h| quoted([h.delimiter])));
-                let cause = format!("the file is ambiguous: both {one} and {other} could be the header's delimiter");
-                Err(InputError::new(line, cause).hint("select one with --delimiter"))
-            }
-            _ => Ok(found.swap_remove(0)),
-        }
+/// Fails if a quoted cell contains what could be further rows. Many programs write TSV without quoting, so that one quote
+/// at the start of a cell and another at the end of a later cell enclose the rows between them.
+fn check_quotes(cells: &ByteRecord, delimiter: u8, line: u64) -> Result<(), InputError> {
+    let has_rows = |cell: &[u8]| cell.contains(&delimiter) && (cell.contains(&b'\n') || cell.contains(&b'\r'));
+    if matches!(delimiter, b',' | b';') || !cells.iter().any(has_rows) {
+        return Ok(());
     }
-
-    fn candidates(sample: &[u8], delimiter: u8, selection: &Selection) -> Vec<Self> {
-        let candidate = |row: ByteRecord| {
-            let has = |name: &str| row.iter().any(|cell| is_named(name_of(cell).trim_matches('"'), name));
-            let names = || row.iter().filter(|cell| !cell.trim_ascii().is_empty());
-            (has(selection.key_name()) && selection.value_name().is_none_or(has)).then(|| Self {
-                offset: row.position().map_or(0, |position| position.byte() as usize),
-                delimiter,
-                is_single_column: names().count() == 1,
-                is_padded: names().any(|cell| cell.starts_with(b" ") || cell.ends_with(b" ")),
-            })
-        };
-        first_rows(sample, delimiter).filter_map(candidate).collect()
-    }
-}
-
-fn first_rows(sample: &[u8], delimiter: u8) -> impl Iterator<Item = ByteRecord> + '_ {
-    let reader = ReaderBuilder::new().delimiter(delimiter).has_headers(false).flexible(true).from_reader(sample);
-    reader.into_byte_records().map_while(Result::ok).take(SAMPLE_ROWS)
-}
-
-fn no_header(sample: &[u8], delimiters: &[u8], selection: &Selection) -> InputError {
-    let rows = delimiters.iter().flat_map(|delimiter| first_rows(sample, *delimiter).take(5));
-    let width = |row: &ByteRecord| row.iter().filter(|cell| !cell.is_empty()).count();
-    let widest = rows.reduce(|best, row| if width(&row) > width(&best) { row } else { best });
-    let text = sample.trim_ascii_start();
-    let mut lines = text.split(|byte| matches!(byte, b'\r' | b'\n')).filter(|line| !line.is_empty());
-    let first = quoted(lines.next().unwrap_or_default());
-    let error = |cause: String| InputError::new(line_at(&sample[..sample.len() - text.len()]), cause);
-    if lines.take(5).any(|line| line.starts_with(b"{") || line.starts_with(b"[")) {
-        return error(format!("{first} precedes the JSON")).hint("JSON has no comments or titles; remove the line");
-    }
-    let is_table = |row: &ByteRecord| width(row) > 1 || row.iter().any(|cell| is_named(name_of(cell), "key"));
-    let Some(row) = widest.filter(|row| is_table(row) || !selection.is_default()) else {
-        return error(format!("unknown format: {first} is neither JSON nor the header of a table")).hint(
-            "write one record per line, as {\"key\": \"a\", \"value\": \"one\"}, or as CSV under the header `key,value`; \
-             `polyarch import --help` lists all formats",
-        );
-    };
-    let line = row.position().map_or(1, csv::Position::line);
-    let found = row.iter().take(12).map(quoted).collect::<Vec<_>>().join(", ");
-    if selection.is_default() {
-        let cause = format!("the columns are ambiguous: no header has both `key` and `value`; this row has {found}");
-        return InputError::new(line, cause).hint(
-            "if the row is a header, use --key-field NAME to import each row as a document, and add --value-field NAME \
-             to import only one column. Otherwise add the header `key,value`",
-        );
-    }
-    let wanted: Vec<String> = [selection.key_name()].into_iter().chain(selection.value_name()).map(quoted).collect();
-    InputError::new(line, format_args!("no header has {}; this row has {found}", wanted.join(" and ")))
-}
-
-fn name_of(cell: &[u8]) -> &str {
-    str::from_utf8(cell).unwrap_or_default().trim()
-}
-
-fn is_named(column: &str, name: &str) -> bool {
-    column.to_lowercase() == name.trim().to_lowercase()
+    let cause = "the file is ambiguous: a quote on this line either starts a cell that spans several lines, or is an \
+                 ordinary character";
+    Err(InputError::new(line, cause).hint("use --no-quotes to read each line as a row, or --quotes to read one cell"))
 }
 
 /// The meaning of each column.
@@ -175,6 +116,25 @@ impl Columns {
         }
     }
 
+    /// Whether a row repeats the header, as in concatenated files. Fails if it has the names in another order.
+    fn is_header(&mut self, cells: &ByteRecord, line: u64, sink: &mut impl Sink) -> Result<bool, InputError> {
+        let key = &self.names[self.key];
+        if !cells.iter().any(|cell| name_of(cell).eq_ignore_ascii_case(key)) {
+            return Ok(false);
+        }
+        let mut found: Vec<String> = cells.iter().map(|cell| name_of(cell).to_lowercase()).collect();
+        while found.pop_if(|name| name.is_empty()).is_some() {}
+        let names: Vec<String> = self.names.iter().map(|name| name.to_lowercase()).collect();
+        if found != names && BTreeSet::from_iter(&found) == BTreeSet::from_iter(&names) {
+            let error = InputError::new(line, "the row repeats the header with its columns in another order");
+            return Err(error.hint("import each table separately"));
+        }
+        if found == names && self.noted.insert(Oddity::RepeatedHeader) {
+            sink.note(format!("line {line} repeats the header; such lines are not imported"));
+        }
+        Ok(found == names)
+    }
+
     fn entry(&mut self, cells: &ByteRecord, line: u64, sink: &mut impl Sink) -> Result<Entry, InputError> {
         let width = self.names.len();
         if cells.len() < width || cells.iter().skip(width).any(|cell| !cell.trim_ascii().is_empty()) {
@@ -205,9 +165,6 @@ impl Columns {
         if ignored().any(|at| !cells[at].is_empty()) && noted.insert(Oddity::IgnoredColumns) {
             let name = |at: usize| if names[at].is_empty() { format!("column {}", at + 1) } else { quoted(&names[at]) };
             sink.note(format!("columns that are not imported: {}", ignored().map(name).collect::<Vec<_>>().join(", ")));
-        }
-        if names.iter().zip(cells).all(|(name, cell)| name.as_bytes() == cell) && noted.insert(Oddity::RepeatedHeader) {
-            sink.note(format!("line {line} repeats the header and is imported as a record"));
         }
         let is_total = |word: &&str| name_of(&cells[*key]).trim_end_matches(':').eq_ignore_ascii_case(word);
         if ["total", "grand total", "sum"].iter().any(is_total) && noted.insert(Oddity::Total) {

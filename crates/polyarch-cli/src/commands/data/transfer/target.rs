@@ -1,7 +1,8 @@
 //! The keyspace that an import writes to, and the rules for keys that already exist.
 
 use polyarch_client::{
-    Action, Client, Edit, Error, FieldEdit, FieldPath, KeyspaceKind, Record, SealedContext, SiblingView, Supersede,
+    Action, Client, Edit, Error, FieldEdit, FieldPath, KeyspaceKind, Record, Refusal, SealedContext, SiblingView,
+    Supersede,
 };
 
 use crate::json::{ImportRecord, ImportValue};
@@ -22,32 +23,45 @@ pub(super) struct Target {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
     Put,
+    /// The record was put, and the key had another value.
+    Replaced,
     /// The key already has the record's values.
     Unchanged,
     /// The key was written after the record was exported.
     Newer,
-    /// The record has no context, and the key has another value.
+    /// The record has no valid context, and the key has another value.
     Skipped,
 }
 
 impl Target {
-    pub(super) async fn import(&self, record: &ImportRecord) -> Result<Outcome, Error> {
+    /// Returns the outcome, and whether the node rejected the record's context.
+    pub(super) async fn import(&self, record: &ImportRecord) -> Result<(Outcome, bool), Error> {
         if self.kind == KeyspaceKind::Set {
-            return self.add(record).await;
+            return Ok((self.add(record).await?, false));
         }
-        if self.replaces {
-            return self.put(record, record.values.iter(), Supersede::Held).await;
+        if self.replaces && !self.is_dry_run {
+            return Ok((self.put(record, record.values.iter(), Supersede::Held).await?, false));
         }
         let current = self.client.get(&self.keyspace, &record.key).await?;
         let siblings = current.as_ref().map(Record::siblings).unwrap_or_default();
-        let has_bytes = |value: &ImportValue| siblings.iter().any(|sibling| sibling.value == value.value);
-        match &record.context {
-            Some(context) => self.merge(record, context, siblings).await,
-            // A value that is written after the read remains as a sibling, where the kind has siblings.
-            None if siblings.is_empty() => self.put(record, record.values.iter(), Supersede::Nothing).await,
-            None if record.values.iter().all(has_bytes) => Ok(Outcome::Unchanged),
-            None => Ok(Outcome::Skipped),
+        if self.replaces {
+            let is_kept = |sibling: &SiblingView| record.values.iter().any(|value| value.value == sibling.value);
+            return Ok((if siblings.iter().all(is_kept) { Outcome::Put } else { Outcome::Replaced }, false));
         }
+        if let Some(context) = &record.context {
+            match self.merge(record, context, siblings).await {
+                Err(Error::Refused(Refusal::Context(_))) => {}
+                merged => return Ok((merged?, false)),
+            }
+        }
+        let has_bytes = |value: &ImportValue| siblings.iter().any(|sibling| sibling.value == value.value);
+        let outcome = match siblings {
+            // A value that is written after the read remains as a sibling, where the kind has siblings.
+            [] => self.put(record, record.values.iter(), Supersede::Nothing).await?,
+            _ if record.values.iter().all(has_bytes) => Outcome::Unchanged,
+            _ => Outcome::Skipped,
+        };
+        Ok((outcome, record.context.is_some()))
     }
 
     async fn add(&self, record: &ImportRecord) -> Result<Outcome, Error> {
@@ -73,6 +87,10 @@ impl Target {
             KeyspaceKind::Doc => Ok(Outcome::Newer),
             // Every write to an `lww` key replaces the current value, whatever its context.
             KeyspaceKind::Lww if siblings.iter().any(is_newer) => Ok(Outcome::Newer),
+            KeyspaceKind::Lww if !siblings.is_empty() => self
+                .put(record, missing.into_iter(), Supersede::Shown(context.clone()))
+                .await
+                .map(|_| Outcome::Replaced),
             _ if missing.len() == record.values.len() => {
                 self.put(record, missing.into_iter(), Supersede::Shown(context.clone())).await
             }
