@@ -4,11 +4,13 @@ use polyarch_protocol::admin::{Command, Release};
 use polyarch_protocol::call::{Call, CallBody};
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::commit::{Check, Commit, Condition, WriteConcern};
+use polyarch_protocol::commit::{Check, Commit, Condition, Idempotency, WriteConcern};
 use polyarch_protocol::peer::PeerMessage;
+use polyarch_protocol::range::RoutingPolicy;
+use polyarch_protocol::sequence::Sequence;
 use polyarch_protocol::{Durability, Event, Input};
 
-use crate::support::{Cluster, Node, TIMEOUT_MS, put_of, with_ttl};
+use crate::support::{Cluster, Node, TIMEOUT_MS, move_of, pin, put_of, with_ttl};
 
 const BARRIER: Command = Command::Barrier { keyspace: None };
 
@@ -194,8 +196,21 @@ fn gated_features_are_rejected_until_the_upgrade_is_finished() {
         Command::Release(Release::All),
         BARRIER,
         confirm(&[]),
+        pin("l", 1),
+        Command::Pin { keyspace: keyspace(), to: None },
+        move_of("l", "a-m", 1, false),
+        move_of("l", "a-m", 1, true),
+        Command::SetRanges { keyspace: keyspace(), ranges: Vec::new() },
+        Command::SetPolicy { keyspace: keyspace(), policy: RoutingPolicy::Refuse },
+        Command::SkipIds { keyspace: keyspace(), count: 1 },
+        Command::Create { name: "s".into(), kind: KeyspaceKind::Lww, sequence: Sequence { increment: 1, span: 9 } },
     ];
-    let commits = [concerned(WriteConcern::All), with_ttl(put_of("l/k", "v"), "l/k", Some(1))];
+    let mut keyed = put_of("l/k", "v");
+    keyed.idempotency = Some(Idempotency { key: u128::from(node.now.wall_ms) << 80, home: Some(1), is_retry: false });
+    for is_snowflake in [false, true] {
+        assert!(matches!(node.ids("l", is_snowflake, 1), Err(Refusal::UpgradeNotFinished { .. })));
+    }
+    let commits = [keyed, concerned(WriteConcern::All), with_ttl(put_of("l/k", "v"), "l/k", Some(1))];
     let (commands, commits) = (commands.map(|one| node.command(one)), commits.map(|one| node.commit(one)));
     for result in commands.into_iter().chain(commits) {
         assert!(result.expect_err("it is gated").to_string().contains("`polyarch upgrade finish`"));

@@ -9,13 +9,14 @@ use bytes::Bytes;
 use polyarch_crdt::expiry::Expiry;
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Sibling};
 use polyarch_protocol::call::CALL_STREAM_HEADER;
-use polyarch_protocol::catalog::SystemRecord;
+use polyarch_protocol::catalog::{KeyspaceKind, SystemRecord};
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Cursor, Refusal, Response};
 use polyarch_protocol::codec::CodecError;
+use polyarch_protocol::commit::Idempotency;
 use polyarch_protocol::peer::{ClockReply, FeedGroup, PeerMessage, PeerVersion};
 use polyarch_protocol::{
     Digest, KeysHeld, KeyspaceId, PeerDigest, RecordKey, Resume, Review, SnapshotFetch, SnapshotId, SnapshotPart,
-    SnapshotRequest, WriteSet, compress_part, decompress_part,
+    SnapshotRequest, Submission, Work, WriteSet, compress_part, decompress_part,
 };
 
 use crate::coordination_samples;
@@ -23,6 +24,7 @@ use crate::samples::{
     compressible_feed_group, feed_samples, peer_samples, refusals, request_samples, response_samples, review_samples,
     snapshot_part_samples, snapshot_request_samples, system_samples, write_set_samples,
 };
+use crate::support::{Node, put_of};
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -237,6 +239,30 @@ fn responses_since_client_protocol_2() {
 }
 
 #[test]
+fn id_marks_and_receipts() {
+    let mut node = Node::upgraded();
+    node.create_keyspace("orders", KeyspaceKind::Lww).expect("the name is free");
+    let last_change = |node: &Node| {
+        let change = node.last_own().changes.pop().expect("it has a change");
+        let key = RecordKey::new(change.keyspace, &change.key);
+        [key.as_bytes(), change.effect.value().expect("it is a put")].concat()
+    };
+    let mut records = Vec::new();
+    for (name, is_snowflake) in [("sequence-mark", false), ("snowflake-mark", true)] {
+        node.ids("orders", is_snowflake, 1).expect("it is the only member");
+        records.push((name, last_change(&node)));
+    }
+    let mut commit = put_of("orders/k", "v");
+    commit.idempotency = Some(Idempotency { key: u128::from(node.now.wall_ms) << 80 | 7, home: None, is_retry: false });
+    let request = node.submit(Submission { client: "app".into(), ..Work::Commit(commit).into() });
+    node.written(request).expect("it is writable");
+    records.push(("receipt", last_change(&node)));
+    check(include_str!("../fixtures/reserved_record.v3.hex"), &records, Vec::clone, |bytes| {
+        Ok::<_, ()>(bytes.to_vec())
+    });
+}
+
+#[test]
 fn expiries() {
     let (fixture, samples) = (include_str!("../fixtures/expiry.v1.hex"), [("expiry", coordination_samples::expiry())]);
     check(fixture, &samples, |expiry| expiry.encode().to_vec(), |bytes| Expiry::decode(bytes).ok_or("unreadable"));
@@ -256,6 +282,7 @@ fn a_client_of_protocol_1_gets_an_error_that_it_can_decode() {
     for (name, new) in coordination_samples::refusals() {
         match new.clone().for_version_1() {
             Refusal::NotJoined => assert_eq!(new, Refusal::Joining),
+            Refusal::StorageFailed(_) => assert!(matches!(new, Refusal::OutcomeUnknown { .. }), "{name}"),
             old @ Refusal::Context(_) => assert_eq!(old.to_string(), new.to_string()),
             other => panic!("{name} became {other:?}"),
         }

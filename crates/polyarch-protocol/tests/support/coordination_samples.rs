@@ -2,24 +2,30 @@
 //! values are frozen in the fixtures.
 #![allow(dead_code, reason = "each test binary compiles all of this and uses its own part")]
 
+use bytes::Bytes;
 use polyarch_crdt::expiry::Expiry;
 use polyarch_crdt::{AppliedSet, Dot, Hlc, Origin, SealedContext};
 use polyarch_protocol::admin::{Command, Release};
 use polyarch_protocol::call::{Call, CallBody, MemberReport, Report};
 use polyarch_protocol::catalog::{KeyspaceDefinition, KeyspaceKind, SystemRecord};
 use polyarch_protocol::client::{
-    ClientRequest, ClientResponse, Cursor, Operation, Refusal, Request, Response, Supersede,
+    ClientRequest, ClientResponse, Cursor, Operation, Refusal, Request, Response, Supersede, Written,
 };
-use polyarch_protocol::commit::{Check, Commit, Condition, KeyExpiry, Lifetime, WriteConcern};
+use polyarch_protocol::commit::{Check, Commit, Condition, Idempotency, KeyExpiry, Lifetime, WriteConcern};
+use polyarch_protocol::conflict::{ReviewAction, ReviewRequest};
 use polyarch_protocol::edit::{Action, Edit};
+use polyarch_protocol::ownership::Boundary;
 use polyarch_protocol::peer::PeerMessage;
+use polyarch_protocol::range::{KeyOrder, KeyRange, Owner, RoutingPolicy};
 use polyarch_protocol::schema::Quiesce;
-use polyarch_protocol::{BasedSet, KeyspaceId};
+use polyarch_protocol::sequence::Sequence;
+use polyarch_protocol::{BasedSet, KeyspaceId, Work};
 use serde_json::json;
 
 const DOT: Dot = Dot::new(Origin::new(3, 7), 42);
 const ID: KeyspaceId = KeyspaceId { dot: Dot::new(Origin::new(0, 0), 1 << 60), index: 0 };
 const TIME_MS: u64 = 1_764_950_400_000;
+const SEQUENCE: Sequence = Sequence { increment: 3, span: 1_000_000 };
 
 /// Builds a non-exhaustive struct from its named fields.
 macro_rules! build {
@@ -46,14 +52,40 @@ pub(crate) fn expiry() -> Expiry {
     Expiry { deadline_ms: TIME_MS, dots: vec![DOT] }
 }
 
+fn integers() -> KeyRange {
+    KeyRange::integers(1, 1_000).expect("the bounds are in order")
+}
+
+fn encoded(value: &impl serde::Serialize) -> Bytes {
+    let mut bytes = Vec::new();
+    polyarch_crdt::append_encoded(value, &mut bytes);
+    bytes.into()
+}
+
+/// A group of requests of one client, encoded as the wire format specifies it.
+pub(crate) fn forward(after: AppliedSet, client: &str, requests: &[Work]) -> CallBody {
+    let requests: Vec<Bytes> = requests.iter().map(|work| encoded(&(client, 4_000_u32, work))).collect();
+    CallBody::Forward(encoded(&(after, requests)))
+}
+
 pub(crate) fn calls() -> Vec<(&'static str, PeerMessage)> {
     let reach = |report| CallBody::Reach { set: applied(), report };
+    let action = ReviewAction::Resolve { action: Action::Delete, supersede: Supersede::Held };
+    let requests = [
+        Work::Commit(full_commit(WriteConcern::All)),
+        Work::Review(ReviewRequest { keyspace: name(), key: "k".into(), action }),
+        Work::Move { keyspace: name(), range: integers(), to: 2, timeout_ms: 5_000 },
+    ];
+    let written = Written { dot: Some(DOT), hlc: Some(Hlc::new(TIME_MS, 3)), token: "t".into() };
+    let results = vec![Ok(written), Err(Refusal::NotOwner { owner: 2, addresses: Vec::new() })];
     let bodies = [
         ("reach", reach(Report::Nothing)),
         ("reach-node", reach(Report::Node)),
         ("reach-keyspace", reach(Report::Keyspace(ID))),
         ("reached", CallBody::Reached(None)),
         ("reached-report", CallBody::Reached(Some(report()))),
+        ("forward", forward(applied(), "app", &requests)),
+        ("forwarded", CallBody::Forwarded(encoded(&(results, Some(applied()))))),
     ];
     let call =
         |body| PeerMessage::Call(Box::new(Call { from: 1, to: 3, caller: 1 << 70, id: 300, hops_left: 6, body }));
@@ -62,16 +94,27 @@ pub(crate) fn calls() -> Vec<(&'static str, PeerMessage)> {
 
 pub(crate) fn system_records() -> Vec<(&'static str, SystemRecord)> {
     let definition = KeyspaceDefinition { name: name(), kind: KeyspaceKind::Mv, created: Hlc::new(TIME_MS, 3) };
+    let boundary = |order, start, owner| {
+        SystemRecord::Boundary(Boundary { keyspace: ID, order, start: Bytes::from_static(start), owner })
+    };
     vec![
         ("level", SystemRecord::Level(3)),
         ("redefined", SystemRecord::Redefined(definition)),
         ("dropped", SystemRecord::Dropped(name())),
         ("expiring", SystemRecord::Expiring),
         ("quiesce", SystemRecord::Quiesce(Quiesce { keyspace: Some(ID), until_ms: TIME_MS })),
+        ("boundary-first", boundary(None, b"", Owner::Nobody)),
+        ("boundary-bytes", boundary(Some(KeyOrder::Bytes), b"m", Owner::Anyone)),
+        ("boundary-integer", boundary(Some(KeyOrder::Integer), &[0, 0, 0, 0, 0, 0, 1, 0], Owner::Server(3))),
+        ("range-order", SystemRecord::RangeOrder(KeyOrder::Integer)),
+        ("routing-route", SystemRecord::Routing(RoutingPolicy::Route)),
+        ("routing-refuse", SystemRecord::Routing(RoutingPolicy::Refuse)),
+        ("routing-prefer", SystemRecord::Routing(RoutingPolicy::Prefer)),
+        ("sequence", SystemRecord::Sequence(SEQUENCE)),
     ]
 }
 
-fn commit(concern: WriteConcern) -> Request {
+fn full_commit(concern: WriteConcern) -> Commit {
     let (keyspace, key) = (name, || "k".into());
     let edit = Edit { keyspace: keyspace(), key: key(), action: Action::Delete, supersede: Supersede::Held };
     let checks = [Check::Absent, Check::Unchanged(SealedContext::from_bytes(vec![1, 2])), Check::Value("v".into())];
@@ -79,11 +122,16 @@ fn commit(concern: WriteConcern) -> Request {
     commit.conditions = checks.map(|check| Condition { keyspace: keyspace(), key: key(), check }).into();
     commit.expiries = vec![KeyExpiry { keyspace: keyspace(), key: key(), ttl_ms: Some(30_000) }];
     (commit.is_local, commit.concern, commit.timeout_ms) = (true, Some(concern), 5_000);
-    Request::Commit(Box::new(commit))
+    commit.idempotency =
+        (concern == WriteConcern::All).then_some(Idempotency { key: 1 << 100, home: Some(2), is_retry: true });
+    commit
 }
 
 pub(crate) fn requests() -> Vec<(&'static str, ClientRequest)> {
     let administer = |command| Request::Administer { command, timeout_ms: 5_000 };
+    let commit = |concern| Request::Commit(Box::new(full_commit(concern)));
+    let open_range = KeyRange::bytes("m", "").expect("the last bound is open");
+    let ids = build!("keyspace": name(), "is_snowflake": true, "count": 300, "concern": "All", "timeout_ms": 5_000);
     let requests = [
         ("commit", commit(WriteConcern::Members(2))),
         ("commit-majority", commit(WriteConcern::Majority)),
@@ -103,6 +151,14 @@ pub(crate) fn requests() -> Vec<(&'static str, ClientRequest)> {
         ("keyspace-stats", Request::KeyspaceStats { keyspace: name(), after: Some("k".into()) }),
         ("lifetime", Request::Lifetime { keyspace: name(), key: "k".into() }),
         ("watch", Request::Watch(build!("keyspace": name(), "prefix": "k", "after": cursor(), "wait_ms": 5_000))),
+        ("create", administer(Command::Create { name: name(), kind: KeyspaceKind::Mv, sequence: SEQUENCE })),
+        ("set-ranges", administer(Command::SetRanges { keyspace: name(), ranges: vec![(integers(), 2)] })),
+        ("move-range", administer(Command::MoveRange { keyspace: name(), range: open_range, to: 2, force: true })),
+        ("set-policy", administer(Command::SetPolicy { keyspace: name(), policy: RoutingPolicy::Prefer })),
+        ("pin", administer(Command::Pin { keyspace: name(), to: Some(2) })),
+        ("skip-ids", administer(Command::SkipIds { keyspace: name(), count: 1_000 })),
+        ("ranges", Request::Ranges { keyspace: name() }),
+        ("next-ids", Request::NextIds(ids)),
     ];
     requests.map(|(name, request)| (name, ClientRequest { id: 300, wait_ms: 0, token: None, request })).into()
 }
@@ -125,6 +181,17 @@ pub(crate) fn refusals() -> Vec<(&'static str, Refusal)> {
         ("watch-gap", Refusal::WatchGap),
         ("foreign-cursor", Refusal::ForeignCursor),
         ("keyspace-dropped", Refusal::KeyspaceDropped(name())),
+        ("invalid-range", Refusal::InvalidRange("overlap".into())),
+        ("no-owner", Refusal::NoOwner { keyspace: name(), key: "k".into() }),
+        ("not-owner", Refusal::NotOwner { owner: 2, addresses: vec!["node-2:7400".into()] }),
+        ("owner-unreachable", Refusal::OwnerUnreachable { owner: 2 }),
+        ("owner-unavailable", Refusal::OwnerUnavailable { owner: 2, reason: "full".into() }),
+        ("several-owners", Refusal::SeveralOwners { owners: vec![2, 3] }),
+        ("outcome-unknown", Refusal::OutcomeUnknown { owner: 2 }),
+        ("ids-exhausted", Refusal::IdsExhausted { keyspace: name(), server_id: 2, is_snowflake: true }),
+        ("idempotency-unavailable", Refusal::IdempotencyUnavailable("clock".into())),
+        ("idempotency-mismatch", Refusal::IdempotencyMismatch),
+        ("retry-too-late", Refusal::RetryTooLate),
     ]
 }
 
@@ -135,13 +202,17 @@ pub(crate) fn responses() -> Vec<(&'static str, ClientResponse)> {
     let event = json!({ "cursor": cursor(), "gtid": DOT, "hlc": Hlc::new(TIME_MS, 3), "changes": changes });
     let counters = json!({
         "calls_sent": 1, "calls_relayed": 2, "calls_dropped": 3, "concern_timeouts": 4, "conditions_failed": 5,
-        "swept_dropped": 6, "swept_expired": 7, "late_writes": 8,
+        "swept_dropped": 6, "swept_expired": 7, "late_writes": 8, "forwarded_writes": 9, "misrouted_writes": 10,
+        "replayed_writes": 11, "swept_receipts": 12,
     });
     let quiesces = [json!({ "gtid": DOT, "keyspace": name(), "until_ms": TIME_MS })];
     let view =
         build!("is_upgraded": true, "is_confirmed": false, "excused": [2], "quiesces": quiesces, "counters": counters);
     let stats = build!("keys": 1, "bytes": 2, "conflicting_keys": 3, "expiring_keys": 4, "expired_keys": 5);
     let lifetime = |lifetime| Response::Lifetime { lifetime, token: "t".into() };
+    let (ranges, counts) =
+        ([(integers(), Owner::Server(2))], json!({ "forwarded": 1, "misrouted": 2, "misrouted_conflicts": 3 }));
+    let ranges = build!("keyspace": ID, "order": "Integer", "policy": "Refuse", "ranges": ranges, "counts": counts);
     let responses = [
         ("barrier", Response::Barrier(build!("reached": applied(), "members": [report()], "token": "t"))),
         ("coordination", Response::Coordination(view)),
@@ -150,6 +221,8 @@ pub(crate) fn responses() -> Vec<(&'static str, ClientResponse)> {
         ("lifetime-unlimited", lifetime(Lifetime::Unlimited)),
         ("lifetime-limited", lifetime(Lifetime::Limited { deadline_ms: TIME_MS, ttl_ms: 30_000 })),
         ("changes", Response::Changes(build!("events": [event], "cursor": cursor()))),
+        ("ranges", Response::Ranges(ranges)),
+        ("ids", Response::Ids { ids: vec![1, 1 << 60], token: "t".into() }),
     ];
     let errors = refusals().into_iter().map(|(name, refusal)| (name, Err(refusal)));
     let results = responses.into_iter().map(|(name, response)| (name, Ok(response))).chain(errors);

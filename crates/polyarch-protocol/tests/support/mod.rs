@@ -11,7 +11,7 @@ mod storage;
 
 pub(crate) use cluster::Cluster;
 pub(crate) use node::{CLUSTER, Node, change, config, foreign, heartbeat, key, split};
-pub(crate) use requests::{TIMEOUT_MS, commit_of, put_of, with_ttl};
+pub(crate) use requests::{TIMEOUT_MS, commit_of, ids_in, move_of, pin, put_of, with_ttl};
 pub(crate) use script::run;
 pub(crate) use snapshots::{Fetched, Oracle, digest_of};
 pub(crate) use storage::{MemoryStorage, SEGMENT_WRITE_SETS, position};

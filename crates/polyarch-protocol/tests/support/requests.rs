@@ -1,10 +1,12 @@
 //! Commits and administrators' commands on a test node.
 
-use polyarch_protocol::Input;
 use polyarch_protocol::admin::{Command, CoordinationView};
 use polyarch_protocol::client::{Refusal, Response, Supersede, Written};
 use polyarch_protocol::commit::{Commit, KeyExpiry};
 use polyarch_protocol::edit::{Action, Edit};
+use polyarch_protocol::range::{KeyOrder, KeyRange};
+use polyarch_protocol::ranges::{IdRequest, RangesView};
+use polyarch_protocol::{Input, Submission, Work};
 
 use super::{Cluster, Node, split};
 
@@ -28,6 +30,25 @@ pub(crate) fn with_ttl(mut commit: Commit, key: &str, ttl_ms: Option<u64>) -> Co
     let (keyspace, key) = split(key);
     commit.expiries.push(KeyExpiry { keyspace: keyspace.into(), key: key.to_owned().into(), ttl_ms });
     commit
+}
+
+/// Gives all keys of a keyspace to a server.
+pub(crate) fn pin(keyspace: &str, to: u32) -> Command {
+    Command::Pin { keyspace: keyspace.into(), to: Some(to) }
+}
+
+/// Moves a byte range.
+pub(crate) fn move_of(keyspace: &str, range: &str, to: u32, force: bool) -> Command {
+    let range = KeyRange::parse(range, KeyOrder::Bytes).expect("it is a range");
+    Command::MoveRange { keyspace: keyspace.into(), range, to, force }
+}
+
+/// The ids in a response.
+pub(crate) fn ids_in(response: Response) -> Vec<u64> {
+    match response {
+        Response::Ids { ids, .. } => ids,
+        other => panic!("unexpected response {other:?}"),
+    }
 }
 
 impl Node {
@@ -58,6 +79,30 @@ impl Node {
         self.written(request)
     }
 
+    pub(crate) fn submit(&mut self, submission: Submission) -> u64 {
+        self.ask(|tag| Input::Submit(tag, Box::new(submission)))
+    }
+
+    pub(crate) fn ask_ids(&mut self, keyspace: &str, is_snowflake: bool, count: u32) -> u64 {
+        let mut request = IdRequest::new(keyspace.into(), count);
+        (request.is_snowflake, request.timeout_ms) = (is_snowflake, TIMEOUT_MS);
+        self.submit(Work::Ids(request).into())
+    }
+
+    /// Draws ids without waiting for another member.
+    pub(crate) fn ids(&mut self, keyspace: &str, is_snowflake: bool, count: u32) -> Result<Vec<u64>, Refusal> {
+        let request = self.ask_ids(keyspace, is_snowflake, count);
+        self.answer(request).expect("it waits for no other member").map(ids_in)
+    }
+
+    pub(crate) fn ranges(&mut self, keyspace: &str) -> RangesView {
+        let request = self.ask(|tag| Input::Ranges(tag, keyspace.into()));
+        match self.answer(request) {
+            Some(Ok(Response::Ranges(view))) => *view,
+            other => panic!("unexpected response {other:?}"),
+        }
+    }
+
     pub(crate) fn coordination(&mut self) -> CoordinationView {
         let request = self.ask(Input::Coordination);
         match self.answer(request) {
@@ -86,6 +131,18 @@ impl Cluster {
     pub(crate) fn command(&mut self, at: usize, command: Command) -> Result<Response, Refusal> {
         let request = self.nodes[at].ask_command(command);
         self.response(at, request)
+    }
+
+    pub(crate) fn commit(&mut self, at: usize, commit: Commit) -> Result<Written, Refusal> {
+        let request = self.nodes[at].ask_commit(commit);
+        self.response(at, request)?;
+        self.nodes[at].written(request)
+    }
+
+    /// Splits the nodes, and lets them notice it.
+    pub(crate) fn isolate(&mut self, side: &[usize]) {
+        self.part(side);
+        self.run_ms(1_000);
     }
 
     /// Lets time pass until a request has its response, at most one tick beyond its timeout.

@@ -1,0 +1,153 @@
+//! Sequence and Snowflake ids.
+
+use std::collections::BTreeSet;
+
+use polyarch_protocol::Work;
+use polyarch_protocol::admin::Command;
+use polyarch_protocol::catalog::KeyspaceKind;
+use polyarch_protocol::client::Refusal;
+use polyarch_protocol::commit::WriteConcern;
+use polyarch_protocol::ranges::{IDS_MAX, IdRequest};
+use polyarch_protocol::sequence::{SNOWFLAKE_EPOCH_MS, Sequence};
+use proptest::prelude::*;
+
+use crate::support::{Cluster, Node, TIMEOUT_MS, ids_in};
+
+fn create(increment: u64, span: u64) -> Command {
+    Command::Create { name: "s".into(), kind: KeyspaceKind::Lww, sequence: Sequence { increment, span } }
+}
+
+fn draw(cluster: &mut Cluster, at: usize, keyspace: &str, count: u32) -> Result<Vec<u64>, Refusal> {
+    let request = cluster.nodes[at].ask_ids(keyspace, false, count);
+    cluster.response(at, request).map(ids_in)
+}
+
+proptest! {
+    #[test]
+    fn servers_never_share_a_sequence_id(increment in 0..6_u64, span in 0..40_u64) {
+        let sequence = Sequence { increment, span };
+        let ids: Vec<u64> = (1..=12).flat_map(|server| (0..50).filter_map(move |at| sequence.id(server, at))).collect();
+        prop_assert_eq!(ids.len() as u64, 12 * sequence.capacity());
+        prop_assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), ids.len());
+    }
+
+    #[test]
+    fn a_sequence_id_never_wraps(increment in 1..20_u64, span: u64, server in 1..40_u32, index: u64) {
+        let sequence = Sequence { increment, span: span.max(increment) };
+        let (index, [m, s]) = (index % sequence.capacity(), [increment, u64::from(server - 1)].map(u128::from));
+        let exact = s / m * u128::from(sequence.span) + s % m + 1 + u128::from(index) * m;
+        prop_assert_eq!(sequence.id(server, index), u64::try_from(exact).ok());
+    }
+}
+
+#[test]
+fn servers_take_turns_within_a_span() {
+    let mut cluster = Cluster::upgraded(3);
+    cluster.command(0, create(2, 1_000_000)).expect("the name is free");
+    for (at, expected) in [(0, [1, 3]), (1, [2, 4]), (2, [1_000_001, 1_000_003]), (0, [5, 7])] {
+        assert_eq!(draw(&mut cluster, at, "s", 2), Ok(expected.to_vec()));
+    }
+}
+
+#[test]
+fn limits_are_errors_and_use_no_ids() {
+    let mut node = Node::upgraded();
+    for invalid in [create(0, 10), create(11, 10)] {
+        assert!(matches!(node.command(invalid), Err(Refusal::InvalidRange(_))));
+    }
+    node.command(create(1, 3)).expect("the name is free");
+    for count in [0, IDS_MAX + 1] {
+        assert!(matches!(node.ids("s", false, count), Err(Refusal::Malformed(_))));
+    }
+    let exhausted = Refusal::IdsExhausted { keyspace: "s".into(), server_id: 1, is_snowflake: false };
+    assert_eq!(node.ids("s", false, 4), Err(exhausted.clone()));
+    assert_eq!(node.command(Command::SkipIds { keyspace: "s".into(), count: u64::MAX }), Err(exhausted.clone()));
+    assert_eq!(node.ids("s", false, 3), Ok(vec![1, 2, 3]));
+    assert_eq!(node.ids("s", false, 1), Err(exhausted));
+    node.command(Command::Truncate { keyspace: "s".into() }).expect("it exists");
+    assert_eq!(node.ids("s", false, 2), Ok(vec![1, 2]), "a truncate keeps the settings and restarts the sequence");
+
+    let mut node = Node::founded(1_024);
+    node.command(Command::FinishUpgrade).expect("it is the only member");
+    assert!(matches!(node.ids("l", true, 1), Err(Refusal::IdsExhausted { is_snowflake: true, .. })));
+}
+
+#[test]
+fn ids_rise_across_blocks_crashes_skips_and_a_clock_that_is_set_back() {
+    for is_snowflake in [false, true] {
+        let (mut node, mut ids) = (Node::upgraded(), Vec::new());
+        for step in 0..8 {
+            match step {
+                2 | 5 => node.crash(),
+                3 => node.now.wall_ms -= 5_000,
+                6 => _ = node.command(Command::SkipIds { keyspace: "l".into(), count: 5 }).expect("there are more"),
+                _ => {}
+            }
+            ids.extend(node.ids("l", is_snowflake, 60_000).expect("it is the only member"));
+        }
+        assert!(ids.len() == 480_000 && ids.is_sorted_by(|one, next| one < next));
+    }
+}
+
+#[test]
+fn a_snowflake_id_holds_time_server_and_counter_and_waits_for_nobody() {
+    let mut cluster = Cluster::upgraded(2);
+    cluster.isolate(&[1]);
+    let node = &mut cluster.nodes[1];
+    let first = (node.now.wall_ms - SNOWFLAKE_EPOCH_MS) << 22 | 2 << 12;
+    assert_eq!(node.ids("l", true, 2), Ok(vec![first, first + 1]));
+    assert_eq!(node.ids("m", true, 1), Ok(vec![first + 2]), "keyspaces share them");
+}
+
+#[test]
+fn ids_are_returned_only_after_their_reservation_is_on_disk() {
+    let mut node = Node::upgraded();
+    node.config.durability = polyarch_protocol::Durability::Interval;
+    node.restart();
+    node.syncs = false;
+    let requests = [0, 1].map(|_| node.ask_ids("l", true, 1));
+    assert!(requests.iter().all(|request| node.answer(*request).is_none()));
+    node.sync();
+    assert!(requests.iter().all(|request| matches!(node.answer(*request), Some(Ok(_)))));
+}
+
+#[test]
+fn an_isolated_node_issues_sequence_ids_until_it_restarts() {
+    let mut cluster = Cluster::upgraded(2);
+    draw(&mut cluster, 0, "l", 1).expect("all members are reachable");
+    cluster.isolate(&[0]);
+    for _ in 0..2 {
+        draw(&mut cluster, 0, "l", IDS_MAX).expect("it is confirmed");
+    }
+    cluster.crash(0);
+    assert_eq!(draw(&mut cluster, 0, "l", 1), Err(Refusal::Unconfirmed { server_id: 1, missing: vec![2] }));
+}
+
+#[test]
+fn an_image_that_is_restored_twice_repeats_no_id_with_a_write_concern() {
+    let mut cluster = Cluster::upgraded(2);
+    let images = [0, 1].map(|_| cluster.nodes[0].replica.storage().crash());
+    let mut request = IdRequest::new("l".into(), 3);
+    (request.concern, request.timeout_ms) = (Some(WriteConcern::Members(2)), 10 * TIMEOUT_MS);
+    let mut ids = draw(&mut cluster, 0, "l", 3).expect("all members are reachable");
+    for (storage, frontier) in images {
+        cluster.isolate(&[0]);
+        cluster.nodes[0].reopen(storage, frontier);
+        let asked = cluster.nodes[0].submit(Work::Ids(request.clone()).into());
+        cluster.heal();
+        ids.extend(ids_in(cluster.response(0, asked).expect("all members are reachable")));
+    }
+    assert!(ids.len() == 9 && ids.is_sorted_by(|one, next| one < next), "{ids:?}");
+
+    cluster.isolate(&[0]);
+    (request.keyspace, request.timeout_ms) = ("m".into(), TIMEOUT_MS);
+    let asked = cluster.nodes[0].submit(Work::Ids(request).into());
+    assert!(matches!(cluster.response(0, asked), Err(Refusal::Unreplicated { .. })));
+}
+
+#[test]
+fn a_skip_raises_the_mark_of_every_member() {
+    let mut cluster = Cluster::upgraded(2);
+    cluster.command(0, Command::SkipIds { keyspace: "l".into(), count: 10 }).expect("there are more");
+    assert_eq!([0, 1].map(|at| draw(&mut cluster, at, "l", 1)), [Ok(vec![161]), Ok(vec![162])]);
+}
