@@ -66,6 +66,10 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn receipt(&mut self, commit: &Commit, client: &str) -> Result<Option<Written>, Refusal> {
         let Some(idempotency) = commit.idempotency else { return Ok(None) };
         self.check_upgraded("an idempotency key")?;
+        // A staged receipt may never reach the disk.
+        if let Some(reason) = self.faults.failure() {
+            return Err(Refusal::WritesStopped(reason.to_owned()));
+        }
         let record = self.storage.record(&RecordKey::new(KeyspaceId::RECEIPTS, &receipt_key(idempotency, client)));
         let record = record.map_err(|error| Refusal::Unreadable(error.into_reason()))?;
         let Some(held) = record.siblings(&FieldPath::opaque()).first() else { return Ok(None) };
