@@ -176,7 +176,9 @@ impl KeyRange {
 impl fmt::Display for KeyRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let number = |position: &[u8]| position.try_into().ok().map(u64::from_be_bytes);
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).escape_debug().to_string();
+        let text = |bytes: &[u8]| {
+            String::from_utf8_lossy(bytes).escape_debug().to_string().replace("\\'", "'").replace("\\\"", "\"")
+        };
         let (first, last) = match (self.order, self.end.as_deref()) {
             (_, None) if self.start.is_empty() => return f.write_str("all keys"),
             (KeyOrder::Integer, end) => {
