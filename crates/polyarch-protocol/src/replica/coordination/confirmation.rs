@@ -26,6 +26,8 @@ use crate::storage::Storage;
 
 /// `confirm` requests that may wait on one node.
 const WAITING_MAX: usize = 64;
+/// A barrier that has run for longer is probably waiting for an absent member.
+const PROMPT_BARRIER_MS: u64 = 2_000;
 
 /// Whether this process is confirmed, and the requests that wait for that.
 #[derive(Debug)]
@@ -34,6 +36,8 @@ pub(super) struct Confirmation {
     tenures: BTreeSet<Tenure>,
     /// The tenures that have been in force since the running barrier started.
     confirming: BTreeSet<Tenure>,
+    /// When the last barrier started.
+    started_ms: Option<u64>,
     /// Counts the changes of `is_confirmed` and `tenures`.
     version: u64,
     /// The members that an operator told this process not to wait for.
@@ -51,6 +55,7 @@ impl Confirmation {
             is_confirmed: config.coordination.is_confirmed,
             tenures: &stored & &tenures_of(config.server_id, catalog),
             confirming: BTreeSet::new(),
+            started_ms: None,
             version: 0,
             excused: BTreeSet::new(),
             waiting: Vec::new(),
@@ -61,6 +66,11 @@ impl Confirmation {
     /// Whether the process and these tenures are confirmed.
     pub(super) fn covers(&self, tenures: &BTreeSet<Tenure>) -> bool {
         self.is_confirmed && tenures.is_subset(&self.tenures)
+    }
+
+    /// Whether the running barrier can be expected to end soon.
+    pub(super) fn is_prompt(&self, now: Now) -> bool {
+        self.started_ms.is_some_and(|started_ms| now.mono_ms < started_ms + PROMPT_BARRIER_MS)
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -163,6 +173,7 @@ impl<S: Storage> Replica<S> {
         let knows_members = !self.may_predate_the_cluster() || !self.coordination.confirmation.excused.is_empty();
         if knows_members && !is_running {
             self.coordination.confirmation.confirming = tenures_of(self.config.server_id, &self.catalog);
+            self.coordination.confirmation.started_ms = Some(now.mono_ms);
             self.start_barrier(Purpose::Confirmation, Report::Node, u64::MAX, now);
         }
     }

@@ -163,11 +163,24 @@ impl<S: Storage> Replica<S> {
     }
 
     fn run_here(&mut self, queued: &Queued, owners: &Owners, needs: Needs, now: Now) -> Result<Route, Refusal> {
-        if !needs.confirmation || self.coordination.confirmation.covers(&owners.tenures) {
+        // An earlier owner that has not learned of the boundary would run a retry of this attempt again.
+        let is_first_attempt = needs.idempotency.is_some_and(|key| !key.is_retry) && !owners.tenures.is_empty();
+        if !(needs.confirmation || is_first_attempt) || self.coordination.confirmation.covers(&owners.tenures) {
             return Ok(Route::Here);
         }
         self.start_confirmation(now);
-        if now.mono_ms < queued.deadline_ms { Ok(Route::Wait) } else { Err(self.reject_unconfirmed()) }
+        let has_time = now.mono_ms < queued.deadline_ms;
+        if needs.confirmation {
+            return if has_time { Ok(Route::Wait) } else { Err(self.reject_unconfirmed()) };
+        }
+        // The client can send the write without its key, so it waits only briefly, and never for keys without an owner.
+        match has_time && !owners.servers.is_empty() && self.coordination.confirmation.is_prompt(now) {
+            true => Ok(Route::Wait),
+            false => Err(Refusal::IdempotencyUnavailable(format!(
+                "member {} is not confirmed since it started or since the ranges changed",
+                self.config.server_id
+            ))),
+        }
     }
 
     /// The member that decides an idempotency key for keys without an owner.
