@@ -42,6 +42,10 @@ pub(super) struct Confirmation {
     version: u64,
     /// The members that an operator told this process not to wait for.
     excused: BTreeSet<u32>,
+    /// The excused members that were unreachable. An excuse ends when its member returns.
+    absent: BTreeSet<u32>,
+    /// Whether any member was ever excused.
+    has_excused: bool,
     /// With the deadline of each.
     waiting: Vec<(RequestTag, u64)>,
     /// Whether a request was rejected because the process is not confirmed.
@@ -58,6 +62,8 @@ impl Confirmation {
             started_ms: None,
             version: 0,
             excused: BTreeSet::new(),
+            absent: BTreeSet::new(),
+            has_excused: false,
             waiting: Vec::new(),
             is_overdue: false,
         }
@@ -85,8 +91,8 @@ impl Confirmation {
 impl<S: Storage> Replica<S> {
     /// Whether this process was confirmed by every member, so that the next one may rely on it if it trusts the disk.
     pub fn is_confirmed_by_all(&self) -> bool {
-        let Confirmation { is_confirmed, excused, .. } = &self.coordination.confirmation;
-        *is_confirmed && excused.is_empty()
+        let Confirmation { is_confirmed, has_excused, .. } = &self.coordination.confirmation;
+        *is_confirmed && !has_excused
     }
 
     /// The confirmed tenures, for [`CoordinationConfig::confirmed_tenures`](crate::CoordinationConfig::confirmed_tenures).
@@ -148,9 +154,11 @@ impl<S: Storage> Replica<S> {
         }
         for server_id in without.iter().copied() {
             if self.coordination.confirmation.excused.insert(server_id) {
+                self.coordination.confirmation.has_excused = true;
                 self.event(Event::MemberExcused { server_id });
             }
         }
+        self.follow_excused();
         self.coordination.confirmation.waiting.push((tag, deadline_ms));
         self.coordination.is_busy = true;
         match seeded_bug("confirmed-without-barrier") {
@@ -204,7 +212,21 @@ impl<S: Storage> Replica<S> {
         }
     }
 
+    /// Ends the excuses of members that have returned. Such a member can be a confirmed owner again, so the barrier of a
+    /// later tenure must reach it.
+    fn follow_excused(&mut self) {
+        let Confirmation { excused, absent, .. } = &mut self.coordination.confirmation;
+        excused.retain(|member| match self.peers.route_to(self.config.server_id, *member) {
+            Some(_) => !absent.remove(member),
+            None => {
+                absent.insert(*member);
+                true
+            }
+        });
+    }
+
     pub(super) fn tick_confirmation(&mut self, now: Now) {
+        self.follow_excused();
         let confirmation = &mut self.coordination.confirmation;
         if (confirmation.waiting.is_empty() && !confirmation.is_overdue) || self.faults.failure().is_some() {
             return;
