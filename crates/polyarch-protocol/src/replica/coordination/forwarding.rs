@@ -28,6 +28,8 @@ const REQUEST_BYTES_MAX: usize = wire::WRITE_SET_BYTES_MAX - wire::TOKEN_BYTES_M
 /// Bytes of forwarded groups that may be waiting on this node. Each counts as at least [`SERVED_BYTES_MIN`].
 const SERVED_BYTES_MAX: usize = 64 << 20;
 const SERVED_BYTES_MIN: usize = 4 << 10;
+/// The longest client name in a group. It becomes part of a write set, and certificates allow far less.
+const CLIENT_BYTES_MAX: usize = 255;
 /// How long a response may take after the owner's deadline, or after its route has changed, on a LAN.
 const RESPONSE_MS: u64 = 1_000;
 /// The slowest link that a large group is given time for: 256 kbit/s.
@@ -181,9 +183,11 @@ impl<S: Storage> Replica<S> {
         let mut stream = Stream { awaited, ..Stream::default() };
         for (request, (client, timeout_ms, work)) in (0..).zip(requests) {
             let (tag, deadline_ms) = (RequestTag { connection, request }, now.mono_ms + u64::from(timeout_ms));
-            match is_full || matches!(work, Work::Ids(_)) {
-                true => self.answer(tag, Err(Refusal::Busy)),
-                false => {
+            match work {
+                _ if client.len() > CLIENT_BYTES_MAX => self.answer(tag, Err(malformed())),
+                Work::Ids(_) => self.answer(tag, Err(malformed())),
+                _ if is_full => self.answer(tag, Err(Refusal::Busy)),
+                work => {
                     let submission = Submission { client, ..work.into() };
                     stream.queue.push_back(Queued { tag, submission, reach_until_ms: 0, deadline_ms });
                 }
@@ -217,6 +221,10 @@ fn encode_request(queued: &Queued, now: Now) -> Bytes {
     let remaining_ms = queued.deadline_ms.saturating_sub(now.mono_ms);
     let timeout_ms = u32::try_from(remaining_ms - remaining_ms / 5).unwrap_or(u32::MAX);
     forward::encode(&(&queued.submission.client, timeout_ms, &queued.submission.work))
+}
+
+fn malformed() -> Refusal {
+    Refusal::Malformed("the forwarded request is invalid".to_owned())
 }
 
 fn too_long(request: &[u8]) -> Refusal {
