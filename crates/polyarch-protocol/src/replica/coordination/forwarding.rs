@@ -170,9 +170,8 @@ impl<S: Storage> Replica<S> {
 
     /// Runs a group that another member has forwarded.
     pub(super) fn serve_group(&mut self, caller: Caller, body: &[u8], now: Now) {
-        let Some(ForwardedGroup { after, requests }) = forward::decode(body) else { return };
-        let requests: Option<Vec<(String, u32, Work)>> = requests.iter().map(|bytes| forward::decode(bytes)).collect();
-        let Some(requests) = requests.filter(|requests| !requests.is_empty()) else { return };
+        let group = forward::decode(body).filter(|group: &ForwardedGroup| !group.requests.is_empty());
+        let Some(ForwardedGroup { after, requests }) = group else { return };
         let (connection, bytes) =
             (SERVED_CONNECTIONS.start + self.coordination.next_id(), body.len().max(SERVED_BYTES_MIN));
         let served = &mut self.coordination.served;
@@ -181,16 +180,15 @@ impl<S: Storage> Replica<S> {
         served.groups.insert(connection, ServedGroup { caller, bytes, len: requests.len(), results: BTreeMap::new() });
         let awaited = Some(after).filter(|_| !seeded_bug("owner-ignores-session"));
         let mut stream = Stream { awaited, ..Stream::default() };
-        for (request, (client, timeout_ms, work)) in (0..).zip(requests) {
-            let (tag, deadline_ms) = (RequestTag { connection, request }, now.mono_ms + u64::from(timeout_ms));
-            match work {
-                _ if client.len() > CLIENT_BYTES_MAX => self.answer(tag, Err(malformed())),
-                Work::Ids(_) => self.answer(tag, Err(malformed())),
-                _ if is_full => self.answer(tag, Err(Refusal::Busy)),
-                work => {
-                    let submission = Submission { client, ..work.into() };
-                    stream.queue.push_back(Queued { tag, submission, reach_until_ms: 0, deadline_ms });
-                }
+        for (request, encoded) in (0..).zip(requests) {
+            let tag = RequestTag { connection, request };
+            let Some(mut queued) = decode_request(tag, &encoded, now) else {
+                self.answer(tag, Err(Refusal::Malformed("the forwarded request is invalid".to_owned())));
+                continue;
+            };
+            match !is_full && self.coordination.streams.admit(&mut queued) {
+                true => stream.queue.push_back(queued),
+                false => self.answer(tag, Err(Refusal::Busy)),
             }
         }
         self.coordination.streams.by_connection.insert(connection, stream);
@@ -223,8 +221,10 @@ fn encode_request(queued: &Queued, now: Now) -> Bytes {
     forward::encode(&(&queued.submission.client, timeout_ms, &queued.submission.work))
 }
 
-fn malformed() -> Refusal {
-    Refusal::Malformed("the forwarded request is invalid".to_owned())
+fn decode_request(tag: RequestTag, encoded: &[u8], now: Now) -> Option<Queued> {
+    let (client, timeout_ms, work): (String, u32, Work) = forward::decode(encoded)?;
+    let is_valid = client.len() <= CLIENT_BYTES_MAX && !matches!(work, Work::Ids(_));
+    is_valid.then(|| Queued::new(tag, Submission { client, ..work.into() }, 0, now.mono_ms + u64::from(timeout_ms)))
 }
 
 fn too_long(request: &[u8]) -> Refusal {

@@ -5,6 +5,7 @@
 
 mod admin;
 mod barrier;
+mod budget;
 mod calls;
 mod concern;
 mod confirmation;

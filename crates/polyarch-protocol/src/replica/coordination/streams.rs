@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use polyarch_crdt::AppliedSet;
 
+use super::budget::{Budget, Reservation};
 use super::forwarding::Flight;
 use super::routing::Route;
 use crate::api::forward::{Submission, Work};
@@ -24,6 +25,7 @@ pub(super) struct Streams {
     pub(super) by_connection: BTreeMap<u64, Stream>,
     /// The number of received write sets when the streams were last checked. `None` if they are to be checked again.
     checked_at: Option<u64>,
+    budget: Budget,
 }
 
 #[derive(Debug, Default)]
@@ -43,11 +45,25 @@ pub(super) struct Queued {
     pub(super) reach_until_ms: u64,
     /// Until when it waits for anything else.
     pub(super) deadline_ms: u64,
+    /// `None` until it has to wait.
+    reservation: Option<Reservation>,
+}
+
+impl Queued {
+    pub(super) fn new(tag: RequestTag, submission: Submission, reach_until_ms: u64, deadline_ms: u64) -> Self {
+        Self { tag, submission, reach_until_ms, deadline_ms, reservation: None }
+    }
 }
 
 impl Streams {
     pub(super) fn is_idle(&self) -> bool {
         self.by_connection.is_empty()
+    }
+
+    /// Reserves memory for a request that has to wait. Returns false if too many are waiting.
+    pub(super) fn admit(&self, queued: &mut Queued) -> bool {
+        queued.reservation = queued.reservation.take().or_else(|| self.budget.reserve(&queued.submission));
+        queued.reservation.is_some()
     }
 
     pub(super) fn wake(&mut self) {
@@ -69,8 +85,12 @@ impl<S: Storage> Replica<S> {
             timeout_ms => timeout_ms,
         };
         let reach_until_ms = now.mono_ms + u64::from(submission.wait_ms.min(timeout_ms));
-        let queued = Queued { tag, submission, reach_until_ms, deadline_ms: now.mono_ms + u64::from(timeout_ms) };
-        let stream = self.coordination.streams.by_connection.entry(tag.connection).or_default();
+        let mut queued = Queued::new(tag, submission, reach_until_ms, now.mono_ms + u64::from(timeout_ms));
+        let streams = &mut self.coordination.streams;
+        if streams.by_connection.contains_key(&tag.connection) && !streams.admit(&mut queued) {
+            return self.answer(tag, Err(Refusal::Busy));
+        }
+        let stream = streams.by_connection.entry(tag.connection).or_default();
         stream.queue.push_back(queued);
         if stream.queue.len() == 1 {
             self.advance_stream(tag.connection, now);
@@ -97,7 +117,7 @@ impl<S: Storage> Replica<S> {
 
     /// Runs, forwards or rejects the first request. Returns false if there is none or it has to wait.
     fn run_first(&mut self, stream: &mut Stream, now: Now) -> bool {
-        let Some(first) = stream.queue.pop_front() else { return false };
+        let Some(mut first) = stream.queue.pop_front() else { return false };
         let applied = self.frontier.heads.applied();
         stream.awaited.take_if(|awaited| applied.includes_all(awaited));
         let route = match &stream.awaited {
@@ -108,7 +128,9 @@ impl<S: Storage> Replica<S> {
             }
             None => self.route(&first, now),
         };
+        let waits = matches!(route, Route::Wait | Route::Forward(_));
         match route {
+            _ if waits && !self.coordination.streams.admit(&mut first) => self.answer(first.tag, Err(Refusal::Busy)),
             Route::Here => self.run(first, now),
             Route::Misrouted(keyspace) => {
                 self.routing_counts(keyspace).misrouted += 1;
