@@ -27,6 +27,8 @@ use crate::channels::answers::Answer;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// How long a read waits for the forwarded writes of its connection to be replicated to this node.
 const FORWARDED_WAIT_MAX: Duration = Duration::from_secs(4);
+/// A request for more ids starts only when all earlier responses are sent, so that large responses do not accumulate.
+const PIPELINED_IDS_MAX: u32 = 128;
 
 /// The source of a pipeline's requests and the destination of its responses. An error is the reason to end it.
 pub(super) trait Transport {
@@ -256,7 +258,8 @@ impl<T: Transport> Pipeline<T> {
         let has_ranges = self.service.view.has_ranges();
         let is_sent = |pending: &Pending| matches!(pending, Pending::Sent { .. });
         let could_overtake = has_ranges && !is_routed(&request.request) && self.pending.iter().any(is_sent);
-        if could_overtake || self.reads.would_see(&request.request) {
+        let is_large = matches!(&request.request, Request::NextIds(ids) if ids.count > PIPELINED_IDS_MAX);
+        if could_overtake || (is_large && !self.pending.is_empty()) || self.reads.would_see(&request.request) {
             self.held = Some(Held { request, room, token: None, since: Instant::now() });
             return;
         }
