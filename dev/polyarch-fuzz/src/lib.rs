@@ -57,7 +57,7 @@ pub const TARGETS: &[Target] = &[
     target("snapshot_parts", targets::snapshot_parts, 1_024, (4 << 20, 500), seeds::scripts),
     target("snapshot_requests", targets::snapshot_requests, 512, (4 << 20, 500), seeds::scripts),
     target("backups", targets::backups, 1_024, (8 << 20, 500), seeds::scripts),
-    target("hostile_members", targets::hostile_members, 1_024, (8 << 20, 1_000), seeds::scripts),
+    target("hostile_members", targets::hostile_members, 1_024, (8 << 20, 1_000), seeds::member_scripts),
     target("configurations", targets::configurations, 2_048, (2 << 20, 500), seeds::configurations),
     target("names", targets::names, 2_048, (64 << 10, 200), seeds::names),
     target("command_lines", targets::command_lines, 2_048, (64 << 10, 200), seeds::command_lines),

@@ -36,6 +36,23 @@ pub fn scripts() -> Vec<Vec<u8>> {
     (0..12).map(script).collect()
 }
 
+/// The general scripts, and scripts that open a link, finish the upgrade and then send commands, commits and calls.
+pub fn member_scripts() -> Vec<Vec<u8>> {
+    const LINK_UP: [u8; 9] = [0, 0, 1, 0, 0, 0, 0, 0, 1];
+    const FINISH_UPGRADE: [u8; 5] = [0, 10, 2, 1, 0];
+    // Four actions from a script of 40 bytes.
+    const COORDINATE: [u8; 4] = [0, 10, 40, 4];
+    let script = |seed: u64| -> Vec<u8> {
+        let (mut random, mut script) = (SplitMix64::new(seed), [&LINK_UP[..], &FINISH_UPGRADE].concat());
+        for _ in 0..22 {
+            script.extend(COORDINATE);
+            script.extend((1..40).map(|_| random.below(84) as u8));
+        }
+        script
+    };
+    scripts().into_iter().chain((0..40).map(script)).collect()
+}
+
 /// Each frozen message, and all of them as a stream.
 pub fn frames() -> Vec<Vec<u8>> {
     let read = |name| std::fs::read_to_string(format!("{FIXTURE_DIRECTORY}/{name}"));
@@ -83,7 +100,8 @@ pub fn names() -> Vec<Vec<u8>> {
         "3-9f2c01ab:42.0",
         "custom:1-2,2-3",
     ];
-    names.iter().enumerate().map(|(kind, name)| [&[kind as u8], name.as_bytes()].concat()).collect()
+    let ranges = ["1-1000000", "a-m", "eu-1..eu-3"].map(|range| (0, range));
+    names.into_iter().enumerate().chain(ranges).map(|(kind, name)| [&[kind as u8], name.as_bytes()].concat()).collect()
 }
 
 /// Documents and patches, each line with the byte that says which.

@@ -9,13 +9,17 @@ use polyarch_protocol::call::{Call, CallBody, Report};
 use polyarch_protocol::catalog::{KeyspaceKind, MemberChange, SystemRecord, base_key, member_key, topology_key};
 use polyarch_protocol::client::{ClientRequest, Refusal, Request, Response, Supersede, WriteChange, WriteRequest};
 use polyarch_protocol::codec::CodecError;
-use polyarch_protocol::commit::{Check, Commit, Condition, KeyExpiry, WriteConcern};
+use polyarch_protocol::commit::{Check, Commit, Condition, Idempotency, KeyExpiry, WriteConcern};
 use polyarch_protocol::edit::{Action, Edit};
+use polyarch_protocol::ownership::{order_key, routing_key, sequence_key};
 use polyarch_protocol::peer::{ClusterId, FeedGroup, Heartbeat, Hello, PeerMessage, PeerVersion};
+use polyarch_protocol::range::{KeyRange, Owner, RoutingPolicy};
+use polyarch_protocol::ranges::IdRequest;
 use polyarch_protocol::schema::{dropped_key, expiring_key, level_key, quiesce_key};
+use polyarch_protocol::sequence::Sequence;
 use polyarch_protocol::{
     BucketReader, Change, Dependencies, Durability, Effect, Feed, FeedStep, Input, KeyspaceId, Limits, LinkId, Now,
-    Output, Replica, ReplicaConfig, RequestTag, SnapshotRequest, Storage, Timings, WriteSet,
+    Output, Replica, ReplicaConfig, RequestTag, SnapshotRequest, Storage, Timings, Work, WriteSet,
 };
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::state::{MemoryOpener, MemoryState, ScanBudget, ScanRange};
@@ -314,6 +318,10 @@ impl Node {
             Ok(SystemRecord::Dropped(_)) => dropped_key(write_set.changes[0].keyspace),
             Ok(SystemRecord::Expiring) => expiring_key(write_set.changes[0].keyspace),
             Ok(SystemRecord::Quiesce(_)) => quiesce_key(write_set.dot),
+            Ok(SystemRecord::Boundary(boundary)) => boundary.key(),
+            Ok(SystemRecord::RangeOrder(_)) => order_key(write_set.changes[0].keyspace),
+            Ok(SystemRecord::Routing(_)) => routing_key(write_set.changes[0].keyspace),
+            Ok(SystemRecord::Sequence(_)) => sequence_key(write_set.changes[0].keyspace),
             _ => Bytes::copy_from_slice(script.chunk(20)),
         };
         let (keyspace, field, supersedes) = (KeyspaceId::SYSTEM, FieldPath::opaque(), script.dots(1));
@@ -343,6 +351,8 @@ impl Node {
             Request::Commit(commit) => Input::Commit(tag, commit),
             Request::Administer { command, timeout_ms } => Input::Administer(tag, command, timeout_ms),
             Request::Coordination => Input::Coordination(tag),
+            Request::Ranges { keyspace } => Input::Ranges(tag, keyspace),
+            Request::NextIds(request) => Input::Submit(tag, Box::new(Work::Ids(*request).into())),
             Request::Review(review) => Input::Review(tag, "client".to_owned(), review),
             Request::CreateKeyspace { name, kind } => Input::CreateKeyspace(tag, name, kind),
             Request::Status => Input::Status(tag),
@@ -364,7 +374,7 @@ impl Node {
             match script.below(4) {
                 0 => _ = self.ask(|tag| Input::Administer(tag, Command::FinishUpgrade, TIMEOUT_MS)),
                 1 => _ = self.ask(|tag| Input::Administer(tag, command(script), TIMEOUT_MS)),
-                2 => _ = self.ask(|tag| Input::Commit(tag, Box::new(commit(script)))),
+                2 => _ = self.ask(|tag| Input::Submit(tag, Box::new(work(script).into()))),
                 _ => self.calls(link, script),
             }
         }
@@ -373,9 +383,14 @@ impl Node {
     fn calls(&mut self, link: LinkId, script: &mut Script<'_>) {
         let keyspaces: Vec<_> = self.replica.catalog().keyspaces().map(|(id, ..)| id).collect();
         let keyspace = script.pick(&keyspaces).unwrap_or(KeyspaceId::SYSTEM);
-        let body = match [Report::Nothing, Report::Node, Report::Keyspace(keyspace)].get(script.below(4)) {
+        let body = match [Report::Nothing, Report::Node, Report::Keyspace(keyspace)].get(script.below(7)) {
             Some(report) => CallBody::Reach { set: script.applied(), report: *report },
-            None => CallBody::Reached(None),
+            None => match script.below(4) {
+                0 => CallBody::Reached(None),
+                1 => CallBody::Forwarded(Bytes::copy_from_slice(script.chunk(20))),
+                2 => CallBody::Forward(Bytes::copy_from_slice(script.chunk(30))),
+                _ => CallBody::Forward(forwarded_group(script)),
+            },
         };
         let (from, to, caller) = (script.below(5) as u32, script.below(3) as u32, replica_config(CLUSTER).boot_id);
         let call = Call { from, to, caller, id: script.any_number(), hops_left: script.below(2) as u16, body };
@@ -441,7 +456,8 @@ impl Node {
             self.ask(|tag| Input::ChangeMember(tag, 1, MemberChange::Rejoin));
             self.settle();
         }
-        let refused = self.replica.writes_refused();
+        let (refused, catalog) = (self.replica.writes_refused(), self.replica.catalog());
+        let owner = catalog.keyspace("m").and_then(|(id, _)| Some(catalog.ownership(id)?.owner(b"still writable")));
         let changes = vec![WriteChange {
             keyspace: "m".to_owned(),
             key: Bytes::from_static(b"still writable"),
@@ -457,6 +473,8 @@ impl Node {
             // The keyspace may have been redefined, and a member of this very name may have more.
             (Some(Err(Refusal::UnknownKeyspace(_) | Refusal::TooManySiblings { .. })), None) => {}
             (Some(Err(Refusal::Quiesced { .. })), None) => {}
+            // The key may belong to nobody, or to another member, which never responds.
+            _ if !matches!(owner, None | Some(Owner::Anyone | Owner::Server(1))) => {}
             (answer, refused) => panic!("{answer:?} where {refused:?} is said of writes in {:?}", status(self)),
         }
     }
@@ -468,7 +486,7 @@ fn keyspace_name(script: &mut Script<'_>) -> String {
 
 fn command(script: &mut Script<'_>) -> Command {
     let keyspace = keyspace_name(script);
-    match script.below(8) {
+    match script.below(14) {
         0 => Command::Confirm { without: (0..script.below(2)).map(|_| script.below(5) as u32).collect() },
         1 => Command::Drop { keyspace },
         2 => Command::Truncate { keyspace },
@@ -476,8 +494,62 @@ fn command(script: &mut Script<'_>) -> Command {
         4 => Command::Alter { keyspace, kind: KeyspaceKind::Mv, is_dry_run: script.coin() },
         5 => Command::Quiesce { keyspace: script.coin().then_some(keyspace), for_ms: script.any_number() },
         6 => Command::Release(Release::All),
-        _ => Command::Barrier { keyspace: script.coin().then_some(keyspace) },
+        7 => Command::Barrier { keyspace: script.coin().then_some(keyspace) },
+        8 => Command::Pin { keyspace, to: script.coin().then(|| server_id(script)) },
+        9 => Command::MoveRange { keyspace, range: range(script), to: server_id(script), force: script.coin() },
+        10 => {
+            let ranges = (0..script.below(3)).map(|_| (range(script), server_id(script))).collect();
+            Command::SetRanges { keyspace, ranges }
+        }
+        11 => {
+            let policy = [RoutingPolicy::Route, RoutingPolicy::Refuse, RoutingPolicy::Prefer][script.below(3)];
+            Command::SetPolicy { keyspace, policy }
+        }
+        12 => Command::SkipIds { keyspace, count: script.any_number() },
+        _ => {
+            let sequence = Sequence { increment: script.any_number(), span: script.any_number() };
+            Command::Create { name: keyspace, kind: KeyspaceKind::Lww, sequence }
+        }
     }
+}
+
+macro_rules! encoded {
+    ($value:expr) => {{
+        let mut bytes = Vec::new();
+        polyarch_crdt::append_encoded(&$value, &mut bytes);
+        Bytes::from(bytes)
+    }};
+}
+
+fn server_id(script: &mut Script<'_>) -> u32 {
+    1 + script.below(3) as u32
+}
+
+/// Any range that can be decoded, also one that no constructor returns.
+fn range(script: &mut Script<'_>) -> KeyRange {
+    let fields = (script.coin(), script.chunk(8), script.coin().then(|| script.chunk(8)));
+    postcard::from_bytes(&encoded!(fields)).expect("these are the fields of a range")
+}
+
+fn work(script: &mut Script<'_>) -> Work {
+    match script.below(4) {
+        0 | 1 => Work::Commit(commit(script)),
+        2 => {
+            let mut request = IdRequest::new(keyspace_name(script), script.below(4) as u32);
+            (request.is_snowflake, request.timeout_ms) = (script.coin(), TIMEOUT_MS);
+            Work::Ids(request)
+        }
+        _ => {
+            let (keyspace, range) = (keyspace_name(script), range(script));
+            Work::Move { keyspace, range, to: server_id(script), timeout_ms: TIMEOUT_MS }
+        }
+    }
+}
+
+fn forwarded_group(script: &mut Script<'_>) -> Bytes {
+    let after = if script.coin() { script.applied() } else { AppliedSet::new() };
+    let requests: Vec<Bytes> = (0..=script.below(3)).map(|_| encoded!(("client", TIMEOUT_MS, work(script)))).collect();
+    encoded!((after, requests))
 }
 
 fn commit(script: &mut Script<'_>) -> Commit {
@@ -493,6 +565,11 @@ fn commit(script: &mut Script<'_>) -> Commit {
         commit.expiries.push(KeyExpiry { keyspace, key, ttl_ms: script.coin().then(|| script.any_number()) });
     }
     commit.concern = script.coin().then(|| WriteConcern::Members(script.below(3) as u32));
-    (commit.is_local, commit.timeout_ms) = (true, TIMEOUT_MS);
+    commit.idempotency = script.coin().then(|| Idempotency {
+        key: u128::from(WALL_MS.wrapping_add(script.any_number())) << 80,
+        home: script.coin().then(|| server_id(script)),
+        is_retry: script.coin(),
+    });
+    (commit.is_local, commit.timeout_ms) = (!script.one_in(4), TIMEOUT_MS);
     commit
 }

@@ -8,6 +8,7 @@ use polyarch_cli::{BatchChange, ImportRecord};
 use polyarch_client::{NodeAddress, Profile};
 use polyarch_crdt::Dot;
 use polyarch_node::{NodeConfig, NodeIdentity};
+use polyarch_protocol::range::{KeyOrder, KeyRange};
 use polyarch_protocol::{KeyspaceId, Topology};
 use polyarch_store::BackupManifest;
 use polyarch_store::files::simulated::SimulatedDisk;
@@ -95,6 +96,7 @@ pub fn names(data: &[u8]) {
         _ => {}
     }
     let Ok(text) = str::from_utf8(bytes) else { return };
+    key_range(text);
     match what {
         0 => prints_as_itself::<Identity>(text),
         1 => prints_as_itself::<CertificateName>(text),
@@ -112,6 +114,17 @@ pub fn names(data: &[u8]) {
                 assert_eq!(topology.to_string().parse::<Topology>().expect("it was printed so"), topology);
             }
         }
+    }
+}
+
+/// A range is displayed in one line, and an integer range is parsed as it is displayed.
+fn key_range(text: &str) {
+    match KeyRange::parse(text, KeyOrder::Bytes) {
+        Ok(range) => in_one_line(range),
+        Err(error) => in_one_line(error),
+    }
+    if let Ok(range) = KeyRange::parse(text, KeyOrder::Integer) {
+        assert_eq!(KeyRange::parse(&range.to_string(), KeyOrder::Integer), Ok(range));
     }
 }
 
