@@ -14,7 +14,7 @@ A process cannot distinguish a restart from a restored disk image, so it waits f
 exclusive operation. Plain reads and writes never wait for that. This command runs the check now. It needs --node.
 
 Use --without only if the member cannot be reached and this node's disk was not restored from an image. The exception \
-is logged, and lasts until the node restarts.
+is logged, and lasts until the member returns or the node restarts.
 
 With --json: {\"upgrade_finished\", \"confirmed\", \"excused\", \"quiesces\"}
 
