@@ -123,6 +123,7 @@ impl<S: Storage> Replica<S> {
         if input.is_activity() {
             self.ticks.note_activity();
         }
+        let is_sync = matches!(input, Input::Durable(_));
         match input {
             Input::LinkUp { link, .. } if self.has_failed() => self.close_for_good(link),
             Input::Found(key) => self.found(key, now),
@@ -215,7 +216,10 @@ impl<S: Storage> Replica<S> {
                 self.tick_coordination(now);
             }
         }
-        self.advance_coordination(now);
+        match is_sync {
+            true => self.advance_after_sync(now),
+            false => self.advance_coordination(now),
+        }
         self.follow_catalog();
         self.note_regained(now);
         self.plan_links(now);

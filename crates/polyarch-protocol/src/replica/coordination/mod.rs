@@ -89,6 +89,14 @@ impl<S: Storage> Replica<S> {
         }
     }
 
+    /// Continues only what writes nothing, because a driver publishes, checkpoints and pins right after a sync, and relies
+    /// on nothing being staged.
+    pub(super) fn advance_after_sync(&mut self, now: Now) {
+        if self.coordination.is_busy && !self.has_failed() {
+            self.advance_concerns(now);
+        }
+    }
+
     fn advance_waits(&mut self, now: Now) {
         if let Some(reason) = self.faults.failure() {
             let refusal = Refusal::StorageFailed(reason.to_owned());
