@@ -8,6 +8,7 @@ use polyarch_crdt::seeded_bug;
 use polyarch_store::StoreConfig;
 
 use crate::coordination::{self, invariants};
+use crate::ownership;
 
 /// A bug and the trap it stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,9 +39,31 @@ impl Bug {
         })
     }
 
+    /// The same for a bug that only ownership scenarios expose.
+    pub fn ownership_invariant(self) -> Option<&'static str> {
+        use ownership::invariants;
+        Some(match self.name {
+            "writes-not-forwarded" => invariants::only_the_owner_writes::NAME,
+            "owner-ignores-session" => invariants::writes_follow_their_session::NAME,
+            "move-without-owner" => invariants::owned_keys_do_not_conflict::NAME,
+            "condition-unconfirmed" => invariants::conditional_writes_are_ordered::NAME,
+            "id-mark-ignored" => invariants::ids_are_unique::NAME,
+            "unanswered-forward-repeated"
+            | "retry-unconfirmed"
+            | "retry-trusts-old-barrier"
+            | "retry-runs-anywhere"
+            | "receipt-floor-ignored" => invariants::writes_take_effect_once::NAME,
+            _ => return None,
+        })
+    }
+
     /// The first seed of the scenarios that expose the bug. [`Bug::first_seed`] counts from it.
     pub fn seeds_begin(self) -> u64 {
-        self.coordination_invariant().map_or(0, |_| coordination::SEEDS.start)
+        match (self.coordination_invariant(), self.ownership_invariant()) {
+            (Some(_), _) => coordination::SEEDS.start,
+            (_, Some(_)) => ownership::SEEDS.start,
+            _ => 0,
+        }
     }
 
     /// Where `polyarch-sim bugs --near` begins: close below a seed that shows the bug, or 0. When the generators change it
@@ -59,7 +82,7 @@ impl Bug {
 }
 
 /// All bugs there are.
-pub const BUGS: [Bug; 66] = [
+pub const BUGS: [Bug; 76] = [
     Bug { name: "no-sync", what: "the log says that it is synced and is not" },
     Bug { name: "no-sync-at-recovery", what: "what a start finds in the page cache is taken for durable" },
     Bug {
@@ -150,6 +173,19 @@ pub const BUGS: [Bug; 66] = [
     Bug { name: "sweep-by-own-clock", what: "the sweeper ignores the clocks of other members" },
     Bug { name: "sweep-without-grace", what: "the sweeper does not wait for an unreachable member" },
     Bug { name: "watch-across-a-snapshot", what: "a watch skips the write sets that a snapshot brought" },
+    Bug { name: "writes-not-forwarded", what: "a node runs a write whose key another member owns" },
+    Bug { name: "owner-ignores-session", what: "an owner runs a forwarded write before it has what the client saw" },
+    Bug { name: "move-without-owner", what: "a range is moved by the node that receives the command" },
+    Bug { name: "condition-unconfirmed", what: "an owner runs conditional writes before it is confirmed" },
+    Bug { name: "id-mark-ignored", what: "a process issues ids without regard to the blocks of earlier ones" },
+    Bug { name: "unanswered-forward-repeated", what: "a forwarded write is sent again when its response is lost" },
+    Bug { name: "retry-unconfirmed", what: "a retry without a receipt runs on a node that is not confirmed" },
+    Bug {
+        name: "retry-trusts-old-barrier",
+        what: "a former owner runs a retry without asking the other members again",
+    },
+    Bug { name: "retry-runs-anywhere", what: "a retry runs on the node that receives it instead of its home" },
+    Bug { name: "receipt-floor-ignored", what: "a retry runs again after its receipt was deleted" },
 ];
 
 /// The bug of a name.

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bugs::{self, Bug};
 use crate::coordination;
+use crate::ownership;
 use crate::quiet::{Quiet, leave_nodes};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
@@ -74,6 +75,9 @@ impl Case {
         scenario.draw_links(&mut Rng::stream(self.seed, "links", &[]));
         if coordination::SEEDS.contains(&self.seed) {
             scenario.draw_coordination(&mut Rng::stream(self.seed, "coordination", &[]));
+        }
+        if ownership::SEEDS.contains(&self.seed) {
+            scenario.draw_ownership(&mut Rng::stream(self.seed, "ownership", &[]));
         }
         if let Some(nodes) = self.nodes {
             leave_nodes(&mut scenario, nodes);

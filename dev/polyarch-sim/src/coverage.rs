@@ -9,6 +9,7 @@ use polyarch_protocol::peer::PeerVersion;
 
 use crate::coordination::{self, Outcome};
 use crate::formation::Formation;
+use crate::ownership;
 use crate::scenario::{ACTS, FAULTS, LogRemoval, SHAPES, Scenario};
 use crate::workloads::WORKLOADS;
 use crate::world::Report;
@@ -101,12 +102,14 @@ pub(crate) fn counted(scenario: &Scenario, report: &Report) -> BTreeMap<Kind, Ti
     for (act, _) in &scenario.acts {
         add(Kind::new("act", act), times(report.acts.get(act)));
     }
-    let is_coordination = scenario.coordination.is_some();
-    for (workload, _) in scenario.workloads.iter().filter(|_| !is_coordination) {
+    for (workload, _) in scenario.workloads.iter().filter(|_| scenario.is_replication()) {
         add(Kind::new("clients", workload), times(report.workloads.get(workload)));
     }
-    for outcome in Outcome::ALL.iter().filter(|_| is_coordination) {
+    for outcome in Outcome::ALL.iter().filter(|_| scenario.coordination.is_some()) {
         add(Kind::new("outcome", outcome), times(report.outcomes.get(outcome)));
+    }
+    for outcome in ownership::Outcome::ALL.iter().filter(|_| scenario.ownership.is_some()) {
+        add(Kind::new("outcome", outcome), times(report.ownership_outcomes.get(outcome)));
     }
     add(Kind::new("machines", scenario.formation), 1);
     if scenario.formation == Formation::Drawn {
@@ -123,8 +126,8 @@ pub(crate) fn counted(scenario: &Scenario, report: &Report) -> BTreeMap<Kind, Ti
         (RECORDS_LOST, repairs(false)),
         (SALVAGED, report.salvages_applied),
     ] {
-        // Coordination scenarios corrupt no disk, so they have no repairs.
-        if happened > 0 || !is_coordination {
+        // Only replication scenarios corrupt disks and have repairs.
+        if happened > 0 || scenario.is_replication() {
             add(of_disk(name), happened);
         }
     }
@@ -149,16 +152,19 @@ pub(crate) fn counted(scenario: &Scenario, report: &Report) -> BTreeMap<Kind, Ti
 impl Coverage {
     /// The kinds that must occur in a run that begins with this seed.
     pub fn required_from(seed: u64) -> Self {
-        match coordination::SEEDS.contains(&seed) {
-            true => {
-                Self(Outcome::ALL.iter().map(|outcome| (Kind::new("outcome", outcome), Times::default())).collect())
-            }
-            false => Self::default(),
+        match seed {
+            _ if coordination::SEEDS.contains(&seed) => Self::of_outcomes(&Outcome::ALL),
+            _ if ownership::SEEDS.contains(&seed) => Self::of_outcomes(&ownership::Outcome::ALL),
+            _ => Self::default(),
         }
     }
 
+    fn of_outcomes(outcomes: &[impl Debug]) -> Self {
+        Self(outcomes.iter().map(|outcome| (Kind::new("outcome", outcome), Times::default())).collect())
+    }
+
     /// How often an outcome occurred.
-    pub fn times(&self, outcome: Outcome) -> u64 {
+    pub fn times(&self, outcome: impl Debug) -> u64 {
         self.0.get(&Kind::new("outcome", outcome)).map_or(0, |times| times.happened)
     }
 

@@ -10,6 +10,7 @@
 //! - [`invariants`]: what must hold, one a file
 //! - [`judges`]: what clients were promised, judged by what they were told and nothing else
 //! - [`coordination`]: scenarios for barriers, schema changes, quiesce, write concern, expiry and watch
+//! - [`ownership`]: scenarios for key ranges, compare-and-set, ids and idempotency keys
 //! - [`registers`], [`History`]: what should be seen, worked out from the outside
 //! - [`evidence`]: what a damaged disk may cost, worked out from the outside too
 //! - [`script`], [`story`]: small worlds in which nothing happens but what is said
@@ -34,6 +35,7 @@ pub mod invariants;
 pub mod judges;
 pub mod ledger;
 pub mod node;
+pub mod ownership;
 pub mod quiet;
 pub mod registers;
 pub mod run;

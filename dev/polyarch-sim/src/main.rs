@@ -143,8 +143,8 @@ fn count_topologies(nodes: &[u64], json: bool) -> ExitCode {
 fn judge_bugs(seeds: u64) -> ExitCode {
     take_panics();
     println!("{:<32} {:<36} after seeds", "bug", "judged by");
-    // Coordination scenarios have no history checkers.
-    for bug in BUGS.into_iter().filter(|bug| bug.coordination_invariant().is_none()) {
+    // Only replication scenarios have history checkers.
+    for bug in BUGS.into_iter().filter(|bug| bug.seeds_begin() == 0) {
         match first_judged(0..seeds, Some(bug)) {
             Some((after, violation)) => println!("{:<32} {:<36} {after}", bug.name, violation.invariant),
             None => println!("{:<32} {:<36} {seeds}", bug.name, "nobody"),

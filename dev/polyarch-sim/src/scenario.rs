@@ -11,6 +11,7 @@ use polyarch_protocol::{Durability, Limits};
 use crate::coordination;
 use crate::formation::{self, Formation};
 use crate::invariants::links_are_as_planned::Pair;
+use crate::ownership;
 use crate::rng::Rng;
 use crate::slow_links::SlowLinks;
 use crate::workloads::{WORKLOADS, Workload};
@@ -216,8 +217,10 @@ pub struct Scenario {
     pub workloads: Vec<(Workload, u64)>,
     /// Whether nobody looks into nodes, and only what clients are told is judged.
     pub judges_are_alone: bool,
-    /// The settings of a coordination scenario, or `None` in a replication scenario.
+    /// The settings of a coordination scenario.
     pub coordination: Option<coordination::Settings>,
+    /// The settings of an ownership scenario.
+    pub ownership: Option<ownership::Settings>,
 }
 
 impl Scenario {
@@ -320,6 +323,7 @@ impl Scenario {
             workloads: swarm(rng, &WORKLOADS, 400),
             judges_are_alone: false,
             coordination: None,
+            ownership: None,
         };
         if is_mixed && scenario.reach.is_some() {
             // Over links of version 1 nobody hears that a member which it holds for removed was taken back: where it
@@ -339,6 +343,11 @@ impl Scenario {
                 *version = PeerVersion::V2.min(*version);
             }
         }
+    }
+
+    /// Whether it is neither a coordination nor an ownership scenario.
+    pub(crate) fn is_replication(&self) -> bool {
+        self.coordination.is_none() && self.ownership.is_none()
     }
 
     /// Leaves the world to the judges. What a fault may destroy is worked out by those who look into nodes, so nothing
@@ -420,6 +429,7 @@ impl Scenario {
             workloads: vec![(Workload::Anything, 1)],
             judges_are_alone: false,
             coordination: None,
+            ownership: None,
         }
     }
 }

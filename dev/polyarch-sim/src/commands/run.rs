@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use polyarch_sim::bugs::Bug;
-use polyarch_sim::coordination;
 use polyarch_sim::ledger::{self, Entry};
 use polyarch_sim::run::{Plan, TWICE_EACH, Totals, take_panics};
+use polyarch_sim::{coordination, ownership};
 
 use super::{cases, clear_progress, outside, processors, show_progress};
 
@@ -25,6 +25,9 @@ pub(crate) struct Seeds {
     /// Run coordination scenarios: the seeds count from 9000000000.
     #[arg(long)]
     coordination: bool,
+    /// Run ownership scenarios: the seeds count from 8000000000.
+    #[arg(long, conflicts_with = "coordination")]
+    ownership: bool,
     /// Start no new seed after this many minutes.
     #[arg(long)]
     minutes: Option<f64>,
@@ -91,8 +94,8 @@ pub(crate) fn run(asked: &Seeds) -> ExitCode {
 
 fn seeds_of(asked: &Seeds) -> Range<u64> {
     let mut seeds = if asked.fresh { outside::fresh_seed()..u64::MAX } else { asked.seeds.clone() };
-    if asked.coordination {
-        let Range { start, end } = coordination::SEEDS;
+    if asked.coordination || asked.ownership {
+        let Range { start, end } = if asked.ownership { ownership::SEEDS } else { coordination::SEEDS };
         let first = start + seeds.start % (end - start);
         seeds = first..end.min(first.saturating_add(seeds.end.saturating_sub(seeds.start)));
     }

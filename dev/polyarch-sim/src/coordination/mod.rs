@@ -21,7 +21,7 @@ use crate::rng::Rng;
 use crate::scenario::{Scenario, swarm};
 use workload::{OPERATIONS, Operation};
 
-/// The seeds that generate coordination scenarios. All other seeds generate replication scenarios.
+/// The seeds that generate coordination scenarios.
 pub const SEEDS: Range<u64> = 9_000_000_000..10_000_000_000;
 
 /// What a seed generates for a coordination scenario, in addition to its [`Scenario`].

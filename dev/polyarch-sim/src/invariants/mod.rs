@@ -64,3 +64,8 @@ impl Violation {
         Self { invariant, what: what.into() }
     }
 }
+
+/// Returns a violation of `invariant` unless `holds`.
+pub(crate) fn require(invariant: &'static str, holds: bool, what: impl FnOnce() -> String) -> Checked {
+    if holds { Ok(()) } else { Err(Violation::new(invariant, what())) }
+}

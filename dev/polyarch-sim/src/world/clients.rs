@@ -108,7 +108,10 @@ impl World {
             if self.is_coordinating() {
                 return self.coordination_step(client);
             }
-            self.client_asks(client);
+            match self.scenario.ownership {
+                Some(_) => self.ownership_step(client),
+                None => self.client_asks(client),
+            }
         }
         Ok(())
     }

@@ -234,9 +234,9 @@ impl World {
                 self.nodes[at].paused_until_us = self.now_us + lasts_us;
             }
             Fault::OperatorCut => self.operator_cuts(at),
-            Fault::SetBack => return self.image_or_set_back(at),
+            Fault::SetBack => return self.image_or_set_back(self.disk_to_replace(at)),
             Fault::SetBackAll => return self.set_back_all(),
-            Fault::LoseDisk => return self.lose_disk(at),
+            Fault::LoseDisk => return self.lose_disk(self.disk_to_replace(at)),
             Fault::Clone => return Ok(self.clone_node(at)),
             Fault::CutLog => return Ok(self.cut_log(at)),
             Fault::CutAllLogs => {
@@ -461,6 +461,7 @@ impl World {
         let was_running = process.is_some();
         drop(process);
         self.note_struck(at);
+        self.forget_ownership_requests(at);
         let server_id = self.nodes[at].server_id;
         self.note(format_args!("node {server_id} stops: {how:?}"));
         let rollback = match (how, self.rng.below(10)) {

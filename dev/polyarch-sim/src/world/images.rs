@@ -28,6 +28,11 @@ struct Taken {
 }
 
 impl World {
+    /// The node whose disk a fault replaces. In an ownership scenario it is always the same one.
+    pub(super) fn disk_to_replace(&self, drawn: usize) -> usize {
+        self.scenario.ownership.as_ref().map_or(drawn, |settings| settings.restored % self.members())
+    }
+
     /// Takes an image of a disk, or puts one that was taken in its place. Says whether it did.
     pub(super) fn image_or_set_back(&mut self, at: usize) -> Result<bool, Violation> {
         let taken = self.images[at].taken.len();

@@ -19,6 +19,7 @@ mod meter;
 mod network;
 mod nodes;
 mod operators;
+mod ownership;
 mod queue;
 mod repairs;
 mod scripted;
@@ -100,6 +101,8 @@ pub struct Report {
     pub workloads: BTreeMap<Workload, usize>,
     /// What the mechanisms of a coordination scenario did.
     pub outcomes: BTreeMap<Outcome, usize>,
+    /// What the mechanisms of an ownership scenario did.
+    pub ownership_outcomes: BTreeMap<crate::ownership::Outcome, usize>,
     /// Times that all others knew of a member's removal.
     pub removals: usize,
     /// What kinds of things the world had, and how often they happened.
@@ -226,6 +229,7 @@ pub struct World {
     armed: Vec<faults::Armed>,
     operators: Operators,
     coordination: coordination::Coordination,
+    ownership: ownership::Ownership,
     /// What crosses links, while anyone counts.
     meter: Option<Meter>,
     report: Report,
@@ -375,6 +379,7 @@ impl World {
         Self {
             history: History::new(nodes.len()),
             coordination: coordination::Coordination::new(nodes.len()),
+            ownership: ownership::Ownership::default(),
             images: nodes.iter().map(|_| images::Images::default()).collect(),
             evidence: vec![Evidence::default(); nodes.len()],
             ever_durable: vec![Seen::default(); nodes.len()],
@@ -564,6 +569,7 @@ impl World {
                     self.healed_at_us = Some(self.now_us);
                     self.heal()?;
                     self.begin_closing()?;
+                    self.begin_ownership_closing();
                     let until_us = self.now_us + self.convergence_bound_ms() * 1_000;
                     self.phase = Phase::Liveness { until_us, rest_since_us: None };
                 }
@@ -623,6 +629,7 @@ impl World {
     fn review_liveness(&mut self, until_us: u64, rest_since_us: Option<u64>) -> Checked {
         self.rejoin_all();
         self.continue_closing();
+        self.continue_ownership_closing();
         let is_quiet = self.clients.iter().all(Client::is_quiet)
             && self.nodes[..self.members()].iter().all(|node| {
                 let process = node.process.as_ref();
@@ -635,7 +642,8 @@ impl World {
         };
         // A tick that waits to be handled disturbs no rest, but only what is handled can be looked at.
         let are_salvaged = (0..self.members()).all(|at| self.check_salvage(at).is_ok());
-        let is_rest = are_equal && are_salvaged && self.heed(self.check_order()).is_ok() && self.check_closed().is_ok();
+        let is_closed = || self.check_closed().is_ok() && self.check_ownership_closed().is_ok();
+        let is_rest = are_equal && are_salvaged && self.heed(self.check_order()).is_ok() && is_closed();
         let rest_since_us = is_rest.then(|| rest_since_us.unwrap_or(self.now_us));
         if is_quiet && rest_since_us.is_some_and(|since_us| self.now_us - since_us >= REST_US) {
             let looked = self.check_end();
@@ -659,6 +667,7 @@ impl World {
         (0..self.members()).try_for_each(|at| self.check_salvage(at))?;
         self.check_order()?;
         self.check_closed()?;
+        self.check_ownership_closed()?;
         Err(Violation::new(converges::NAME, format!("no rest {bound_ms} ms after all faults ended")))
     }
 
@@ -686,15 +695,15 @@ impl World {
             }
             let applied: Vec<_> = node.order().iter().collect();
             no_lost_sibling::check(server_id, &applied, acked, &shown)?;
-            // The ledger's invariant would count concurrent expiries as conflicts.
-            if let Some(mut told) = self.told_conflicts(at)?.filter(|_| !self.is_coordinating()) {
+            // The ledger's invariant would count concurrent expiries, id marks and receipts as conflicts.
+            if let Some(mut told) = self.told_conflicts(at)?.filter(|_| self.scenario.is_replication()) {
                 ledger_tells_each_conflict::check(server_id, &applied, &mut told)?;
                 ledger_tells_each_conflict::check_shown(server_id, self.siblings_kept(at), &shown, &told)?;
                 ledgers.push(told);
             }
         }
-        if self.is_coordinating() {
-            return Ok(());
+        if !self.scenario.is_replication() {
+            return self.check_ownership_history();
         }
         // A context may name what a node acknowledged and had not synced when it crashed.
         let is_gone = |dot| self.destroyed.contains(&dot) || self.history.is_lost(dot);

@@ -16,6 +16,7 @@ use polyarch_store::{CheckpointConfig, StoreConfig};
 use super::coordination::CONNECTION;
 use super::faults::End;
 use super::network::Parcel;
+use super::ownership::CONNECTIONS;
 use super::{CLUSTER, Event, KEYSPACES, Phase, World};
 use crate::coordination::Outcome;
 use crate::evidence::Evidence;
@@ -129,7 +130,11 @@ impl World {
             timings: Timings { progress_interval_ms: self.scenario.progress_interval_ms, ..Timings::default() },
             conflicts_per_million_max: 1_000,
             merge_rules: Vec::new(),
-            coordination: self.scenario.coordination.as_ref().map(|own| own.config.clone()).unwrap_or_default(),
+            coordination: match (&self.scenario.coordination, &self.scenario.ownership) {
+                (Some(settings), _) => settings.config.clone(),
+                (_, Some(settings)) => settings.config.clone(),
+                _ => Default::default(),
+            },
         }
     }
 
@@ -363,6 +368,7 @@ impl World {
         }
         let now = self.nodes[at].now(self.now_us);
         let before = self.observe_input(at, &input, now);
+        self.observe_ownership_input(at, Some(&input));
         let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
         if let Input::Write(tag, _) = &input {
             process.unanswered.insert(*tag);
@@ -371,6 +377,7 @@ impl World {
         process.replica.handle(input, now);
         let begins = process.replica.fetches_snapshot_from().filter(|_| fetched_from.is_none());
         let looked = self.note_appended(at, intent);
+        self.observe_ownership_input(at, None);
         let looked = looked.and_then(|()| begins.map_or(Ok(()), |donor| self.check_fetch(at, donor)));
         let looked = looked.and_then(|()| before.map_or(Ok(()), |before| self.observe_effects(at, before)));
         self.heed(looked)
@@ -387,6 +394,7 @@ impl World {
         let synced = process.durable_end;
         let mut changed = BTreeSet::new();
         for (bytes, end) in &appended {
+            let own_before = self.history.node(at).own().len();
             let written = self.history.appended(at, server_id, bytes, intent)?;
             self.check_stamp(at, &written)?;
             self.check_handover(at, &written)?;
@@ -402,6 +410,9 @@ impl World {
             self.evidence[at].appended(written.dot, bytes.len(), *end, synced);
             changed.extend(written.changes.iter().map(|change| change.place.clone()));
             self.trace.note(self.now_us, format_args!("node {server_id} applies {}", written.dot));
+            if self.scenario.ownership.is_some() && self.history.node(at).own().len() > own_before {
+                self.observe_ownership_write(written)?;
+            }
         }
         if changed.iter().any(|place| place.key.keyspace() == KeyspaceId::SYSTEM) {
             self.note_drain(at);
@@ -513,6 +524,8 @@ impl World {
                     let response = ClientResponse { id: tag.request, result };
                     self.check_leaving_answer(at, &response)?;
                     self.observe_answer(at, response.id, &response.result)?;
+                } else if CONNECTIONS.contains(&tag.connection) {
+                    self.observe_ownership_answer(at, &ClientResponse { id: tag.request, result })?;
                 } else {
                     let response = ClientResponse { id: tag.request, result };
                     self.heed(self.check_leaving_answer(at, &response))?;
@@ -713,7 +726,7 @@ impl World {
         process.map_or_else(AppliedSet::new, |process| based.known_by(process.replica.catalog().bases()))
     }
 
-    fn check_leaving_answer(&self, at: usize, response: &ClientResponse) -> Checked {
+    pub(super) fn check_leaving_answer(&self, at: usize, response: &ClientResponse) -> Checked {
         let dot = match &response.result {
             Ok(polyarch_protocol::client::Response::Written(written)) => written.dot,
             _ => None,

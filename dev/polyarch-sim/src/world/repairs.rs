@@ -30,6 +30,7 @@ impl World {
         self.ever_durable[member].join(self.history.node(at).durable().seen());
         self.history.set_back(at, kept);
         self.coordination.note_restore(at);
+        self.note_ownership_restore(at);
         let waiting = self.evidence.iter().flat_map(|evidence| evidence.waiting().values());
         for waiting in waiting.filter(|waiting| !waiting.is_damaged) {
             self.history.is_not_lost(waiting.written.dot);

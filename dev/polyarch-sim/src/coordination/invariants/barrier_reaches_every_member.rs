@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 
 use polyarch_protocol::admin::BarrierView;
 
-use super::require;
 use crate::coordination::model::Handled;
-use crate::invariants::Checked;
+use crate::invariants::{Checked, require};
 use crate::registers::Seen;
 
 /// The invariant's name.

@@ -3,9 +3,8 @@
 
 use polyarch_protocol::admin::Command;
 
-use super::require;
 use crate::coordination::workload::Request;
-use crate::invariants::Checked;
+use crate::invariants::{Checked, require};
 
 /// The invariant's name.
 pub const NAME: &str = "calls_are_answered";

@@ -4,9 +4,8 @@
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::commit::WriteConcern;
 
-use super::require;
 use crate::coordination::model::{Answer, Handled};
-use crate::invariants::Checked;
+use crate::invariants::{Checked, require};
 use crate::registers::Seen;
 
 /// The invariant's name.

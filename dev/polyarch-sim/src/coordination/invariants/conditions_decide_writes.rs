@@ -5,9 +5,8 @@ use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::commit::Check;
 
-use super::require;
 use crate::coordination::model::{Answer, Handled, is_accepted};
-use crate::invariants::Checked;
+use crate::invariants::{Checked, require};
 
 /// The invariant's name.
 pub const NAME: &str = "conditions_decide_writes";

@@ -1,9 +1,8 @@
 //! A confirmed process has every write set that a member had on disk when the process started, even if it started on an
 //! old disk image.
 
-use super::require;
 use crate::coordination::model::NodeModel;
-use crate::invariants::Checked;
+use crate::invariants::{Checked, require};
 use crate::registers::Seen;
 
 /// The invariant's name.

@@ -6,9 +6,8 @@ use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::commit::Commit;
 use polyarch_protocol::edit::Action;
 
-use super::require;
 use crate::coordination::model::{Handled, Value};
-use crate::invariants::Checked;
+use crate::invariants::{Checked, require};
 
 /// The invariant's name.
 pub const NAME: &str = "deadlines_follow_requests";

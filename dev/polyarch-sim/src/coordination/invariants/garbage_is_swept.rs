@@ -1,9 +1,8 @@
 //! Once all faults have ended, dropped keyspaces and expired keys leave no records, including the writes that arrived
 //! after the drop, by log or by snapshot.
 
-use super::require;
 use crate::coordination::model::{Stored, is_dropped};
-use crate::invariants::Checked;
+use crate::invariants::{Checked, require};
 use crate::registers::Registers;
 
 /// The invariant's name.

@@ -5,10 +5,9 @@ use polyarch_protocol::admin::Command;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::peer::PeerVersion;
 
-use super::require;
 use crate::coordination::model::{Answer, Handled, NodeModel, is_accepted};
 use crate::coordination::workload::Request;
-use crate::invariants::Checked;
+use crate::invariants::{Checked, require};
 
 /// The invariant's name.
 pub const NAME: &str = "gate_waits_for_every_member";

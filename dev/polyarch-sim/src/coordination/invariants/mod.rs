@@ -13,10 +13,3 @@ pub mod quiesce_proof_is_true;
 pub mod quiesce_stops_writes;
 pub mod sweeper_deletes_only_garbage;
 pub mod watch_delivers_once;
-
-use crate::invariants::{Checked, Violation};
-
-/// Returns a violation of `invariant` unless `holds`.
-fn require(invariant: &'static str, holds: bool, what: impl FnOnce() -> String) -> Checked {
-    if holds { Ok(()) } else { Err(Violation::new(invariant, what())) }
-}

@@ -8,10 +8,9 @@ use polyarch_protocol::KeyspaceId;
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind, SystemRecord};
 
-use super::require;
 use crate::coordination::model::Handled;
 use crate::coordination::workload::Request;
-use crate::invariants::{Checked, Violation};
+use crate::invariants::{Checked, Violation, require};
 use crate::registers::{Meant, Registers, Seen};
 
 /// The invariant's name.

@@ -7,11 +7,10 @@ use polyarch_crdt::Dot;
 use polyarch_protocol::KeyspaceId;
 use polyarch_protocol::call::MemberReport;
 
-use super::require;
 use crate::coordination::model::{Handled, Model, changes, with_causes};
 use crate::history::History;
-use crate::invariants::Checked;
 use crate::invariants::equal_applied_sets_equal_digests::Digests;
+use crate::invariants::{Checked, require};
 use crate::registers::{FieldKey, Registers};
 
 /// The invariant's name.

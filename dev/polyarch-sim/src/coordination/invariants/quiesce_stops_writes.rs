@@ -4,10 +4,9 @@
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::client::Refusal;
 
-use super::require;
 use crate::coordination::model::{Answer, Handled};
 use crate::coordination::workload::Request;
-use crate::invariants::Checked;
+use crate::invariants::{Checked, require};
 
 /// The invariant's name.
 pub const NAME: &str = "quiesce_stops_writes";

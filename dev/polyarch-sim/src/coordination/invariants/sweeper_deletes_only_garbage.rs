@@ -6,11 +6,10 @@ use std::collections::BTreeSet;
 use polyarch_crdt::Dot;
 use polyarch_protocol::RecordKey;
 
-use super::require;
 use crate::coordination::Outcome;
 use crate::coordination::model::{Model, Stored, is_dropped};
 use crate::history::History;
-use crate::invariants::{Checked, Violation};
+use crate::invariants::{Checked, Violation, require};
 use crate::registers::Written;
 
 /// The invariant's name.

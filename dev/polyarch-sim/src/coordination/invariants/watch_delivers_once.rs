@@ -9,10 +9,9 @@ use polyarch_crdt::{Dot, SessionToken};
 use polyarch_protocol::KeyspaceId;
 use polyarch_protocol::client::{Cursor, Operation, WriteEvent};
 
-use super::require;
 use crate::coordination::model::with_causes;
 use crate::history::{History, NodeHistory};
-use crate::invariants::{Checked, Violation};
+use crate::invariants::{Checked, Violation, require};
 use crate::registers::{Meant, Seen, Written};
 
 /// The invariant's name.
