@@ -50,7 +50,7 @@ impl Bug {
             "id-mark-ignored" => invariants::ids_are_unique::NAME,
             "unanswered-forward-repeated"
             | "retry-unconfirmed"
-            | "retry-trusts-old-barrier"
+            | "first-attempt-unconfirmed"
             | "retry-runs-anywhere"
             | "receipt-floor-ignored" => invariants::writes_take_effect_once::NAME,
             _ => return None,
@@ -180,10 +180,7 @@ pub const BUGS: [Bug; 76] = [
     Bug { name: "id-mark-ignored", what: "a process issues ids without regard to the blocks of earlier ones" },
     Bug { name: "unanswered-forward-repeated", what: "a forwarded write is sent again when its response is lost" },
     Bug { name: "retry-unconfirmed", what: "a retry without a receipt runs on a node that is not confirmed" },
-    Bug {
-        name: "retry-trusts-old-barrier",
-        what: "a former owner runs a retry without asking the other members again",
-    },
+    Bug { name: "first-attempt-unconfirmed", what: "a new owner accepts an idempotency key before it is confirmed" },
     Bug { name: "retry-runs-anywhere", what: "a retry runs on the node that receives it instead of its home" },
     Bug { name: "receipt-floor-ignored", what: "a retry runs again after its receipt was deleted" },
 ];

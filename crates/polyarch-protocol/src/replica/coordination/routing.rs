@@ -164,7 +164,9 @@ impl<S: Storage> Replica<S> {
 
     fn run_here(&mut self, queued: &Queued, owners: &Owners, needs: Needs, now: Now) -> Result<Route, Refusal> {
         // An earlier owner that has not learned of the boundary would run a retry of this attempt again.
-        let is_first_attempt = needs.idempotency.is_some_and(|key| !key.is_retry) && !owners.tenures.is_empty();
+        let is_first_attempt = needs.idempotency.is_some_and(|key| !key.is_retry)
+            && !owners.tenures.is_empty()
+            && !seeded_bug("first-attempt-unconfirmed");
         if !(needs.confirmation || is_first_attempt) || self.coordination.confirmation.covers(&owners.tenures) {
             return Ok(Route::Here);
         }
