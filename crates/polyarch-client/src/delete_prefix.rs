@@ -1,5 +1,7 @@
 //! Deletion of all keys that begin with a prefix.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use polyarch_crdt::document::FieldEdit;
 use polyarch_protocol::catalog::KeyspaceKind;
@@ -31,9 +33,11 @@ impl Client {
         let found = found.ok_or_else(|| Error::Refused(Refusal::UnknownKeyspace(keyspace.to_owned())))?;
         // By id, so that another keyspace that takes the name meanwhile is not affected.
         let id = found.id.to_string();
+        // One write has one owner. An older node rejects the request, and has no owners.
+        let ranges = session.ranges(&id).await.ok();
         let (mut scan, mut keys, mut last_key) = (session.scan(&id, prefix), 0, Bytes::new());
         while let Some(page) = scan.next_page().await? {
-            let mut edits = Vec::new();
+            let mut by_owner = BTreeMap::<_, Vec<Edit>>::new();
             for records in page.records.chunk_by(|one, next| one.0 == next.0) {
                 let key = records[0].0.clone();
                 // A set can span pages.
@@ -44,9 +48,12 @@ impl Client {
                     }
                     _ => Action::Delete,
                 };
+                let edits = by_owner.entry(ranges.as_ref().map(|ranges| ranges.owner(&key))).or_default();
                 edits.push(Edit { keyspace: id.clone(), key, action, supersede: Supersede::Held });
             }
-            session.commit_in_parts(edits, found.kind).await?;
+            for edits in by_owner.into_values() {
+                session.commit_in_parts(edits, found.kind).await?;
+            }
             progress(keys);
         }
         // Keys that are already gone may be from an earlier call whose concern was not met.
@@ -56,14 +63,19 @@ impl Client {
         Ok(keys)
     }
 
-    /// Commits deletes, and splits those that exceed the node's limits, which the client does not know.
+    /// Commits deletes, and splits those that exceed the node's limits, which the client does not know, or whose
+    /// owners have changed.
     async fn commit_in_parts(&self, edits: Vec<Edit>, kind: KeyspaceKind) -> Result<(), Error> {
         let mut pending = vec![edits];
         // The document that is being deleted field by field, and the number of fields that it had at the last attempt.
         let mut shrinking = (Bytes::new(), 0);
         while let Some(edits) = pending.pop().filter(|edits| !edits.is_empty()) {
             let error = match edits.iter().cloned().fold(self.batch(), Batch::edit).commit().await {
-                Err(error @ Error::Refused(Refusal::TooManyChanges { .. } | Refusal::WriteTooLong { .. })) => error,
+                Err(
+                    error @ Error::Refused(
+                        Refusal::TooManyChanges { .. } | Refusal::WriteTooLong { .. } | Refusal::SeveralOwners { .. },
+                    ),
+                ) => error,
                 Err(error) => return Err(error),
                 Ok(_) => continue,
             };
