@@ -201,6 +201,14 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             node. Then run `polyarch quarantine retry --node ADDRESS`.",
     },
     AlarmGuide {
+        name: "ranges-lost",
+        meaning: "The ranges or the routing policy of a keyspace were changed concurrently on two nodes. All members \
+            use the same result, which can combine both changes.",
+        risk: "No stored data. Keys may have another owner than intended, and writes of two owners may have conflicted.",
+        action: "Check the result with `polyarch ranges list KEYSPACE`. Setting it again with `polyarch ranges set`, \
+            `polyarch keyspace pin` or `polyarch ranges policy`, even unchanged, clears the alarm.",
+    },
+    AlarmGuide {
         name: "records-altered",
         meaning: "The node's records differ from what it wrote, because of a corrupt disk or a bug. In a \
             digest-mismatch with this node, this node is the faulty one.",
@@ -306,11 +314,11 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "unconfirmed",
-        meaning: "Since its start, the node has not received a response from every member, so it cannot rule out \
-            that its disk is an old image. A request that needs confirmation was rejected.",
+        meaning: "Since it started or became the owner of a range, the node has not received a response from every \
+            member, so it may be missing writes. A conditional write, a retry or a request for sequence ids was rejected.",
         risk: "Nothing. Plain reads and writes continue.",
-        action: "Start or reconnect the named members, or remove those that are gone for good. If this node's disk \
-            was not restored from an image, run `polyarch confirm --without ID --node ADDRESS`.",
+        action: "Start or reconnect the named members, or remove those that are gone for good. If those members have \
+            no writes that this node needs, run `polyarch confirm --without ID --node ADDRESS`.",
     },
     AlarmGuide {
         name: "unreadable",

@@ -25,8 +25,10 @@ use crate::commands::data::batch::BatchCommand;
 use crate::commands::data::delete::Delete;
 use crate::commands::data::document::{Elements, Explain, Increment, Patch};
 use crate::commands::data::expiry::{Expire, Persist, Ttl};
+use crate::commands::data::ids::{IdCommand, Insert};
 use crate::commands::data::keyspace::Keyspace;
 use crate::commands::data::merge::Merge;
+use crate::commands::data::ranges::Ranges;
 use crate::commands::data::record::{Get, Put};
 use crate::commands::data::scan::ScanCommand;
 use crate::commands::data::transfer::{Export, Import};
@@ -59,7 +61,7 @@ Exit status:
   2         usage error or local error
   3         rejected by the node, or a condition does not hold
   4         unreachable, timed out, or outcome of a write unknown
-  5         the write stands, but its write concern was not met in time
+  5         the write stands, but not enough members acknowledged it in time
   130, 143  interrupted by Ctrl-C or SIGTERM")]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -90,8 +92,15 @@ enum Command {
     /// Create, list, change and remove keyspaces
     #[command(subcommand)]
     Keyspace(Keyspace),
+    /// Assign key ranges to members, so that their writes do not conflict
+    #[command(subcommand)]
+    Ranges(Ranges),
     Get(Get),
     Put(Put),
+    Insert(Insert),
+    /// Generate unique ids
+    #[command(subcommand)]
+    Id(IdCommand),
     Delete(Delete),
     Scan(ScanCommand),
     Watch(WatchCommand),
@@ -170,6 +179,9 @@ impl Arguments {
             }
             Command::Bench(bench) => bench.run(&connection),
             Command::Keyspace(keyspace) => keyspace.run(connection),
+            Command::Ranges(ranges) => ranges.run(connection),
+            Command::Insert(insert) => insert.run(connection),
+            Command::Id(id) => id.run(connection),
             Command::Get(get) => get.run(connection),
             Command::Put(put) => put.run(connection),
             Command::Delete(delete) => delete.run(connection),
@@ -249,6 +261,8 @@ mod tests {
             "polyarch serve --config f --log-format json --log-level debug,quinn=warn",
             "polyarch keyspace create k --kind mv",
             "polyarch keyspace list --json",
+            "polyarch ranges set k ..m=1 n-=2 --bytes --json",
+            "polyarch ranges move k -m --to 2 --force",
             "polyarch keyspace drop k --yes --write-concern all",
             "polyarch keyspace alter k --kind mv --dry-run --json",
             "polyarch put k a v --ttl 30s --if-value -5 --local --write-concern majority",
@@ -354,6 +368,12 @@ mod tests {
             ("polyarch delete k --prefix p --if-absent", ErrorKind::ArgumentConflict),
             ("polyarch put k a v --write-concern 0", ErrorKind::ValueValidation),
             ("polyarch watch k --after AAAA", ErrorKind::ValueValidation),
+            ("polyarch ranges set k 1-5", ErrorKind::ValueValidation),
+            ("polyarch ranges set k 1-5=0", ErrorKind::ValueValidation),
+            (
+                "polyarch increment k a --idempotency-key 0b8f1c52-7a3e-4d19-9c60-5e2d8a41f7b3",
+                ErrorKind::ValueValidation,
+            ),
             ("polyarch frob", ErrorKind::InvalidSubcommand),
             ("polyarch put k a v --context C --nothing-seen", ErrorKind::ArgumentConflict),
             ("polyarch status --all --node 127.0.0.1:7401", ErrorKind::ArgumentConflict),

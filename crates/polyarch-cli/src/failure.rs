@@ -76,6 +76,15 @@ impl Failure {
         Self::new(Status::Unreachable, message)
     }
 
+    /// A change was written, but the wait until every member has it failed.
+    pub(crate) fn unannounced(error: &polyarch_client::Error) -> Self {
+        let message = format!("the change stands, but not every member is known to have it: {error}");
+        let hint = "do not repeat the command: a member follows the old settings until it reconnects, and then receives \
+            the change. `polyarch status --all` shows the members";
+        let object = error.refusal().and_then(ErrorObject::of).map(Box::new);
+        Self::Said { status: Status::Unreplicated, message: one_line(&message), hint: Some(hint.to_owned()), object }
+    }
+
     /// A file of the user's cannot be read or written.
     pub(crate) fn file(path: &Path, error: &io::Error) -> Self {
         Self::usage(format_args!("{}: {error}", path.display()))
@@ -173,6 +182,9 @@ impl From<polyarch_client::Error> for Failure {
             Error::Refused(Refusal::MembersMissing { .. }) => Self::unreachable(&error),
             Error::Refused(Refusal::UpgradeNotFinished { .. }) => {
                 Self::refused(&error).hint("`polyarch upgrade status` shows the members that need the upgrade")
+            }
+            Error::Refused(Refusal::SeveralOwners { .. }) => {
+                Self::refused(&error).hint("`polyarch node list` shows the ranges of each member")
             }
             Error::Refused(Refusal::ForeignCursor) => Self::usage(&error),
             Error::MembersDiffer { .. } => Self::different(&error),

@@ -17,6 +17,7 @@
 //! - `signals`: signals that stop a command gracefully.
 //! - `json`: every object that `--json` prints, and the lines that `batch` and `import` read.
 //! - `advice`: advice for operators that appears in both the text and the JSON output.
+//! - `diagnosis`: the likely cause of a keyspace's conflicts, and its remedies.
 //! - `alarm_guide`: the meaning of each alarm and the action to take.
 //! - `failure`: conversion of errors into an exit status and a message.
 //! - `terminal`: standard output, escaping, line input and colours.
@@ -31,7 +32,7 @@
 //! | 2 | invalid arguments, input, configuration, profile or certificates; or a local error, such as a full disk or a port in use |
 //! | 3 | a node rejected the request or cannot run, a condition does not hold, or `verify` found a problem |
 //! | 4 | no node is reachable, the request timed out, or the outcome of a write is unknown |
-//! | 5 | the write stands, but its write concern was not met in time |
+//! | 5 | the write stands, but its write concern was not met in time; or a change of owners stands, but a member has not confirmed it |
 //! | 129, 130, 143 | interrupted by SIGHUP, SIGINT (Ctrl-C) or SIGTERM |
 
 mod advice;
@@ -41,6 +42,7 @@ mod bench;
 mod commands;
 mod connection;
 mod demo;
+mod diagnosis;
 mod failure;
 mod fan_out;
 mod json;

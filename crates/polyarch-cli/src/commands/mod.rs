@@ -11,14 +11,18 @@ pub(crate) mod serve;
 pub(crate) mod shell;
 
 use std::io::{self, IsTerminal};
+use std::pin::pin;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use polyarch_client::Written;
+use polyarch_client::{Session, Written};
 
 use crate::failure::Failure;
 use crate::json::WrittenObject;
 use crate::terminal::{Output, answer, note};
+
+/// How long a command waits for all members before it prints what it is waiting for.
+const QUIET_WAIT: Duration = Duration::from_secs(2);
 
 /// Says with `--json` what became of a write, which is done, also when that cannot be said.
 fn print_written(written: &Written, json: bool) -> Result<(), Failure> {
@@ -28,6 +32,20 @@ fn print_written(written: &Written, json: bool) -> Result<(), Failure> {
     let mut output = Output::stdout();
     let printed = output.json(&WrittenObject::from(written)).and_then(|()| output.flush());
     printed.map_err(|failure| failure.after("the write succeeded"))
+}
+
+/// Waits until every member has a change that the session wrote, and then prints it.
+async fn announce(session: &Session, written: &Written, json: bool) -> Result<(), Failure> {
+    let mut wait = pin!(session.synchronize());
+    let result = match tokio::time::timeout(QUIET_WAIT, &mut wait).await {
+        Ok(result) => result,
+        Err(_) => {
+            note("waiting until every member has the change; Ctrl-C stops waiting, and the change stands");
+            wait.await
+        }
+    };
+    result.map_err(|error| Failure::unannounced(&error))?;
+    print_written(written, json)
 }
 
 /// Asks on a terminal before all data of a keyspace is deleted, and fails without one. `effect` precedes the keyspace.

@@ -4,16 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_client::{
     AlarmView, ConditionView, ConflictRateView, DifferentView, Dot, Edge, EventView, FeedView, ForkMember, ForkSide,
-    HotKey, MemberStatus, MergeRuleView, NodeAddress, Origin, PauseCause, PausedView, RecordKey, RegainedView,
-    SiblingOutline, StatusView, WriteCounts,
+    HotKey, MemberStatus, MergeRuleView, NodeAddress, Origin, PauseCause, PausedView, RangesView, RecordKey,
+    RegainedView, SiblingOutline, StatusView, WriteCounts,
 };
 use serde::Serialize;
 
 use super::coordination::CoordinationObject;
 use super::gtids;
+use super::ranges::OwnedRangeObject;
 use super::record::Key;
-use crate::advice::{conflict_remedies, quarantine_remedy, section};
+use crate::advice::{quarantine_remedy, section};
 use crate::alarm_guide;
+use crate::diagnosis::Diagnosis;
 
 /// `status`; with `--all`, one for each node.
 #[derive(Debug, Serialize)]
@@ -333,7 +335,8 @@ impl From<WriteCounts> for CountsObject {
 }
 
 impl<'a> ConflictRateObject<'a> {
-    pub(crate) fn of(server_id: u32, rate: &'a ConflictRateView) -> Self {
+    pub(crate) fn of(diagnosis: &'a Diagnosis) -> Self {
+        let (server_id, rate) = (diagnosis.server_id, &diagnosis.rate);
         let hot = |HotKey { key, conflicts }: &HotKey| HotKeyObject { key: Key::of(key), conflicts: *conflicts };
         Self {
             server_id,
@@ -343,9 +346,9 @@ impl<'a> ConflictRateObject<'a> {
             minute: rate.minute.into(),
             total: rate.total.into(),
             hot_keys: rate.hot_keys.iter().map(hot).collect(),
-            cause: rate.cause.name(),
-            evidence: rate.cause.to_string(),
-            to_do: conflict_remedies(rate),
+            cause: diagnosis.cause(),
+            evidence: diagnosis.evidence(),
+            to_do: diagnosis.remedies(),
         }
     }
 }
@@ -520,11 +523,16 @@ pub(crate) struct MemberObject<'a> {
     /// Whether that node has a link to it; null for the node itself.
     linked: Option<bool>,
     addresses: &'a [String],
+    ranges: Vec<OwnedRangeObject<'a>>,
 }
 
 impl<'a> MemberObject<'a> {
     /// All members that the node knows, itself among them, in order. Its own addresses it does not tell.
-    pub(crate) fn all(status: &'a StatusView, own_addresses: &'a [String]) -> Vec<Self> {
+    pub(crate) fn all(
+        status: &'a StatusView,
+        own_addresses: &'a [String],
+        keyspaces: &'a [(String, RangesView)],
+    ) -> Vec<Self> {
         let own = Self {
             server_id: status.server_id,
             name: &status.name,
@@ -532,6 +540,7 @@ impl<'a> MemberObject<'a> {
             reachable: true,
             linked: None,
             addresses: own_addresses,
+            ranges: OwnedRangeObject::all(keyspaces, status.server_id),
         };
         let peer = |peer: &'a polyarch_client::PeerView| Self {
             server_id: peer.server_id,
@@ -540,6 +549,7 @@ impl<'a> MemberObject<'a> {
             reachable: peer.reachable,
             linked: Some(peer.linked),
             addresses: &peer.addresses,
+            ranges: OwnedRangeObject::all(keyspaces, peer.server_id),
         };
         let mut members: Vec<Self> = status.peers.iter().map(peer).chain([own]).collect();
         members.sort_by_key(|member| member.server_id);
@@ -556,7 +566,11 @@ impl std::fmt::Display for MemberObject<'_> {
             (Some(false), false) => "unreachable",
         };
         let status = self.status.unwrap_or("not joined yet");
-        write!(f, "{}\t{}\t{status}\t{link}\t{}", self.server_id, self.name, self.addresses.join(", "))
+        write!(f, "{}\t{}\t{status}\t{link}\t{}", self.server_id, self.name, self.addresses.join(", "))?;
+        for (index, OwnedRangeObject { keyspace, range }) in self.ranges.iter().enumerate() {
+            write!(f, "{}{keyspace} {range}", if index == 0 { "\towns " } else { ", " })?;
+        }
+        Ok(())
     }
 }
 

@@ -142,6 +142,21 @@ pub(crate) enum ErrorObject {
     MembersMissing {
         missing: Vec<u32>,
     },
+    NoOwner {
+        keyspace: String,
+        #[serde(flatten)]
+        key: Key,
+    },
+    NotOwner {
+        owner: u32,
+        addresses: Vec<String>,
+    },
+    OwnerUnreachable {
+        owner: u32,
+    },
+    SeveralOwners {
+        owners: Vec<u32>,
+    },
 }
 
 impl ErrorObject {
@@ -155,6 +170,10 @@ impl ErrorObject {
             }
             Refusal::Quiesced { keyspace, remaining_ms } => Self::Quiesced { keyspace, remaining_ms },
             Refusal::MembersMissing { missing } => Self::MembersMissing { missing },
+            Refusal::NoOwner { keyspace, key } => Self::NoOwner { keyspace, key: Key::of(&key) },
+            Refusal::NotOwner { owner, addresses } => Self::NotOwner { owner, addresses },
+            Refusal::OwnerUnreachable { owner } => Self::OwnerUnreachable { owner },
+            Refusal::SeveralOwners { owners } => Self::SeveralOwners { owners },
             _ => return None,
         })
     }

@@ -12,6 +12,7 @@ pub(crate) mod coordination;
 pub(crate) mod duplicates;
 pub(crate) mod input;
 mod maintenance;
+pub(crate) mod ranges;
 mod record;
 pub(crate) mod scanner;
 pub(crate) mod watch;

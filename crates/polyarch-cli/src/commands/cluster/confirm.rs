@@ -11,10 +11,11 @@ use crate::terminal::Output;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A process cannot distinguish a restart from a restored disk image, so it waits for every member before its first \
-exclusive operation. Plain reads and writes never wait for that. This command runs the check now. It needs --node.
+conditional write as an owner, sequence id or retried write. It waits again after it becomes the owner of a range. Plain \
+reads and writes never wait for that. This command runs the check now. It needs --node.
 
-Use --without only if the member cannot be reached and this node's disk was not restored from an image. The exception \
-is logged, and lasts until the member returns or the node restarts.
+Use --without only if the member cannot be reached, accepts no writes for this node's ranges, and this node's disk was \
+not restored from an image. The exception is logged, and lasts until the member returns or the node restarts.
 
 With --json: {\"upgrade_finished\", \"confirmed\", \"excused\", \"quiesces\"}
 

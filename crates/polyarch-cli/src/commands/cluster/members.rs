@@ -4,7 +4,8 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use polyarch_client::{Client, Error, MemberChange, MemberStatus, PeerView, Refusal, StatusView};
+use futures_util::future::join_all;
+use polyarch_client::{Client, Error, MemberChange, MemberStatus, PeerView, RangesView, Refusal, StatusView};
 use tokio::time::sleep;
 
 use crate::commands::serve::Initialize;
@@ -30,8 +31,10 @@ Member statuses:
   down       another member has all its write sets; safe to stop
   removed    no longer a member; has no links
 
-Each line has the server id, name, status, reachability from the responding node, and addresses. With --json:
-  {\"server_id\", \"name\", \"status\", \"reachable\", \"linked\", \"addresses\": [ADDR..]}
+Each line has the server id, name, status, reachability from the responding node, addresses, and the key ranges \
+that the member owns. With --json:
+  {\"server_id\", \"name\", \"status\", \"reachable\", \"linked\", \"addresses\": [ADDR..],
+   \"ranges\": [{\"keyspace\", \"range\"}]}
 For the responding node, \"linked\" is null and \"addresses\" has the address that the command connected to.
 
 Example:
@@ -46,7 +49,8 @@ Example:
     Join(Initialize),
     /// Make a member reject writes, and wait until another member has all its write sets
     #[command(after_help = "\
-After exit status 0, the member can be stopped and removed without data loss. `polyarch node rejoin` undoes a drain.
+After exit status 0, the member can be stopped and removed without data loss. `polyarch node rejoin` undoes a drain. \
+If the member owns key ranges, move them first.
 
 Example:
   polyarch node drain 3")]
@@ -201,12 +205,31 @@ fn status_of(status: &StatusView, server_id: u32) -> Option<MemberStatus> {
     peer.or(status.status.filter(|_| status.server_id == server_id))
 }
 
+/// The ranges of each keyspace, in order of names. A node that is older or has not joined rejects the requests.
+async fn ranges_by_keyspace(client: &Client) -> Result<Vec<(String, RangesView)>, Error> {
+    let keyspaces = unless_refused(client.keyspaces().await)?.unwrap_or_default();
+    let mut names: Vec<String> =
+        keyspaces.into_iter().map(|view| if view.by_name { view.name } else { view.id.to_string() }).collect();
+    names.sort();
+    let views = join_all(names.iter().map(|name| client.ranges(name))).await;
+    let named = names.into_iter().zip(views).map(|(name, view)| unless_refused(view.map(|view| (name, view))));
+    named.filter_map(Result::transpose).collect()
+}
+
+fn unless_refused<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(Error::Refused(_)) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 fn list(connection: ConnectionArguments, json: bool) -> Result<(), Failure> {
     connection.run(async |connection| {
         let (node, status) = connection.client.status_with_node().await?;
         let own_addresses = [node.as_str().to_owned()];
+        let keyspaces = ranges_by_keyspace(&connection.client.only(&node)).await?;
         let mut output = Output::stdout();
-        for member in MemberObject::all(&status, &own_addresses) {
+        for member in MemberObject::all(&status, &own_addresses, &keyspaces) {
             match json {
                 true => output.json(&member)?,
                 false => output.line(&member)?,

@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 use clap::Args;
 use polyarch_client::{ConflictCause, ConflictRateView, HotKey};
 
-use crate::advice::{conflict_remedies, explain_command};
+use crate::advice::explain_command;
 use crate::connection::ConnectionArguments;
+use crate::diagnosis::Diagnosis;
 use crate::failure::Failure;
 use crate::fan_out::FanOut;
 use crate::json::ConflictRateObject;
@@ -35,7 +36,8 @@ the last minute and since that node started. With --json, one line per node and 
   {\"server_id\", \"keyspace\", \"kind\", \"alarm\", \"minute\": {\"writes\", \"conflicts\", \"benign\"},
    \"total\": {\"writes\", \"conflicts\", \"benign\"}, \"hot_keys\": [{\"key\", \"conflicts\"}],
    \"cause\", \"evidence\", \"to_do\": [..]}
-\"cause\" is hot-key, skewed-clock, without-context, stale-context, without-or-stale-context, missing-rule or unclear.
+\"cause\" is misrouted, hot-key, skewed-clock, without-context, stale-context, without-or-stale-context, missing-rule \
+or unclear. A write is misrouted if another member than the key's owner accepted it.
 
 `polyarch explain` shows the concurrent values of a key. The alarm threshold is set in the node's configuration.
 
@@ -55,7 +57,11 @@ impl Doctor {
             let mut rates = Vec::new();
             for (server_id, answered) in &fan_out.answered {
                 match answered.client.conflict_rates().await? {
-                    Some(told) => rates.extend(told.into_iter().map(|rate| (*server_id, rate))),
+                    Some(told) => {
+                        for rate in told.into_iter().filter(|rate| rate.total.conflicts > 0) {
+                            rates.push(Diagnosis::fetch(&answered.client, *server_id, rate).await);
+                        }
+                    }
                     None => note(&format!(
                         "node {server_id} runs version {}, which does not report conflict rates",
                         answered.status.version
@@ -65,21 +71,20 @@ impl Doctor {
             for silent in &fan_out.silent {
                 note(&format!("member {} does not respond: {}", silent.server_id, silent.why));
             }
-            rates.retain(|(_, rate)| rate.total.conflicts > 0);
             self.print(&rates)
         })
     }
 
-    fn print(&self, rates: &[(u32, ConflictRateView)]) -> Result<(), Failure> {
+    fn print(&self, rates: &[Diagnosis]) -> Result<(), Failure> {
         let mut output = Output::stdout();
         if self.json {
-            for (server_id, rate) in rates {
-                output.json(&ConflictRateObject::of(*server_id, rate))?;
+            for diagnosis in rates {
+                output.json(&ConflictRateObject::of(diagnosis))?;
             }
             return output.flush();
         }
-        for (server_id, rate) in diagnosed(rates) {
-            output.line(described(server_id, &rate))?;
+        for diagnosis in diagnosed(rates) {
+            output.line(described(&diagnosis))?;
         }
         if rates.is_empty() {
             output.line("no keyspace has had a conflict since the nodes started")?;
@@ -89,32 +94,32 @@ impl Doctor {
 }
 
 /// Of each keyspace what the node says that counted the most conflicts, in order of names.
-fn diagnosed(rates: &[(u32, ConflictRateView)]) -> Vec<(u32, ConflictRateView)> {
-    let mut keyspaces: BTreeMap<&str, Vec<&(u32, ConflictRateView)>> = BTreeMap::new();
-    for told in rates {
-        keyspaces.entry(&told.1.keyspace).or_default().push(told);
+fn diagnosed(reports: &[Diagnosis]) -> Vec<Diagnosis> {
+    let mut keyspaces: BTreeMap<&str, Vec<&Diagnosis>> = BTreeMap::new();
+    for report in reports {
+        keyspaces.entry(&report.rate.keyspace).or_default().push(report);
     }
-    let counted = |told: &&&(u32, ConflictRateView)| {
-        let (server_id, rate) = told;
+    let counted = |Diagnosis { server_id, rate, .. }: &&Diagnosis| {
         (rate.is_alarm, rate.minute.conflicts, rate.total.conflicts, Reverse(*server_id))
     };
-    let of_all = |told: Vec<&(u32, ConflictRateView)>| {
-        let (server_id, mut rate) = (*told.iter().max_by_key(counted)?).clone();
-        if let ConflictCause::WithoutOrStaleContext { .. } = rate.cause {
-            let knows = |told: &&(u32, ConflictRateView)| {
-                matches!(told.1.cause, ConflictCause::WithoutContext { .. } | ConflictCause::StaleContext { .. })
+    let of_all = |reports: Vec<&Diagnosis>| {
+        let mut diagnosis = reports.iter().copied().max_by_key(counted)?.clone();
+        if let ConflictCause::WithoutOrStaleContext { .. } = diagnosis.rate.cause {
+            let knows = |report: &&Diagnosis| {
+                matches!(report.rate.cause, ConflictCause::WithoutContext { .. } | ConflictCause::StaleContext { .. })
             };
-            if let Some((_, other)) = told.into_iter().find(knows) {
-                rate.cause = other.cause.clone();
+            if let Some(other) = reports.into_iter().find(knows) {
+                diagnosis.rate.cause = other.rate.cause.clone();
             }
         }
-        Some((server_id, rate))
+        Some(diagnosis)
     };
     keyspaces.into_values().filter_map(of_all).collect()
 }
 
-fn described(server_id: u32, rate: &ConflictRateView) -> String {
-    let ConflictRateView { keyspace, minute, total, hot_keys, cause, .. } = rate;
+fn described(diagnosis: &Diagnosis) -> String {
+    let Diagnosis { server_id, rate, .. } = diagnosis;
+    let ConflictRateView { keyspace, minute, total, hot_keys, .. } = rate;
     let mut lines = vec![
         format!("keyspace {keyspace}, on node {server_id}"),
         format!("  conflicts     {minute} in the last minute, {total} since the node started"),
@@ -127,17 +132,19 @@ fn described(server_id: u32, rate: &ConflictRateView) -> String {
         let shown: Vec<String> = hot_keys.iter().take(HOT_KEYS_SHOWN).map(hot).collect();
         lines.push(format!("  hot keys      {}", shown.join(", ")));
     }
-    lines.push(format!("  likely cause  {cause}"));
-    lines.extend(conflict_remedies(rate).iter().map(|remedy| format!("  to do         {remedy}")));
+    lines.push(format!("  likely cause  {}", diagnosis.evidence()));
+    lines.extend(diagnosis.remedies().iter().map(|remedy| format!("  to do         {remedy}")));
     lines.join("\n") + "\n"
 }
 
 #[cfg(test)]
 mod tests {
-    use polyarch_client::{KeyspaceKind, WriteCounts};
+    use clap::Parser;
+    use polyarch_client::{FieldRule, KeyspaceKind, RoutingPolicy, WriteCounts};
 
     use super::*;
-    use crate::advice::CERTIFICATION;
+    use crate::arguments::Arguments;
+    use crate::diagnosis::Routing;
 
     fn rate(keyspace: &str, kind: KeyspaceKind, conflicts: u64, cause: ConflictCause) -> ConflictRateView {
         ConflictRateView {
@@ -151,6 +158,11 @@ mod tests {
         }
     }
 
+    fn report(server_id: u32, rate: ConflictRateView) -> Diagnosis {
+        let rule = FieldRule { pattern: "/tags/*".to_owned(), rule: "union".to_owned(), is_unlawful: false };
+        Diagnosis { server_id, rate, routing: Routing::default(), rules: Some(vec![rule]) }
+    }
+
     #[test]
     fn the_node_that_counted_most_speaks_for_a_keyspace_and_the_one_that_knows_for_its_clients() {
         let cause = |conflicts| ConflictCause::WithoutOrStaleContext { conflicts };
@@ -161,23 +173,25 @@ mod tests {
             (2, rate("a", KeyspaceKind::Lww, 1, ConflictCause::Unclear)),
             (3, rate("b", KeyspaceKind::Mv, 30, stale.clone())),
         ];
-        let diagnosed = diagnosed(&told);
-        let seen = diagnosed.iter().map(|(server_id, rate)| (*server_id, &rate.keyspace[..], rate.minute.conflicts));
+        let diagnosed = diagnosed(&told.map(|(server_id, rate)| report(server_id, rate)));
+        let seen = diagnosed
+            .iter()
+            .map(|Diagnosis { server_id, rate, .. }| (*server_id, &rate.keyspace[..], rate.minute.conflicts));
         assert_eq!(seen.collect::<Vec<_>>(), [(2, "a", 1), (2, "b", 40)]);
-        assert_eq!(diagnosed[1].1.cause, stale);
+        assert_eq!(diagnosed[1].rate.cause, stale);
     }
 
     #[test]
     fn a_diagnosis_has_counts_keys_a_cause_and_what_to_do() {
         let missing = ConflictCause::MissingRule { field: "/stock".into() };
-        let text = described(2, &rate("shop", KeyspaceKind::Doc, 40, missing));
+        let text = described(&report(2, rate("shop", KeyspaceKind::Doc, 40, missing)));
         for part in [
             "keyspace shop, on node 2\n",
             "40 of 20000 writes (0.20 %) in the last minute, 40 of 40000 writes (0.10 %) since",
             "polyarch alarms --explain conflict-rate",
             "hot keys      k\\n (40)",
             "likely cause  a missing merge rule",
-            "`polyarch merge set shop '/stock=RULE'`",
+            "`polyarch merge set shop /stock=lww '/tags/*=union'`",
         ] {
             assert!(text.contains(part), "{part} is not in:\n{text}");
         }
@@ -186,26 +200,36 @@ mod tests {
     #[test]
     fn no_name_of_a_field_gets_out_of_a_command_or_moves_the_cursor() {
         for field in ["/x';reboot;'", "/\u{1b}[2J", "/a\nERROR", "/\u{202e}b"] {
-            let text =
-                described(2, &rate("shop", KeyspaceKind::Doc, 40, ConflictCause::MissingRule { field: field.into() }));
-            assert!(text.contains("`polyarch merge set shop '/FIELD=RULE'`"), "{text}");
+            let text = described(&report(
+                2,
+                rate("shop", KeyspaceKind::Doc, 40, ConflictCause::MissingRule { field: field.into() }),
+            ));
+            assert!(text.contains("`polyarch merge list shop`") && !text.contains("merge set shop"), "{text}");
             assert!(!text.contains(&field[1..]) || field.contains('\''), "{text:?}");
         }
     }
 
     #[test]
-    fn each_cause_has_its_remedy_first() {
-        let first = |kind, cause| conflict_remedies(&rate("k", kind, 40, cause)).swap_remove(0);
-        let hot = ConflictCause::HotKey(HotKey { key: "cart".into(), conflicts: 30 });
-        assert!(first(KeyspaceKind::Lww, hot).starts_with("Send all writes of `cart` to one node"));
+    fn each_cause_has_its_remedy_first_and_every_command_parses() {
+        let hot = || ConflictCause::HotKey(HotKey { key: "cart".into(), conflicts: 30 });
         let clock = ConflictCause::SkewedClock { ahead: 3, behind: 1, ahead_ms: 700, conflicts: 40 };
-        assert!(first(KeyspaceKind::Lww, clock).starts_with("Set the clocks of members 3 and 1"));
-        let blind = ConflictCause::WithoutContext { conflicts: 40 };
-        assert!(first(KeyspaceKind::Mv, blind).contains("put --context"));
-        assert!(first(KeyspaceKind::Lww, ConflictCause::Unclear).starts_with("Send all writes of one key"));
-        assert_eq!(
-            conflict_remedies(&rate("k", KeyspaceKind::Lww, 40, ConflictCause::Unclear)).last().unwrap(),
-            CERTIFICATION
-        );
+        let owned = |policy, misrouted_conflicts| Routing { has_owners: true, policy, misrouted_conflicts };
+        for (cause, routing, expected) in [
+            (hot(), Routing::default(), "`polyarch keyspace pin k 2`"),
+            (ConflictCause::Unclear, Routing::default(), "`polyarch keyspace pin k 2`"),
+            (clock, Routing::default(), "Set the clocks of members 3 and 1"),
+            (ConflictCause::WithoutContext { conflicts: 40 }, Routing::default(), "Client::update"),
+            (ConflictCause::MissingRule { field: "/a".into() }, Routing::default(), "merge set k /a=lww"),
+            (hot(), owned(RoutingPolicy::Prefer, 20), "`polyarch ranges policy k route`"),
+            (hot(), owned(RoutingPolicy::Route, 20), "without --force"),
+            (hot(), owned(RoutingPolicy::Prefer, 19), "has owners now"),
+        ] {
+            let remedies = Diagnosis { routing, ..report(2, rate("k", KeyspaceKind::Doc, 40, cause)) }.remedies();
+            assert!(remedies[0].contains(expected), "{remedies:?}");
+            for command in remedies.concat().split('`').filter(|part| part.starts_with("polyarch ")) {
+                let parsed = Arguments::try_parse_from(command.replace('\'', "").split(' '));
+                assert!(parsed.err().is_none_or(|error| error.exit_code() == 0), "{command}");
+            }
+        }
     }
 }

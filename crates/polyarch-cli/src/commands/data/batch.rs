@@ -6,6 +6,7 @@ use clap::Args;
 use polyarch_client::{Action, Batch, Check, Client, Edit, KeyspaceKind, Supersede};
 use polyarch_protocol::limits::{Limits, wire};
 
+use super::idempotency::IdempotencyArguments;
 use super::rejected_change::locate;
 use super::text::{self, kind_of};
 use crate::commands::print_written;
@@ -30,8 +31,10 @@ The input is JSON Lines or a JSON array, with one object per change:
   {\"op\": \"persist\",   \"keyspace\": .., \"key\": ..}
   {\"op\": \"check\",     \"keyspace\": .., \"key\": .., \"if_value\": ..}
 
-Every line accepts the conditions \"if_absent\": true, \"if_unchanged\": CONTEXT and \"if_value\": VALUE, which need \
---local. If one does not hold, nothing is written. Put and patch accept a \"ttl\".
+Every line accepts the conditions \"if_absent\": true, \"if_unchanged\": CONTEXT and \"if_value\": VALUE. If one \
+does not hold, nothing is written. Conditions on keys without an owner need --local. Put and patch accept a \"ttl\".
+
+All owned keys of a batch must have the same owner; see `polyarch ranges list`.
 
 Put, delete and patch accept a \"context\", and put accepts \"nothing_seen\": true. For bytes that are not UTF-8, use \
 \"key_base64\" and \"value_base64\". A batch can change each key, document field and set element once. By default a \
@@ -45,9 +48,11 @@ Example:
 pub(crate) struct BatchCommand {
     /// The file of changes, or `-` for standard input
     file: OsString,
-    /// Accept that conditions hold only on the node that receives the batch
+    /// Accept that conditions on keys without an owner hold only on the node that receives the batch
     #[arg(long)]
     local: bool,
+    #[command(flatten)]
+    idempotency: IdempotencyArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -72,7 +77,7 @@ impl BatchCommand {
             check_names(&session, &changes, &name).await?;
             let batch = if self.local { session.batch().local() } else { session.batch() };
             let batch = changes.iter().map(|change| &change.step).fold(batch, add_step);
-            match batch.commit().await {
+            match self.idempotency.add_to(batch).commit().await {
                 Ok(written) => print_written(&written, self.json),
                 Err(error) => Err(match locate(&error, &session, &changes).await {
                     Some(place) => Failure::from(error).after(format_args!("{name}, {place}")),

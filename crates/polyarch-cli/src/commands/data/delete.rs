@@ -7,6 +7,7 @@ use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 
 use super::conditions::ConditionArguments;
+use super::idempotency::IdempotencyArguments;
 use super::record::{Seen, key_not_found, not_empty};
 use super::text::kind_of;
 use crate::commands::{confirm_deletion, print_written, spinner};
@@ -28,7 +29,7 @@ With --prefix and --json: {\"deleted\", \"token\"}
 
 Examples:
   polyarch delete notes hello
-  polyarch delete locks job-7 --if-value worker-2 --local
+  polyarch delete locks job-7 --if-value worker-2
   polyarch delete sessions --prefix guest/")]
 pub(crate) struct Delete {
     /// Keyspace name or id
@@ -39,7 +40,7 @@ pub(crate) struct Delete {
     key: Option<OsString>,
     /// Delete all keys that begin with this
     #[arg(long, allow_negative_numbers = true)]
-    #[arg(conflicts_with_all = ["key", "context", "if_absent", "if_unchanged", "if_value", "local"])]
+    #[arg(conflicts_with_all = ["key", "context", "if_absent", "if_unchanged", "if_value", "local", "idempotency_key"])]
     prefix: Option<OsString>,
     /// Confirm an empty --prefix, which deletes every key
     #[arg(long, conflicts_with = "key")]
@@ -48,6 +49,8 @@ pub(crate) struct Delete {
     seen: Seen,
     #[command(flatten)]
     conditions: ConditionArguments,
+    #[command(flatten)]
+    idempotency: IdempotencyArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -63,7 +66,7 @@ impl Delete {
         let (supersede, conditions) = (self.seen.supersede(false)?, self.conditions.parse()?);
         connection.run(async |connection| {
             let batch = self.session.session(&connection.client)?.batch().delete_with(&self.keyspace, key, supersede);
-            let written = conditions.add_to(batch, &self.keyspace, key).commit().await?;
+            let written = conditions.add_to(self.idempotency.add_to(batch), &self.keyspace, key).commit().await?;
             print_written(&written, self.json)?;
             written.dot.map(|_| ()).ok_or_else(|| key_not_found(&self.keyspace, key))
         })

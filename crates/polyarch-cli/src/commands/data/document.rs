@@ -8,6 +8,7 @@ use clap::Args;
 use polyarch_client::{ExplainedField, FieldOutcome, SiblingView};
 
 use super::conditions::ConditionArguments;
+use super::idempotency::IdempotencyArguments;
 use super::record::{RecordPlace, value_of};
 use crate::commands::print_written;
 use crate::connection::{ConnectionArguments, SessionArguments, parse_duration};
@@ -34,6 +35,8 @@ pub(crate) struct Patch {
     ttl: Option<Duration>,
     #[command(flatten)]
     conditions: ConditionArguments,
+    #[command(flatten)]
+    idempotency: IdempotencyArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -83,6 +86,8 @@ pub(crate) struct Elements {
     /// The elements
     #[arg(required = true, allow_negative_numbers = true)]
     elements: Vec<OsString>,
+    #[command(flatten)]
+    idempotency: IdempotencyArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -93,13 +98,17 @@ pub(crate) struct Elements {
 /// Add to a counter
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each increment counts once, on any node. `polyarch get` prints the total, and `polyarch delete` resets it.
+Each increment counts once, on any node. `polyarch get` prints the total, and `polyarch delete` resets it. The command retries \
+safely if a response is lost. To repeat the command itself safely, pass the same --idempotency-key each time.
+
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Examples:
   polyarch increment visits home
   polyarch increment stock apples -3
-  polyarch increment stock apples -1 --if-value 1 --local")]
+  polyarch increment stock apples -1 --if-value 1
+  key=$(polyarch id next --scheme uuid7)
+  polyarch increment stock apples -1 --idempotency-key $key")]
 pub(crate) struct Increment {
     #[command(flatten)]
     place: RecordPlace,
@@ -108,6 +117,8 @@ pub(crate) struct Increment {
     amount: i64,
     #[command(flatten)]
     conditions: ConditionArguments,
+    #[command(flatten)]
+    idempotency: IdempotencyArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -125,7 +136,7 @@ impl Patch {
             if let Some(ttl) = self.ttl {
                 batch = batch.expire(keyspace, key, ttl);
             }
-            print_written(&conditions.add_to(batch, keyspace, key).commit().await?, self.json)
+            print_written(&conditions.add_to(self.idempotency.add_to(batch), keyspace, key).commit().await?, self.json)
         })
     }
 }
@@ -134,16 +145,16 @@ impl Elements {
     pub(crate) fn add(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
             let session = self.session.session(&connection.client)?;
-            let written = session.add(&self.place.keyspace, self.place.key(), self.elements()).await?;
-            print_written(&written, self.json)
+            let batch = session.batch().add(&self.place.keyspace, self.place.key(), self.elements());
+            print_written(&self.idempotency.add_to(batch).commit().await?, self.json)
         })
     }
 
     pub(crate) fn remove(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
             let session = self.session.session(&connection.client)?;
-            let written = session.remove(&self.place.keyspace, self.place.key(), self.elements()).await?;
-            print_written(&written, self.json)
+            let batch = session.batch().remove(&self.place.keyspace, self.place.key(), self.elements());
+            print_written(&self.idempotency.add_to(batch).commit().await?, self.json)
         })
     }
 
@@ -158,7 +169,7 @@ impl Increment {
         connection.run(async |connection| {
             let (keyspace, key) = (&self.place.keyspace, self.place.key());
             let batch = self.session.session(&connection.client)?.batch().increment(keyspace, key, self.amount);
-            print_written(&conditions.add_to(batch, keyspace, key).commit().await?, self.json)
+            print_written(&conditions.add_to(self.idempotency.add_to(batch), keyspace, key).commit().await?, self.json)
         })
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use polyarch_client::Lifetime;
 
+use super::idempotency::IdempotencyArguments;
 use super::record::RecordPlace;
 use crate::commands::print_written;
 use crate::connection::{ConnectionArguments, SessionArguments, parse_duration};
@@ -27,6 +28,8 @@ pub(crate) struct Expire {
     /// The time to live, such as 500ms, 30s, 15m, 8h or 3d
     #[arg(value_name = "TIME", value_parser = parse_duration)]
     ttl: Duration,
+    #[command(flatten)]
+    idempotency: IdempotencyArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -46,6 +49,8 @@ Example:
 pub(crate) struct Persist {
     #[command(flatten)]
     place: RecordPlace,
+    #[command(flatten)]
+    idempotency: IdempotencyArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -77,7 +82,8 @@ impl Expire {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
             let session = self.session.session(&connection.client)?;
-            let written = session.expire(&self.place.keyspace, self.place.key(), self.ttl).await?;
+            let batch = session.batch().expire(&self.place.keyspace, self.place.key(), self.ttl);
+            let written = self.idempotency.add_to(batch).commit().await?;
             print_written(&written, self.json)?;
             written.dot.map(|_| ()).ok_or_else(|| self.place.not_found())
         })
@@ -89,7 +95,7 @@ impl Persist {
         connection.run(async |connection| {
             let session = self.session.session(&connection.client)?;
             let (keyspace, key) = (&self.place.keyspace, self.place.key());
-            let written = session.persist(keyspace, key).await?;
+            let written = self.idempotency.add_to(session.batch().persist(keyspace, key)).commit().await?;
             print_written(&written, self.json)?;
             match written.dot.is_none() && session.ttl(keyspace, key).await? == Lifetime::Absent {
                 true => Err(self.place.not_found()),

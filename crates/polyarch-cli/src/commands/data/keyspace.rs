@@ -1,10 +1,10 @@
 //! `polyarch keyspace`: create, list, change and remove keyspaces.
 
-use clap::{Subcommand, ValueEnum};
-use polyarch_client::{Client, Error, KeyspaceKind, KeyspaceStats, KeyspaceView, Refusal, Written};
+use clap::{Args, Subcommand, ValueEnum};
+use polyarch_client::{Client, Error, KeyspaceKind, KeyspaceStats, KeyspaceView, Refusal, Sequence, Written};
 
 use super::text::kind_of;
-use crate::commands::{confirm_deletion, print_written, spinner};
+use crate::commands::{announce, confirm_deletion, print_written, spinner};
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::json::KeyspaceObject;
@@ -18,7 +18,9 @@ pub(crate) enum Keyspace {
     #[command(
         after_help = "With --json: {\"gtid\", \"hlc\", \"token\"}; \"gtid\" and \"hlc\" are null if --if-not-exists \
         found the keyspace.\n\n\
-        Example:\n  polyarch keyspace create carts --kind mv"
+        Examples:\n  polyarch keyspace create carts --kind mv\n  \
+        polyarch keyspace create tickets --kind lww --id-increment 3\n  \
+        polyarch keyspace create orders --kind doc --id-span 1000000"
     )]
     Create {
         /// The name: 1 to 128 letters, digits, `_`, `-` and `.`, starting with a letter
@@ -26,7 +28,9 @@ pub(crate) enum Keyspace {
         /// The data type, which determines how concurrent writes are merged
         #[arg(long, value_enum)]
         kind: Kind,
-        /// Succeed if a keyspace with this name and kind already exists
+        #[command(flatten)]
+        sequence: SequenceArguments,
+        /// Succeed if a keyspace with this name and kind already exists, whatever its id settings
         #[arg(long)]
         if_not_exists: bool,
         /// Print one JSON object
@@ -60,9 +64,9 @@ Example:
         #[arg(long)]
         json: bool,
     },
-    /// Replace a keyspace with an empty one of the same name, kind and merge rules
+    /// Replace a keyspace with an empty one of the same name, kind, merge rules and ranges
     #[command(after_help = "\
-The keyspace gets a new id, and its watches end. Writes that a member accepts before it learns of the truncation are \
+The keyspace gets a new id, its sequence ids restart, and its watches end. Writes that a member accepts before it learns of the truncation are \
 deleted too.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}
@@ -121,6 +125,44 @@ Example:
         #[arg(long)]
         json: bool,
     },
+    /// Make one member the owner of all keys, so that writes do not conflict
+    #[command(after_help = "\
+The pin replaces all ranges. Any node still accepts writes, and forwards them to the owner; `polyarch ranges policy` \
+sets what happens while the owner is unreachable.
+
+The command waits until every member has the change. If a member does not respond, the change stands and the exit status \
+is 5.
+
+With --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.
+
+Example:
+  polyarch keyspace pin locks 2")]
+    Pin {
+        /// Keyspace name or id
+        name: String,
+        /// The owner's server id
+        #[arg(value_name = "ID", value_parser = clap::value_parser!(u32).range(1..))]
+        server_id: u32,
+        /// Print one JSON object
+        #[arg(long)]
+        json: bool,
+    },
+    /// Remove the pin or all ranges, so that every node writes every key
+    #[command(after_help = "\
+The command waits until every member has the change. If a member does not respond, the change stands and the exit status \
+is 5.
+
+With --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.
+
+Example:
+  polyarch keyspace unpin locks")]
+    Unpin {
+        /// Keyspace name or id
+        name: String,
+        /// Print one JSON object
+        #[arg(long)]
+        json: bool,
+    },
     /// Count the keys and bytes of a keyspace
     #[command(after_help = "\
 Reads the whole keyspace on one node. Bytes are those of keys and values, not the space on disk. Expired keys are \
@@ -137,6 +179,26 @@ Example:
         #[arg(long)]
         json: bool,
     },
+}
+
+/// How a new keyspace divides its sequence ids among servers.
+#[derive(Debug, Args)]
+pub(crate) struct SequenceArguments {
+    /// The step between the sequence ids of one server: with 3, server 1 issues 1, 4, 7 and server 2 issues 2, 5, 8
+    /// [default: 16, or 1 with --id-span]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    id_increment: Option<u64>,
+    /// The sequence ids of each server: with 1000, server 1 issues 1 to 1000 and server 2 issues 1001 to 2000. With
+    /// --id-increment, that many servers share a span [default: 2^40]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    id_span: Option<u64>,
+}
+
+impl SequenceArguments {
+    fn sequence(&self) -> Option<Sequence> {
+        let (increment, span) = (self.id_increment.unwrap_or(1), self.id_span.unwrap_or(Sequence::default().span));
+        self.id_increment.or(self.id_span).map(|_| Sequence { increment, span })
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -168,8 +230,12 @@ impl From<Kind> for KeyspaceKind {
 impl Keyspace {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         match self {
-            Self::Create { name, kind, if_not_exists, json } => connection.run(async |connection| {
-                let written = match connection.client.create_keyspace(&name, kind.into()).await {
+            Self::Create { name, kind, sequence, if_not_exists, json } => connection.run(async |connection| {
+                let created = match sequence.sequence() {
+                    Some(ids) => connection.client.create_keyspace_with_sequence(&name, kind.into(), ids).await,
+                    None => connection.client.create_keyspace(&name, kind.into()).await,
+                };
+                let written = match created {
                     Err(Error::Refused(Refusal::KeyspaceExists(_))) if if_not_exists => {
                         existing(connection, &name, kind.into()).await?
                     }
@@ -203,6 +269,14 @@ impl Keyspace {
             Self::Alter { name, kind, dry_run, json } => connection.run(async |connection| match dry_run {
                 true => print_alter_plan(&connection.bulk_client().session(), &name, kind.into(), json).await,
                 false => print_written(&connection.client.alter_keyspace(&name, kind.into()).await?, json),
+            }),
+            Self::Pin { name, server_id, json } => connection.run(async |connection| {
+                let session = connection.client.session();
+                announce(&session, &session.pin_keyspace(&name, server_id).await?, json).await
+            }),
+            Self::Unpin { name, json } => connection.run(async |connection| {
+                let session = connection.client.session();
+                announce(&session, &session.unpin_keyspace(&name).await?, json).await
             }),
             Self::Stats { name, json } => {
                 connection.run(async |connection| print_stats(&connection.bulk_client(), &name, json).await)

@@ -13,6 +13,7 @@ use polyarch_protocol::limits::wire;
 
 use super::conditions::ConditionArguments;
 use super::context::parse_context;
+use super::idempotency::IdempotencyArguments;
 use crate::advice::VALUE_LIMIT;
 use crate::commands::print_written;
 use crate::connection::{ConnectionArguments, SessionArguments, parse_duration};
@@ -56,14 +57,16 @@ The effect depends on the kind of the keyspace:
 In an mv or doc keyspace, --context replaces only the values that an earlier read returned. Concurrent writes remain as \
 siblings. A key that does not exist has no context; use --nothing-seen instead.
 
-Without --ttl, the new value does not expire. If a condition does not hold, nothing is written and the exit status is 3.
+Without --ttl, the new value does not expire. If a condition does not hold, nothing is written and the exit status is 3. \
+A condition holds across the cluster if the key has an owner (`polyarch ranges`, `polyarch keyspace pin`); otherwise it \
+needs --local.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Examples:
   polyarch put notes hello world
   polyarch put sessions ada 7f3a --ttl 30m --write-concern 2
-  polyarch put locks job-7 worker-2 --if-absent --local
+  polyarch put locks job-7 worker-2 --if-absent
   polyarch put photos cat - < cat.jpg
   context=$(polyarch get carts ada --json | jq -r .context)
   polyarch put carts ada '3 apples' --context $context")]
@@ -83,6 +86,8 @@ pub(crate) struct Put {
     ttl: Option<Duration>,
     #[command(flatten)]
     conditions: ConditionArguments,
+    #[command(flatten)]
+    idempotency: IdempotencyArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -188,7 +193,7 @@ impl Put {
             if let Some(ttl) = self.ttl {
                 batch = batch.expire(keyspace, key, ttl);
             }
-            print_written(&conditions.add_to(batch, keyspace, key).commit().await?, self.json)
+            print_written(&conditions.add_to(self.idempotency.add_to(batch), keyspace, key).commit().await?, self.json)
         })
     }
 }

@@ -42,9 +42,11 @@ fn causes(
     refusal: &Refusal,
 ) -> bool {
     match (refusal, action) {
-        (Refusal::Changed { keyspace: name, key: checked, .. }, _) => {
-            keyspace == name && key == checked && !checks.is_empty()
-        }
+        (
+            Refusal::Changed { keyspace: name, key: checked, .. }
+            | Refusal::ConditionNotLocal { keyspace: name, key: checked },
+            _,
+        ) => keyspace == name && key == checked && !checks.is_empty(),
         (Refusal::NoOwner { keyspace: name, key: unowned }, _) => keyspace == name && key == unowned,
         (Refusal::UnknownKeyspace(name), _) => keyspace == name,
         (Refusal::WrongKind { keyspace: name, kind, .. }, Some(action)) => keyspace == name && !accepts(*kind, action),

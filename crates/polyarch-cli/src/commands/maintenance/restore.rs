@@ -12,7 +12,7 @@ use tokio::runtime::Builder;
 use crate::failure::Failure;
 use crate::json::RestoredObject;
 use crate::signals::stoppable;
-use crate::terminal::{Output, shell_word};
+use crate::terminal::{Output, note, shell_word};
 
 /// Restore a backup into an empty data directory
 #[derive(Debug, Args)]
@@ -22,7 +22,8 @@ whichever node the backup was taken from. The backup is verified first and is ne
 
 If other members are running, the restored node fetches all missing write sets from them, including its own later \
 writes, so nothing is lost. If all nodes are restored, writes made after the backups are lost; \
-docs/operations.md describes the effect on clients.
+docs/operations/backup.md describes the effect on clients. Sequence ids of that time are then issued again, unless you \
+run `polyarch id skip`.
 
 A backup records the fingerprint of its cluster's certificate authority (CA), so a backup of another cluster with \
 the same name is rejected. To restore a backup that was taken before the CA was replaced, use --other-ca.
@@ -93,6 +94,7 @@ impl Restore {
                 plural(manifest.records, "record")
             ))?;
             output.line(format_args!("now run `polyarch serve --config {}`", shell_word(&self.config)))?;
+            note("if all members are restored, sequence ids can repeat; see `polyarch id skip --help`");
         }
         output.flush()
     }

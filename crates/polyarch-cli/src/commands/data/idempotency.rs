@@ -1,0 +1,27 @@
+//! The flag that makes a write safe to repeat.
+
+use clap::Args;
+use polyarch_client::{Batch, Uuid};
+
+/// The idempotency key of a write.
+#[derive(Debug, Args)]
+pub(super) struct IdempotencyArguments {
+    /// Apply the write once, however often it is repeated with this key within 10 minutes; `polyarch id next --scheme
+    /// uuid7` prints a new key
+    #[arg(long, value_name = "UUID", value_parser = parse_key)]
+    idempotency_key: Option<Uuid>,
+}
+
+impl IdempotencyArguments {
+    pub(super) fn add_to(&self, batch: Batch) -> Batch {
+        match self.idempotency_key {
+            Some(key) => batch.idempotency_key(key),
+            None => batch,
+        }
+    }
+}
+
+fn parse_key(text: &str) -> Result<Uuid, &'static str> {
+    let key = Uuid::try_parse(text).ok().filter(|key| key.get_version_num() == 7);
+    key.ok_or("expected a UUID of version 7; `polyarch id next --scheme uuid7` prints one")
+}

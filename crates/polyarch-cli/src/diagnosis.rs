@@ -1,0 +1,158 @@
+//! The likely cause of a keyspace's conflicts, and remedies that can be pasted into a shell.
+
+use std::path::Path;
+
+use polyarch_client::{
+    Client, ConflictCause, ConflictRateView, FieldRule, KeyspaceKind, Owner, RangesView, RoutingPolicy,
+};
+
+use crate::terminal::{counted, escaped, shell_word};
+
+/// What one node reports about the conflicts of one keyspace.
+#[derive(Debug, Clone)]
+pub(crate) struct Diagnosis {
+    pub(crate) server_id: u32,
+    pub(crate) rate: ConflictRateView,
+    pub(crate) routing: Routing,
+    /// The current merge rules, if they are known.
+    pub(crate) rules: Option<Vec<FieldRule>>,
+}
+
+/// The part of a keyspace's ranges that a diagnosis uses.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Routing {
+    pub(crate) has_owners: bool,
+    pub(crate) policy: RoutingPolicy,
+    pub(crate) misrouted_conflicts: u64,
+}
+
+impl From<RangesView> for Routing {
+    fn from(view: RangesView) -> Self {
+        let has_owners = view.ranges.iter().any(|(_, owner)| matches!(owner, Owner::Server(_)));
+        Self { has_owners, policy: view.policy, misrouted_conflicts: view.counts.misrouted_conflicts }
+    }
+}
+
+impl Diagnosis {
+    /// Adds the keyspace's settings. An older node has no ranges, and the keyspace may have been dropped.
+    pub(crate) async fn fetch(client: &Client, server_id: u32, rate: ConflictRateView) -> Self {
+        let routing = client.ranges(&rate.keyspace).await.map(Routing::from).unwrap_or_default();
+        let rules = match rate.cause {
+            ConflictCause::MissingRule { .. } => client.field_rules(&rate.keyspace).await.ok(),
+            _ => None,
+        };
+        Self { server_id, rate, routing, rules: rules.map(|view| view.rules.rules) }
+    }
+
+    /// Whether misrouted writes can explain half of the recent conflicts, or of all if none is recent.
+    fn is_misrouted(&self) -> bool {
+        let (Routing { has_owners, misrouted_conflicts, .. }, rate) = (self.routing, &self.rate);
+        let conflicts = if rate.minute.conflicts > 0 { rate.minute.conflicts } else { rate.total.conflicts };
+        has_owners && misrouted_conflicts >= conflicts.div_ceil(2).max(1)
+    }
+
+    /// The cause's name in JSON.
+    pub(crate) fn cause(&self) -> &'static str {
+        if self.is_misrouted() { "misrouted" } else { self.rate.cause.name() }
+    }
+
+    pub(crate) fn evidence(&self) -> String {
+        match self.is_misrouted() {
+            true => format!(
+                "misrouted writes: in {} on owned keys, a value was not written by the owner",
+                counted(self.routing.misrouted_conflicts, "conflict")
+            ),
+            false => self.rate.cause.to_string(),
+        }
+    }
+
+    /// The remedies, starting with the one for the likely cause.
+    pub(crate) fn remedies(&self) -> Vec<String> {
+        let keyspace = &self.rate.keyspace;
+        if self.is_misrouted() {
+            let review = format!("Review the values that conflicted: `polyarch conflicts list --keyspace {keyspace}`.");
+            return vec![self.stop_misrouting(), review];
+        }
+        let any_rule = (self.rate.kind == KeyspaceKind::Doc).then(|| self.choose_rule());
+        match &self.rate.cause {
+            ConflictCause::HotKey(_) | ConflictCause::Unclear => {
+                [self.use_owners()].into_iter().chain(any_rule).collect()
+            }
+            ConflictCause::SkewedClock { ahead, behind, .. } => {
+                let clock = format!(
+                    "Set the clocks of members {ahead} and {behind}, and check their time synchronization. `polyarch \
+                     status` shows the offsets."
+                );
+                [clock, self.use_owners()].into_iter().chain(any_rule).collect()
+            }
+            ConflictCause::WithoutContext { .. }
+            | ConflictCause::StaleContext { .. }
+            | ConflictCause::WithoutOrStaleContext { .. } => vec![with_context(self.rate.kind)],
+            ConflictCause::MissingRule { field } => {
+                vec![self.add_rule(field.as_str()).unwrap_or_else(|| self.choose_rule()), self.use_owners()]
+            }
+        }
+    }
+
+    fn stop_misrouting(&self) -> String {
+        let keyspace = &self.rate.keyspace;
+        match self.routing.policy {
+            RoutingPolicy::Prefer => format!(
+                "Reject writes while their owner is unreachable, instead of accepting them elsewhere: `polyarch ranges \
+                 policy {keyspace} route`."
+            ),
+            _ => format!(
+                "These writes were accepted under the policy prefer, or before a new owner was known to all members. \
+                 Change owners with a move without --force. `polyarch ranges list {keyspace}` shows them."
+            ),
+        }
+    }
+
+    fn use_owners(&self) -> String {
+        let (keyspace, server_id) = (&self.rate.keyspace, self.server_id);
+        match self.routing.has_owners {
+            true => format!(
+                "The keyspace has owners now, and their writes do not conflict. If conflicts continue, look for ranges \
+                 of anyone in `polyarch ranges list {keyspace}`."
+            ),
+            false => format!(
+                "Let one member run all writes: `polyarch keyspace pin {keyspace} {server_id}`. Writes then fail while \
+                 that member is unreachable. To divide the keys among members, see `polyarch ranges set --help`."
+            ),
+        }
+    }
+
+    fn choose_rule(&self) -> String {
+        let keyspace = &self.rate.keyspace;
+        format!(
+            "Choose merge rules for the fields that conflict: `polyarch merge list {keyspace}` shows the current and the \
+             available rules, and `polyarch merge set --help` how to set them."
+        )
+    }
+
+    /// A command that keeps the current rules and adds one. Clients choose field names, so there is no command for a name
+    /// that needs escaping or would be read as a pattern.
+    fn add_rule(&self, field: &str) -> Option<String> {
+        let current = self.rules.as_ref().filter(|rules| rules.iter().all(|rule| !rule.is_unlawful))?;
+        let current = current.iter().map(|rule| format!("{}={}", rule.pattern, rule.rule));
+        let rules: Vec<String> = [format!("{field}=lww")].into_iter().chain(current).collect();
+        let is_plain = |rule: &String| escaped(rule.as_bytes()) == *rule && !rule.contains(['\'', '`']);
+        let words: Vec<String> = rules.iter().map(|rule| shell_word(Path::new(rule))).collect();
+        let keyspace = &self.rate.keyspace;
+        (rules.iter().all(is_plain) && !field.contains('*')).then(|| {
+            format!(
+                "Give the field a merge rule, for example to keep its latest value: `polyarch merge set {keyspace} {}`. \
+                 `polyarch merge list {keyspace}` shows the other rules.",
+                words.join(" ")
+            )
+        })
+    }
+}
+
+fn with_context(kind: KeyspaceKind) -> String {
+    let how = match kind {
+        KeyspaceKind::Doc => "`Client::update` in programs does both",
+        _ => "`put --context` on the command line, `put_with` and `Record::shown` in programs",
+    };
+    format!("Read the key right before it is written, and write with the context of that read: {how}.")
+}
