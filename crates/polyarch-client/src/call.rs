@@ -199,7 +199,9 @@ impl Course<'_> {
         if self.deadline.timeout == Timeout::Default {
             wait = wait.min(SHORT_TIMEOUT / u32::try_from(self.nodes.len()).unwrap_or(u32::MAX));
         }
-        u32::try_from(wait.as_millis()).unwrap_or(u32::MAX)
+        let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
+        // A write also waits this long for an unreachable owner. A late rejection would leave its outcome unknown.
+        if self.is_write { wait_ms.min(self.members_timeout_ms(link)) } else { wait_ms }
     }
 
     /// How long a node may wait for other members.

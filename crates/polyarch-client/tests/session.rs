@@ -48,7 +48,8 @@ async fn every_request_carries_what_the_answers_before_it_imply() {
         for answer in answers {
             let request = stream.next().await;
             carried.push(request.token.as_ref().map(|token| seen(token)));
-            assert_eq!(request.token.is_none(), request.wait_ms == 0);
+            let is_plain_read = request.token.is_none() && matches!(request.request, Request::Get { .. });
+            assert_eq!(is_plain_read, request.wait_ms == 0);
             stream.answer(&request, answer).await;
         }
         let expected = [
@@ -84,6 +85,28 @@ async fn a_session_ahead_of_a_node_is_taken_to_another_while_other_calls_stay() 
     let request = first.next().await;
     first.answer(&request, record(&["v"], &[])).await;
     in_time(call).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_write_leaves_the_node_more_than_a_tick_to_reject_it() {
+    let cluster = Cluster::of(1);
+    let client = cluster.client();
+    let node = async {
+        let mut connection = cluster.nodes[0].accept().await;
+        for timeout_ms in [u32::MAX, 1_000] {
+            let request = connection.next().await;
+            assert!(request.wait_ms <= timeout_ms - 200, "{}", request.wait_ms);
+            connection.answer(&request, Err(Refusal::OwnerUnreachable { owner: 2 })).await;
+        }
+    };
+    let calls = async {
+        // The first call connects.
+        for client in [client.clone(), client.with_timeout(Duration::from_secs(1))] {
+            let error = client.put("k", "a", "v").await.unwrap_err();
+            assert_eq!(error.refusal(), Some(&Refusal::OwnerUnreachable { owner: 2 }));
+        }
+    };
+    in_time(async { tokio::join!(calls, node) }).await;
 }
 
 #[tokio::test]
