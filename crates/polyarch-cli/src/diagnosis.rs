@@ -103,7 +103,8 @@ impl Diagnosis {
             ),
             _ => format!(
                 "These writes were accepted under the policy prefer, or before a new owner was known to all members. \
-                 Change owners with a move without --force. `polyarch ranges list {keyspace}` shows them."
+                 To change an owner, move its range without --force. `polyarch ranges list {keyspace}` shows the \
+                 current owners."
             ),
         }
     }

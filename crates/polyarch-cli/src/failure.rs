@@ -183,6 +183,10 @@ impl From<polyarch_client::Error> for Failure {
             Error::Refused(Refusal::UpgradeNotFinished { .. }) => {
                 Self::refused(&error).hint("`polyarch upgrade status` shows the members that need the upgrade")
             }
+            Error::Refused(Refusal::OwnerUnreachable { .. }) => Self::refused(&error).hint(
+                "`polyarch node list` shows the owners. With --idempotency-key, a key without an owner needs the member with \
+                 the lowest server id",
+            ),
             Error::Refused(Refusal::SeveralOwners { .. }) => {
                 Self::refused(&error).hint("`polyarch node list` shows the ranges of each member")
             }

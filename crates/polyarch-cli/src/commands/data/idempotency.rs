@@ -7,7 +7,7 @@ use polyarch_client::{Batch, Uuid};
 #[derive(Debug, Args)]
 pub(super) struct IdempotencyArguments {
     /// Apply the write once, however often it is repeated with this key within 10 minutes; `polyarch id next --scheme
-    /// uuid7` prints a new key
+    /// uuid7` prints a new key. Keys without an owner then need the member with the lowest server id
     #[arg(long, value_name = "UUID", value_parser = parse_key)]
     idempotency_key: Option<Uuid>,
 }
