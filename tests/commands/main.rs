@@ -4,6 +4,7 @@ mod cluster;
 mod data;
 mod dev;
 mod offline;
+mod ranges;
 #[path = "../support/mod.rs"]
 mod support;
 mod terminal;
