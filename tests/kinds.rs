@@ -268,6 +268,12 @@ fn embedded_node() {
 }
 
 #[test]
+fn order_desk() {
+    let said = run("order_desk");
+    assert!(said.contains("Site 2 took the orders 1000001 to 1000010.") && said.ends_with(" 0 conflicts.\n"), "{said}");
+}
+
+#[test]
 fn review_desk() {
     assert!(run("review_desk").contains("Bob reads: 2 Elm Street, 3rd floor, Flat 3\n"));
 }
