@@ -167,8 +167,8 @@ impl Client {
     /// Deleting a counter resets it. Increments that the deleting node had not yet received are kept.
     ///
     /// # Errors
-    /// As [`Client::put`]. After [`Error::OutcomeUnknown`], the increment may have been applied, and a retry may count
-    /// twice.
+    /// As [`Client::put`]. The client retries a lost increment safely until the deadline. After
+    /// [`Error::OutcomeUnknown`], the increment may have been applied, and another call may count twice.
     pub async fn increment(&self, keyspace: &str, key: impl AsRef<[u8]>, amount: i64) -> Result<Written, Error> {
         self.edit(keyspace, key.as_ref(), Action::Increment(amount), Supersede::Held).await
     }

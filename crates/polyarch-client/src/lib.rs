@@ -46,13 +46,16 @@
 //! - A read is retried on another node if the connection is lost.
 //! - A write is retried only if it certainly had no effect: it was never sent, or the node rejected it because of the
 //!   node's own state. Examples are a node that is stopping, is behind the session, or has a full disk.
+//! - A write with an idempotency key is retried too, and takes effect once. Increments get a key by default, and other
+//!   writes with [`Batch::idempotent`].
 //! - Any other lost write fails with [`Error::OutcomeUnknown`]. An automatic retry could overwrite a later write of another
-//!   client, or apply an increment twice.
+//!   client.
 //!
 //! # Ordering and cancellation
 //!
 //! A connected client sends calls in the order in which their futures are first polled, and they take effect in that order.
 //! A read sees the writes that were sent before it on the same connection, and none that were sent after it.
+//! Writes to [owned keys](Client::set_ranges) can use one connection per owner, and are not ordered across owners.
 //!
 //! Dropping a future cancels its request if the request has not been sent. A write that was sent may still be applied.
 //!
