@@ -109,3 +109,11 @@ async fn with_write_concern_2_no_sequence_id_repeats_when_an_image_is_restored_t
     }
     assert_eq!(issued.len(), 360_000);
 }
+
+#[test]
+fn a_node_that_is_cut_off_before_its_first_request_still_issues_sequence_ids() {
+    let cluster = ring("");
+    eventually("the node to be confirmed", WITHIN, || cluster.has_logged(1, "is confirmed").then_some(()));
+    cluster.isolate(1);
+    assert_eq!(cluster.at(1, "id next k").ok().text(), "1\n");
+}

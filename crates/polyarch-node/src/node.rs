@@ -136,6 +136,7 @@ impl Node {
             has_peers: !config.other_peers().is_empty(),
             is_confirmed: markers.confirmed().is_some(),
             confirmed_tenures: markers.confirmed().unwrap_or_default().to_vec(),
+            confirms_early: true,
             expiry_grace_ms: u64::from(settings.cluster.expiry_grace_hours) * 3_600_000,
             ..CoordinationConfig::default()
         };

@@ -467,9 +467,10 @@ pub(crate) fn unconfirmed(node: &str, missing: &[u32]) -> String {
         [] => "no configured peer has joined or responded".to_owned(),
         _ => format!("{} did not respond", listed(missing)),
     };
+    let ids = missing.iter().map(u32::to_string).reduce(|all, id| format!("{all},{id}")).unwrap_or("ID".to_owned());
     format!(
         "{node} is not confirmed since it started or became an owner, because {cause}. Plain writes continue. Restore the \
-         connection, or run `polyarch confirm --without ID` on {node} if the missing member has no writes that {node} needs"
+         connection, or run `polyarch confirm --without {ids}` on {node} if the missing member has no writes that {node} needs"
     )
 }
 

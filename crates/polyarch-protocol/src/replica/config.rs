@@ -52,6 +52,9 @@ pub struct CoordinationConfig {
     pub is_confirmed: bool,
     /// With `is_confirmed`: what [`Replica::confirmed_tenures`](crate::Replica::confirmed_tenures) returned in that process.
     pub confirmed_tenures: Vec<u8>,
+    /// Whether the process confirms itself as soon as all members are reachable, instead of when a request needs it. A
+    /// node that is cut off later can then go on. Default false.
+    pub confirms_early: bool,
     /// How long an expired value is kept while a member does not respond. Default 24 hours.
     pub expiry_grace_ms: u64,
     /// The pause between two scans for expired values. Default 10,000.
@@ -64,6 +67,7 @@ impl Default for CoordinationConfig {
             has_peers: false,
             is_confirmed: false,
             confirmed_tenures: Vec::new(),
+            confirms_early: false,
             expiry_grace_ms: 24 * 3_600_000,
             sweep_interval_ms: 10_000,
         }

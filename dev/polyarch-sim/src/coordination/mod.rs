@@ -45,6 +45,7 @@ impl Scenario {
                 has_peers: true,
                 is_confirmed: false,
                 confirmed_tenures: Vec::new(),
+                confirms_early: false,
                 expiry_grace_ms: rng.weighted(&[(2_000, 1), (24 * 3_600_000, 3)]),
                 sweep_interval_ms: rng.weighted(&[(200, 2), (1_500, 1)]),
             },

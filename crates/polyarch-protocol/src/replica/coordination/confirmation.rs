@@ -225,8 +225,21 @@ impl<S: Storage> Replica<S> {
         });
     }
 
+    fn can_confirm_early(&self) -> bool {
+        let own = self.config.server_id;
+        self.config.coordination.confirms_early
+            && self.catalog.schema().is_upgraded()
+            && self.own_record_is(MemberStatus::Active)
+            && self.faults.failure().is_none()
+            && !self.is_fully_confirmed()
+            && self.writing_members().into_iter().all(|id| id == own || self.peers.route_to(own, id).is_some())
+    }
+
     pub(super) fn tick_confirmation(&mut self, now: Now) {
         self.follow_excused();
+        if self.can_confirm_early() {
+            self.start_confirmation(now);
+        }
         let confirmation = &mut self.coordination.confirmation;
         if (confirmation.waiting.is_empty() && !confirmation.is_overdue) || self.faults.failure().is_some() {
             return;
