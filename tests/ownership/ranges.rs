@@ -120,6 +120,7 @@ async fn each_policy_keeps_its_promise_when_the_owner_is_killed() {
 
     client.set_routing_policy("k", RoutingPolicy::Route).await.unwrap();
     assert_eq!(refusal(client.move_range("k", range_of(1), 3).await), Refusal::OwnerUnreachable { owner: 1 });
+    assert!(matches!(refusal(client.move_range("k", range_of(3), 1).await), Refusal::InvalidRange(_)));
     client.force_move_range("k", range_of(1), 3).await.unwrap();
     assert_eq!(writer(&client.put("k", "100", "v").await.unwrap()), 3);
     assert_eq!(refusal(conditional().await), Refusal::Unconfirmed { server_id: 3, missing: vec![1] });

@@ -77,6 +77,12 @@ impl<S: Storage> Replica<S> {
             Work::Review(_) => return Ok(Route::Here),
             Work::Move { keyspace, range, to, .. } => {
                 let (keyspace, range) = self.check_move(keyspace, range.clone(), *to)?;
+                let own = self.config.server_id;
+                if *to != own && !queued.tag.is_forwarded() && self.peers.route_to(own, *to).is_none() {
+                    let problem =
+                        format!("the new owner, member {to}, is unreachable, so nobody could write the range");
+                    return Err(Refusal::InvalidRange(problem));
+                }
                 let mut owners = Owners::default();
                 let tenures = self.catalog.ownership(keyspace).map(|held| held.tenures_in(&range)).unwrap_or_default();
                 tenures.into_iter().for_each(|(tenure, owner)| owners.add(tenure, owner));
