@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use polyarch_client::{Id, IdScheme, WriteConcern};
+use polyarch_client::{Id, IdScheme, Refusal, WriteConcern};
 
 use crate::ring::{ALL, WITHIN, ring};
 use crate::support::clock::Clock;
@@ -116,4 +116,16 @@ fn a_node_that_is_cut_off_before_its_first_request_still_issues_sequence_ids() {
     eventually("the node to be confirmed", WITHIN, || cluster.has_logged(1, "is confirmed").then_some(()));
     cluster.isolate(1);
     assert_eq!(cluster.at(1, "id next k").ok().text(), "1\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_insert_never_replaces_a_record() {
+    let cluster = Cluster::start(1);
+    cluster.at(1, "keyspace create k --kind lww --id-span 1000").ok();
+    ["put k 1 old", "put k 2 old"].into_iter().for_each(|line| _ = cluster.at(1, line).ok());
+    cluster.at(1, "insert k new").exits(3).says("polyarch id skip k");
+    let error = cluster.client_of(1).insert("k", IdScheme::Sequence, "new").await.unwrap_err();
+    assert!(matches!(error.refusal(), Some(Refusal::Changed { .. })), "{error}");
+    assert_eq!(cluster.at(1, "insert k new").ok().text(), "3\n");
+    ["get k 1", "get k 2"].into_iter().for_each(|line| assert_eq!(cluster.at(1, line).ok().text(), "old"));
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{Request, Response, Written};
+use polyarch_protocol::client::{Refusal, Request, Response, Written};
 use polyarch_protocol::ranges::{IDS_MAX, IdRequest};
 use polyarch_protocol::sequence::Sequence;
 use uuid::Uuid;
@@ -69,7 +69,7 @@ impl Client {
     /// reservation. A [write concern](Client::with_write_concern) of 2 prevents that.
     ///
     /// # Errors
-    /// [`Refusal::Unconfirmed`](crate::Refusal::Unconfirmed), [`Refusal::IdsExhausted`](crate::Refusal::IdsExhausted),
+    /// [`Refusal::Unconfirmed`], [`Refusal::IdsExhausted`],
     /// and the errors of [`Client::get`].
     pub async fn next_ids(&self, keyspace: &str, scheme: IdScheme, count: usize) -> Result<Vec<Id>, Error> {
         let uuids = |generate: fn() -> Uuid| Ok((0..count).map(|_| Id::Uuid(generate())).collect());
@@ -103,7 +103,8 @@ impl Client {
     /// Puts a value under a new id, and returns the id.
     ///
     /// # Errors
-    /// As for [`Client::next_ids`] and [`Client::put`].
+    /// [`Refusal::Changed`] if a sequence id is the key of a record that was written in another way:
+    /// [skip](Client::skip_ids) such ids. Otherwise as for [`Client::next_ids`] and [`Client::put`].
     pub async fn insert(
         &self,
         keyspace: &str,
@@ -113,7 +114,14 @@ impl Client {
         // In one session the record depends on the reservation, so every member that has the record has both.
         let session = self.in_session();
         let id = Self { concern: None, ..session.clone() }.next_id(keyspace, scheme).await?;
-        Ok((id, session.put(keyspace, id.to_string(), value).await?))
+        let key = id.to_string();
+        if scheme == IdScheme::Sequence
+            && let Some(record) = session.get(keyspace, &key).await?
+        {
+            let dots = record.siblings().iter().map(|sibling| sibling.dot).collect();
+            return Err(Error::Refused(Refusal::Changed { keyspace: keyspace.to_owned(), key: key.into(), dots }));
+        }
+        Ok((id, session.put(keyspace, key, value).await?))
     }
 
     /// Makes every member skip `count` of its sequence ids. Use it after all members were restored from backups, with more

@@ -48,7 +48,7 @@ Examples:
         #[command(flatten)]
         session: SessionArguments,
     },
-    /// Make every member skip sequence ids, after a restore from a backup
+    /// Make every member skip sequence ids, after a restore or an import
     #[command(after_help = "\
 If all members were restored, the ids that they issued after the backup would be issued again. Skip more ids than any \
 one member has issued since. A skip cannot be undone.
@@ -59,7 +59,7 @@ is 5.
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Example:
-  polyarch id skip orders 1000000")]
+  polyarch id skip orders 50000")]
     Skip {
         /// Keyspace name or id
         keyspace: String,
@@ -183,6 +183,12 @@ impl Insert {
             // Not `Client::insert`, so that an error can name the key. The write's concern covers the id's reservation.
             let issuer = session.with_write_concern(WriteConcern::Members(1));
             let key = issuer.next_id(&self.keyspace, self.scheme.into()).await?.to_string();
+            if matches!(self.scheme, Scheme::Sequence) && session.get(&self.keyspace, &key).await?.is_some() {
+                let hint = format!("`polyarch id skip {} N` skips ids that existing records use", self.keyspace);
+                return Err(
+                    Failure::refused(format_args!("the new key {key} already exists; nothing was written")).hint(hint)
+                );
+            }
             let written = session.put(&self.keyspace, &key, value).await;
             let written = written.map_err(|error| Failure::from(error).after(format_args!("new key {key}")))?;
             let mut output = Output::stdout();
