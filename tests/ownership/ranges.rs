@@ -173,3 +173,12 @@ async fn a_batch_over_two_owners_is_refused_whole_and_keys_without_owners_wait_f
     assert_eq!(writer(&client.keyspace("counters").increment("a", 1).await.unwrap()), 3);
     assert_eq!(writer(&client.put("k", "300", "v").await.unwrap()), 3);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_prefix_deletion_that_stops_at_an_owner_reports_what_it_deleted() {
+    let cluster = ring_with_owners().await;
+    ["put k 100 v", "put k 200 v", "ranges policy k refuse"].into_iter().for_each(|line| _ = cluster.at(1, line).ok());
+    cluster.at(1, "delete k --prefix= --yes").exits(3).says("stopped after deleting 1 key");
+    cluster.at(1, "ranges set k 100-199=1").ok();
+    cluster.at(1, "delete k --prefix 2").exits(3).says("no range of keyspace `k`");
+}

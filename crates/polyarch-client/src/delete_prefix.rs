@@ -7,6 +7,7 @@ use polyarch_crdt::document::FieldEdit;
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{Refusal, Supersede};
 use polyarch_protocol::edit::{Action, Edit};
+use polyarch_protocol::range::Owner;
 
 use crate::batch::Batch;
 use crate::client::Client;
@@ -37,24 +38,29 @@ impl Client {
         let ranges = session.ranges(&id).await.ok();
         let (mut scan, mut keys, mut last_key) = (session.scan(&id, prefix), 0, Bytes::new());
         while let Some(page) = scan.next_page().await? {
-            let mut by_owner = BTreeMap::<_, Vec<Edit>>::new();
+            let mut by_owner = BTreeMap::<_, (u64, Vec<Edit>)>::new();
             for records in page.records.chunk_by(|one, next| one.0 == next.0) {
                 let key = records[0].0.clone();
-                // A set can span pages.
-                keys += u64::from(std::mem::replace(&mut last_key, key.clone()) != key);
                 let action = match found.kind {
                     KeyspaceKind::Set => {
                         Action::Remove(records.iter().flat_map(|(_, record)| record.values().cloned()).collect())
                     }
                     _ => Action::Delete,
                 };
-                let edits = by_owner.entry(ranges.as_ref().map(|ranges| ranges.owner(&key))).or_default();
+                let owner = ranges.as_ref().map(|ranges| ranges.owner(&key));
+                if owner == Some(Owner::Nobody) {
+                    return Err(Error::Refused(Refusal::NoOwner { keyspace: keyspace.to_owned(), key }));
+                }
+                let (count, edits) = by_owner.entry(owner).or_default();
+                // A set can span pages.
+                *count += u64::from(std::mem::replace(&mut last_key, key.clone()) != key);
                 edits.push(Edit { keyspace: id.clone(), key, action, supersede: Supersede::Held });
             }
-            for edits in by_owner.into_values() {
+            for (count, edits) in by_owner.into_values() {
                 session.commit_in_parts(edits, found.kind).await?;
+                keys += count;
+                progress(keys);
             }
-            progress(keys);
         }
         // Keys that are already gone may be from an earlier call whose concern was not met.
         if let Some(concern) = self.concern {
