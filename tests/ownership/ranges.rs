@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use polyarch_client::{Client, Error, KeyRange, KeyspaceKind, Profile, Refusal, RoutingPolicy, Written};
+use polyarch_client::{Client, Error, KeyRange, KeyspaceKind, Profile, Refusal, RoutingPolicy, WriteConcern, Written};
 
 use crate::load::Load;
 use crate::ring::{ALL, WITHIN, ring};
@@ -181,4 +181,28 @@ async fn a_prefix_deletion_that_stops_at_an_owner_reports_what_it_deleted() {
     cluster.at(1, "delete k --prefix= --yes").exits(3).says("stopped after deleting 1 key");
     cluster.at(1, "ranges set k 100-199=1").ok();
     cluster.at(1, "delete k --prefix 2").exits(3).says("no range of keyspace `k`");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn calls_that_wait_for_an_absent_member_delay_no_other_call_of_their_client() {
+    let mut cluster = ring_with_owners().await;
+    let client = cluster.client_of(3).with_timeout(WITHIN);
+    client.create_keyspace("free", KeyspaceKind::Mv).await.unwrap();
+    // The client requests the ranges after its first forwarded write, and the later ones follow that request.
+    for _ in 0..3 {
+        client.put("k", "100", "v").await.unwrap();
+    }
+    cluster.node(1).stop();
+    let concerned = client.with_write_concern(WriteConcern::All);
+    let waiting = async { tokio::join!(client.put("k", "100", "v"), concerned.put("free", "a", "v")) };
+    let plain = async {
+        for _ in 0..20 {
+            client.put("free", "b", "v").await.unwrap();
+        }
+    };
+    tokio::select! {
+        biased;
+        results = waiting => panic!("the plain writes waited for {results:?}"),
+        () = plain => {}
+    }
 }

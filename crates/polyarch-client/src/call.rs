@@ -73,11 +73,12 @@ impl Client {
         extract: fn(Response) -> Option<T>,
     ) -> Result<(usize, T), Error> {
         let is_write = is_write(&request.request);
-        let mut course =
-            Course { nodes: &self.nodes, deadline, is_write, setbacks: 0, behind: Vec::new(), detour: None };
+        let can_wait = self.nodes.routes.can_wait(&request.request);
+        let nodes = if can_wait { self.nodes.for_waiting() } else { &*self.nodes };
+        let mut course = Course { nodes, deadline, is_write, setbacks: 0, behind: Vec::new(), detour: None };
         let waits_for_members =
             request.request.timeout_ms_mut().is_some_and(|timeout_ms| *timeout_ms == UNTIL_DEADLINE);
-        let mut owner = self.nodes.routes.owner_of(&request.request).and_then(|owner| self.nodes.link_of(owner));
+        let mut owner = self.nodes.routes.owner_of(&request.request).and_then(|owner| nodes.link_of(owner));
         loop {
             let is_direct = owner.is_some();
             let (index, link) = match owner.take() {
@@ -102,14 +103,19 @@ impl Client {
             let answer = link.call(request, course.deadline).await;
             match &answer {
                 Ok(Ok(Response::Written(Written { dot: Some(gtid), .. }))) => {
-                    if Some(gtid.origin.server_id) != link.server_id() {
+                    let is_forwarded = Some(gtid.origin.server_id) != link.server_id();
+                    if is_forwarded {
                         self.nodes.learn_routes(&request.request, &link);
                     }
-                    if is_direct && self.seen.is_none() {
+                    if (is_direct || (is_forwarded && can_wait)) && self.seen.is_none() {
                         self.nodes.routes.note_written(*gtid);
                     }
                 }
-                Ok(Err(Refusal::NotOwner { .. })) => self.nodes.learn_routes(&request.request, &link),
+                Ok(Err(
+                    Refusal::NotOwner { .. } | Refusal::OwnerUnreachable { .. } | Refusal::OutcomeUnknown { .. },
+                )) => {
+                    self.nodes.learn_routes(&request.request, &link);
+                }
                 _ => {}
             }
             match answer {

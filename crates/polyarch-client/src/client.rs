@@ -32,7 +32,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A handle for reading and writing a cluster.
 ///
-/// A client is cheap to clone. All clones share one connection, and any number of tasks can use them concurrently. A
+/// A client is cheap to clone. All clones share their connections, and any number of tasks can use them concurrently. A
 /// client must be used on the tokio runtime that created it.
 ///
 /// A plain client does **not** guarantee read-your-writes: after a failover, the next node may not have received the

@@ -13,7 +13,7 @@ impl Client {
     /// Returns a clone whose writes are acknowledged only when enough members have them on disk.
     ///
     /// If that takes longer than the timeout, the error is [`Refusal::Unreplicated`]. The write then stands and continues
-    /// to replicate. Responses arrive in order, so later calls on the same connection wait too.
+    /// to replicate. Such writes share a connection, on which each also delays the later ones.
     #[must_use]
     pub fn with_write_concern(&self, concern: WriteConcern) -> Self {
         Self { concern: Some(concern), ..self.clone() }

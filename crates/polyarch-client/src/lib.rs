@@ -55,7 +55,9 @@
 //!
 //! A connected client sends calls in the order in which their futures are first polled, and they take effect in that order.
 //! A read sees the writes that were sent before it on the same connection, and none that were sent after it.
-//! Writes to [owned keys](Client::set_ranges) can use one connection per owner, and are not ordered across owners.
+//! Calls that can wait for other members use separate connections, so that they delay no other call. They are ordered
+//! only by awaiting them. These are writes with a write concern or a condition, retries, requests for sequence ids, and
+//! writes to [owned keys](Client::set_ranges) once the client has learned the keyspace's ranges.
 //!
 //! Dropping a future cancels its request if the request has not been sent. A write that was sent may still be applied.
 //!

@@ -9,7 +9,7 @@
 use std::fmt;
 use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use polyarch_transport::{Alpn, ConnectError, DialError, Endpoint, Expect, Obstacle, first_success, nobody_listens};
@@ -32,8 +32,9 @@ pub(crate) struct Nodes {
     dialler: Dialler,
     nodes: Arc<[Node]>,
     /// The node that calls go to.
-    current: AtomicUsize,
+    current: Arc<AtomicUsize>,
     rounds: AsyncMutex<Rounds>,
+    waiting: OnceLock<Arc<Self>>,
     pub(crate) routes: Routes,
 }
 
@@ -83,7 +84,8 @@ impl Nodes {
         let nodes: Arc<[Node]> = addresses.into_iter().map(|address| Node::new(address, is_sole)).collect();
         assert!(!nodes.is_empty(), "a client has at least one node");
         Self {
-            current: AtomicUsize::new(first % nodes.len()),
+            current: Arc::new(AtomicUsize::new(first % nodes.len())),
+            waiting: OnceLock::new(),
             dialler,
             nodes,
             rounds: AsyncMutex::default(),
@@ -95,6 +97,12 @@ impl Nodes {
     pub(crate) fn detached(&self) -> Self {
         let addresses = self.nodes.iter().map(|node| node.address.clone());
         Self::new(self.dialler.clone(), addresses, self.current.load(Ordering::Acquire))
+    }
+
+    /// The connections for calls that can wait for other members. A node responds in order, so such calls would delay all
+    /// others on their connection. Both sets of connections fail over together.
+    pub(crate) fn for_waiting(&self) -> &Self {
+        self.waiting.get_or_init(|| Arc::new(Self { current: Arc::clone(&self.current), ..self.detached() }))
     }
 
     pub(crate) fn len(&self) -> usize {

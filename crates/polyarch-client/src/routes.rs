@@ -38,7 +38,7 @@ pub(crate) struct Routes {
 struct State {
     /// When the ranges of each keyspace were last requested, and the last response.
     keyspaces: HashMap<String, (Instant, Option<RangesView>)>,
-    /// Writes that went directly to their owners, and that no read has waited for yet.
+    /// Writes that another node than the current one ran, and that no read has waited for yet.
     written: AppliedSet,
 }
 
@@ -59,6 +59,23 @@ impl Routes {
         })
     }
 
+    /// Whether a request can wait for another member than the node that receives it.
+    pub(crate) fn can_wait(&self, request: &Request) -> bool {
+        let asks_to_wait = match request {
+            Request::Commit(commit) => {
+                commit.concern.is_some()
+                    || !(commit.conditions.is_empty() || commit.is_local)
+                    || commit.idempotency.is_some_and(|key| key.is_retry)
+            }
+            Request::NextIds(ids) => !ids.is_snowflake || ids.concern.is_some(),
+            _ => false,
+        };
+        let has_ranges =
+            |state: &State, keyspace| state.keyspaces.get(keyspace).is_some_and(|(_, view)| view.is_some());
+        asks_to_wait
+            || self.state().is_some_and(|state| keys(request).any(|(keyspace, _)| has_ranges(&state, keyspace)))
+    }
+
     pub(crate) fn note_written(&self, gtid: Dot) {
         self.state().into_iter().for_each(|mut state| state.written.reach(gtid));
     }
@@ -74,9 +91,6 @@ impl Routes {
 impl Nodes {
     /// Fetches the ranges of a write's keyspaces over `link` in the background, and connects to all nodes.
     pub(crate) fn learn_routes(self: &Arc<Self>, request: &Request, link: &Arc<Link>) {
-        if self.len() == 1 {
-            return;
-        }
         self.routes.is_used.store(true, Ordering::Relaxed);
         let Some(mut state) = self.routes.state() else { return };
         state.keyspaces.retain(|_, (since, _)| since.elapsed() < AGE_MAX);
@@ -99,7 +113,8 @@ impl Nodes {
         }
         if has_ranges {
             // A node's certificate gives its server id.
-            join_all((0..self.len()).map(|index| self.link_to(index, Instant::now() + SHORT_TIMEOUT))).await;
+            join_all((0..self.len()).map(|index| self.for_waiting().link_to(index, Instant::now() + SHORT_TIMEOUT)))
+                .await;
         }
     }
 }
