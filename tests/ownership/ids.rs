@@ -37,7 +37,7 @@ async fn grow_side(cluster: &mut Cluster, issued: &mut Issued, [one, other]: [u3
     cluster.node(new).place(address, address, &[peer]);
     cluster.node(new).found();
     cluster.node(new).serve();
-    eventually("the new member to join", WITHIN, || cluster.status(new).filter(|s| s["writes_refused"].is_null()));
+    eventually("the new member to join", WITHIN, || cluster.status(new).filter(|s| s["status"] == "active"));
     for id in [one, other, new] {
         cluster.client_of(id).with_timeout(WITHIN).confirm(absent).await.unwrap();
     }
@@ -51,6 +51,7 @@ async fn draw_under_faults(faketime: Option<&str>) {
     for id in ALL {
         cluster.node(id).found();
         cluster.node(id).serve();
+        eventually("the node to join", WITHIN, || cluster.status(id).filter(|s| s["status"] == "active"));
     }
     cluster.at(1, "topology set ring").ok();
     cluster.at(1, "keyspace create k --kind mv").ok();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use polyarch_client::{Client, Credentials, KeyspaceKind, NodeAddress, Profile};
+use polyarch_client::{Client, Credentials, KeyspaceKind, NodeAddress, Profile, Refusal};
 use polyarch_transport::{Alpn, CloseCode, Connection, Endpoint, Expect, TransportConfig};
 use tokio::time::timeout;
 
@@ -70,8 +70,18 @@ async fn the_sum_is_exact_when_every_third_response_is_lost_and_nodes_are_killed
     // After a lost connection a client moves to the next node.
     let client = |index| Client::builder(profile.clone()).prefer(index).connect().unwrap().with_timeout(WITHIN);
     let load = Load::start((0..4).map(client), async |client, _| {
-        for keyspace in ["free", "pinned"] {
-            client.keyspace(keyspace).increment("sum", 1).await.unwrap();
+        client.keyspace("free").increment("sum", 1).await.unwrap();
+        // By default, the client would omit the key while the restarted owner is not confirmed.
+        while let Err(error) = client.batch().increment("pinned", "sum", 1).idempotent().commit().await {
+            let is_owner_away = matches!(
+                error.refusal(),
+                Some(
+                    Refusal::IdempotencyUnavailable(_)
+                        | Refusal::OwnerUnreachable { .. }
+                        | Refusal::OwnerUnavailable { .. }
+                )
+            );
+            assert!(is_owner_away, "{error}");
         }
         (true, ())
     });

@@ -1,15 +1,23 @@
-//! Write concern and watch across a long link.
+//! Write concern, watch and forwarded writes across a long link.
 
 use crate::links::INTERCONTINENTAL;
 use crate::sites::Sites;
 use crate::support::watcher::Watcher;
+use crate::support::{EQUAL_MAX, eventually};
+
+/// Equal applied-sets alone do not show that the far node has written its member record.
+fn two_members() -> Sites {
+    let mut sites = Sites::start(INTERCONTINENTAL, 2, "");
+    sites.start_far();
+    eventually("the far node to join", EQUAL_MAX, || sites.cluster.status(2).filter(|s| s["status"] == "active"));
+    sites.converge();
+    sites
+}
 
 #[test]
 #[ignore = "long; .ci/run runs it"]
 fn a_write_concern_waits_for_the_far_site_and_reports_an_outage() {
-    let mut sites = Sites::start(INTERCONTINENTAL, 2, "");
-    sites.start_far();
-    sites.converge();
+    let sites = two_members();
     for key in ["a", "b", "c"] {
         sites.at(1, &["put", "k", key, "v", "--write-concern", "all"], b"");
         assert_eq!(sites.at(2, &["get", "k", key], b"").text(), "v");
@@ -39,9 +47,7 @@ fn a_far_watcher_gets_each_change_once_across_an_outage() {
 #[test]
 #[ignore = "long; .ci/run runs it"]
 fn a_far_site_writes_through_the_owner_and_is_refused_during_an_outage() {
-    let mut sites = Sites::start(INTERCONTINENTAL, 2, "");
-    sites.start_far();
-    sites.converge();
+    let sites = two_members();
     sites.at(1, &["keyspace", "pin", "k", "1"], b"");
     let far = |line: &str| sites.cluster.polyarch(line.split(' ').chain(["--node", &sites.cluster.address(2)]));
     let written = far("put k a one --if-absent --json").ok().json();
