@@ -45,8 +45,8 @@ pub struct Write {
     pub seen: Seen,
     /// The attempts that were not rejected with an error that rules out an effect.
     pub possible_effects: usize,
-    /// When the second attempt was sent.
-    pub retried_us: Option<u64>,
+    /// Whether it has more than one attempt.
+    pub is_retried: bool,
     /// The GTIDs that it was acknowledged with.
     pub acknowledged: BTreeSet<Dot>,
 }
@@ -170,8 +170,8 @@ impl Model {
         self.assignments.iter().filter(|(of, dot)| *of == keyspace && is_seen(*dot)).count()
     }
 
-    /// Whether a disk was restored between two times.
-    pub fn was_restored(&self, from_us: u64, to_us: u64) -> bool {
-        self.restores_us.iter().any(|at_us| (from_us..=to_us).contains(at_us))
+    /// Whether a disk was restored by this time.
+    pub fn was_restored(&self, by_us: u64) -> bool {
+        self.restores_us.first().is_some_and(|at_us| *at_us <= by_us)
     }
 }

@@ -40,6 +40,8 @@ pub enum Operation {
     Swap,
     /// A put with a new idempotency key.
     PutOnce,
+    /// The same, right after a forced move. It is then retried on every node.
+    PutAfterFailover,
     /// Repeats a put with an idempotency key, as if its response had been lost.
     Retry,
     /// Draws sequence or Snowflake ids.
@@ -139,18 +141,26 @@ pub fn draw_key(rng: &mut Rng) -> u64 {
     rng.weighted(&KEYS)
 }
 
+/// The first key that clients use in a range.
+pub fn key_in(range: &KeyRange) -> Option<u64> {
+    KEYS.into_iter().map(|(key, _)| key).find(|key| range.contains(key.to_string().as_bytes()))
+}
+
 impl Turn<'_> {
     /// The request for an operation. [`Operation::Retry`] becomes a first attempt; [`retry`] makes the later ones.
     pub fn request(&mut self, operation: Operation) -> Request {
         let keyspace = self.keyspace.to_owned();
         Request::Administer(match operation {
-            Operation::Put | Operation::Batch | Operation::PutOnce | Operation::Retry => return self.put(operation),
+            Operation::Put | Operation::Batch | Operation::PutOnce | Operation::PutAfterFailover | Operation::Retry => {
+                return self.put(operation);
+            }
             Operation::Swap => return self.swap(),
             Operation::Ids => return Request::Ids(self.ids()),
             Operation::SkipIds => Command::SkipIds { keyspace, count: self.rng.between((1, 200_000)) },
             Operation::Move | Operation::ForceMove => {
                 let force = operation == Operation::ForceMove;
-                Command::MoveRange { keyspace, range: self.range(), to: self.member(), force }
+                let to = if force && self.rng.chance(600) { self.server_id } else { self.member() };
+                Command::MoveRange { keyspace, range: self.range(), to, force }
             }
             Operation::SetPolicy => {
                 let policy = self.rng.weighted(&[(RoutingPolicy::Route, 4), (RoutingPolicy::Refuse, 1)]);
@@ -181,7 +191,7 @@ impl Turn<'_> {
         let other = (operation == Operation::Batch).then(|| draw_key(self.rng)).filter(|other| *other != self.key);
         let mut commit = self.commit(keyspace, [self.key].into_iter().chain(other), 0);
         commit.concern = self.rng.chance(100).then_some(WriteConcern::Members(2));
-        if matches!(operation, Operation::PutOnce | Operation::Retry) {
+        if !matches!(operation, Operation::Put | Operation::Batch) {
             commit.idempotency = Some(self.idempotency());
         }
         Request::Write(self.write, commit)

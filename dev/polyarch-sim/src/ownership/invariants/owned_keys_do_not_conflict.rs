@@ -16,7 +16,7 @@ pub fn check(end: &End<'_>) -> Checked {
     for (key, effect) in end.effects().flat_map(|effect| effect.owned.iter().map(move |key| (key, effect))) {
         let Some(previous) = last.insert(key, effect).filter(|previous| !effect.follows(previous)) else { continue };
         let assignments = end.model.assignments_in(key.keyspace(), &[&previous.written.saw, &effect.written.saw]);
-        require(NAME, assignments > 1 || end.model.was_restored(0, effect.at_us), || {
+        require(NAME, assignments > 1 || end.model.was_restored(effect.at_us), || {
             format!("{} and {} are concurrent writes of owners to {key:?}", previous.dot(), effect.dot())
         })?;
     }

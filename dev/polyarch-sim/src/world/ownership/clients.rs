@@ -1,10 +1,11 @@
 //! The steps of clients. Their requests enter a process's queue directly, without network delay or loss.
 
+use polyarch_protocol::admin::Command;
 use polyarch_protocol::{Input, KeyspaceId, RecordKey, RequestTag, Submission, Work};
 
 use super::{CONNECTIONS, Pending};
 use crate::ownership::model::Write;
-use crate::ownership::workload::{COUNTERS, ORDERS, Operation, Request, TIMEOUT_MS, Turn, draw_key, retry};
+use crate::ownership::workload::{COUNTERS, ORDERS, Operation, Request, TIMEOUT_MS, Turn, draw_key, key_in, retry};
 use crate::registers::{FieldKey, Seen};
 use crate::world::{Drawn, World};
 
@@ -23,7 +24,9 @@ impl World {
             _ if !process.catalog.schema().is_upgraded() => Operation::Upgrade,
             _ if self.needs_ranges(keyspace) => Operation::SetRanges,
             // Without a present owner it would be a forced move.
-            Operation::Move if process.catalog.ownership(self.id_of_keyspace(keyspace)).is_none() => Operation::Put,
+            Operation::Move if !self.has_ranges(keyspace, &[self.history.node(at).published().seen()]) => {
+                Operation::Put
+            }
             operation => operation,
         };
         let request = self.ownership_request(at, operation, keyspace, key);
@@ -38,10 +41,31 @@ impl World {
         self.keyspaces.iter().find(|keyspace| keyspace.name == name).expect("the founder has created it").id
     }
 
+    fn has_ranges(&self, keyspace: &str, seen: &[&Seen]) -> bool {
+        self.ownership.model.assignments_in(self.id_of_keyspace(keyspace), seen) > 0
+    }
+
+    /// Continues a failover whose last request has succeeded. The former owner may not have heard of it yet.
+    pub(super) fn continue_failover(&mut self, Pending { at, operation, request, .. }: Pending) {
+        match (operation, request) {
+            (Operation::ForceMove, Request::Administer(Command::MoveRange { keyspace, range, .. }))
+                if keyspace == ORDERS =>
+            {
+                let Some(key) = key_in(&range) else { return };
+                let request = self.ownership_request(at, Operation::PutAfterFailover, ORDERS, key);
+                self.send_to_node(at, None, Operation::PutAfterFailover, request);
+            }
+            (Operation::PutAfterFailover, Request::Write(write, commit)) => {
+                (0..self.members()).for_each(|at| self.send_to_node(at, None, Operation::Retry, retry(write, &commit)));
+            }
+            _ => {}
+        }
+    }
+
     /// Whether no node has ranges for a keyspace, and no request for them is waiting.
     fn needs_ranges(&self, keyspace: &str) -> bool {
         let seen: Vec<&Seen> = (0..self.members()).map(|at| self.history.node(at).staged().seen()).collect();
-        self.ownership.model.assignments_in(self.id_of_keyspace(keyspace), &seen) == 0
+        !self.has_ranges(keyspace, &seen)
             && self.ownership.pending.values().all(|pending| pending.operation != Operation::SetRanges)
     }
 
@@ -92,11 +116,11 @@ impl World {
                     connection,
                     seen: Seen::from(&published),
                     possible_effects: 0,
-                    retried_us: None,
+                    is_retried: false,
                     acknowledged: Default::default(),
                 });
             } else {
-                self.ownership.model.writes[*index].retried_us.get_or_insert(self.now_us);
+                self.ownership.model.writes[*index].is_retried = true;
             }
             self.ownership.model.writes[*index].possible_effects += 1;
         }

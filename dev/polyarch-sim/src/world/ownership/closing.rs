@@ -10,7 +10,8 @@ use crate::ownership::invariants::{
 };
 use crate::ownership::model::End;
 use crate::ownership::workload::{ORDERS, Operation, Request};
-use crate::world::World;
+use crate::world::faults::End as Stop;
+use crate::world::{Event, World};
 
 /// A key in a range.
 const KEY: u64 = 1;
@@ -26,7 +27,9 @@ impl World {
     /// Sends each idle node its next operation.
     pub(in crate::world) fn continue_ownership_closing(&mut self) {
         for at in 0..self.ownership.closing.len() {
-            if let (Some(&operation), None) = (self.ownership.closing[at].first(), self.pending_at(at)) {
+            if self.is_removed_by_a_lost_write(at) {
+                self.after(1, Event::Stop { at, boot: self.nodes[at].boot, how: Stop::Kill });
+            } else if let (Some(&operation), None) = (self.ownership.closing[at].first(), self.pending_at(at)) {
                 let request = self.ownership_request(at, operation, ORDERS, KEY);
                 self.send_to_node(at, None, operation, request);
             }

@@ -18,7 +18,7 @@ use crate::ownership::invariants::{
 use crate::ownership::model::Effect;
 use crate::ownership::workload::{Label, Operation, Request};
 use crate::registers::{FieldKey, Written};
-use crate::world::World;
+use crate::world::{Phase, World};
 
 /// The kind of input that a replica is handling.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -145,6 +145,9 @@ impl World {
                 outcome_of(refusal).into_iter().for_each(|outcome| self.count_ownership(outcome));
             }
             _ => {}
+        }
+        if answer.is_ok() && self.phase == Phase::Safety {
+            self.continue_failover(pending);
         }
         Ok(())
     }
