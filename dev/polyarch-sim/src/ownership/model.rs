@@ -23,7 +23,7 @@ pub struct Model {
     /// The write sets that they became, in the order in which those were written.
     pub effects: Vec<Effect>,
     /// The write sets that assigned owners without the present owner: the first ranges, pins and forced moves.
-    pub assignments: Vec<(KeyspaceId, Dot)>,
+    pub assignments: Vec<(KeyspaceId, Rc<Written>)>,
     /// When a disk was restored or lost.
     pub restores_us: Vec<u64>,
     /// Whether a disk was restored while some member did not know of another.
@@ -167,7 +167,15 @@ impl Model {
     /// How many assignments in a keyspace are included in any of `seen`.
     pub fn assignments_in(&self, keyspace: KeyspaceId, seen: &[&Seen]) -> usize {
         let is_seen = |dot: Dot| seen.iter().any(|seen| seen.includes(dot));
-        self.assignments.iter().filter(|(of, dot)| *of == keyspace && is_seen(*dot)).count()
+        self.assignments.iter().filter(|(of, written)| *of == keyspace && is_seen(written.dot)).count()
+    }
+
+    /// Whether `seen` includes an assignment in a keyspace that was made without knowing that a server had joined.
+    pub fn is_assigned_without(&self, keyspace: KeyspaceId, seen: &Seen, server_id: u32) -> bool {
+        let knows_server = |written: &Written| written.saw.iter().any(|dot| dot.origin.server_id == server_id);
+        self.assignments
+            .iter()
+            .any(|(of, written)| *of == keyspace && seen.includes(written.dot) && !knows_server(written))
     }
 
     /// Whether a disk was restored by this time.

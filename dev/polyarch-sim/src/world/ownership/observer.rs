@@ -84,7 +84,7 @@ impl World {
         })?;
         match self.ownership.model.note_settings(&written) {
             Some(keyspace) if handling == Handling::Assignment => {
-                self.ownership.model.assignments.push((keyspace, dot));
+                self.ownership.model.assignments.push((keyspace, written));
                 self.count_ownership(Outcome::Reassigned);
             }
             Some(_) => self.count_ownership(Outcome::Moved),
