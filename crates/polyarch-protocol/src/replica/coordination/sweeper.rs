@@ -140,7 +140,7 @@ impl<S: Storage> Replica<S> {
         self.coordination.sweeper.dirty.extend(self.catalog.schema().dropped());
     }
 
-    /// Takes the next step: at most one page per tick.
+    /// Takes the next step: at most one page of records per tick.
     pub(super) fn tick_sweeper(&mut self, now: Now) {
         let (sweeper, schema) = (&mut self.coordination.sweeper, self.catalog.schema());
         if sweeper.job.is_none() && sweeper.pass.is_empty() && now.mono_ms >= sweeper.next_pass_ms {
@@ -239,6 +239,12 @@ impl<S: Storage> Replica<S> {
             (true, None, Range::DroppedClaims) => Some(Job { range: Range::DroppedMarks, after: None, ..job }),
             (true, None, _) => None,
         };
+        // These ranges are usually empty, and a tick for each would triple the time per dropped keyspace.
+        let is_short =
+            |job: &Job| job.after.is_none() && matches!(job.range, Range::DroppedClaims | Range::DroppedMarks);
+        if is_swept && sweeper.job.as_ref().is_some_and(is_short) {
+            self.scan_next_page();
+        }
     }
 
     /// `is_complete`: whether every member has responded.
