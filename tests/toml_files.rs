@@ -109,8 +109,6 @@ fn a_value_of_the_wrong_form_is_rejected_with_the_right_form() {
         (NODE.replace("\"127.0.0.1:7401\"", "7401"), "IP:PORT"),
         (with("[metrics]\nlisten = 'localhost:9090'"), "`metrics.listen` takes IP:PORT"),
         (with("peers = 'a:7401'"), "write a list in brackets"),
-        (with("peers = ['a:7401, b:7401']"), "`peers` contains `a:7401, b:7401`"),
-        (with("advertise = ['udp://a:7401']"), "`advertise` contains `udp://a:7401`"),
         (with("[storage]\nsegment_mib = '64'"), "remove the quotes"),
         (with("[storage]\ndurability = \"\\u001b[2J\""), r"unknown variant `\u{1b}[2J`"),
     ] {

@@ -161,8 +161,10 @@ fn concurrent_moves_of_different_ranges_both_hold() {
     let mut cluster = Cluster::upgraded(2);
     cluster.command(0, set(Bytes, &[("-m", 1), ("n-", 2)])).expect("it is valid");
     cluster.isolate(&[0]);
-    cluster.command(0, move_of("l", "g-m", 2, false)).expect("it is the owner");
-    cluster.command(1, move_of("l", "n-s", 1, false)).expect("it is the owner");
+    let unforced = cluster.command(0, move_of("l", "g-m", 2, false));
+    assert!(matches!(unforced, Err(Refusal::InvalidRange(_))), "the new owner is unreachable: {unforced:?}");
+    cluster.command(0, move_of("l", "g-m", 2, true)).expect("it is forced");
+    cluster.command(1, move_of("l", "n-s", 1, true)).expect("it is forced");
     cluster.heal();
     for node in &mut cluster.nodes {
         assert_eq!(listed(node), ["-f=1", "g-m=2", "n-s=1", "t-=2"]);
