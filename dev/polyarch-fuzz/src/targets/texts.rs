@@ -41,7 +41,7 @@ pub fn configurations(data: &[u8]) {
             Err(error) => in_one_line(error),
         },
         2 => match BackupManifest::parse(text) {
-            Ok(manifest) => assert_eq!(manifest.format, 1),
+            Ok(manifest) => assert!(matches!(manifest.format, 1 | 2), "{manifest:?}"),
             Err(problem) => in_one_line(problem),
         },
         _ => match NodeIdentity::parse(text) {
