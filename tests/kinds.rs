@@ -279,6 +279,11 @@ fn review_desk() {
 }
 
 #[test]
+fn bank() {
+    assert_eq!(run("bank").matches("total 400").count(), 3);
+}
+
+#[test]
 fn profile_editor() {
     assert!(run("profile_editor").contains("/title has 2 values"));
 }

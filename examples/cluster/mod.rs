@@ -7,6 +7,7 @@ use std::error::Error;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use polyarch::client::MemberStatus;
 use polyarch::node::{NodeBuilder, init, join};
 use polyarch::{Client, Node, NodeAddress, NodeConfig, Profile, Session, StatusView};
 use polyarch_cli::ReservedPorts;
@@ -74,7 +75,7 @@ impl Cluster {
         self.wait_until_equal().await
     }
 
-    /// Waits until every node has applied the same writes.
+    /// Waits until every node has applied the same writes, and has finished joining.
     pub(crate) async fn wait_until_equal(&self) -> Result<(), AnyError> {
         // Each node has two links in a ring, and also in a mesh of three.
         let neighbours = 2.min(self.nodes.len() - 1);
@@ -84,7 +85,11 @@ impl Cluster {
             for address in &self.addresses {
                 statuses.push(self.client.status_of(address).await?);
             }
-            if statuses.iter().all(is_linked) && statuses.windows(2).all(|pair| pair[0].applied == pair[1].applied) {
+            let are_active = statuses.iter().all(|status| status.status == Some(MemberStatus::Active));
+            if are_active
+                && statuses.iter().all(is_linked)
+                && statuses.windows(2).all(|pair| pair[0].applied == pair[1].applied)
+            {
                 return Ok(());
             }
             tokio::time::sleep(Duration::from_millis(50)).await;

@@ -13,19 +13,21 @@ const LAYERS: &[(&str, u8)] = &[
     ("polyarch-store", 2),
     ("polyarch-transport", 2),
     ("polyarch-bench", 3),
-    ("polyarch-client", 3),
-    ("polyarch-node", 3),
-    ("polyarch-sim", 3),
-    ("polyarch-gateway", 4),
-    ("polyarch-cli", 5),
-    ("polyarch", 6),
-    ("polyarch-fuzz", 6),
+    ("polyarch-certify", 3),
+    ("polyarch-client", 4),
+    ("polyarch-node", 4),
+    ("polyarch-sim", 4),
+    ("polyarch-gateway", 5),
+    ("polyarch-cli", 6),
+    ("polyarch", 7),
+    ("polyarch-fuzz", 7),
 ];
 
 /// An outside world and the crates that may name it.
 const WORLDS: &[(&str, &[&str])] = &[
     ("crdts", &["polyarch-crdt"]),
     ("criterion", &["polyarch-bench"]),
+    ("openraft", &["polyarch-certify"]),
     ("sled", &["polyarch-store"]),
     ("fjall", &["polyarch-store"]),
     // The transport checks what it is given; peers that follow no rules are made without it.

@@ -34,6 +34,15 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         action: "Follow `polyarch alarms --explain digest-mismatch`.",
     },
     AlarmGuide {
+        name: "certified-branch",
+        meaning: "Certified transactions have arrived that the current voters did not know: a disk of an earlier \
+            group returned, or a majority of the voters was restored from old images.",
+        risk: "Transactions since then may have read outdated values. Keys that both histories wrote have \
+            conflicting values.",
+        action: "Run `polyarch conflicts list --keyspace NAME` for each certified keyspace, check the \
+            application's invariants, and write the correct value of each key.",
+    },
+    AlarmGuide {
         name: "clock-ahead",
         meaning: "The node's clock is more than an hour ahead of the clocks of a majority of the members. The node \
             rejects writes.",
@@ -160,6 +169,17 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         action: "On the member's machine, check that the process is running and read the end of its log; `polyarch \
             serve --config FILE` starts it. If it is running, check that its advertised address is reachable over UDP. \
             If its disk is lost, run `polyarch join --config FILE` with an empty data directory.",
+    },
+    AlarmGuide {
+        name: "no-quorum",
+        meaning: "For 10 seconds the node has reached no leader with a majority of the voters, or its own voter \
+            still waits for the other voters after a start.",
+        risk: "Nothing. Writes and default reads of certified keyspaces fail at this node; stale reads and other \
+            keyspaces continue.",
+        action: "Run `polyarch certify status`, and start or reconnect the missing voters. If a voter waits for a \
+            dead one and its own disk was not restored, run `polyarch confirm --without ID --node ADDRESS`. If the \
+            majority is lost for good or was restored from backups, remove the lost members and run `polyarch certify \
+            voters IDS --new-group`.",
     },
     AlarmGuide {
         name: "not-joined",
@@ -326,5 +346,20 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             retry every 10 seconds.",
         risk: "Nothing. Without another route, the two do not receive each other's writes.",
         action: "Upgrade this node. If both run the same version, keep both logs for a bug report.",
+    },
+    AlarmGuide {
+        name: "voter-failed",
+        meaning: "An error has stopped this node's voter. The node starts the voter again every 10 seconds.",
+        risk: "Nothing while a majority of the voters runs.",
+        action: "The alarm's text has the error. Free disk space or fix the disk. If the Raft log is damaged, stop \
+            the node, delete the directory `raft` in its data directory, and start the node while the other voters \
+            run.",
+    },
+    AlarmGuide {
+        name: "voter-lagging",
+        meaning: "A voter has not responded to this leader for 10 seconds, or is that far behind.",
+        risk: "Nothing, and commits do not wait for it. The group survives one failure less.",
+        action: "Check the voter's process, disk and links. To replace it, run `polyarch certify voters` with \
+            another member.",
     },
 ];

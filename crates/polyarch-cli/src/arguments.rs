@@ -8,6 +8,7 @@ use polyarch_node::NodeBuilder;
 use crate::bench::Bench;
 use crate::commands::certs::Certs;
 use crate::commands::cluster::alarms::Alarms;
+use crate::commands::cluster::certify::Certify;
 use crate::commands::cluster::confirm::Confirm;
 use crate::commands::cluster::diff::Diff;
 use crate::commands::cluster::events::Events;
@@ -95,6 +96,9 @@ enum Command {
     /// Assign key ranges to members, so that their writes do not conflict
     #[command(subcommand)]
     Ranges(Ranges),
+    /// Set and inspect the voters behind certified keyspaces
+    #[command(subcommand)]
+    Certify(Certify),
     Get(Get),
     Put(Put),
     Insert(Insert),
@@ -180,6 +184,7 @@ impl Arguments {
             Command::Bench(bench) => bench.run(&connection),
             Command::Keyspace(keyspace) => keyspace.run(connection),
             Command::Ranges(ranges) => ranges.run(connection),
+            Command::Certify(certify) => certify.run(connection),
             Command::Insert(insert) => insert.run(connection),
             Command::Id(id) => id.run(connection),
             Command::Get(get) => get.run(connection),
@@ -261,6 +266,10 @@ mod tests {
             "polyarch serve --config f --log-format json --log-level debug,quinn=warn",
             "polyarch keyspace create k --kind mv",
             "polyarch keyspace list --json",
+            "polyarch keyspace create k --kind lww --certified",
+            "polyarch certify voters 1,2,3 --new-group --json",
+            "polyarch certify status",
+            "polyarch get k a --stale",
             "polyarch ranges set k ..m=1 n-=2 --bytes --json",
             "polyarch ranges move k -m --to 2 --force",
             "polyarch keyspace drop k --yes --write-concern all",

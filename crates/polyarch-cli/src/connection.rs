@@ -56,6 +56,20 @@ pub(crate) struct SessionArguments {
     token: Option<String>,
 }
 
+/// The consistency of reads.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct ReadArguments {
+    /// Read a certified keyspace from the node alone; this needs no quorum, and can miss committed transactions
+    #[arg(long)]
+    stale: bool,
+}
+
+impl ReadArguments {
+    pub(crate) fn client(self, client: &Client) -> Client {
+        if self.stale { client.with_stale_reads() } else { client.clone() }
+    }
+}
+
 impl ConnectionArguments {
     /// Does `work` with a client.
     pub(crate) fn run(self, work: impl AsyncFnOnce(&Connection) -> Result<(), Failure>) -> Result<(), Failure> {
@@ -112,6 +126,11 @@ fn default_profile() -> Result<Profile, ProfileError> {
 }
 
 impl Connection {
+    /// For a command about the whole cluster, to which `--node` only gives the first node to query.
+    pub(crate) fn whole_cluster(&self) -> Self {
+        Self { client: self.client.clone(), nodes: self.nodes.clone(), is_picked: false, ..*self }
+    }
+
     /// Whether neither `--timeout` nor the profile sets a timeout.
     pub(crate) fn has_default_timeout(&self) -> bool {
         self.timeout == Duration::from_millis(Profile::TIMEOUT_MS_DEFAULT)

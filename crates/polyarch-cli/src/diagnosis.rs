@@ -76,7 +76,7 @@ impl Diagnosis {
         let any_rule = (self.rate.kind == KeyspaceKind::Doc).then(|| self.choose_rule());
         match &self.rate.cause {
             ConflictCause::HotKey(_) | ConflictCause::Unclear => {
-                [self.use_owners()].into_iter().chain(any_rule).collect()
+                [self.use_owners()].into_iter().chain(any_rule).chain(self.certify()).collect()
             }
             ConflictCause::SkewedClock { ahead, behind, .. } => {
                 let clock = format!(
@@ -121,6 +121,19 @@ impl Diagnosis {
                  that member is unreachable. To divide the keys among members, see `polyarch ranges set --help`."
             ),
         }
+    }
+
+    /// For keys that several sites write, and that have no natural owner.
+    fn certify(&self) -> Option<String> {
+        let kind = if self.rate.kind == KeyspaceKind::Doc { "doc" } else { "lww" };
+        (!self.routing.has_owners).then(|| {
+            format!(
+                "If all sites must write these keys and no update may be lost, copy them to a certified keyspace: \
+                 `polyarch keyspace create {}-certified --kind {kind} --certified`. Its writes need a majority of the \
+                 voters.",
+                self.rate.keyspace
+            )
+        })
     }
 
     fn choose_rule(&self) -> String {

@@ -179,7 +179,7 @@ impl From<polyarch_client::Error> for Failure {
             Error::Refused(Refusal::ConcernTooHigh { .. }) => {
                 Self::refused(&error).hint("`polyarch node list` shows the members; `majority` and `all` adapt to their number")
             }
-            Error::Refused(Refusal::MembersMissing { .. }) => Self::unreachable(&error),
+            Error::Refused(Refusal::MembersMissing { .. } | Refusal::VoterChange(_)) => Self::unreachable(&error),
             Error::Refused(Refusal::UpgradeNotFinished { .. }) => {
                 Self::refused(&error).hint("`polyarch upgrade status` shows the members that need the upgrade")
             }

@@ -28,6 +28,8 @@ pub(crate) fn start(format: LogFormat, level: Option<&str>) -> Result<(), Failur
         (None, Some(asked)) => (EnvFilter::DEFAULT_ENV, asked.as_str()),
         (None, None) => ("--log-level", "info"),
     };
+    // The Raft library logs every heartbeat that a stopped voter misses. Events and alarms report what matters of that.
+    let filter = if filter.contains("openraft") { filter.to_owned() } else { format!("{filter},openraft=off") };
     let filter = EnvFilter::try_new(filter).map_err(|error| Failure::usage(format_args!("{name}: {error}")))?;
     let stderr = std::io::stderr;
     // Internal errors are printed with a macro that panics if stderr fails, so a full disk would end the node.

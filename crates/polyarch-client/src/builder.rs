@@ -122,6 +122,7 @@ impl Builder {
             seen: None,
             concern: None,
             has_plain_increments: false,
+            has_stale_reads: false,
         })
     }
 }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use polyarch_crdt::SessionToken;
+use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
 use polyarch_protocol::client::{BucketPage, ClientRequest, Refusal, Request, Response, Written};
 use polyarch_protocol::edit::Action;
 use polyarch_protocol::limits::wire::{FRAME_BYTES_MAX, KEY_BYTES_MAX, WRITE_SET_BYTES_MAX};
@@ -33,6 +34,8 @@ const ANSWER_MARGIN: Duration = Duration::from_millis(100);
 /// The least and the most that a node's wait for other members ends before the client's deadline. The node checks its
 /// deadlines ten times a second.
 const MEMBERS_MARGIN: (Duration, Duration) = (Duration::from_millis(150), Duration::from_millis(500));
+/// The time that voters with the default settings need to replace a leader, with a margin.
+const ELECTION_MS: u32 = 4_000;
 /// As a request's `timeout_ms`: the node may wait for other members until the call's deadline.
 pub(crate) const UNTIL_DEADLINE: u32 = u32::MAX;
 
@@ -52,6 +55,7 @@ impl Client {
         request: Request,
         extract: fn(Response) -> Option<T>,
     ) -> Result<(usize, T), Error> {
+        let request = self.as_sent(request);
         let mut deadline = Deadline::start(if is_bulk(&request) { self.timeout.for_bulk() } else { self.timeout });
         let token = match &self.seen {
             Some(seen) => seen.token(),
@@ -73,7 +77,8 @@ impl Client {
         extract: fn(Response) -> Option<T>,
     ) -> Result<(usize, T), Error> {
         let is_write = is_write(&request.request);
-        let can_wait = self.nodes.routes.can_wait(&request.request);
+        let mut needs_leader = self.nodes.routes.certified.need_leader(&request.request);
+        let can_wait = needs_leader || self.nodes.routes.can_wait(&request.request);
         let nodes = if can_wait { self.nodes.for_waiting() } else { &*self.nodes };
         let mut course = Course { nodes, deadline, is_write, setbacks: 0, behind: Vec::new(), detour: None };
         let waits_for_members =
@@ -94,15 +99,23 @@ impl Client {
             if let Some(timeout_ms) = request.request.timeout_ms_mut().filter(|_| waits_for_members) {
                 *timeout_ms = course.members_timeout_ms(&link);
             }
-            if request.token.is_some() || is_write {
+            if needs_leader {
+                request.wait_ms = course.leader_wait_ms(&link);
+            } else if request.token.is_some() || is_write || course.deadline.timeout != Timeout::Default {
                 request.wait_ms = course.wait_ms(&link);
             }
             if let Request::Commit(commit) = &mut request.request {
                 commit.idempotency.iter_mut().filter(|key| !key.is_retry).for_each(|key| key.home = link.server_id());
             }
             let answer = link.call(request, course.deadline).await;
+            if let Ok(result) = &answer {
+                self.nodes.routes.certified.learn(&request.request, needs_leader, result);
+                needs_leader |= matches!(result, Err(Refusal::NoQuorum { .. } | Refusal::LeaderChanged));
+            }
             match &answer {
-                Ok(Ok(Response::Written(Written { dot: Some(gtid), .. }))) => {
+                Ok(Ok(Response::Written(Written { dot: Some(gtid), .. })))
+                    if gtid.origin.server_id != CERTIFIED_SERVER_ID =>
+                {
                     let is_forwarded = Some(gtid.origin.server_id) != link.server_id();
                     if is_forwarded {
                         self.nodes.learn_routes(&request.request, &link);
@@ -210,6 +223,11 @@ impl Course<'_> {
         if self.is_write { wait_ms.min(self.members_timeout_ms(link)) } else { wait_ms }
     }
 
+    /// How long a node may wait for a leader: long enough for an election, if the deadline allows.
+    fn leader_wait_ms(&self, link: &Link) -> u32 {
+        self.wait_ms(link).max(ELECTION_MS).min(self.members_timeout_ms(link)).max(1)
+    }
+
     /// How long a node may wait for other members.
     fn members_timeout_ms(&self, link: &Link) -> u32 {
         let remaining = self.deadline.at().saturating_duration_since(Instant::now());
@@ -230,6 +248,11 @@ impl Course<'_> {
             Refusal::Behind { .. } | Refusal::NotOwner { .. } | Refusal::OwnerUnreachable { .. } => {
                 self.take_detour(index, refusal)
             }
+            // Another node may reach the majority. A late attempt would end as a timeout, which hides the cause.
+            Refusal::NoQuorum { .. } if self.deadline.at() > Instant::now() + 2 * MEMBERS_MARGIN.1 => {
+                self.take_detour(index, refusal)
+            }
+            Refusal::LeaderChanged if self.deadline.allows_retry() => Ok(()),
             Refusal::OutcomeUnknown { owner } => {
                 let cause = format!("the node forwarded it to member {owner}, which did not respond");
                 Err(Error::OutcomeUnknown { node: self.nodes.address(index).clone(), cause })
@@ -310,12 +333,25 @@ impl Course<'_> {
 fn is_bulk(request: &Request) -> bool {
     matches!(
         request,
-        Request::Scan(_) | Request::ScanBuckets(_) | Request::Conflicts(_) | Request::Digest | Request::Watch(_)
+        Request::Scan(_)
+            | Request::StaleScan(_)
+            | Request::ScanBuckets(_)
+            | Request::Conflicts(_)
+            | Request::Digest
+            | Request::Watch(_)
     )
 }
 
 fn is_record_read(request: &Request) -> bool {
-    matches!(request, Request::Get { .. } | Request::Scan(_) | Request::Explain { .. } | Request::Lifetime { .. })
+    matches!(
+        request,
+        Request::Get { .. }
+            | Request::StaleGet { .. }
+            | Request::StaleScan(_)
+            | Request::Scan(_)
+            | Request::Explain { .. }
+            | Request::Lifetime { .. }
+    )
 }
 
 fn is_write(request: &Request) -> bool {
@@ -335,6 +371,8 @@ fn is_write(request: &Request) -> bool {
         | Request::GetFieldRules { .. }
         | Request::CheckMergeRule { .. }
         | Request::Scan(_)
+        | Request::StaleGet { .. }
+        | Request::StaleScan(_)
         | Request::ListKeyspaces
         | Request::Status
         | Request::Condition
@@ -362,7 +400,7 @@ fn is_write(request: &Request) -> bool {
 /// Whether a page ends after its starting point. Otherwise the scan would never finish.
 fn moves_on(request: &Request, response: &Response) -> bool {
     match (request, response) {
-        (Request::Scan(scan), Response::Page { next: Some(next), .. }) => {
+        (Request::Scan(scan) | Request::StaleScan(scan), Response::Page { next: Some(next), .. }) => {
             scan.after.as_ref().is_none_or(|after| next > after)
         }
         (Request::KeyspaceStats { after, .. }, Response::KeyspaceStats { next: next @ Some(_), .. }) => next > after,
@@ -382,11 +420,11 @@ fn too_long(request: &Request, len: usize) -> Error {
             let (len, max) = refused(len, WRITE_SET_BYTES_MAX);
             Refusal::ValueTooLong { len, max }
         }
-        Request::Get { key, .. } => {
+        Request::Get { key, .. } | Request::StaleGet { key, .. } => {
             let (len, max) = refused(key.len(), KEY_BYTES_MAX);
             Refusal::KeyTooLong { len, max }
         }
-        Request::Scan(scan) => {
+        Request::Scan(scan) | Request::StaleScan(scan) => {
             let (len, max) =
                 refused(scan.prefix.len() + scan.after.as_ref().map_or(0, |after| after.len()), KEY_BYTES_MAX);
             Refusal::KeyTooLong { len, max }

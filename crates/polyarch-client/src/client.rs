@@ -44,6 +44,7 @@ pub struct Client {
     pub(crate) seen: Option<Arc<Seen>>,
     pub(crate) concern: Option<WriteConcern>,
     pub(crate) has_plain_increments: bool,
+    pub(crate) has_stale_reads: bool,
 }
 
 impl Client {

@@ -172,7 +172,8 @@ impl Error {
     pub fn is_outcome_unknown(&self) -> bool {
         matches!(
             self,
-            Self::OutcomeUnknown { .. } | Self::Refused(Refusal::StorageFailed(_) | Refusal::OutcomeUnknown { .. })
+            Self::OutcomeUnknown { .. }
+                | Self::Refused(Refusal::StorageFailed(_) | Refusal::OutcomeUnknown { .. } | Refusal::Undecided)
         )
     }
 

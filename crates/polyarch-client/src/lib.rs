@@ -31,6 +31,7 @@
 //! | read and write typed JSON documents | [`Documents`] |
 //! | iterate over keys | [`Scan`], [`ScanStream`] |
 //! | change several keys atomically | [`Batch`] |
+//! | read and write in a serializable transaction | [`Client::transaction`] |
 //!
 //! # Read-your-writes
 //!
@@ -56,8 +57,9 @@
 //! A connected client sends calls in the order in which their futures are first polled, and they take effect in that order.
 //! A read sees the writes that were sent before it on the same connection, and none that were sent after it.
 //! Calls that can wait for other members use separate connections, so that they delay no other call. They are ordered
-//! only by awaiting them. These are writes with a write concern or a condition, retries, requests for sequence ids, and
-//! writes to [owned keys](Client::set_ranges) once the client has learned the keyspace's ranges.
+//! only by awaiting them. These are writes with a write concern or a condition, retries, and requests for sequence ids.
+//! After the first response from such a keyspace, they include writes to [owned keys](Client::set_ranges), and writes and
+//! linearizable reads of [certified keyspaces](Client::create_certified_keyspace).
 //!
 //! Dropping a future cancels its request if the request has not been sent. A write that was sent may still be applied.
 //!
@@ -68,6 +70,7 @@ mod address;
 mod batch;
 mod builder;
 mod call;
+mod certified;
 mod client;
 mod concern;
 mod conditions;
@@ -90,6 +93,7 @@ mod scan;
 mod schema;
 mod session;
 mod snapshot;
+mod transaction;
 mod typed;
 mod value_search;
 mod watch;
@@ -107,6 +111,7 @@ pub use record::{MultipleValues, Record};
 pub use scan::{Page, Scan, ScanStream};
 pub use session::Session;
 pub use snapshot::SnapshotStream;
+pub use transaction::Transaction;
 pub use typed::Documents;
 pub use watch::{Watch, WatchEvent};
 
@@ -143,6 +148,7 @@ pub use polyarch_protocol::edit::{Action, Edit, ExplainedField, Explanation, Fie
 pub use polyarch_protocol::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPolicy};
 pub use polyarch_protocol::ranges::{RangesView, RoutingCounts};
 pub use polyarch_protocol::sequence::Sequence;
+pub use polyarch_protocol::voter::{CertificationView, VoterLag, VoterRole, VoterStatus};
 pub use polyarch_protocol::{
     ChainHash, DIGEST_BUCKETS, Digest, Edge, KeysHeld, KeyspaceId, ParseTopologyError, PeerDigest, RecordKey, Resume,
     SnapshotId, Topology, TopologyError, of_all_buckets,

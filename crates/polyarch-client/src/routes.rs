@@ -16,6 +16,7 @@ use polyarch_protocol::range::Owner;
 use polyarch_protocol::ranges::RangesView;
 use tokio::time::Instant;
 
+use crate::certified::CertifiedKeyspaces;
 use crate::deadline::{Deadline, SHORT_TIMEOUT, Timeout};
 use crate::link::Link;
 use crate::nodes::Nodes;
@@ -32,6 +33,7 @@ pub(crate) struct Routes {
     /// Whether any ranges were ever requested. Checked without the lock.
     is_used: AtomicBool,
     state: Mutex<State>,
+    pub(crate) certified: CertifiedKeyspaces,
 }
 
 #[derive(Default)]
@@ -120,7 +122,7 @@ impl Nodes {
 }
 
 /// The keys of a write, each with its keyspace.
-fn keys(request: &Request) -> Box<dyn Iterator<Item = (&str, &Bytes)> + '_> {
+pub(crate) fn keys(request: &Request) -> Box<dyn Iterator<Item = (&str, &Bytes)> + '_> {
     match request {
         Request::Write(write) => Box::new(write.changes.iter().map(|change| (&*change.keyspace, &change.key))),
         Request::Edit(edit) => Box::new(edit.edits.iter().map(|edit| (&*edit.keyspace, &edit.key))),

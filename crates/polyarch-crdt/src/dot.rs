@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// clone. Printed as `3-9f2c01ab` (epoch in hex).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Origin {
-    /// The server, 1 or greater; 0 is reserved for the system.
+    /// The server, 1 or greater. Write sets of certified keyspaces have 0.
     pub server_id: u32,
     /// The server's epoch, random.
     pub epoch: u32,
@@ -28,6 +28,9 @@ pub struct Dot {
 }
 
 impl Origin {
+    /// The origin of no write set. The ids of keyspaces use it.
+    pub const RESERVED: Self = Self::new(0, 0);
+
     /// The origin of one server's epoch.
     pub const fn new(server_id: u32, epoch: u32) -> Self {
         Self { server_id, epoch }
@@ -98,7 +101,7 @@ impl FromStr for Dot {
                 Dot::new(Origin::new(server_id.parse().ok()?, u32::from_str_radix(epoch, 16).ok()?), seq.parse().ok()?);
             // Only the canonical form is a GTID: no signs, no leading zeros, no short epochs.
             let is_canonical = dot.to_string() == text;
-            (is_canonical && dot.seq > 0 && dot.origin.server_id > 0).then_some(dot)
+            (is_canonical && dot.seq > 0 && dot.origin != Origin::RESERVED).then_some(dot)
         })();
         parsed.ok_or_else(|| ParseDotError { text: text.chars().take(80).collect() })
     }

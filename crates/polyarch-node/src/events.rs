@@ -31,7 +31,7 @@ const TEXT_CHARS_MAX: usize = 4_096;
 /// How many of the last events are looked through for the same one.
 const REPEATS_AMONG: usize = 32;
 /// Alarms that tell of a moment: nothing is left by which to see whether somebody has seen to it.
-const OF_A_MOMENT: [&str; 8] = [
+const OF_A_MOMENT: [&str; 9] = [
     "refused",
     "epoch-closed",
     "rule-failed",
@@ -40,6 +40,7 @@ const OF_A_MOMENT: [&str; 8] = [
     "late-write",
     "creation-dropped",
     "creation-renamed",
+    "certified-branch",
 ];
 /// They are shown among the alarms for so long.
 const MOMENT_SHOWN_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -274,6 +275,7 @@ mod tests {
             Event::LateWrite { keyspace: text(), dot: Dot::new(origin, 1) },
             Event::CreationDropped { keyspace: text(), dot: Dot::new(origin, 1) },
             Event::CreationRenamed { keyspace: text(), name: text(), dot: Dot::new(origin, 1) },
+            Event::CertifiedBranch { dot: Dot::new(origin, 1) },
         ];
         assert_eq!(moments.each_ref().map(Event::name), OF_A_MOMENT);
         moments.iter().for_each(|event| ledger.tell(event));

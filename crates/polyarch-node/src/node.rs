@@ -211,6 +211,7 @@ impl Node {
             latencies,
             contested_reads: AtomicU64::new(0),
             waiting_watches: AtomicUsize::new(0),
+            read_barrier: Default::default(),
         });
         let monitoring = listener.map(|listener| {
             let collector = Collector::new(service.clone(), cluster.clone(), alarms);

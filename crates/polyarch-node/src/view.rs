@@ -46,7 +46,7 @@ pub(crate) struct View {
     /// The last result of [`View::expiry_clock`].
     expiry_clock_ms: AtomicU64,
     /// A copy from the published catalog, which each write reads.
-    has_ranges: AtomicBool,
+    routes_writes: AtomicBool,
 }
 
 impl View {
@@ -54,7 +54,7 @@ impl View {
         // At least two, so that one slow scan does not delay all others.
         let scans = Arc::new(Semaphore::new(available_parallelism().map_or(1, usize::from).max(2)));
         Self {
-            has_ranges: AtomicBool::new(published.catalog.has_ranges()),
+            routes_writes: AtomicBool::new(published.catalog.routes_writes()),
             records,
             published: RwLock::new(published),
             advanced: watch::Sender::new(0),
@@ -85,9 +85,9 @@ impl View {
         if record.has_expiry() { Arc::new(record.visible(self.expiry_clock()).into_owned()) } else { record }
     }
 
-    /// Whether any keyspace has ranges, so that writes may be forwarded.
-    pub(crate) fn has_ranges(&self) -> bool {
-        self.has_ranges.load(Ordering::Relaxed)
+    /// Whether any keyspace has ranges or is certified, so that writes may be forwarded.
+    pub(crate) fn routes_writes(&self) -> bool {
+        self.routes_writes.load(Ordering::Relaxed)
     }
 
     /// Wakes those who wait on [`View::advanced`].
@@ -104,7 +104,7 @@ impl View {
     pub(crate) fn advance(&self, publish: impl FnOnce() -> Published) {
         let mut published = self.published.write();
         *published = publish();
-        self.has_ranges.store(published.catalog.has_ranges(), Ordering::Relaxed);
+        self.routes_writes.store(published.catalog.routes_writes(), Ordering::Relaxed);
         drop(published);
         self.wake();
     }

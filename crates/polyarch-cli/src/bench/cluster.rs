@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use polyarch_client::{Client, KeyspaceKind, NodeAddress, Profile, Refusal, StatusView, Topology};
+use polyarch_client::{Client, KeyspaceKind, MemberStatus, NodeAddress, Profile, Refusal, StatusView, Topology};
 use polyarch_protocol::plural;
 use serde::Serialize;
 use tempfile::TempDir;
@@ -22,6 +22,9 @@ use crate::waiting::{wait_until, wait_until_equal};
 pub(super) const KEYSPACE: &str = "bench";
 /// Where it goes if concurrent values are to be kept.
 pub(super) const MV_KEYSPACE: &str = "bench-mv";
+
+/// The keyspace of the certified workload.
+pub(super) const CERTIFIED_KEYSPACE: &str = "bench-certified";
 
 const KEYSPACES: [(&str, KeyspaceKind); 2] = [(KEYSPACE, KeyspaceKind::Lww), (MV_KEYSPACE, KeyspaceKind::Mv)];
 
@@ -330,6 +333,22 @@ impl Cluster {
             self.nodes[0].probe.set_topology(&started.topology).await?;
         }
         self.wait_until_ready().await
+    }
+
+    /// Creates the certified keyspace. Only a cluster that was started here gets voters.
+    pub(super) async fn prepare_certified(&self) -> Result<(), Failure> {
+        let first = &self.nodes[0].probe;
+        if self.started.is_some() {
+            let are_active =
+                async || Ok(self.statuses().await?.iter().all(|status| status.status == Some(MemberStatus::Active)));
+            wait_until(READY_MAX, are_active).await?;
+            self.wait_until_equal().await?;
+            first.set_voters(if self.nodes.len() < 3 { &[1] } else { &[1, 2, 3] }).await?;
+        }
+        match first.create_certified_keyspace(CERTIFIED_KEYSPACE, KeyspaceKind::Lww).await {
+            Err(error) if !matches!(error.refusal(), Some(Refusal::KeyspaceExists(_))) => Err(error.into()),
+            _ => Ok(()),
+        }
     }
 
     async fn wait_until_ready(&self) -> Result<(), Failure> {

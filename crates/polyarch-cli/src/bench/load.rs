@@ -29,6 +29,9 @@ const FILL_BATCHES: u64 = 16;
 
 /// Everything is equal before it begins, and the count ends when everything is equal again.
 pub(super) async fn measure(cluster: &Cluster, point: &Point) -> Result<LoadFigures, Failure> {
+    if point.workload == Workload::Certified {
+        cluster.prepare_certified().await?;
+    }
     // What came before is not to be paid for by this.
     cluster.settle().await?;
     let clients = Clients::connect(cluster, point)?;
@@ -256,7 +259,7 @@ impl Worker {
         match self.workload {
             Workload::Get => self.get().await,
             Workload::Mixed if self.draw.coin() => self.get().await,
-            Workload::Put | Workload::Hot | Workload::Mixed => self.put().await,
+            Workload::Put | Workload::Hot | Workload::Mixed | Workload::Certified => self.put().await,
             Workload::Pair => self.put_pair().await,
             Workload::Batch => self.put_batch().await,
             Workload::Mv => self.replace().await,
@@ -272,7 +275,7 @@ impl Worker {
     }
 
     async fn put(&mut self) -> Result<u64, Failure> {
-        self.client.put(KEYSPACE, self.draw.key(), self.draw.value()).await?;
+        self.client.put(self.workload.keyspace(), self.draw.key(), self.draw.value()).await?;
         Ok(1)
     }
 

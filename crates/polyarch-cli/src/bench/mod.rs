@@ -158,7 +158,7 @@ struct StartedCluster {
 #[command(next_help_heading = "Existing cluster")]
 struct RunningCluster {
     /// Measure the nodes of the profile, which must list the whole cluster and use an admin client. Writes to the
-    /// keyspaces `bench` and `bench-mv`, and does not delete them
+    /// keyspaces `bench`, `bench-mv` and `bench-certified`, and does not delete them
     #[arg(long)]
     #[arg(conflicts_with_all = ["nodes", "topology", "durability", "checkpoint_log_mib", "memtable_mib", "set",
         "dir"])]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum, value_parser};
 
-use super::cluster::{KEYSPACE, MV_KEYSPACE};
+use super::cluster::{CERTIFIED_KEYSPACE, KEYSPACE, MV_KEYSPACE};
 use crate::failure::Failure;
 
 /// Keys that one request of [`Workload::Batch`] puts.
@@ -100,6 +100,8 @@ pub(super) enum Workload {
     Pair,
     /// Get a key of a multi-value keyspace, then put a value with that read's context
     Mv,
+    /// Put a value in a certified keyspace, whose voters are the first three nodes; with --running, the cluster needs voters
+    Certified,
 }
 
 /// The nodes that receive requests.
@@ -271,6 +273,7 @@ impl Workload {
     pub(super) fn keyspace(self) -> &'static str {
         match self {
             Self::Mv => MV_KEYSPACE,
+            Self::Certified => CERTIFIED_KEYSPACE,
             Self::Put | Self::Get | Self::Mixed | Self::Batch | Self::Hot | Self::Pair => KEYSPACE,
         }
     }
@@ -280,7 +283,7 @@ impl Workload {
         match self {
             Self::Batch => BATCH_KEYS,
             Self::Pair => 2,
-            Self::Put | Self::Get | Self::Mixed | Self::Hot | Self::Mv => 1,
+            Self::Put | Self::Get | Self::Mixed | Self::Hot | Self::Mv | Self::Certified => 1,
         }
     }
 }

@@ -157,6 +157,9 @@ pub(crate) enum ErrorObject {
     SeveralOwners {
         owners: Vec<u32>,
     },
+    NoQuorum {
+        voters: Vec<u32>,
+    },
 }
 
 impl ErrorObject {
@@ -174,6 +177,7 @@ impl ErrorObject {
             Refusal::NotOwner { owner, addresses } => Self::NotOwner { owner, addresses },
             Refusal::OwnerUnreachable { owner } => Self::OwnerUnreachable { owner },
             Refusal::SeveralOwners { owners } => Self::SeveralOwners { owners },
+            Refusal::NoQuorum { voters } => Self::NoQuorum { voters },
             _ => return None,
         })
     }

@@ -271,7 +271,7 @@ impl From<&Written> for WrittenObject {
     }
 }
 
-/// Each line of `keyspace list`: `{"name", "kind", "id", "by_name"}`.
+/// Each line of `keyspace list`: `{"name", "kind", "id", "by_name", "certified"}`.
 #[derive(Debug, Serialize)]
 pub(crate) struct KeyspaceObject<'a> {
     name: &'a str,
@@ -279,11 +279,12 @@ pub(crate) struct KeyspaceObject<'a> {
     id: String,
     /// Whether the name answers to this one; if not, an older keyspace has it, and this one is reached by its id.
     by_name: bool,
+    certified: bool,
 }
 
-impl<'a> From<&'a KeyspaceView> for KeyspaceObject<'a> {
-    fn from(view: &'a KeyspaceView) -> Self {
-        Self { name: &view.name, kind: view.kind.as_str(), id: view.id.to_string(), by_name: view.by_name }
+impl<'a> KeyspaceObject<'a> {
+    pub(crate) fn new(view: &'a KeyspaceView, certified: bool) -> Self {
+        Self { name: &view.name, kind: view.kind.as_str(), id: view.id.to_string(), by_name: view.by_name, certified }
     }
 }
 

@@ -112,7 +112,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
         ],
     ),
     ("roles", &["admin", "write", "read"]),
-    ("cluster", &["restart_check", "expiry_grace_hours"]),
+    ("cluster", &["restart_check", "expiry_grace_hours", "voter_heartbeat_ms"]),
     ("watch", &["log_mib_min"]),
     (
         "limits",

@@ -42,11 +42,15 @@ pub struct ClusterConfig {
     pub restart_check: RestartCheck,
     /// How long an expired value is kept while a member is unreachable, in hours. Default 24.
     pub expiry_grace_hours: u32,
+    /// The time between the Raft leader's heartbeats, in milliseconds. It must exceed the round-trip time between voters.
+    /// Default 500.
+    #[serde(deserialize_with = "voter_heartbeat_ms")]
+    pub voter_heartbeat_ms: u64,
 }
 
 impl Default for ClusterConfig {
     fn default() -> Self {
-        Self { restart_check: RestartCheck::default(), expiry_grace_hours: 24 }
+        Self { restart_check: RestartCheck::default(), expiry_grace_hours: 24, voter_heartbeat_ms: 500 }
     }
 }
 
@@ -138,6 +142,13 @@ fn congestion_control<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Resu
         "bbr" => Ok(CongestionControl::Bbr),
         "cubic" => Ok(CongestionControl::Cubic),
         other => Err(serde::de::Error::unknown_variant(other, &["bbr", "cubic"])),
+    }
+}
+
+fn voter_heartbeat_ms<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    match u64::deserialize(deserializer)? {
+        ms @ 50..=60_000 => Ok(ms),
+        ms => Err(serde::de::Error::custom(format!("`voter_heartbeat_ms` is {ms}, and must be from 50 to 60000"))),
     }
 }
 

@@ -49,8 +49,12 @@ impl LinkTable {
     }
 
     pub(super) fn send(&self, link: LinkId, control: Control) {
-        if let Control::Message(call @ PeerMessage::Call(_)) = &control {
-            return self.with(link, |handle| handle.calls.push(call.encode()));
+        if let Control::Message(message @ PeerMessage::Call(call)) = &control {
+            // Calls may use half of the control queue, because the link is closed when that is full.
+            let has_room = |handle: &LinkHandle| handle.control.capacity() > handle.control.max_capacity() / 2;
+            if !(call.is_urgent() && self.get(link).is_some_and(has_room)) {
+                return self.with(link, |handle| handle.calls.push(message.encode()));
+            }
         }
         if let Some(handle) = self.get(link).filter(|handle| handle.control.try_send(control).is_err()) {
             handle.connection.close(CloseCode::NONE, "the peer is not reading its messages");

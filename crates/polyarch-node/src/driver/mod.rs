@@ -16,6 +16,7 @@ mod links;
 mod retention;
 mod salvage;
 mod snapshots;
+mod voter;
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
@@ -41,6 +42,7 @@ use links::LinkTable;
 use retention::{LogPruner, Retention};
 use salvage::SalvageReplay;
 use snapshots::Snapshots;
+use voter::Voter;
 
 /// Inputs after which a group is synced. More would only make the first wait.
 const GROUP_INPUTS_MAX: usize = 4_096;
@@ -59,6 +61,7 @@ pub(crate) struct Driver {
     salvage: SalvageReplay,
     digest_scan: DigestScan,
     background_scans: BackgroundScans,
+    voter: Voter,
 }
 
 impl Driver {
@@ -78,6 +81,7 @@ impl Driver {
         let floor_bytes = storage.disk_reserve_mib << 21;
         Self {
             salvage: SalvageReplay::new(&mut committer, salvage),
+            voter: Voter::new(settings, committer.replica.server_id(), committer.inbox.clone()),
             committer,
             inbox,
             outbox: Outbox::default(),
@@ -205,6 +209,10 @@ impl Driver {
         match self.committer.durability {
             _ if self.committer.failed => {}
             Durability::Sync => {
+                // Raft's messages must not wait for this log's sync.
+                if self.voter.is_running() && self.committer.is_staged() {
+                    self.perform_outputs();
+                }
                 if self.committer.is_staged() && self.committer.sync() {
                     self.committer.publish();
                 }
@@ -229,6 +237,11 @@ impl Driver {
     }
 
     fn perform(&mut self) {
+        self.perform_outputs();
+        self.checkpoints.begin_checkpoint(&mut self.committer, self.snapshots.awaits_adoption());
+    }
+
+    fn perform_outputs(&mut self) {
         let durable = self.committer.replica.storage().durable_end();
         while let Some(output) = self.committer.replica.poll_output(durable) {
             match output {
@@ -242,10 +255,10 @@ impl Driver {
                 Output::ScanBuckets(wanted) => self.digest_scan.scan_buckets(&mut self.committer, wanted),
                 Output::Scan(scan) => self.background_scans.run(&mut self.committer, scan),
                 Output::Event(event) => self.committer.events.tell(&event),
+                Output::Voter(message) => self.voter.send(message),
             }
         }
         self.outbox.flush();
-        self.checkpoints.begin_checkpoint(&mut self.committer, self.snapshots.awaits_adoption());
     }
 
     /// Looks for a hash in the log, beside everything else: it may read a whole segment.
@@ -285,6 +298,7 @@ impl Driver {
         }
         self.committer.handle(Input::Stop);
         self.perform();
+        self.voter.stop();
         self.digest_scan.stop();
         self.background_scans.stop();
         self.snapshots.stop();

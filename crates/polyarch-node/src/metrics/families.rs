@@ -8,6 +8,8 @@ use polyarch_protocol::client::{AlarmView, PeerView, StatusView};
 use polyarch_protocol::condition::ConditionView;
 use polyarch_protocol::conflict_rate::ConflictRateView;
 
+use polyarch_protocol::voter::VoterRole;
+
 use super::text::Exposition;
 use crate::latency::Latencies;
 
@@ -43,6 +45,7 @@ impl Measured<'_> {
         self.links(&mut text);
         self.feeds(&mut text);
         self.coordination(&mut text);
+        self.certification(&mut text);
         text.into_text()
     }
 
@@ -96,6 +99,26 @@ impl Measured<'_> {
             "Field changes that were concurrent with a write of an equal value.",
         )
         .by("keyspace", rates().map(|rate| (&rate.keyspace, rate.total.benign)));
+    }
+
+    fn certification(&self, text: &mut Exposition) {
+        let CoordinationView { certification: view, counters, .. } = self.coordination;
+        text.gauge("polyarch_voters", "Voters of the Raft group; 0 without a group.").value(view.voters.len());
+        text.gauge("polyarch_has_leader", "Whether this node is in contact with the Raft leader.")
+            .value(u32::from(view.has_leader));
+        text.gauge("polyarch_is_leader", "Whether this node leads a majority of the voters.")
+            .value(u32::from(view.voter.role == VoterRole::Leader && view.has_leader));
+        text.gauge("polyarch_raft_term", "The Raft term of the last known leader.").value(view.term);
+        let outcomes = [("committed", counters.certified_commits), ("aborted", counters.certified_aborts)];
+        text.counter("polyarch_certified_transactions_total", "Transactions that this node decided as the leader.")
+            .by("outcome", outcomes);
+        text.counter("polyarch_no_quorum_total", "Requests rejected because no leader with a quorum was reached.")
+            .value(counters.no_quorum);
+        let lags = || view.voter.lags.iter().map(|lag| (lag.server_id.to_string(), lag));
+        text.gauge("polyarch_voter_lag_entries", "On the leader: Raft log entries that a voter has not acknowledged.")
+            .by("voter", lags().map(|(voter, lag)| (voter, lag.entries)));
+        text.gauge("polyarch_voter_lag_seconds", "On the leader: how long a voter has been behind or unresponsive.")
+            .by("voter", lags().map(|(voter, lag)| (voter, lag.lag_ms as f64 / 1_000.0)));
     }
 
     fn coordination(&self, text: &mut Exposition) {

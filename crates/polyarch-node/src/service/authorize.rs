@@ -35,6 +35,8 @@ impl Verb {
             | Request::Explain { .. }
             | Request::GetFieldRules { .. }
             | Request::Scan(_)
+            | Request::StaleGet { .. }
+            | Request::StaleScan(_)
             | Request::ListKeyspaces
             | Request::Status
             | Request::Condition

@@ -10,6 +10,7 @@ pub(crate) mod merge;
 mod pending_reads;
 mod pipeline;
 mod quic;
+pub(crate) mod read_barrier;
 mod reads;
 pub(crate) mod render;
 mod rule_check;
@@ -51,6 +52,7 @@ pub(crate) struct Service {
     pub(crate) contested_reads: AtomicU64,
     /// Watch requests that are waiting for a change.
     pub(crate) waiting_watches: AtomicUsize,
+    pub(crate) read_barrier: read_barrier::ReadBarrier,
 }
 
 /// Runs work on a blocking thread.

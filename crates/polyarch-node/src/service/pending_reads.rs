@@ -21,9 +21,10 @@ pub(super) enum ReadScope {
 impl ReadScope {
     pub(super) fn of(request: &Request) -> Self {
         match request {
-            Request::Get { key, .. } | Request::Explain { key, .. } | Request::Lifetime { key, .. } => {
-                Self::Key(key.clone())
-            }
+            Request::Get { key, .. }
+            | Request::StaleGet { key, .. }
+            | Request::Explain { key, .. }
+            | Request::Lifetime { key, .. } => Self::Key(key.clone()),
             _ => Self::Everything,
         }
     }

@@ -98,7 +98,7 @@ enum Pending {
     /// With the driver, under this tag. A write has the time at which it started.
     Sent { tag: u64, id: u64, written_since: Option<Instant>, _room: Room },
     /// Evaluated once it is first.
-    Deferred { id: u64, request: Request, since: Instant, room: Room },
+    Deferred { id: u64, request: Request, since: Instant, wait: Duration, room: Room },
     /// A response that waits for those before it.
     Ready(ClientResponse),
 }
@@ -252,12 +252,13 @@ impl<T: Transport> Pipeline<T> {
                 id,
                 request: request.request,
                 since: Instant::now(),
+                wait: Duration::from_millis(u64::from(request.wait_ms)).min(WAIT_MAX),
                 room,
             });
         }
-        let has_ranges = self.service.view.has_ranges();
+        let routes_writes = self.service.view.routes_writes();
         let is_sent = |pending: &Pending| matches!(pending, Pending::Sent { .. });
-        let could_overtake = has_ranges && !is_routed(&request.request) && self.pending.iter().any(is_sent);
+        let could_overtake = routes_writes && !is_routed(&request.request) && self.pending.iter().any(is_sent);
         let is_large = matches!(&request.request, Request::NextIds(ids) if ids.count > PIPELINED_IDS_MAX);
         if could_overtake || (is_large && !self.pending.is_empty()) || self.reads.would_see(&request.request) {
             self.held = Some(Held { request, room, token: None, since: Instant::now() });
@@ -265,7 +266,7 @@ impl<T: Transport> Pipeline<T> {
         }
         let tag = self.take_tag();
         let written_since = is_routed(&request.request).then(Instant::now);
-        let input = submission::input(tag, request, &self.client.name, has_ranges);
+        let input = submission::input(tag, request, &self.client.name, routes_writes);
         self.pending.push_back(Pending::Sent { tag: tag.request, id, written_since, _room: room });
         self.unsent.push(input);
     }
@@ -312,7 +313,7 @@ impl<T: Transport> Pipeline<T> {
             while self.is_due() && !self.transport.is_full() {
                 match self.pending.pop_front() {
                     Some(Pending::Ready(response)) => self.transport.queue(response),
-                    Some(Pending::Deferred { id, request, since, room }) => {
+                    Some(Pending::Deferred { id, request, since, wait, room }) => {
                         let scope = ReadScope::of(&request);
                         let result = match request {
                             Request::Watch(request) => {
@@ -323,10 +324,10 @@ impl<T: Transport> Pipeline<T> {
                                 turn = client.answering().await;
                                 result
                             }
-                            request if is_record_read(&request) && !self.has_forwarded_writes() => {
+                            request if self.must_wait(&request) => {
                                 self.transport.flush().await?;
                                 drop(turn);
-                                let waited = self.await_forwarded_writes().await;
+                                let waited = self.wait_to_read(&request, since, wait).await;
                                 turn = client.answering().await;
                                 match waited {
                                     Ok(()) => self.evaluate(request, since).await?,
@@ -350,6 +351,18 @@ impl<T: Transport> Pipeline<T> {
 
     fn is_due(&self) -> bool {
         self.pending.front().is_some_and(|first| !matches!(first, Pending::Sent { .. }))
+    }
+
+    /// Whether a read waits for other members.
+    fn must_wait(&mut self, request: &Request) -> bool {
+        is_record_read(request) && (!self.has_forwarded_writes() || self.service.needs_barrier(request))
+    }
+
+    async fn wait_to_read(&mut self, request: &Request, since: Instant, wait: Duration) -> Result<(), Refusal> {
+        if self.service.needs_barrier(request) {
+            self.service.pass_barrier(since, wait).await?;
+        }
+        self.await_forwarded_writes().await
     }
 
     /// Whether this node has applied the writes that it forwarded for this connection.
@@ -473,6 +486,8 @@ fn is_record_read(request: &Request) -> bool {
     matches!(
         request,
         Request::Get { .. }
+            | Request::StaleGet { .. }
+            | Request::StaleScan(_)
             | Request::Explain { .. }
             | Request::GetFieldRules { .. }
             | Request::Scan(_)
@@ -484,7 +499,7 @@ fn is_record_read(request: &Request) -> bool {
 }
 
 /// The write sets that `wanted` has and `applied` has not, in words; a few of them.
-fn missing(wanted: &AppliedSet, applied: &AppliedSet) -> String {
+pub(super) fn missing(wanted: &AppliedSet, applied: &AppliedSet) -> String {
     let lacking = wanted.since(applied);
     let shown: Vec<String> = lacking.iter().take(3).map(|dot| dot.to_string()).collect();
     let more = lacking.len().saturating_sub(shown.len());

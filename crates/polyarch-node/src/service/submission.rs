@@ -32,12 +32,12 @@ pub(super) fn is_immediate(request: &Request) -> bool {
         )
 }
 
-/// The input for a request for which [`is_immediate`] holds. Without ranges, a plain write needs no session.
-pub(super) fn input(tag: RequestTag, request: ClientRequest, client: &str, has_ranges: bool) -> Input {
+/// The input for a request for which [`is_immediate`] holds. A write that is never forwarded needs no session.
+pub(super) fn input(tag: RequestTag, request: ClientRequest, client: &str, routes_writes: bool) -> Input {
     let ClientRequest { request, token, wait_ms, .. } = request;
     let work = match request {
-        Request::Write(write) if !has_ranges => return Input::Write(tag, write),
-        Request::Edit(edit) if !has_ranges => return Input::Edit(tag, edit),
+        Request::Write(write) if !routes_writes => return Input::Write(tag, write),
+        Request::Edit(edit) if !routes_writes => return Input::Edit(tag, edit),
         Request::Write(write) => Work::Commit(EditRequest::from(write).edits.into()),
         Request::Edit(edit) => Work::Commit(edit.edits.into()),
         Request::Commit(commit) => Work::Commit(*commit),

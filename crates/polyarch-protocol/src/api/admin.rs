@@ -4,6 +4,7 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot};
 use serde::{Deserialize, Serialize};
 
+use crate::api::voter::CertificationView;
 use crate::cluster::catalog::KeyspaceKind;
 use crate::codec;
 use crate::model::range::{KeyRange, RoutingPolicy};
@@ -112,6 +113,23 @@ pub enum Command {
         /// How many ids each server skips.
         count: u64,
     },
+    /// Creates a certified keyspace.
+    CreateCertified {
+        /// The name.
+        name: String,
+        /// `lww` or `doc`.
+        kind: KeyspaceKind,
+        /// How its sequence ids are divided among servers.
+        sequence: Sequence,
+    },
+    /// Changes the voters of the Raft group, or starts the group if there is none.
+    SetVoters {
+        /// The server ids of the voters.
+        #[serde(deserialize_with = "codec::link_states")]
+        voters: Vec<u32>,
+        /// Ends the present group and starts another one, which needs every member but no quorum.
+        is_new_group: bool,
+    },
 }
 
 impl Command {
@@ -120,6 +138,7 @@ impl Command {
         match self {
             Self::FinishUpgrade | Self::Confirm { .. } | Self::Release(_) | Self::Barrier { .. } => true,
             Self::Alter { is_dry_run, .. } => *is_dry_run,
+            Self::SetVoters { is_new_group, .. } => !is_new_group,
             _ => false,
         }
     }
@@ -164,6 +183,8 @@ pub struct CoordinationView {
     pub quiesces: Vec<QuiesceView>,
     /// Totals since the process started.
     pub counters: CoordinationCounters,
+    /// The Raft group and the certified keyspaces.
+    pub certification: CertificationView,
 }
 
 /// A quiesce that is in force.
@@ -206,6 +227,12 @@ pub struct CoordinationCounters {
     pub replayed_writes: u64,
     /// Receipts that this node deleted.
     pub swept_receipts: u64,
+    /// Transactions that this node committed as the leader.
+    pub certified_commits: u64,
+    /// Transactions that this node rejected as the leader because a condition did not hold.
+    pub certified_aborts: u64,
+    /// Requests that this node rejected because it reached no leader with a quorum.
+    pub no_quorum: u64,
 }
 
 /// The size of a keyspace, or of one page of it.

@@ -379,6 +379,38 @@ pub enum Event {
         /// The keyspace that can be reached only by its id.
         hidden: KeyspaceId,
     },
+    /// The Raft group has a new leader.
+    LeaderElected {
+        /// The leader.
+        server_id: u32,
+        /// Its Raft term.
+        term: u64,
+    },
+    /// The Raft group has other voters.
+    VotersChanged {
+        /// The voters, in order.
+        voters: Vec<u32>,
+    },
+    /// Alarm: this node has been without a leader for some time.
+    NoQuorum {
+        /// The members that this node's voter has waited for since its start.
+        awaited: Vec<u32>,
+    },
+    /// Alarm: a voter is behind this leader, or does not respond.
+    VoterLagging {
+        /// The voter.
+        server_id: u32,
+    },
+    /// Alarm: an error has stopped this node's voter.
+    VoterFailed {
+        /// The error.
+        reason: String,
+    },
+    /// Alarm: a certified write set is concurrent with others, because a group lost committed transactions.
+    CertifiedBranch {
+        /// The first such write set of its origin.
+        dot: Dot,
+    },
 }
 
 /// How much of an epoch of its own a server had lost.
@@ -457,6 +489,12 @@ impl Event {
             Self::CreationRenamed { .. } => "creation-renamed",
             Self::RangesLost { .. } => "ranges-lost",
             Self::NameShared { .. } => "keyspace-name-shared",
+            Self::LeaderElected { .. } => "leader-elected",
+            Self::VotersChanged { .. } => "voters-changed",
+            Self::NoQuorum { .. } => "no-quorum",
+            Self::VoterLagging { .. } => "voter-lagging",
+            Self::VoterFailed { .. } => "voter-failed",
+            Self::CertifiedBranch { .. } => "certified-branch",
         }
     }
 
@@ -488,6 +526,8 @@ impl Event {
                 | Self::Quiesced { .. }
                 | Self::Released { .. }
                 | Self::KeyspaceDropped { .. }
+                | Self::LeaderElected { .. }
+                | Self::VotersChanged { .. }
                 | Self::OwnWritesRegained { .. }
         )
     }

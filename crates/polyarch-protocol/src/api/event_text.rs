@@ -14,6 +14,28 @@ impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::UpgradeFinished => f.write_str("the upgrade is finished: all features are enabled"),
+            Self::LeaderElected { server_id, term } => write!(f, "member {server_id} is the leader of term {term}"),
+            Self::VotersChanged { voters } => write!(f, "the voters are now {}", listed(voters)),
+            Self::NoQuorum { awaited } if awaited.is_empty() => f.write_str(
+                "this node reaches no leader with a majority of the voters, so writes and default reads of certified \
+                 keyspaces fail here",
+            ),
+            Self::NoQuorum { awaited } => write!(
+                f,
+                "this node does not vote, because {} did not respond since its start. Restore the connection, or run \
+                 `polyarch confirm --without {}` on this node if its data directory was not restored",
+                listed(awaited),
+                awaited.iter().map(u32::to_string).collect::<Vec<_>>().join(",")
+            ),
+            Self::VoterLagging { server_id } => {
+                write!(f, "voter {server_id} is more than 10 s behind the leader, or does not respond")
+            }
+            Self::VoterFailed { reason } => write!(f, "this node does not vote: {reason}"),
+            Self::CertifiedBranch { dot } => write!(
+                f,
+                "certified write set {dot} is concurrent with other certified write sets, because the voters lost \
+                 committed transactions. Check the certified keyspaces with `polyarch conflicts list`"
+            ),
             Self::Confirmed => f.write_str("this node is confirmed"),
             Self::Unconfirmed { missing } => f.write_str(&unconfirmed("this node", missing)),
             Self::MemberExcused { server_id } => {

@@ -5,6 +5,7 @@ use polyarch_crdt::AppliedSet;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::api::admin::Command;
 use crate::api::commit::{Commit, WriteConcern};
 use crate::api::conflict::ReviewRequest;
 use crate::api::ranges::IdRequest;
@@ -31,7 +32,7 @@ impl From<Work> for Submission {
     }
 }
 
-/// A request that can depend on ownership or confirmation. Variants are appended only.
+/// A request that can depend on ownership, confirmation or the leader. Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Work {
     /// A write.
@@ -51,6 +52,18 @@ pub enum Work {
     },
     /// A request for ids. It is never forwarded.
     Ids(IdRequest),
+    /// A request to the leader for a token that includes every committed transaction.
+    ReadBarrier {
+        /// How long the node may wait for the leader, in milliseconds.
+        timeout_ms: u32,
+    },
+    /// A command that the leader runs.
+    Certified {
+        /// The command.
+        command: Command,
+        /// How long the node may wait for the leader, in milliseconds.
+        timeout_ms: u32,
+    },
 }
 
 impl Work {
@@ -58,15 +71,26 @@ impl Work {
         match self {
             Self::Commit(commit) => commit.concern,
             Self::Ids(request) => request.concern,
-            Self::Review(_) | Self::Move { .. } => None,
+            Self::Review(_) | Self::Move { .. } | Self::ReadBarrier { .. } | Self::Certified { .. } => None,
         }
     }
 
     pub(crate) fn timeout_ms(&self) -> u32 {
         match self {
             Self::Commit(Commit { timeout_ms, .. }) | Self::Ids(IdRequest { timeout_ms, .. }) => *timeout_ms,
-            Self::Move { timeout_ms, .. } => *timeout_ms,
+            Self::Move { timeout_ms, .. } | Self::ReadBarrier { timeout_ms } | Self::Certified { timeout_ms, .. } => {
+                *timeout_ms
+            }
             Self::Review(_) => 0,
+        }
+    }
+
+    /// Whether the leader can run the request twice without harm.
+    pub(crate) fn is_repeatable(&self) -> bool {
+        match self {
+            Self::ReadBarrier { .. } | Self::Certified { command: Command::SetVoters { .. }, .. } => true,
+            Self::Commit(commit) => commit.edits.is_empty(),
+            _ => false,
         }
     }
 }
@@ -76,7 +100,7 @@ impl Work {
 pub(crate) struct ForwardedGroup {
     /// What the recipient applies first: the client's session, and the boundaries that make it the owner.
     pub(crate) after: AppliedSet,
-    /// Each is an encoded `(client name, timeout in milliseconds, Work)`.
+    /// Each is an encoded `(client name, timeout in milliseconds, wait for a quorum in milliseconds, Work)`.
     #[serde(deserialize_with = "codec::link_states")]
     pub(crate) requests: Vec<Bytes>,
 }

@@ -12,6 +12,7 @@ pub mod health;
 pub mod ranges;
 mod refusal;
 mod status;
+pub mod voter;
 pub(crate) mod watch;
 
 use bytes::Bytes;
@@ -41,7 +42,7 @@ pub use status::{AlarmView, CountersView, EventView, FeedView, PeerView, StatusV
 pub struct ClientRequest {
     /// The request id, which the response repeats.
     pub id: u64,
-    /// How long the node may wait for [`ClientRequest::token`], in milliseconds.
+    /// How long the node may wait for [`ClientRequest::token`], and for an unreachable owner or leader, in milliseconds.
     pub wait_ms: u32,
     /// The session token. The response must reflect everything that the session has seen.
     pub token: Option<Bytes>,
@@ -188,6 +189,15 @@ pub enum Request {
     },
     /// New sequence or Snowflake ids.
     NextIds(Box<IdRequest>),
+    /// Like [`Request::Get`], but reads a certified keyspace without contacting the leader.
+    StaleGet {
+        /// The keyspace's name, or its id as text.
+        keyspace: String,
+        /// The key.
+        key: Bytes,
+    },
+    /// Like [`Request::Scan`], but reads a certified keyspace without contacting the leader.
+    StaleScan(ScanRequest),
 }
 
 /// Changes that are applied atomically.
@@ -467,7 +477,9 @@ impl Request {
             | Self::Lifetime { .. }
             | Self::Watch(_)
             | Self::Ranges { .. }
-            | Self::NextIds(_) => 2,
+            | Self::NextIds(_)
+            | Self::StaleGet { .. }
+            | Self::StaleScan(_) => 2,
             _ => 1,
         }
     }

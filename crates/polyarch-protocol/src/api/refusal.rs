@@ -439,6 +439,52 @@ pub enum Refusal {
         "the idempotency key is older than 10 minutes, so it is unknown whether an earlier attempt took effect. Nothing was written now"
     )]
     RetryTooLate,
+    /// The node reached no leader that a majority of the voters follows. Retryable.
+    #[error(
+        "no quorum: this node reaches no leader with a majority of the voters{}, so nothing was written or read. Retry, read with --stale, or check `polyarch certify status`",
+        if voters.is_empty() { String::new() } else { format!(" ({})", listed(voters)) }
+    )]
+    NoQuorum {
+        /// The last known voters, in order.
+        voters: Vec<u32>,
+    },
+    /// The leader changed before the request was committed. Retryable.
+    #[error("the leader changed, so nothing was written. Retry")]
+    LeaderChanged,
+    /// The leader proposed the write, and no majority confirmed it in time. **It may or may not take effect.**
+    #[error(
+        "a majority of the voters did not confirm the write in time, so its outcome is unknown. Read the keys before writing again"
+    )]
+    Undecided,
+    /// The cluster has no Raft group.
+    #[error(
+        "certified keyspaces need voters, and this cluster has none. Run `polyarch certify voters 1,2,3` with the ids of your members"
+    )]
+    NoVoters,
+    /// One request names certified and other keyspaces.
+    #[error(
+        "keyspace `{certified}` is certified and `{other}` is not, so they cannot be in one transaction and nothing was written. Send two requests"
+    )]
+    MixedTransaction {
+        /// One of the certified keyspaces.
+        certified: String,
+        /// One of the others.
+        other: String,
+    },
+    /// Certified keyspaces do not have this feature.
+    #[error("{feature} is not available for the certified keyspace `{keyspace}`; nothing was changed")]
+    NotForCertified {
+        /// The keyspace.
+        keyspace: String,
+        /// What was requested.
+        feature: String,
+    },
+    /// The list of voters cannot be used.
+    #[error("{0}; the voters were not changed")]
+    InvalidVoters(String),
+    /// A change of the voters did not finish. **A part of it may have taken effect.**
+    #[error("the change of voters failed: {0}. Check `polyarch certify status`, and repeat the command")]
+    VoterChange(String),
 }
 
 impl Refusal {
@@ -453,6 +499,7 @@ impl Refusal {
             Self::OutcomeUnknown { owner } => {
                 Self::StorageFailed(format!("no response from the owner, member {owner}"))
             }
+            Self::Undecided => Self::StorageFailed("no quorum confirmed the write".to_owned()),
             // That variant prints its text unchanged.
             newer if index(&newer) >= index(&Self::UpgradeNotFinished { feature: String::new() }) => {
                 Self::Context(newer.to_string())

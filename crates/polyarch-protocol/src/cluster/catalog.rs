@@ -13,6 +13,7 @@ use polyarch_crdt::{ClusterKey, ClusterKeys, Dot, FieldPath, Hlc, Origin, Record
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::bases::{Bases, BasesReader};
+use crate::cluster::certification::{Certification, Leader, certifier_key, leader_key};
 use crate::cluster::ownership::{Boundary, Ownership};
 use crate::cluster::schema::{Quiesce, Schema, level_key};
 use crate::cluster::topology::Topology;
@@ -95,6 +96,12 @@ pub enum SystemRecord {
     Routing(RoutingPolicy),
     /// A keyspace's sequence settings, unless they are the default.
     Sequence(Sequence),
+    /// The start of a Raft group, which is named by the write set that holds this record.
+    Certifier,
+    /// The leader of the Raft group.
+    Leader(Leader),
+    /// A certified keyspace.
+    CertifiedKeyspace(KeyspaceDefinition),
 }
 
 /// The merge rules of a document keyspace.
@@ -323,6 +330,7 @@ pub struct Catalog {
     topology_losers: Vec<(Dot, Topology)>,
     bases: Bases,
     schema: Schema,
+    certification: Certification,
     ownerships: BTreeMap<KeyspaceId, Ownership>,
     sequences: BTreeMap<KeyspaceId, Sequence>,
     /// With the write set that set them.
@@ -401,6 +409,19 @@ impl Catalog {
                 {
                     catalog.read_keyspace(id, definition, siblings);
                 }
+                Ok(SystemRecord::Certifier) if key.key() == certifier_key() => {
+                    catalog.certification.group = Some(winner.dot);
+                }
+                Ok(SystemRecord::Leader(_)) if key.key() == leader_key() => catalog.certification.read_leader(siblings),
+                Ok(SystemRecord::CertifiedKeyspace(definition))
+                    if is_keyspace_name(&definition.name)
+                        && let Some(id) = named_by(key, "keyspace/") =>
+                {
+                    if !catalog.schema.dropped.contains_key(&id) {
+                        catalog.certification.keyspaces.insert(id);
+                        catalog.add_keyspace(id, definition);
+                    }
+                }
                 Ok(SystemRecord::FieldRules(rules)) => match named_by(key, "field-rules/") {
                     Some(id) if catalog.schema.dropped.contains_key(&id) => {}
                     Some(id) => {
@@ -450,6 +471,16 @@ impl Catalog {
     /// Whether any keyspace has ever had an owner or a routing policy.
     pub fn has_ranges(&self) -> bool {
         !self.ownerships.is_empty()
+    }
+
+    /// The Raft group and the certified keyspaces.
+    pub fn certification(&self) -> &Certification {
+        &self.certification
+    }
+
+    /// Whether a write may have to run on another member: at an owner, or at the leader.
+    pub fn routes_writes(&self) -> bool {
+        self.has_ranges() || !self.certification.keyspaces.is_empty()
     }
 
     /// The ranges and the routing policy of a keyspace, if it has either.
@@ -609,7 +640,9 @@ impl Catalog {
     }
 
     fn add_keyspace(&mut self, id: KeyspaceId, definition: KeyspaceDefinition) {
-        let age = |id: KeyspaceId, definition: &KeyspaceDefinition| (definition.created, id);
+        // A certified keyspace keeps its name, or its clients would lose their guarantees to a concurrent creation.
+        let is_plain = |id| !self.certification.certifies(id);
+        let age = |id: KeyspaceId, definition: &KeyspaceDefinition| (is_plain(id), definition.created, id);
         let holder = self.names.get(&definition.name).copied();
         let older = holder.is_none_or(|held| age(id, &definition) < age(held, &self.keyspaces[&held]));
         if older {

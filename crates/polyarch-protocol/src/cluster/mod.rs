@@ -2,6 +2,7 @@
 
 pub(crate) mod bases;
 pub mod catalog;
+pub mod certification;
 pub(crate) mod flood;
 pub(crate) mod link_state;
 pub mod ownership;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
-use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, append_encoded};
+use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin, append_encoded};
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
@@ -168,8 +168,8 @@ impl WriteSet {
 
     pub(crate) fn check(&self) -> Result<(), WriteSetError> {
         let malformed = |what| Err(WriteSetError::Malformed(what));
-        if self.dot.seq == 0 || self.dot.origin.server_id == 0 {
-            return malformed("a dot's server id and sequence number must be at least 1");
+        if self.dot.seq == 0 || self.dot.origin == Origin::RESERVED {
+            return malformed("a dot's sequence number must be at least 1, and its origin must not be reserved");
         }
         if matches!(self.dependencies, Dependencies::Changed(_)) == (self.dot.seq == 1) {
             return malformed("the first write set of an epoch, and no other, must carry the complete applied-set");

@@ -8,6 +8,7 @@ use polyarch_crdt::{AppliedSet, Dot};
 
 use super::{Now, Replica};
 use crate::api::event::Event;
+use crate::cluster::certification::CERTIFIED_SERVER_ID;
 use crate::frontier::ApplySummary;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::WriteSet;
@@ -53,6 +54,7 @@ impl<S: Storage> Replica<S> {
             let before = self.catalog.clone();
             self.membership.note_catalog_change(before);
             self.catalog = Arc::new(self.catalog.reloaded(&self.storage.keyspace_records(KeyspaceId::SYSTEM)?));
+            self.note_quiesces();
         }
         Ok(summary)
     }
@@ -61,6 +63,9 @@ impl<S: Storage> Replica<S> {
     pub(super) fn commit_remote(&mut self, write_set: &WriteSet, bytes: &Bytes, now: Now) -> Result<(), StorageError> {
         if let Some(event) = self.writes.observe(write_set, &self.config, now) {
             self.event(event);
+        }
+        if write_set.dot.origin.server_id == CERTIFIED_SERVER_ID {
+            self.check_certified_history(write_set);
         }
         let _ = self.commit(write_set, bytes, now)?;
         self.counters.received += 1;

@@ -1,7 +1,7 @@
 //! The inputs and outputs of a replica.
 
 use bytes::Bytes;
-use polyarch_crdt::{ClusterKey, Origin};
+use polyarch_crdt::{ClusterKey, Dot, Origin};
 
 use crate::api::admin::Command;
 use crate::api::commit::Commit;
@@ -9,6 +9,7 @@ use crate::api::conflict::ReviewRequest;
 use crate::api::edit::EditRequest;
 use crate::api::event::Event;
 use crate::api::forward::Submission;
+use crate::api::voter::{FromVoter, ToVoter};
 use crate::api::{Refusal, Response, WriteRequest};
 use crate::background_scan::{BackgroundScan, Scanned};
 use crate::cluster::catalog::{FieldRules, KeyspaceKind, MemberChange};
@@ -59,6 +60,8 @@ pub enum Input {
     Coordination(RequestTag),
     /// The result of an [`Output::Scan`].
     Scanned(Scanned),
+    /// A message from this node's voter in the Raft group that the GTID names.
+    Voter(Dot, FromVoter),
     /// The node stops: requests that wait for other members get their response now.
     Stop,
     /// What the client of this name does about conflicts.
@@ -153,7 +156,7 @@ impl Input {
     pub(super) fn is_activity(&self) -> bool {
         match self {
             Self::Tick | Self::Status(_) | Self::Condition(_) | Self::ConflictRates(_) | Self::Digest(_) => false,
-            Self::Coordination(_) | Self::Ranges(..) => false,
+            Self::Coordination(_) | Self::Ranges(..) | Self::Voter(..) => false,
             Self::Message(_, message) => !message.is_periodic(),
             _ => true,
         }
@@ -185,13 +188,15 @@ pub enum Output {
     CloseLink(LinkId, String),
     /// Tell the operator.
     Event(Event),
+    /// Pass this to the node's voter. There is none of these until the cluster has a Raft group.
+    Voter(ToVoter),
 }
 
 impl Output {
     /// As [`Input::is_activity`], of what a replica does by itself.
     pub(super) fn is_activity(&self) -> bool {
         match self {
-            Self::Answer(..) => false,
+            Self::Answer(..) | Self::Voter(_) => false,
             Self::Send(_, message) => !message.is_periodic(),
             _ => true,
         }

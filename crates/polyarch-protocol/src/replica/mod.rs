@@ -141,6 +141,7 @@ impl<S: Storage> Replica<S> {
                 self.answer(tag, Ok(Response::Coordination(Box::new(view))));
             }
             Input::Scanned(scanned) => self.take_scan_result(scanned, now),
+            Input::Voter(group, message) => self.take_from_voter(group, message, now),
             Input::Stop => self.stop_coordination(),
             Input::Review(tag, client, request) => {
                 self.submit(tag, Submission { client, ..Work::Review(request).into() }, now);
@@ -198,7 +199,7 @@ impl<S: Storage> Replica<S> {
             Input::SnapshotHeld(from) => self.peers.snapshot_held(from),
             Input::SnapshotFailed(reason) => self.fetch_failed(reason, now),
             Input::SnapshotInterrupted(reason) => self.fetch_interrupted(reason, now),
-            Input::Salvaged(write_sets) => self.take_salvaged(&write_sets, now),
+            Input::Salvaged(write_sets) => self.apply_if_due(&write_sets, now),
             Input::BucketsScanned(keys) => self.take_scanned(keys),
             Input::Durable(position) => self.synced(position),
             Input::StorageFailed(reason) => self.fail(reason),
@@ -235,6 +236,11 @@ impl<S: Storage> Replica<S> {
         if !seeded_bug("write-waits-for-a-peer") || self.peers.established().next().is_some() {
             self.answer(tag, result.map(Response::Written));
         }
+    }
+
+    /// This node's server id.
+    pub fn server_id(&self) -> u32 {
+        self.config.server_id
     }
 
     /// The storage, to be synced by the driver.

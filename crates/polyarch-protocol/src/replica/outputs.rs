@@ -130,6 +130,12 @@ impl<S: Storage> Replica<S> {
         if output.is_activity() {
             self.ticks.note_activity();
         }
+        // Raft has a log of its own.
+        if matches!(&output, Output::Voter(_))
+            || matches!(&output, Output::Send(_, PeerMessage::Call(call)) if call.is_raft())
+        {
+            return self.outputs.at_once.push_back(output);
+        }
         let speaks_of_staged =
             matches!(output, Output::Answer(..) | Output::Send(_, PeerMessage::Subscribe(_) | PeerMessage::Refuse(_)));
         // With "interval" the disk may be behind for long, and links must not stand still meanwhile.

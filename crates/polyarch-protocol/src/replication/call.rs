@@ -1,7 +1,7 @@
 //! Routed calls: messages between any two members, relayed over the links that are up.
 
 use bytes::Bytes;
-use polyarch_crdt::AppliedSet;
+use polyarch_crdt::{AppliedSet, Dot};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::Kind;
@@ -10,6 +10,8 @@ use crate::model::keyspace::KeyspaceId;
 /// The first frame of the stream that carries a link's calls in one direction. Each further frame is a
 /// [`PeerMessage::Call`](crate::peer::PeerMessage::Call).
 pub const CALL_STREAM_HEADER: [u8; 2] = [Kind::Calls as u8, 1];
+/// The longest Raft message that is urgent.
+const URGENT_BYTES_MAX: usize = 512;
 
 /// A call or its response. Delivery is not guaranteed: a caller repeats its call or gives up at a deadline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +46,25 @@ pub enum CallBody {
     Forward(Bytes),
     /// The response to [`CallBody::Forward`].
     Forwarded(Bytes),
+    /// A message between two voters, which only they decode.
+    Raft {
+        /// The Raft group.
+        group: Dot,
+        /// The message.
+        bytes: Bytes,
+    },
+}
+
+impl Call {
+    /// Whether the call travels on a link's control stream, so that no large call can delay it. This holds for Raft's
+    /// heartbeats and votes.
+    pub fn is_urgent(&self) -> bool {
+        matches!(&self.body, CallBody::Raft { bytes, .. } if bytes.len() <= URGENT_BYTES_MAX)
+    }
+
+    pub(crate) fn is_raft(&self) -> bool {
+        matches!(self.body, CallBody::Raft { .. })
+    }
 }
 
 /// What the response to [`CallBody::Reach`] contains.

@@ -238,6 +238,7 @@ impl PeerMessage {
     /// Whether idle nodes exchange it too.
     pub(crate) fn is_periodic(&self) -> bool {
         matches!(self, Self::Heartbeat(_) | Self::BasedHeartbeat(_) | Self::ClockProbe(_) | Self::ClockReply(_))
+            || matches!(self, Self::Call(call) if call.is_raft())
     }
 
     /// The bytes of its frame.

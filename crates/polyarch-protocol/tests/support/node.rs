@@ -144,6 +144,7 @@ impl Node {
                     let keys = self.scans.then(|| self.keys_of(wanted));
                     self.handle(Input::BucketsScanned(keys));
                 }
+                Output::Voter(_) => {}
                 Output::Scan(scan) => {
                     let storage = self.replica.storage();
                     let scanned = scan.run(|after, budget| {

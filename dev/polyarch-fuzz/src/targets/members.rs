@@ -184,6 +184,7 @@ impl Node {
                 page.records.iter().for_each(|(key, record)| _ = reader.take(key, record));
                 self.handle(Input::BucketsScanned(Some(reader.finish())));
             }
+            Output::Voter(_) => {}
             Output::Scan(scan) => {
                 let reader = self.replica.storage().reader();
                 let scanned =

@@ -567,6 +567,7 @@ impl World {
                 let keys = self.nodes[at].process.as_ref().and_then(|process| process.keys_of(wanted));
                 self.push_input(at, Input::BucketsScanned(keys), None);
             }
+            Output::Voter(_) => unreachable!("these scenarios start no Raft group"),
             Output::Scan(scan) => {
                 if let Some(scanned) = self.nodes[at].process.as_ref().map(|process| process.scan(&scan)) {
                     self.push_input(at, Input::Scanned(scanned), None);
@@ -687,7 +688,7 @@ impl World {
             PeerMessage::Call(call) => {
                 let named = match &call.body {
                     _ if call.from != server_id => None,
-                    CallBody::Forward(_) | CallBody::Forwarded(_) => None,
+                    CallBody::Forward(_) | CallBody::Forwarded(_) | CallBody::Raft { .. } => None,
                     CallBody::Reach { set, .. } => Some(set),
                     CallBody::Reached(report) => report.as_ref().map(|report| &report.applied),
                 };

@@ -11,8 +11,8 @@ use crate::terminal::Output;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A process cannot distinguish a restart from a restored disk image, so it waits for every member before its first \
-conditional write as an owner, sequence id or retried write. It waits again after it becomes the owner of a range. Plain \
-reads and writes never wait for that. This command runs the check now. It needs --node.
+conditional write as an owner, sequence id or retried write. It waits again after it becomes the owner of a range. A voter \
+waits for the other voters before it votes. Plain reads and writes never wait for that. This command runs the check now. It needs --node.
 
 Use --without only if the member cannot be reached, accepts no writes for this node's ranges, and this node's disk was \
 not restored from an image. The exception is logged, and lasts until the member returns or the node restarts.

@@ -225,6 +225,13 @@ fn print_coordination(view: &CoordinationView, output: &mut Output) -> Result<()
         let scope = quiesce.keyspace.as_ref().map_or("all keyspaces".to_owned(), |name| format!("keyspace {name}"));
         output.line(format_args!("  QUIESCED  {scope} until {} ({})", moment(quiesce.until_ms), quiesce.gtid))?;
     }
+    match (&view.certification, view.certification.leader) {
+        (group, Some(leader)) if group.has_leader => {
+            output.line(format_args!("  certify   {}; member {leader} leads", group.voter.role.as_str()))?;
+        }
+        (group, _) if group.group.is_some() => output.line("  NO QUORUM see `polyarch certify status`")?,
+        _ => {}
+    }
     for server_id in &view.excused {
         output
             .line(format_args!("  excused   member {server_id}: confirmation of this process does not wait for it"))?;

@@ -70,14 +70,7 @@ async fn finish(session: &Client, json: bool) -> Result<(), Failure> {
 }
 
 async fn status(connection: &Connection, json: bool) -> Result<(), Failure> {
-    // The result is about the whole cluster, so `--node` only selects the first node to query.
-    let connection = Connection {
-        client: connection.client.clone(),
-        nodes: connection.nodes.clone(),
-        is_picked: false,
-        ..*connection
-    };
-    let FanOut { answered, silent, .. } = FanOut::of(&connection).await?;
+    let FanOut { answered, silent, .. } = FanOut::of(&connection.whole_cluster()).await?;
     let mut members = join_all(answered.into_values().map(member_state)).await;
     let unreachable = |server_id| UpgradeMemberObject { server_id, version: None, state: UNREACHABLE };
     members.extend(silent.iter().map(|member| unreachable(member.server_id)));

@@ -210,6 +210,15 @@ mod tests {
     }
 
     #[test]
+    fn certification_is_recommended_for_a_shared_key_without_an_owner() {
+        let hot = ConflictCause::HotKey(HotKey { key: "seat".into(), conflicts: 30 });
+        let shared = report(2, rate("k", KeyspaceKind::Mv, 40, hot));
+        assert!(described(&shared).contains("`polyarch keyspace create k-certified --kind lww --certified`"));
+        let owned = Diagnosis { routing: Routing { has_owners: true, ..Routing::default() }, ..shared };
+        assert!(!described(&owned).contains("--certified"));
+    }
+
+    #[test]
     fn each_cause_has_its_remedy_first_and_every_command_parses() {
         let hot = || ConflictCause::HotKey(HotKey { key: "cart".into(), conflicts: 30 });
         let clock = ConflictCause::SkewedClock { ahead: 3, behind: 1, ahead_ms: 700, conflicts: 40 };

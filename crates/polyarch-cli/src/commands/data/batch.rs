@@ -34,7 +34,8 @@ The input is JSON Lines or a JSON array, with one object per change:
 Every line accepts the conditions \"if_absent\": true, \"if_unchanged\": CONTEXT and \"if_value\": VALUE. If one \
 does not hold, nothing is written. Conditions on keys without an owner need --local. Put and patch accept a \"ttl\".
 
-All owned keys of a batch must have the same owner; see `polyarch ranges list`.
+All owned keys of a batch must have the same owner; see `polyarch ranges list`. A batch in certified keyspaces is a \
+transaction, and cannot include other keyspaces.
 
 Put, delete and patch accept a \"context\", and put accepts \"nothing_seen\": true. For bytes that are not UTF-8, use \
 \"key_base64\" and \"value_base64\". A batch can change each key, document field and set element once. By default a \

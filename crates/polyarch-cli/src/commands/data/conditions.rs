@@ -25,7 +25,7 @@ pub(super) struct ConditionArguments {
     /// Write only if the key has this value and no conflicting one
     #[arg(long, help_heading = HEADING, value_name = "VALUE", allow_negative_numbers = true)]
     if_value: Option<OsString>,
-    /// Accept that the condition holds only on the node that receives the write; required if the key has no owner
+    /// Accept that the condition holds only on the node that receives the write; required unless the key has an owner or is certified
     #[arg(long, help_heading = HEADING)]
     local: bool,
 }

@@ -19,6 +19,7 @@ pub(crate) enum Keyspace {
         after_help = "With --json: {\"gtid\", \"hlc\", \"token\"}; \"gtid\" and \"hlc\" are null if --if-not-exists \
         found the keyspace.\n\n\
         Examples:\n  polyarch keyspace create carts --kind mv\n  \
+        polyarch keyspace create accounts --kind lww --certified\n  \
         polyarch keyspace create tickets --kind lww --id-increment 3\n  \
         polyarch keyspace create orders --kind doc --id-span 1000000"
     )]
@@ -28,9 +29,13 @@ pub(crate) enum Keyspace {
         /// The data type, which determines how concurrent writes are merged
         #[arg(long, value_enum)]
         kind: Kind,
+        /// Make all writes serializable transactions, and reads linearizable. Needs the kind lww or doc, and a majority of
+        /// the voters (`polyarch certify`)
+        #[arg(long)]
+        certified: bool,
         #[command(flatten)]
         sequence: SequenceArguments,
-        /// Succeed if a keyspace with this name and kind already exists, whatever its id settings
+        /// Succeed if a keyspace with this name, kind and certification already exists, whatever its id settings
         #[arg(long)]
         if_not_exists: bool,
         /// Print one JSON object
@@ -38,8 +43,10 @@ pub(crate) enum Keyspace {
         json: bool,
     },
     /// List the keyspaces, sorted by name
-    #[command(after_help = "With --json, one line per keyspace: {\"name\", \"kind\", \"id\", \"by_name\"}\n\
-        If \"by_name\" is false, an older keyspace has the same name, and this one must be addressed by its id.")]
+    #[command(
+        after_help = "With --json, one line per keyspace: {\"name\", \"kind\", \"id\", \"by_name\", \"certified\"}\n\
+        If \"by_name\" is false, an older keyspace has the same name, and this one must be addressed by its id."
+    )]
     List {
         /// Print JSON lines
         #[arg(long)]
@@ -230,28 +237,37 @@ impl From<Kind> for KeyspaceKind {
 impl Keyspace {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         match self {
-            Self::Create { name, kind, sequence, if_not_exists, json } => connection.run(async |connection| {
-                let created = match sequence.sequence() {
-                    Some(ids) => connection.client.create_keyspace_with_sequence(&name, kind.into(), ids).await,
-                    None => connection.client.create_keyspace(&name, kind.into()).await,
-                };
-                let written = match created {
-                    Err(Error::Refused(Refusal::KeyspaceExists(_))) if if_not_exists => {
-                        existing(connection, &name, kind.into()).await?
-                    }
-                    written => written?,
-                };
-                print_written(&written, json)
-            }),
+            Self::Create { name, kind, certified, sequence, if_not_exists, json } => {
+                connection.run(async |connection| {
+                    let created = match sequence.sequence() {
+                        ids if certified => {
+                            connection
+                                .client
+                                .create_certified_keyspace_with(&name, kind.into(), ids.unwrap_or_default())
+                                .await
+                        }
+                        Some(ids) => connection.client.create_keyspace_with_sequence(&name, kind.into(), ids).await,
+                        None => connection.client.create_keyspace(&name, kind.into()).await,
+                    };
+                    let written = match created {
+                        Err(Error::Refused(Refusal::KeyspaceExists(_))) if if_not_exists => {
+                            existing(connection, &name, kind.into(), certified).await?
+                        }
+                        written => written?,
+                    };
+                    print_written(&written, json)
+                })
+            }
             Self::List { json } => connection.run(async |connection| {
                 let mut keyspaces = connection.client.keyspaces().await?;
                 // The keyspace that the name resolves to comes first.
                 keyspaces.sort_by(|a, b| (&a.name, !a.by_name, a.id).cmp(&(&b.name, !b.by_name, b.id)));
-                let mut output = Output::stdout();
+                let (certified, mut output) = (connection.client.certification().await?.keyspaces, Output::stdout());
                 for keyspace in &keyspaces {
+                    let is_certified = certified.contains(&keyspace.id);
                     match json {
-                        true => output.json(&KeyspaceObject::from(keyspace))?,
-                        false => output.line(described(keyspace))?,
+                        true => output.json(&KeyspaceObject::new(keyspace, is_certified))?,
+                        false => output.line(described(keyspace, is_certified))?,
                     }
                 }
                 output.flush()
@@ -336,27 +352,35 @@ async fn print_alter_plan(client: &Client, name: &str, kind: KeyspaceKind, json:
 }
 
 /// Checks the kind of an existing keyspace, and returns an empty write whose token covers the keyspace's creation.
-async fn existing(connection: &Connection, name: &str, kind: KeyspaceKind) -> Result<Written, Failure> {
+async fn existing(
+    connection: &Connection,
+    name: &str,
+    kind: KeyspaceKind,
+    is_certified: bool,
+) -> Result<Written, Failure> {
     let session = connection.client.session();
     // The key is irrelevant: every read gives the session the node's token.
     session.get(name, [0]).await?;
-    let keyspaces = session.keyspaces().await?;
-    match keyspaces.iter().find(|keyspace| keyspace.by_name && keyspace.name == name && keyspace.kind != kind) {
-        Some(other) => Err(Failure::refused(format_args!(
-            "keyspace `{name}` already exists with kind {}, not {}",
-            other.kind.as_str(),
-            kind.as_str()
-        ))),
-        None => {
-            if let Some(concern) = connection.write_concern {
-                session.await_replication(concern).await?;
-            }
-            Ok(Written { dot: None, hlc: None, token: session.token() })
+    let (keyspaces, certified) = (session.keyspaces().await?, session.certification().await?.keyspaces);
+    if let Some(held) = keyspaces.iter().find(|keyspace| keyspace.by_name && keyspace.name == name) {
+        let named = |kind: KeyspaceKind, is_certified| {
+            format!("{}{}", kind.as_str(), if is_certified { " (certified)" } else { "" })
+        };
+        let (is, wanted) = (named(held.kind, certified.contains(&held.id)), named(kind, is_certified));
+        if is != wanted {
+            return Err(Failure::refused(format_args!(
+                "keyspace `{name}` already exists with kind {is}, not {wanted}"
+            )));
         }
     }
+    if let Some(concern) = connection.write_concern {
+        session.await_replication(concern).await?;
+    }
+    Ok(Written { dot: None, hlc: None, token: session.token() })
 }
 
-fn described(keyspace: &KeyspaceView) -> String {
+fn described(keyspace: &KeyspaceView, is_certified: bool) -> String {
     let how = if keyspace.by_name { "" } else { "\t(addressed by id only)" };
-    format!("{}\t{}\t{}{how}", keyspace.name, keyspace.kind.as_str(), keyspace.id)
+    let certified = if is_certified { "\tcertified" } else { "" };
+    format!("{}\t{}\t{}{certified}{how}", keyspace.name, keyspace.kind.as_str(), keyspace.id)
 }

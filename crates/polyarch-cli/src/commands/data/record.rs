@@ -16,7 +16,7 @@ use super::context::parse_context;
 use super::idempotency::IdempotencyArguments;
 use crate::advice::VALUE_LIMIT;
 use crate::commands::print_written;
-use crate::connection::{ConnectionArguments, SessionArguments, parse_duration};
+use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments, parse_duration};
 use crate::failure::Failure;
 use crate::json::RecordObject;
 use crate::terminal::{Output, escaped, note, read_bounded, unreadable};
@@ -38,6 +38,8 @@ Examples:
 pub(crate) struct Get {
     #[command(flatten)]
     place: RecordPlace,
+    #[command(flatten)]
+    read: ReadArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -58,8 +60,9 @@ In an mv or doc keyspace, --context replaces only the values that an earlier rea
 siblings. A key that does not exist has no context; use --nothing-seen instead.
 
 Without --ttl, the new value does not expire. If a condition does not hold, nothing is written and the exit status is 3. \
-A condition holds across the cluster if the key has an owner (`polyarch ranges`, `polyarch keyspace pin`); otherwise it \
-needs --local.
+A condition holds across the cluster if the keyspace is certified or the key has an owner (`polyarch ranges`, `polyarch \
+keyspace pin`); otherwise it needs --local. In a certified keyspace, --context means --if-unchanged, and --nothing-seen \
+means --if-absent.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
@@ -147,7 +150,7 @@ impl Seen {
 impl Get {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
-            let session = self.session.session(&connection.client)?;
+            let session = self.session.session(&self.read.client(&connection.client))?;
             let record = session.get(&self.place.keyspace, self.place.key()).await?;
             let mut output = Output::stdout();
             match (&record, self.json) {

@@ -37,7 +37,7 @@ pub(super) async fn locate(error: &Error, client: &Client, changes: &[Change]) -
 }
 
 fn causes(
-    BatchStep { keyspace, key, action, checks, .. }: &BatchStep,
+    BatchStep { keyspace, key, action, checks, supersede, .. }: &BatchStep,
     kind: Option<KeyspaceKind>,
     refusal: &Refusal,
 ) -> bool {
@@ -46,9 +46,9 @@ fn causes(
             Refusal::Changed { keyspace: name, key: checked, .. }
             | Refusal::ConditionNotLocal { keyspace: name, key: checked },
             _,
-        ) => keyspace == name && key == checked && !checks.is_empty(),
+        ) => keyspace == name && key == checked && (!checks.is_empty() || *supersede != Supersede::Held),
         (Refusal::NoOwner { keyspace: name, key: unowned }, _) => keyspace == name && key == unowned,
-        (Refusal::UnknownKeyspace(name), _) => keyspace == name,
+        (Refusal::UnknownKeyspace(name) | Refusal::MixedTransaction { other: name, .. }, _) => keyspace == name,
         (Refusal::WrongKind { keyspace: name, kind, .. }, Some(action)) => keyspace == name && !accepts(*kind, action),
         (Refusal::KeyTooLong { max, .. }, _) => key.len() as u64 > *max,
         (Refusal::ValueTooLong { max, .. }, Some(Action::Put(value) | Action::Patch(value))) => {

@@ -8,7 +8,7 @@ use clap::Args;
 use polyarch_client::{Record, Session};
 
 use super::record::different_values;
-use crate::connection::{ConnectionArguments, SessionArguments};
+use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments};
 use crate::failure::Failure;
 use crate::json::{CountObject, KeyObject, RecordObject};
 use crate::terminal::{Output, escaped};
@@ -52,6 +52,8 @@ pub(crate) struct ScanCommand {
     /// Print only the number of keys
     #[arg(long, conflicts_with = "keys_only")]
     count: bool,
+    #[command(flatten)]
+    read: ReadArguments,
     /// Print JSON lines
     #[arg(long)]
     json: bool,
@@ -62,7 +64,7 @@ pub(crate) struct ScanCommand {
 impl ScanCommand {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
-            let session = self.session.session(&connection.client)?;
+            let session = self.session.session(&self.read.client(&connection.client))?;
             let mut output = Output::stdout();
             let count = self.print_range(&session, &mut output).await?;
             match (self.count, self.json) {

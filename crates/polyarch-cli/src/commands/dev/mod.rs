@@ -27,7 +27,8 @@ const BASE_PORT_DEFAULT: u16 = 7401;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Starts one process per node on 127.0.0.1. The first run creates the directory with certificates, node configurations \
-and the client profile client.toml. It also creates one keyspace of each kind: lww, mv, doc, set and counter.
+and the client profile client.toml. It also creates one keyspace of each kind: lww, mv, doc, set and counter. \
+The first three nodes become voters, so that `polyarch keyspace create --certified` works.
 
 Later runs continue with the same data, nodes and ports. To start over, delete the directory.
 

@@ -67,8 +67,30 @@ pub(super) async fn start(
         directory.record(Stage::Ready)?;
     } else if !converged(cluster, &client, RESTARTED_CONVERGED_MAX).await? {
         note("the nodes have not converged yet; `polyarch status --all` shows their progress");
+        return Ok(client);
     }
+    start_voters(cluster, &client).await?;
     Ok(client)
+}
+
+/// Makes the first three nodes the voters of a cluster that has none, and waits until every node has a leader.
+async fn start_voters(cluster: &LocalCluster, client: &Client) -> Result<(), Failure> {
+    let clients: Vec<Client> = cluster.nodes().iter().map(|node| client.only(&node.address)).collect();
+    let voters: &[u32] = if clients.len() < 3 { &[1] } else { &[1, 2, 3] };
+    if clients[0].certification().await?.leader.is_none()
+        && let Err(error) = clients[0].set_voters(voters).await
+    {
+        note(&format!("certified keyspaces are unavailable: {error}"));
+        return Ok(());
+    }
+    let have_leader = async || {
+        let views = try_join_all(clients.iter().map(Client::certification)).await?;
+        Ok(views.iter().all(|view| view.has_leader))
+    };
+    if !wait_until(RESTARTED_CONVERGED_MAX, have_leader).await? {
+        note("the voters have no leader yet; see `polyarch certify status`");
+    }
+    Ok(())
 }
 
 /// Starts the nodes that have data first, so that the others join them instead of creating a second cluster.

@@ -6,6 +6,7 @@ use super::barrier::Purpose;
 use crate::api::admin::Command;
 use crate::api::forward::Work;
 use crate::api::{Refusal, Response, Written};
+use crate::replica::write::schema::check_creation;
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::call::Report;
 use crate::storage::Storage;
@@ -33,6 +34,23 @@ impl<S: Storage> Replica<S> {
                 waits(self.start_client_barrier(Purpose::FinishUpgrade(tag), Report::Node, deadline_ms, now))
             }
             Command::Confirm { without } => waits(self.confirm(tag, &without, deadline_ms, now)),
+            Command::SetVoters { voters, is_new_group } => {
+                waits(self.set_voters(tag, voters, is_new_group, deadline_ms, now))
+            }
+            Command::Drop { ref keyspace }
+            | Command::Truncate { ref keyspace }
+            | Command::Rename { ref keyspace, .. }
+                if self.is_certified(keyspace) =>
+            {
+                self.send_to_leader(tag, command, deadline_ms, now);
+                Ok(None)
+            }
+            Command::CreateCertified { ref name, kind, sequence } => {
+                self.check_upgraded("certification")?;
+                check_creation(name, kind, sequence, true)?;
+                self.send_to_leader(tag, command, deadline_ms, now);
+                Ok(None)
+            }
             Command::Drop { keyspace } => self.drop_keyspace(&keyspace, now).map(Some),
             Command::Truncate { keyspace } => self.truncate_keyspace(&keyspace, now).map(Some),
             Command::Rename { keyspace, name } => self.rename_keyspace(&keyspace, name, now).map(Some),

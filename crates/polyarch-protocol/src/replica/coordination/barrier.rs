@@ -26,6 +26,7 @@ pub(super) enum Purpose {
     /// A client gets the reports.
     Report(RequestTag),
     FinishUpgrade(RequestTag),
+    StartGroup(RequestTag),
     Confirmation,
     Sweep,
 }
@@ -153,6 +154,7 @@ impl<S: Storage> Replica<S> {
                 let result = self.raise_level(now);
                 self.answer_when_durable(tag, result.map(Response::Written));
             }
+            Purpose::StartGroup(tag) => self.continue_start(tag, missing, now),
             Purpose::Confirmation => self.confirm_process(now),
             Purpose::Sweep => self.sweep_after_barrier(&reports, missing.is_empty()),
         }
@@ -160,7 +162,7 @@ impl<S: Storage> Replica<S> {
 
     pub(super) fn abandon_barriers(&mut self, refusal: &Refusal) {
         for barrier in std::mem::take(&mut self.coordination.barriers.0).into_values() {
-            if let Purpose::Report(tag) | Purpose::FinishUpgrade(tag) = barrier.purpose {
+            if let Purpose::Report(tag) | Purpose::FinishUpgrade(tag) | Purpose::StartGroup(tag) = barrier.purpose {
                 self.answer(tag, Err(refusal.clone()));
             }
         }

@@ -83,6 +83,7 @@ impl<S: Storage> Replica<S> {
                 self.take_reach(Caller { server_id: from, boot_id: caller, id }, set, report, now);
             }
             CallBody::Forward(group) => self.serve_group(Caller { server_id: from, boot_id: caller, id }, &group, now),
+            CallBody::Raft { group, bytes } => self.take_raft_message(from, group, bytes),
             // A response to an earlier process of this server, whose ids this process uses again.
             CallBody::Reached(_) | CallBody::Forwarded(_) if caller != self.config.boot_id => {}
             CallBody::Forwarded(results) => self.take_results(from, id, &results, now),

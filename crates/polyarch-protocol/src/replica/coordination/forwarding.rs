@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use polyarch_crdt::seeded_bug;
+use polyarch_crdt::{AppliedSet, seeded_bug};
 
 use super::calls::Caller;
 use super::routing::{Route, Target};
@@ -32,6 +32,8 @@ const SERVED_BYTES_MIN: usize = 4 << 10;
 const CLIENT_BYTES_MAX: usize = 255;
 /// How long a response may take after the owner's deadline, or after its route has changed, on a LAN.
 const RESPONSE_MS: u64 = 1_000;
+/// A former leader responds when it learns of its successor, so only this fraction of that time is waited for.
+const FORMER_LEADER_DIVISOR: u64 = 4;
 /// The slowest link that a large group is given time for: 256 kbit/s.
 const BYTES_PER_MS_MIN: u64 = 32;
 /// The connection numbers of groups that other members forwarded to this node.
@@ -49,6 +51,8 @@ impl RequestTag {
 pub(super) struct Flight {
     id: u64,
     to: u32,
+    /// Whether the recipient is the leader instead of an owner.
+    is_leader: bool,
     /// The first link of its route, and the process of its recipient.
     route: Option<(LinkId, Option<u128>)>,
     requests: Vec<Queued>,
@@ -73,7 +77,7 @@ struct ServedGroup {
 impl<S: Storage> Replica<S> {
     /// Sends `first`, and the requests after it that have the same target and write concern.
     pub(super) fn forward(&mut self, stream: &mut Stream, first: Queued, mut target: Target, now: Now) {
-        let (to, concern) = (target.server_id, first.submission.work.concern());
+        let (to, is_leader, concern) = (target.server_id, target.is_leader, first.submission.work.concern());
         let (mut group, mut requests) =
             (ForwardedGroup { after: Default::default(), requests: Vec::new() }, Vec::new());
         let (mut queued, mut bytes) = (first, 0);
@@ -86,10 +90,12 @@ impl<S: Storage> Replica<S> {
                 }
             }
             group.after.join(&target.after);
-            group
-                .after
-                .join(&queued.submission.seen.clone().unwrap_or_else(|| self.frontier.heads.applied().beyond_base()));
-            self.coordination.counters.forwarded_writes += 1;
+            // The leader has every certified write set, and needs no other.
+            if !is_leader {
+                group.after.join(&self.session_of(&queued.submission));
+            }
+            self.coordination.counters.forwarded_writes +=
+                u64::from(!(is_leader && queued.submission.work.is_repeatable()));
             target.keyspace.into_iter().for_each(|keyspace| self.routing_counts(keyspace).forwarded += 1);
             bytes += encoded.len();
             group.requests.push(encoded);
@@ -101,14 +107,16 @@ impl<S: Storage> Replica<S> {
                 break;
             };
             match self.route(&next, now) {
-                Route::Forward(next_target) if next_target.server_id == to => (queued, target) = (next, next_target),
+                Route::Forward(next_target) if (next_target.server_id, next_target.is_leader) == (to, is_leader) => {
+                    (queued, target) = (next, next_target);
+                }
                 _ => break stream.queue.push_front(next),
             }
         }
         let (id, route) = (self.coordination.next_id(), self.route_of(to));
         let deadline_ms = requests.iter().map(|queued| queued.deadline_ms).max().unwrap_or(0).max(now.mono_ms);
         let until_ms = deadline_ms + self.response_ms(route) + bytes as u64 / BYTES_PER_MS_MIN;
-        stream.flight = Some(Flight { id, to, route, requests, until_ms });
+        stream.flight = Some(Flight { id, to, is_leader, route, requests, until_ms });
         let names_staged = !self.durable.applied.includes_all(&group.after);
         self.call_member(to, id, CallBody::Forward(forward::encode(&group)), names_staged);
     }
@@ -130,8 +138,14 @@ impl<S: Storage> Replica<S> {
         if route.is_none() || is_restarted || flight.route.is_none_or(|(link, _)| !self.is_established(link)) {
             flight.until_ms = flight.until_ms.min(now.mono_ms + self.response_ms(route));
         }
+        if flight.is_leader && self.catalog.certification().leader().is_some_and(|leader| leader.server_id != flight.to)
+        {
+            flight.until_ms = flight.until_ms.min(now.mono_ms + self.response_ms(route) / FORMER_LEADER_DIVISOR);
+        }
         if let Some(flight) = stream.flight.take_if(|flight| now.mono_ms >= flight.until_ms) {
-            match seeded_bug("unanswered-forward-repeated") {
+            let is_repeatable =
+                flight.is_leader && flight.requests.iter().all(|queued| queued.submission.work.is_repeatable());
+            match is_repeatable || seeded_bug("unanswered-forward-repeated") {
                 true => flight.requests.into_iter().rev().for_each(|queued| stream.queue.push_front(queued)),
                 false => self.lose_flight(flight),
             }
@@ -160,6 +174,12 @@ impl<S: Storage> Replica<S> {
             }
         }
         stream.awaited = applied;
+        if flight.is_leader {
+            let decisions = flight.requests.iter().zip(results);
+            decisions.for_each(|(queued, result)| self.pass_on_decision(queued, result.map_err(of_leader)));
+            late.into_iter().for_each(|tag| self.answer(tag, Err(Refusal::LeaderChanged)));
+            return self.advance_stream(connection, now);
+        }
         for (queued, result) in flight.requests.into_iter().zip(results) {
             self.answer(queued.tag, result.map(Response::Written).map_err(|refusal| of_owner(from, refusal)));
         }
@@ -218,17 +238,34 @@ impl<S: Storage> Replica<S> {
 fn encode_request(queued: &Queued, now: Now) -> Bytes {
     let remaining_ms = queued.deadline_ms.saturating_sub(now.mono_ms);
     let timeout_ms = u32::try_from(remaining_ms - remaining_ms / 5).unwrap_or(u32::MAX);
-    forward::encode(&(&queued.submission.client, timeout_ms, &queued.submission.work))
+    let wait_ms = match queued.submission.wait_ms {
+        0 => 0,
+        _ => {
+            u32::try_from(queued.reach_until_ms.saturating_sub(now.mono_ms)).unwrap_or(u32::MAX).min(timeout_ms).max(1)
+        }
+    };
+    forward::encode(&(&queued.submission.client, timeout_ms, wait_ms, &queued.submission.work))
 }
 
 fn decode_request(tag: RequestTag, encoded: &[u8], now: Now) -> Option<Queued> {
-    let (client, timeout_ms, work): (String, u32, Work) = forward::decode(encoded)?;
+    let (client, timeout_ms, wait_ms, work): (String, u32, u32, Work) = forward::decode(encoded)?;
     let is_valid = client.len() <= CLIENT_BYTES_MAX && !matches!(work, Work::Ids(_));
-    is_valid.then(|| Queued::new(tag, Submission { client, ..work.into() }, 0, now.mono_ms + u64::from(timeout_ms)))
+    let submission = Submission { work, client, seen: Some(AppliedSet::new()), wait_ms };
+    is_valid
+        .then(|| Queued::new(tag, submission, now.mono_ms + u64::from(wait_ms), now.mono_ms + u64::from(timeout_ms)))
 }
 
 fn too_long(request: &[u8]) -> Refusal {
     Refusal::WriteTooLong { len: request.len() as u64, max: REQUEST_BYTES_MAX as u64 }
+}
+
+/// Like [`of_owner`]. A leader that rejects writes hands over to another voter.
+fn of_leader(refusal: Refusal) -> Refusal {
+    match of_owner(0, refusal) {
+        Refusal::OutcomeUnknown { .. } => Refusal::Undecided,
+        Refusal::OwnerUnavailable { .. } => Refusal::LeaderChanged,
+        refusal => refusal,
+    }
 }
 
 /// Rewords the errors that a client would take to be about the node that it is connected to.

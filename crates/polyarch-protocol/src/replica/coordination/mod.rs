@@ -7,6 +7,7 @@ mod admin;
 mod barrier;
 mod budget;
 mod calls;
+mod certification;
 mod concern;
 mod confirmation;
 mod forwarding;
@@ -29,6 +30,7 @@ use crate::model::keyspace::KeyspaceId;
 use crate::replica::{Now, Replica, ReplicaConfig};
 use crate::storage::Storage;
 use barrier::Barriers;
+use certification::Certifier;
 use concern::Concerns;
 use confirmation::Confirmation;
 use forwarding::Served;
@@ -53,6 +55,7 @@ pub(super) struct Coordination {
     sweeper: Sweeper,
     streams: Streams,
     served: Served,
+    certifier: Certifier,
     routing_counts: BTreeMap<KeyspaceId, RoutingCounts>,
     pub(super) counters: CoordinationCounters,
 }
@@ -69,6 +72,7 @@ impl Coordination {
             sweeper: Sweeper::new(catalog),
             streams: Streams::default(),
             served: Served::default(),
+            certifier: Certifier::default(),
             routing_counts: BTreeMap::new(),
             counters: CoordinationCounters::default(),
         }
@@ -100,18 +104,23 @@ impl<S: Storage> Replica<S> {
     fn advance_waits(&mut self, now: Now) {
         if let Some(reason) = self.faults.failure() {
             let refusal = Refusal::StorageFailed(reason.to_owned());
-            self.abandon_streams(&Refusal::WritesStopped(reason.to_owned()));
+            let stopped = Refusal::WritesStopped(reason.to_owned());
+            self.abandon_streams(&stopped);
+            self.abandon_certifier(&stopped);
             self.fail_concerns(&refusal);
             return self.abandon_waits(&refusal);
         }
+        self.advance_certifier(now);
         self.respond();
         self.advance_barriers(now);
         self.advance_streams(now);
+        // For the requests that the streams have just certified.
+        self.advance_certifier(now);
         self.advance_concerns(now);
-        let Coordination { responder, barriers, concerns, confirmation, streams, .. } = &self.coordination;
+        let Coordination { responder, barriers, concerns, confirmation, streams, certifier, .. } = &self.coordination;
         let idle =
             [responder.is_idle(), barriers.is_idle(), concerns.is_idle(), confirmation.is_idle(), streams.is_idle()];
-        self.coordination.is_busy = idle.contains(&false);
+        self.coordination.is_busy = idle.contains(&false) || !certifier.is_idle();
     }
 
     pub(super) fn tick_coordination(&mut self, now: Now) {
@@ -123,11 +132,13 @@ impl<S: Storage> Replica<S> {
         }
         self.tick_confirmation(now);
         self.tick_sweeper(now);
+        self.tick_certifier(now);
     }
 
     /// Responds to every request that waits for other members, because the node stops.
     pub(super) fn stop_coordination(&mut self) {
         self.abandon_streams(&Refusal::Stopping);
+        self.abandon_certifier(&Refusal::Stopping);
         self.end_concerns();
         self.abandon_waits(&Refusal::Stopping);
     }
@@ -152,6 +163,8 @@ impl<S: Storage> Replica<S> {
         self.follow_tenures(before, after);
         self.coordination.routing_counts.retain(|keyspace, _| after.kind(*keyspace).is_some());
         self.follow_quiesces(before, after);
+        self.log_leader_changes(before, after);
+        self.follow_group();
         self.coordination.sweeper.follow_drops(before, after);
         self.coordination.concerns.note_change();
     }
@@ -171,10 +184,11 @@ impl<S: Storage> Replica<S> {
             excused: self.coordination.confirmation.excused().iter().copied().collect(),
             quiesces: self.quiesce_views(),
             counters: self.coordination.counters.clone(),
+            certification: self.certification_view(),
         }
     }
 
     pub(super) fn coordination_alarms(&self) -> Vec<Event> {
-        self.confirmation_alarm().into_iter().collect()
+        self.confirmation_alarm().into_iter().chain(self.certifier_alarms().iter().cloned()).collect()
     }
 }

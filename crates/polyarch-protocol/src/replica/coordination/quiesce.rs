@@ -30,6 +30,13 @@ impl<S: Storage> Replica<S> {
         })
     }
 
+    /// Makes barriers wait for the write sets that this node has proposed as the leader. Call it when the catalog changes.
+    pub(in crate::replica) fn note_quiesces(&mut self) {
+        if !self.catalog.schema().quiesces().is_empty() {
+            self.coordination.certifier.note_quiesce();
+        }
+    }
+
     pub(super) fn quiesce(&mut self, keyspace: Option<&str>, for_ms: u64, now: Now) -> Result<Written, Refusal> {
         self.check_upgraded("quiesce")?;
         self.check_administrable()?;

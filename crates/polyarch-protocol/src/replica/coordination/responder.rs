@@ -69,13 +69,22 @@ impl<S: Storage> Replica<S> {
 
     /// Responds to the calls whose write sets are applied. The responses leave after the next sync.
     pub(super) fn respond(&mut self) {
-        let responder = &mut self.coordination.responder;
-        if responder.checked_at.replace(self.counters.received) == Some(self.counters.received) {
-            return;
+        // A quiesced keyspace still changes until the leader's proposals from before the quiesce are committed.
+        if self.coordination.certifier.has_proposals_before_quiesce() {
+            self.coordination.responder.checked_at = None;
+            return self.respond_where(|report| report == Report::Nothing);
         }
-        let applied = self.frontier.heads.applied();
+        let responder = &mut self.coordination.responder;
+        if responder.checked_at.replace(self.counters.received) != Some(self.counters.received) {
+            self.respond_where(|_| true);
+        }
+    }
+
+    fn respond_where(&mut self, is_due: impl Fn(Report) -> bool) {
+        let (responder, applied) = (&mut self.coordination.responder, self.frontier.heads.applied());
         let is_reached = |waiting: &Waiting| applied.includes_all(&waiting.set) || seeded_bug("reach-answered-early");
-        let reached: Vec<_> = responder.waiting.extract_if(.., |_, waiting| is_reached(waiting)).collect();
+        let reached: Vec<_> =
+            responder.waiting.extract_if(.., |_, waiting| is_due(waiting.report) && is_reached(waiting)).collect();
         for (caller, waiting) in reached {
             match waiting.report {
                 Report::Nothing => self.reply(caller, CallBody::Reached(None)),

@@ -1,4 +1,4 @@
-//! The decision where a request runs: here, at the owner of its keys, or at the home of its idempotency key.
+//! The decision where a request runs: here, at the leader, at the owner of its keys, or at the home of its idempotency key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +24,8 @@ pub(super) enum Route {
     /// It runs here although another member owns a key of this keyspace.
     Misrouted(KeyspaceId),
     Forward(Target),
+    /// This node decides it as the leader.
+    Certify,
     /// It is routed again later.
     Wait,
     Reject(Refusal),
@@ -36,6 +38,8 @@ pub(super) struct Target {
     pub(super) after: AppliedSet,
     /// The keyspace of a key that it owns.
     pub(super) keyspace: Option<KeyspaceId>,
+    /// Whether it is the leader instead of an owner.
+    pub(super) is_leader: bool,
 }
 
 /// The owners of a request's keys.
@@ -64,6 +68,9 @@ impl<S: Storage> Replica<S> {
     }
 
     fn find_route(&mut self, queued: &Queued, now: Now) -> Result<Route, Refusal> {
+        if self.needs_leader(&queued.submission.work)? {
+            return self.route_to_leader(queued, now);
+        }
         let (owners, needs) = match &queued.submission.work {
             Work::Commit(commit) if commit.keys().next().is_none() => return Ok(Route::Here),
             Work::Commit(commit) if self.receipt(commit, &queued.submission.client)?.is_some() => {
@@ -74,7 +81,7 @@ impl<S: Storage> Replica<S> {
                 self.check_writable()?;
                 (self.owners_of([(keyspace.as_str(), key)])?, Needs::default())
             }
-            Work::Review(_) => return Ok(Route::Here),
+            Work::Review(_) | Work::ReadBarrier { .. } | Work::Certified { .. } => return Ok(Route::Here),
             Work::Move { keyspace, range, to, .. } => {
                 let (keyspace, range) = self.check_move(keyspace, range.clone(), *to)?;
                 let own = self.config.server_id;
@@ -160,7 +167,7 @@ impl<S: Storage> Replica<S> {
         let has_left = self.catalog.member(server_id).is_some_and(|member| !member.status.takes_writes());
         if self.peers.route_to(self.config.server_id, server_id).is_some() && !(has_left && fallback.is_some()) {
             let after = owners.tenures.iter().flat_map(Tenure::dots).collect();
-            return Ok(Route::Forward(Target { server_id, after, keyspace }));
+            return Ok(Route::Forward(Target { server_id, after, keyspace, is_leader: false }));
         }
         match now.mono_ms < queued.reach_until_ms {
             true => fallback.unwrap_or(Ok(Route::Wait)),
@@ -200,7 +207,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    fn not_owner(&self, owner: u32) -> Refusal {
+    pub(super) fn not_owner(&self, owner: u32) -> Refusal {
         let addresses = self.catalog.member(owner).map(|member| member.addresses.clone()).unwrap_or_default();
         Refusal::NotOwner { owner, addresses }
     }

@@ -75,7 +75,7 @@ impl<S: Storage> Replica<S> {
     /// Whether a plain write may have to wait or be forwarded.
     #[inline]
     pub(in crate::replica) fn routes_writes(&self) -> bool {
-        self.catalog.has_ranges() || !self.coordination.streams.is_idle()
+        self.catalog.routes_writes() || !self.coordination.streams.is_idle()
     }
 
     /// Runs a request now if it can, and otherwise queues it.
@@ -95,6 +95,11 @@ impl<S: Storage> Replica<S> {
         if stream.queue.len() == 1 {
             self.advance_stream(tag.connection, now);
         }
+    }
+
+    /// The write sets that a request's session may have seen.
+    pub(super) fn session_of(&self, submission: &Submission) -> AppliedSet {
+        submission.seen.clone().unwrap_or_else(|| self.frontier.heads.applied().beyond_base())
     }
 
     pub(super) fn advance_streams(&mut self, now: Now) {
@@ -122,6 +127,7 @@ impl<S: Storage> Replica<S> {
         stream.awaited.take_if(|awaited| applied.includes_all(awaited));
         let route = match &stream.awaited {
             Some(_) if now.mono_ms < first.deadline_ms => Route::Wait,
+            Some(_) if self.needs_leader(&first.submission.work) == Ok(true) => Route::Reject(self.no_quorum()),
             Some(awaited) => {
                 let missing = awaited.since(applied).iter().next().map(|dot| dot.to_string()).unwrap_or_default();
                 Route::Reject(Refusal::Behind { missing })
@@ -132,6 +138,7 @@ impl<S: Storage> Replica<S> {
         match route {
             _ if waits && !self.coordination.streams.admit(&mut first) => self.answer(first.tag, Err(Refusal::Busy)),
             Route::Here => self.run(first, now),
+            Route::Certify => self.certify(first, now),
             Route::Misrouted(keyspace) => {
                 self.routing_counts(keyspace).misrouted += 1;
                 self.coordination.counters.misrouted_writes += 1;
@@ -165,6 +172,9 @@ impl<S: Storage> Replica<S> {
                 self.answer_when_durable(tag, result.map(Response::Written));
             }
             Work::Ids(request) => self.answer_ids(tag, &request, deadline_ms, now),
+            Work::ReadBarrier { .. } | Work::Certified { .. } => {
+                self.answer(tag, Ok(Response::Written(self.nothing_written())));
+            }
         }
     }
 

@@ -79,7 +79,7 @@ impl<S: Storage> Replica<S> {
         exhausted.iter().for_each(|(origin, link)| self.peers.feed_plan.leave(*origin, *link));
         let applied = self.frontier.heads.applied();
         let mut unfed: BTreeSet<Origin> = self.peers.paused.keys().copied().collect();
-        unfed.extend(self.writes.open_origin());
+        unfed.extend(self.writes.open_origin().into_iter().chain(self.leading_origin()));
         let links: Vec<LinkId> = self.peers.established().map(|(link, _)| link).collect();
         let sights: Vec<(LinkId, u32, Pace, AppliedSet)> = self
             .peers
@@ -112,6 +112,7 @@ impl<S: Storage> Replica<S> {
         }
         let sight = FeedPlanInput {
             me: self.config.server_id,
+            leader: self.catalog.certification().leader().map(|leader| leader.server_id),
             distances: &self.peers.distances,
             applied,
             unfed: &unfed,

@@ -11,7 +11,8 @@ use crate::replication::causal_buffer::is_due;
 use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
-    pub(in crate::replica) fn take_salvaged(&mut self, write_sets: &[Bytes], now: Now) {
+    /// Applies those write sets, from a repair or from Raft, whose dependencies are applied.
+    pub(in crate::replica) fn apply_if_due(&mut self, write_sets: &[Bytes], now: Now) {
         for bytes in write_sets {
             if self.is_full() || self.has_failed() {
                 return;

@@ -7,7 +7,7 @@ use polyarch_crdt::{AppliedSet, ClusterKey, Dot, FieldPath, Hlc, Origin, Session
 
 use super::Epoch;
 use super::resolve::Writer;
-use crate::api::commit::{Commit, KeyExpiry};
+use crate::api::commit::{Check, Commit, Condition, KeyExpiry};
 use crate::api::edit::{Edit, EditRequest};
 use crate::api::event::Event;
 use crate::api::{Refusal, Response, Supersede, Written};
@@ -51,7 +51,7 @@ impl<S: Storage> Replica<S> {
         // The outcome of a condition or a retry reveals staged writes, and must not be undone by a power failure.
         let needs_sync = !commit.conditions.is_empty() || commit.idempotency.is_some_and(|key| key.is_retry);
         let concern = commit.concern;
-        match (self.write_commit(commit, client, now), concern) {
+        match (self.write_commit(commit, client, Writer::Application, now), concern) {
             (Ok(written), Some(concern)) => {
                 let gtid = written.dot;
                 self.await_concern(tag, Response::Written(written), gtid, concern, deadline_ms);
@@ -61,7 +61,17 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    fn write_commit(&mut self, commit: Commit, client: &str, now: Now) -> Result<Written, Refusal> {
+    /// Checks a transaction as the leader, and proposes its write set.
+    pub(in crate::replica) fn certify_commit(
+        &mut self,
+        commit: Commit,
+        client: &str,
+        now: Now,
+    ) -> Result<Written, Refusal> {
+        self.write_commit(commit, client, Writer::Leader, now)
+    }
+
+    fn write_commit(&mut self, mut commit: Commit, client: &str, writer: Writer, now: Now) -> Result<Written, Refusal> {
         commit.concern.map_or(Ok(()), |concern| self.check_concern(concern))?;
         if commit.keys().next().is_none() {
             // A draining member accepts no writes, but can wait for its own to replicate.
@@ -73,9 +83,12 @@ impl<S: Storage> Replica<S> {
             return Ok(written);
         }
         let receipt = self.new_receipt(&commit, client)?;
+        let is_certified = writer == Writer::Leader;
+        if is_certified {
+            commit.conditions.extend(commit.edits.iter_mut().filter_map(context_as_condition));
+        }
         self.check_conditions(&commit.conditions)?;
-        let mut changes =
-            self.changes_of(EditRequest { edits: commit.edits }, &commit.expiries, Writer::Application)?;
+        let mut changes = self.changes_of(EditRequest { edits: commit.edits }, &commit.expiries, writer)?;
         let has_effect = !changes.is_empty();
         if let Some(receipt) = receipt {
             changes.push(receipt.into_change(has_effect));
@@ -83,7 +96,8 @@ impl<S: Storage> Replica<S> {
             self.check_length(&changes)?;
             self.note_receipts(changes.last());
         }
-        let written = (!changes.is_empty()).then(|| self.write_changes(now, |_, _| changes)).transpose()?;
+        let written =
+            (!changes.is_empty()).then(|| self.write_or_propose(is_certified, now, |_, _| changes)).transpose()?;
         Ok(written.filter(|_| has_effect).unwrap_or_else(|| self.nothing_written()))
     }
 
@@ -213,6 +227,15 @@ impl<S: Storage> Replica<S> {
         }
     }
 
+    pub(super) fn write_or_propose(
+        &mut self,
+        is_certified: bool,
+        now: Now,
+        changes: impl FnOnce(Dot, Hlc) -> Vec<Change>,
+    ) -> Result<Written, Refusal> {
+        if is_certified { self.propose(now, changes) } else { self.write_changes(now, changes) }
+    }
+
     /// Makes changes into a write set of this process's epoch and commits it.
     pub(in crate::replica) fn write_changes(
         &mut self,
@@ -253,15 +276,23 @@ impl<S: Storage> Replica<S> {
         Dependencies::Changed(unsaid.filter(|_| !seeded_bug("dependencies-left-out")).unwrap_or_default())
     }
 
-    /// Draws an epoch that was never used, as far as this node, its peers or chance can tell. The
-    /// time is drawn from too: a machine put back with its memory has the boot id it had before.
     fn open_epoch(&mut self, now: Now) -> Origin {
         let server_id = self.config.server_id;
         if let (true, Some(used)) = (seeded_bug("epoch-reused"), self.frontier.newest_epoch(server_id)) {
             self.writes.epoch = Some(Epoch { origin: used, unsaid: AppliedSet::new() });
             return used;
         }
-        let origin = loop {
+        let origin = self.unused_origin(server_id, now);
+        let predecessor = self.frontier.newest_epoch(server_id).map(|o| Dot::new(o, self.frontier.heads.head(o).seq));
+        self.writes.epoch = Some(Epoch { origin, unsaid: AppliedSet::new() });
+        self.event(Event::EpochOpened { origin, predecessor });
+        origin
+    }
+
+    /// Draws an epoch that was never used, as far as this node, its peers or chance can tell. The
+    /// time is drawn from too: a machine put back with its memory has the boot id it had before.
+    pub(in crate::replica) fn unused_origin(&mut self, server_id: u32, now: Now) -> Origin {
+        loop {
             let mut hasher = blake3::Hasher::new();
             hasher
                 .update(&self.config.boot_id.to_le_bytes())
@@ -271,14 +302,10 @@ impl<S: Storage> Replica<S> {
             let [a, b, c, d, ..] = *hasher.finalize().as_bytes();
             let origin = Origin::new(server_id, u32::from_le_bytes([a, b, c, d]));
             let known = self.peers.heartbeats().map(|h| &h.applied).chain([self.frontier.heads.applied()]);
-            if known.map(|applied| applied.seq(origin)).all(|seq| seq == 0) {
-                break origin;
+            if known.map(|applied| applied.seq(origin)).all(|seq| seq == 0) && origin != Origin::RESERVED {
+                return origin;
             }
-        };
-        let predecessor = self.frontier.newest_epoch(server_id).map(|o| Dot::new(o, self.frontier.heads.head(o).seq));
-        self.writes.epoch = Some(Epoch { origin, unsaid: AppliedSet::new() });
-        self.event(Event::EpochOpened { origin, predecessor });
-        origin
+        }
     }
 
     /// A peer has more of this process's epoch than the process: it was set back. The next write opens another.
@@ -318,6 +345,17 @@ impl<S: Storage> Replica<S> {
             .then_some(Refusal::NotJoined)
             .or_else(|| self.writes.clock_refusal())
     }
+}
+
+/// A certified keyspace keeps no siblings, so a write replaces all values. If it names the values that its writer has
+/// read, there must be no others.
+fn context_as_condition(edit: &mut Edit) -> Option<Condition> {
+    let check = match std::mem::take(&mut edit.supersede) {
+        Supersede::Held => return None,
+        Supersede::Nothing => Check::Absent,
+        Supersede::Shown(context) => Check::Unchanged(context),
+    };
+    Some(Condition { keyspace: edit.keyspace.clone(), key: edit.key.clone(), check })
 }
 
 fn check_wire_count(changes: &[Change]) -> Result<(), Refusal> {

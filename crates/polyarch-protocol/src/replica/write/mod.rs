@@ -62,6 +62,10 @@ impl WritePath {
         self.id_blocks.clear();
     }
 
+    pub(super) fn next_timestamp(&mut self, now: Now) -> Hlc {
+        self.clock.tick(now.wall_ms)
+    }
+
     pub(super) fn note_time(&mut self, now: Now) {
         self.wall_ms = expiry::clock(self.wall_ms, now.wall_ms);
     }

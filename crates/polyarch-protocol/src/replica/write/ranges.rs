@@ -102,6 +102,7 @@ impl<S: Storage> Replica<S> {
     fn keyspace_for_ranges(&self, name: &str) -> Result<KeyspaceId, Refusal> {
         self.check_upgraded("key ownership")?;
         self.check_administrable()?;
+        self.check_not_certified(name, "key ownership")?;
         self.keyspace_id(name)
     }
 

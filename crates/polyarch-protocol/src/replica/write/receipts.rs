@@ -70,8 +70,7 @@ impl<S: Storage> Replica<S> {
         if let Some(reason) = self.faults.failure() {
             return Err(Refusal::WritesStopped(reason.to_owned()));
         }
-        let record = self.storage.record(&RecordKey::new(KeyspaceId::RECEIPTS, &receipt_key(idempotency, client)));
-        let record = record.map_err(|error| Refusal::Unreadable(error.into_reason()))?;
+        let record = self.staged_record(&RecordKey::new(KeyspaceId::RECEIPTS, &receipt_key(idempotency, client)))?;
         let Some(held) = record.siblings(&FieldPath::opaque()).first() else { return Ok(None) };
         // The token is this node's applied-set: the old GTID does not imply what the session has seen since.
         match held.value.strip_prefix(&Receipt::of(commit, idempotency, client).request) {

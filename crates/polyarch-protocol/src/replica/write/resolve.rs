@@ -18,12 +18,14 @@ use crate::replica::Replica;
 use crate::storage::Storage;
 
 /// Whose edit it is.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Writer {
     /// In an `lww` keyspace its write replaces all that the node holds.
     Application,
     /// Who decides a conflict replaces what they were shown and no more, also there.
     Reviewer,
+    /// The leader, which alone writes to certified keyspaces.
+    Leader,
 }
 
 /// The record that an edit is for.
@@ -59,6 +61,9 @@ impl<S: Storage> Replica<S> {
         };
         let kind = definition.kind;
         self.check_not_quiesced(keyspace)?;
+        if self.catalog.certification().certifies(keyspace) && writer != Writer::Leader {
+            return Err(Refusal::NotForCertified { keyspace: name, feature: "conflict resolution".to_owned() });
+        }
         let place = Place::new(keyspace, key);
         if matches!(kind, KeyspaceKind::Set | KeyspaceKind::Counter) && matches!(supersede, Supersede::Shown(_)) {
             let kind = kind.as_str();
@@ -67,7 +72,7 @@ impl<S: Storage> Replica<S> {
             )));
         }
         let written_as = match writer {
-            Writer::Application => kind,
+            Writer::Application | Writer::Leader => kind,
             Writer::Reviewer => KeyspaceKind::Mv,
         };
         match (kind, action) {
@@ -102,9 +107,18 @@ impl<S: Storage> Replica<S> {
         self.visible_record(&place.record_key)
     }
 
+    /// A record as the next write sees it: with all that is staged, and all that this node has proposed as the leader.
+    #[inline]
+    pub(in crate::replica) fn staged_record(&mut self, key: &RecordKey) -> Result<Record, Refusal> {
+        match self.proposed_record(key) {
+            Some(record) => Ok(record.clone()),
+            None => self.storage.record(key).map_err(|error| Refusal::Unreadable(error.into_reason())),
+        }
+    }
+
     /// The staged record without its expired values.
     pub(super) fn visible_record(&mut self, key: &RecordKey) -> Result<Record, Refusal> {
-        let record = self.storage.record(key).map_err(|error| Refusal::Unreadable(error.into_reason()))?;
+        let record = self.staged_record(key)?;
         Ok(if record.has_expiry() { record.visible(self.writes.wall_ms()).into_owned() } else { record })
     }
 
@@ -224,7 +238,7 @@ impl<S: Storage> Replica<S> {
     /// Refuses to let a document grow beyond what one write could delete, or put again. `changes`: those of one write, of
     /// whatever keys.
     pub(super) fn check_document(&mut self, key: &RecordKey, changes: &[Change]) -> Result<(), Refusal> {
-        let record = self.storage.record(key).map_err(|error| Refusal::Unreadable(error.into_reason()))?;
+        let record = self.staged_record(key)?;
         let bytes = |field: &Field| ValueBytes::of(field.siblings().iter().map(|sibling| &sibling.value));
         let live = record.fields().iter().filter(|field| !field.siblings().is_empty());
         let live = live.filter(|field| field.path().is_of_the_application());

@@ -22,6 +22,7 @@ impl<S: Storage> Replica<S> {
         now: Now,
     ) -> Result<Written, Refusal> {
         self.check_administrable()?;
+        self.check_not_certified(name, "a merge rule")?;
         let Some((id, definition)) = self.catalog.keyspace(name) else {
             return Err(Refusal::UnknownKeyspace(name.to_owned()));
         };

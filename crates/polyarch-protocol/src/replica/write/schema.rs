@@ -33,23 +33,29 @@ impl<S: Storage> Replica<S> {
         sequence: Sequence,
         now: Now,
     ) -> Result<Written, Refusal> {
+        self.create_keyspace_as(name, kind, sequence, false, now)
+    }
+
+    /// Only the leader creates a keyspace that `is_certified`.
+    pub(in crate::replica) fn create_keyspace_as(
+        &mut self,
+        name: String,
+        kind: KeyspaceKind,
+        sequence: Sequence,
+        is_certified: bool,
+        now: Now,
+    ) -> Result<Written, Refusal> {
         self.check_writable()?;
         self.check_name_is_free(&name)?;
-        if sequence.capacity() == 0 {
-            return Err(Refusal::InvalidRange(
-                "the id increment must be at least 1, and at most the id span".to_owned(),
-            ));
-        } else if sequence != Sequence::default() {
+        check_creation(&name, kind, sequence, is_certified)?;
+        if sequence != Sequence::default() {
             self.check_upgraded("setting the id increment or span")?;
         }
         let is_derived = self.catalog.schema().is_upgraded() && !seeded_bug("keyspace-id-of-creation");
-        let derived = is_derived.then(|| self.derive_id(&name, kind, sequence)).transpose()?;
-        self.write_changes(now, |dot, created| {
-            creation(
-                derived.unwrap_or(KeyspaceId { dot, index: 0 }),
-                KeyspaceDefinition { name, kind, created },
-                sequence,
-            )
+        let derived = is_derived.then(|| self.derive_id(&name, kind, sequence, is_certified)).transpose()?;
+        self.write_or_propose(is_certified, now, |dot, created| {
+            let id = derived.unwrap_or(KeyspaceId { dot, index: 0 });
+            creation(id, KeyspaceDefinition { name, kind, created }, sequence, is_certified)
         })
     }
 
@@ -63,7 +69,13 @@ impl<S: Storage> Replica<S> {
 
     /// The id of the first generation of this name and these settings that the catalog does not have. Members that create the same
     /// keyspace concurrently derive the same id.
-    fn derive_id(&self, name: &str, kind: KeyspaceKind, sequence: Sequence) -> Result<KeyspaceId, Refusal> {
+    fn derive_id(
+        &self,
+        name: &str,
+        kind: KeyspaceKind,
+        sequence: Sequence,
+        is_certified: bool,
+    ) -> Result<KeyspaceId, Refusal> {
         // A member that has not caught up may not know of earlier generations.
         if !self.own_record_is(MemberStatus::Active) {
             return Err(Refusal::Joining);
@@ -73,6 +85,7 @@ impl<S: Storage> Replica<S> {
             true => kind.as_str().to_owned(),
             false => format!("{},{},{}", kind.as_str(), sequence.increment, sequence.span),
         };
+        let settings = if is_certified { format!("certified,{settings}") } else { settings };
         let mut ids = (0..=u64::MAX).map(|generation| KeyspaceId::derived(name, &settings, generation));
         Ok(ids.find(|id| self.catalog.kind(*id).is_none() && !is_dropped(*id)).expect("the catalog is finite"))
     }
@@ -81,7 +94,7 @@ impl<S: Storage> Replica<S> {
         self.check_upgraded("dropping a keyspace")?;
         self.check_writable()?;
         let changes = self.drop_changes(name)?;
-        self.write_changes(now, |_, _| changes)
+        self.write_or_propose(self.is_certified(name), now, |_, _| changes)
     }
 
     /// A drop deletes the definition too. One that is live afterwards was written concurrently.
@@ -101,10 +114,11 @@ impl<S: Storage> Replica<S> {
         let (old, definition) = self.definition(name)?;
         let (definition, sequence) = (definition.clone(), self.catalog.sequence(old));
         self.check_not_quiesced(old)?;
-        let new = self.derive_id(&definition.name, definition.kind, sequence)?;
+        let is_certified = self.is_certified(name);
+        let new = self.derive_id(&definition.name, definition.kind, sequence, is_certified)?;
         let mut changes = self.drop_changes(name)?;
         // With the old timestamp it keeps its rank among keyspaces of the same name.
-        changes.extend(creation(new, definition, sequence));
+        changes.extend(creation(new, definition, sequence, is_certified));
         changes.extend(self.ownership_records(old, new));
         let rules = self.catalog.field_rules(old).to_vec();
         if !rules.is_empty() {
@@ -112,7 +126,7 @@ impl<S: Storage> Replica<S> {
             changes.push(system_change(catalog::field_rules_key(new), Vec::new(), &rules));
         }
         self.check_length(&changes)?;
-        self.write_changes(now, |_, _| changes)
+        self.write_or_propose(is_certified, now, |_, _| changes)
     }
 
     pub(in crate::replica) fn rename_keyspace(
@@ -138,6 +152,7 @@ impl<S: Storage> Replica<S> {
     ) -> Result<Written, Refusal> {
         self.check_upgraded("altering a keyspace")?;
         self.check_writable()?;
+        self.check_not_certified(name, "a change of kind")?;
         let (id, definition) = self.definition(name)?;
         let (definition, keyspace) = (definition.clone(), name.to_owned());
         match (definition.kind, kind) {
@@ -164,8 +179,13 @@ impl<S: Storage> Replica<S> {
         let key = catalog::keyspace_key(id);
         let held = self.held(&key).map_err(|error| Refusal::StorageFailed(error.into_reason()))?;
         // Only a derived id can be created twice. Members of older releases must be able to read the other definitions.
-        let record = if id.is_derived() { SystemRecord::Redefined } else { SystemRecord::Keyspace };
-        self.write_changes(now, |_, hlc| vec![system_change(key, held, &record(definition(hlc)))])
+        let is_certified = self.catalog.certification().certifies(id);
+        let record = match id.is_derived() {
+            true if is_certified => SystemRecord::CertifiedKeyspace,
+            true => SystemRecord::Redefined,
+            false => SystemRecord::Keyspace,
+        };
+        self.write_or_propose(is_certified, now, |_, hlc| vec![system_change(key, held, &record(definition(hlc)))])
     }
 
     /// The deletes of those of these system records that exist.
@@ -207,8 +227,28 @@ impl<S: Storage> Replica<S> {
     }
 }
 
-fn creation(id: KeyspaceId, definition: KeyspaceDefinition, sequence: Sequence) -> Vec<Change> {
-    let definition = system_change(catalog::keyspace_key(id), Vec::new(), &SystemRecord::Keyspace(definition));
+/// Checks the settings of a new keyspace.
+pub(in crate::replica) fn check_creation(
+    name: &str,
+    kind: KeyspaceKind,
+    sequence: Sequence,
+    is_certified: bool,
+) -> Result<(), Refusal> {
+    if !catalog::is_keyspace_name(name) {
+        Err(Refusal::KeyspaceName(name.to_owned()))
+    } else if sequence.capacity() == 0 {
+        Err(Refusal::InvalidRange("the id increment must be at least 1, and at most the id span".to_owned()))
+    } else if is_certified && !matches!(kind, KeyspaceKind::Lww | KeyspaceKind::Doc) {
+        let feature = format!("a kind other than `lww` or `doc` (here `{}`)", kind.as_str());
+        Err(Refusal::NotForCertified { keyspace: name.to_owned(), feature })
+    } else {
+        Ok(())
+    }
+}
+
+fn creation(id: KeyspaceId, definition: KeyspaceDefinition, sequence: Sequence, is_certified: bool) -> Vec<Change> {
+    let record = if is_certified { SystemRecord::CertifiedKeyspace } else { SystemRecord::Keyspace };
+    let definition = system_change(catalog::keyspace_key(id), Vec::new(), &record(definition));
     let settings = || system_change(sequence_key(id), Vec::new(), &SystemRecord::Sequence(sequence));
     [definition].into_iter().chain((sequence != Sequence::default()).then(settings)).collect()
 }

@@ -42,6 +42,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use polyarch_crdt::{AppliedSet, Origin};
 
 use super::pace::Pace;
+use crate::cluster::certification::CERTIFIED_SERVER_ID;
 use crate::cluster::link_state::Distances;
 use crate::replication::LinkId;
 
@@ -79,6 +80,8 @@ pub(crate) struct Peer<'a> {
 pub(crate) struct FeedPlanInput<'a> {
     /// This server.
     pub(crate) me: u32,
+    /// The server that counts as the source of certified write sets.
+    pub(crate) leader: Option<u32>,
     /// Over the links that are up. What they do not know yet, a peer that was just linked is at no
     /// distance from itself: that alone is enough for a mesh.
     pub(crate) distances: &'a Distances,
@@ -328,10 +331,11 @@ fn awaited_from(origin: Origin, link: LinkId, sight: &FeedPlanInput<'_>) -> Opti
 /// One that is no nearer than this node itself does not count. The way from here is one link longer
 /// than that of the peer that is nearest of all, whether that has the origin or not.
 fn nearest<'a>(origin: Origin, present: Option<LinkId>, sight: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
-    if origin.server_id == sight.me {
+    let source = if origin.server_id == CERTIFIED_SERVER_ID { sight.leader? } else { origin.server_id };
+    if source == sight.me {
         return None;
     }
-    let hops = |peer: &Peer<'_>| sight.distances.hops(peer.server_id, origin.server_id);
+    let hops = |peer: &Peer<'_>| sight.distances.hops(peer.server_id, source);
     let fewest = sight.peers.iter().filter_map(hops).min()?;
     let near = sight.peers.iter().filter(|peer| peer.applied.seq(origin) > 0 && hops(peer) == Some(fewest));
     near.min_by_key(|peer| (Some(peer.link) != present, peer.server_id)).copied()
@@ -391,6 +395,7 @@ mod tests {
             .collect();
         let unfed = BTreeSet::new();
         let sight = FeedPlanInput {
+            leader: None,
             me: ME,
             distances,
             applied: &own,
@@ -566,6 +571,7 @@ mod tests {
         let distances = distances(&[(1, 2), (1, 3), (1, 4)]);
         for now_ms in [0, 900] {
             let sight = FeedPlanInput {
+                leader: None,
                 me: ME,
                 distances: &distances,
                 applied: &applied,

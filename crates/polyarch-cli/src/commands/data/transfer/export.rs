@@ -15,7 +15,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::destination::Destination;
-use crate::connection::ConnectionArguments;
+use crate::connection::{ConnectionArguments, ReadArguments};
 use crate::failure::Failure;
 use crate::json::RecordObject;
 use crate::signals::{StopSignal, StopSignals};
@@ -51,6 +51,8 @@ pub(crate) struct Export {
     /// Read the backup in this directory, without contacting a node
     #[arg(long, value_name = "DIR")]
     from_backup: Option<PathBuf>,
+    #[command(flatten)]
+    read: ReadArguments,
 }
 
 impl Export {
@@ -66,7 +68,9 @@ impl Export {
             }
             None => {
                 let exporter = Exporter::open(place)?;
-                connection.run(async |connection| from_node(&connection.client, &self.keyspace, exporter).await)
+                connection.run(async |connection| {
+                    from_node(&self.read.client(&connection.client), &self.keyspace, exporter).await
+                })
             }
         }
     }

@@ -50,14 +50,18 @@ impl Target {
         }
         if let Some(context) = &record.context {
             match self.merge(record, context, siblings).await {
-                Err(Error::Refused(Refusal::Context(_))) => {}
+                // In a certified keyspace a context is a condition.
+                Err(Error::Refused(Refusal::Context(_) | Refusal::Changed { .. })) => {}
                 merged => return Ok((merged?, false)),
             }
         }
         let has_bytes = |value: &ImportValue| siblings.iter().any(|sibling| sibling.value == value.value);
         let outcome = match siblings {
             // A value that is written after the read remains as a sibling, where the kind has siblings.
-            [] => self.put(record, record.values.iter(), Supersede::Nothing).await?,
+            [] => match self.put(record, record.values.iter(), Supersede::Nothing).await {
+                Err(Error::Refused(Refusal::Changed { .. })) => Outcome::Skipped,
+                outcome => outcome?,
+            },
             _ if record.values.iter().all(has_bytes) => Outcome::Unchanged,
             _ => Outcome::Skipped,
         };

@@ -370,6 +370,7 @@ impl Node {
             })
             .collect();
         let sight = FeedPlanInput {
+            leader: None,
             me: self.id,
             distances: &self.distances.1,
             applied: &self.applied,

@@ -1,0 +1,193 @@
+//! A running `openraft` instance: its requests, its log compaction and its status.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use openraft::async_runtime::WatchReceiver;
+use openraft::{Instant as _, RaftMetrics, ServerState, SnapshotPolicy};
+use polyarch_protocol::voter::{Group, VoterLag, VoterRole, VoterStatus};
+use tokio::time::Instant;
+
+use crate::VoterConfig;
+use crate::journal::Journal;
+use crate::leader::leading_term;
+use crate::machine::Machine;
+use crate::network::{Network, Request, Response};
+use crate::restart::Reports;
+use crate::types::{Raft, Types, server_id, voter_set};
+
+/// A follower takes no more entries while its log has this many bytes, which happens if its replica stores nothing.
+const LOG_BYTES_MAX: usize = 128 << 20;
+/// The time between attempts to hand over the leadership, and to pass write sets to a stalled replica.
+const RETRY: Duration = Duration::from_secs(1);
+
+pub(crate) struct Instance {
+    pub(crate) raft: Raft,
+    pub(crate) machine: Machine,
+    journal: Journal,
+    config: VoterConfig,
+    /// The reports of the restart check, until this voter has all reported entries.
+    reports: Option<Reports>,
+    /// The version of the last configuration without this voter, if it was invited.
+    invited_at: Option<(u64, u64)>,
+    /// When the leader's last message arrived.
+    contact: Option<Instant>,
+    /// For each follower: a log index that it has not reached, and since when.
+    goals: BTreeMap<u64, (Option<u64>, Instant)>,
+    retried: Instant,
+}
+
+fn raft_config(config: &VoterConfig) -> openraft::Config {
+    let heartbeat_ms = config.heartbeat.as_millis() as u64;
+    openraft::Config {
+        cluster_name: "polyarch".to_owned(),
+        heartbeat_interval: heartbeat_ms,
+        election_timeout_min: heartbeat_ms * 7 / 5,
+        election_timeout_max: config.lease().as_millis() as u64,
+        enable_pre_vote: Some(true),
+        // Elections and compaction are controlled by `Instance::tick`.
+        enable_elect: false,
+        enable_leader_restore: Some(false),
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::from(u32::MAX),
+        ..openraft::Config::default()
+    }
+}
+
+impl Instance {
+    pub(crate) async fn start(
+        config: &VoterConfig,
+        network: Network,
+        journal: Journal,
+        machine: Machine,
+        reports: Option<Reports>,
+        invited_at: Option<(u64, u64)>,
+    ) -> Result<Self, String> {
+        let raft_config = Arc::new(raft_config(config).validate().map_err(|error| error.to_string())?);
+        let raft = Raft::new(config.server_id.into(), raft_config, network, journal.clone(), machine.clone()).await;
+        let (raft, config, retried) = (raft.map_err(|error| error.to_string())?, config.clone(), Instant::now());
+        Ok(Self { raft, machine, journal, config, reports, invited_at, contact: None, goals: BTreeMap::new(), retried })
+    }
+
+    /// Handles a request of another voter's `openraft`. The future yields `None` if it is not served.
+    pub(crate) fn serve(&mut self, request: Request, group: &Group) -> BoxFuture<'static, Option<Response>> {
+        let floor = self.reports.as_ref().and_then(|reports| reports.floor(group));
+        let is_served = match &request {
+            Request::Append(append) => {
+                self.contact = Some(Instant::now());
+                append.entries.is_empty() || self.journal.contents().bytes < LOG_BYTES_MAX
+            }
+            Request::Vote(vote) | Request::PreVote(vote) => vote.last_log_id >= floor,
+            Request::Snapshot(_, summary) => self.machine.has_data_of(summary),
+            Request::Transfer(transfer) => transfer.to_node_id() != self.raft.node_id() || self.may_campaign(group),
+            Request::Report | Request::Invite { .. } => false,
+        };
+        let raft = self.raft.clone();
+        let response = async move {
+            match request {
+                _ if !is_served => None,
+                Request::Append(append) => raft.append_entries(append).await.ok().map(Response::Append),
+                Request::Vote(vote) => raft.vote(vote).await.ok().map(Response::Vote),
+                Request::PreVote(vote) => raft.pre_vote(vote).await.ok().map(Response::Vote),
+                Request::Snapshot(vote, summary) => {
+                    raft.install_full_snapshot(vote, summary.into_snapshot()).await.ok().map(Response::Snapshot)
+                }
+                Request::Transfer(transfer) => raft.handle_transfer_leader(transfer).await.ok().map(Response::Transfer),
+                Request::Report | Request::Invite { .. } => None,
+            }
+        };
+        response.boxed()
+    }
+
+    fn may_campaign(&self, group: &Group) -> bool {
+        self.reports.is_none() && group.can_lead
+    }
+
+    fn metrics(&self) -> RaftMetrics<Types> {
+        self.raft.metrics().borrow_watched().clone()
+    }
+
+    /// Whether a leader has recorded a configuration without this voter, and its log has no later one.
+    pub(crate) fn is_removed(&self, group: &Group) -> bool {
+        let (metrics, recorded) = (self.metrics(), &group.voters);
+        !recorded.nodes().contains(&self.config.server_id)
+            && recorded.version > self.invited_at
+            && recorded.version >= voter_set(&metrics.membership_config).version
+            && metrics.state != ServerState::Leader
+    }
+
+    /// Does the periodic work. An error means that the instance has stopped.
+    pub(crate) async fn tick(&mut self, group: &Group) -> Result<VoterStatus, String> {
+        let metrics = self.metrics();
+        metrics.running_state.as_ref().map_err(ToString::to_string)?;
+        let last = self.journal.contents().last_log_id();
+        if self.reports.take_if(|reports| last >= reports.floor(group)).is_some() {
+            self.journal.update_header(|header| header.is_verified = true).await.map_err(|error| error.to_string())?;
+        }
+        self.raft.runtime_config().elect(self.may_campaign(group));
+        self.compact(&metrics).await.map_err(|error| error.to_string())?;
+        if self.retried.elapsed() >= RETRY {
+            self.retried = Instant::now();
+            self.machine.repeat_if_stalled();
+            if let Some(successor) = successor(&metrics).filter(|_| !group.can_lead) {
+                self.raft.trigger().transfer_leader(successor).await.map_err(|error| error.to_string())?;
+            }
+        }
+        Ok(self.status(&metrics))
+    }
+
+    /// Purges only up to the snapshot before the last, so that a follower that is slightly behind needs none.
+    async fn compact(&self, metrics: &RaftMetrics<Types>) -> Result<(), openraft::errors::Fatal<Types>> {
+        let bytes = self.journal.contents().bytes;
+        match metrics.snapshot.filter(|_| metrics.snapshot > metrics.purged) {
+            Some(snapshot) if bytes >= 2 * self.config.log_bytes => self.raft.trigger().purge_log(snapshot.index).await,
+            None if bytes >= self.config.log_bytes && metrics.last_applied > metrics.snapshot => {
+                self.raft.trigger().snapshot().await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn status(&mut self, metrics: &RaftMetrics<Types>) -> VoterStatus {
+        let (mut status, lease) = (VoterStatus::default(), self.config.lease());
+        status.term = metrics.current_term;
+        status.role = match metrics.state {
+            ServerState::Leader => VoterRole::Leader,
+            ServerState::Candidate => VoterRole::Candidate,
+            ServerState::Follower => VoterRole::Follower,
+            ServerState::Learner | ServerState::Shutdown => VoterRole::Learner,
+        };
+        status.has_leader =
+            leading_term(metrics, lease).is_some() || self.contact.is_some_and(|at| at.elapsed() < lease);
+        let followers = metrics.replication.iter().flatten().filter(|(id, _)| **id != metrics.id);
+        self.goals.retain(|id, _| followers.clone().any(|(follower, _)| follower == id));
+        status.lags = followers.map(|(id, matched)| self.lag(metrics, *id, matched.map(|at| at.index))).collect();
+        status
+    }
+
+    fn lag(&mut self, metrics: &RaftMetrics<Types>, id: u64, matched: Option<u64>) -> VoterLag {
+        let new_goal = (metrics.last_log_index, Instant::now());
+        let goal = self.goals.entry(id).or_insert(new_goal);
+        if matched >= goal.0 {
+            *goal = new_goal;
+        }
+        let acked = metrics.heartbeat.as_ref().and_then(|acks| *acks.get(&id)?);
+        // A response is expected once per heartbeat, and needs up to another to arrive.
+        let overdue = acked.map(|acked| acked.elapsed().saturating_sub(2 * self.config.heartbeat)).unwrap_or_default();
+        let mut lag = VoterLag::default();
+        lag.server_id = server_id(id);
+        lag.entries = metrics.last_log_index.unwrap_or(0).saturating_sub(matched.unwrap_or(0));
+        lag.lag_ms = goal.1.elapsed().max(overdue).as_millis() as u64;
+        lag
+    }
+}
+
+/// The other voter that has most of this leader's log.
+fn successor(metrics: &RaftMetrics<Types>) -> Option<u64> {
+    let matched = metrics.replication.as_ref()?;
+    let others = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id);
+    others.max_by_key(|id| (matched.get(id).copied(), metrics.heartbeat.as_ref().map(|acks| acks.get(id).copied())))
+}

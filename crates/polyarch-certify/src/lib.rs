@@ -1,0 +1,85 @@
+//! The Raft group behind Polyarch's certified keyspaces.
+//!
+//! The replica certifies transactions and builds their write sets. This crate only makes those write sets durable on a
+//! majority of the voters, in one order. Consensus comes from `openraft`. What is here are its adapters (log, state
+//! machine and network) and the rule by which a voter that may have been restored from an old image rejoins.
+//!
+//! A node calls [`run`] once the cluster has a group, and exchanges the messages of [`polyarch_protocol::voter`] with it.
+//!
+//! **Architecture Invariant:** this crate reaches disks and peers only through its [`Host`], and draws all randomness
+//! from [`VoterConfig::seed`]. On a paused single-threaded runtime it is deterministic.
+
+mod instance;
+mod journal;
+mod leader;
+mod log_store;
+mod machine;
+mod membership;
+mod network;
+mod restart;
+mod types;
+mod voter;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use polyarch_crdt::Dot;
+use polyarch_protocol::voter::{FromVoter, ToVoter};
+use polyarch_store::files::Files;
+use tokio::sync::mpsc;
+
+/// A voter's environment.
+pub trait Host: Send + Sync + 'static {
+    /// The directory of the Raft log.
+    type Files: Files;
+
+    /// Opens the directory of the Raft log. Returns `None` if it does not exist and is not to be created.
+    ///
+    /// # Errors
+    /// If it cannot be opened or created.
+    fn open_files(&self, create: bool) -> io::Result<Option<Self::Files>>;
+
+    /// Runs disk I/O. Returns `None` if the process is stopping.
+    fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = Option<T>> + Send;
+
+    /// Passes a message to the replica. Messages must keep their order.
+    fn send(&self, group: Dot, message: FromVoter);
+}
+
+/// A voter's settings.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct VoterConfig {
+    /// This server.
+    pub server_id: u32,
+    /// A random number that is new for each process.
+    pub seed: u64,
+    /// The time between a leader's heartbeats, which must exceed the round-trip time between voters. An election starts
+    /// after 4 to 5.2 times this without a heartbeat. Default 500 ms.
+    pub heartbeat: Duration,
+    /// Whether a restart skips the check with the other voters. Default false.
+    pub trusts_disk: bool,
+    /// The Raft log is compacted to about this size when it has twice as much. Default 4 MiB.
+    pub log_bytes: usize,
+}
+
+impl VoterConfig {
+    /// The default settings.
+    pub fn new(server_id: u32, seed: u64) -> Self {
+        Self { server_id, seed, heartbeat: Duration::from_millis(500), trusts_disk: false, log_bytes: 4 << 20 }
+    }
+
+    /// How long a follower supports its leader without a heartbeat, and a leader leads without a majority's response.
+    fn lease(&self) -> Duration {
+        self.heartbeat * 13 / 5
+    }
+}
+
+/// Runs a node's voter until `inbox` closes. Nothing is written to the Raft log after this returns.
+pub async fn run<H: Host>(host: H, config: VoterConfig, inbox: mpsc::UnboundedReceiver<ToVoter>) {
+    types::Runtime::scope(config.seed, voter::run(Arc::new(host), config, inbox)).await;
+}

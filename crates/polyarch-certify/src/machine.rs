@@ -1,0 +1,184 @@
+//! The state machine of `openraft`, which passes committed write sets to the replica.
+//!
+//! A snapshot holds no data. It is built or accepted only when the replica has all its write sets on disk, so each
+//! committed write set is always in the replica or in the Raft log.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
+use openraft::{EntryPayload, RaftSnapshotBuilder};
+use parking_lot::Mutex;
+use polyarch_crdt::{AppliedSet, Dot};
+use polyarch_protocol::WriteSet;
+use polyarch_protocol::voter::FromVoter;
+use tokio::sync::watch;
+
+use crate::journal::Journal;
+use crate::types::{Batch, Entry, LogId, Outbox, StoredMembership, Summary, Types, voter_set};
+
+/// Bytes of write sets that are sent to the replica again at one time.
+const REPEATED_BYTES: usize = 4 << 20;
+
+/// A snapshot, whose data is its last write set.
+pub(crate) type Snapshot = SnapshotOf<Types, Option<Dot>>;
+
+impl Summary {
+    pub(crate) fn of(meta: &SnapshotMetaOf<Types>, last: Option<Dot>) -> Self {
+        Self { log_id: meta.last_log_id, membership: meta.last_membership.clone(), last }
+    }
+
+    pub(crate) fn into_snapshot(self) -> Snapshot {
+        let meta = SnapshotMetaOf::<Types> { last_log_id: self.log_id, last_membership: self.membership };
+        Snapshot { meta, snapshot: self.last }
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Machine {
+    state: Arc<Mutex<State>>,
+    journal: Journal,
+    outbox: Outbox,
+    /// What the replica has on disk.
+    applied: watch::Receiver<AppliedSet>,
+}
+
+struct State {
+    summary: Summary,
+    /// The committed write sets that the replica is not known to have on disk.
+    unapplied: VecDeque<(Dot, Bytes)>,
+    /// The first of them at the last call of [`Machine::repeat_if_stalled`].
+    first: Option<Dot>,
+}
+
+impl State {
+    /// Returns whether the entry takes effect, and adds its write sets to `committed`.
+    fn apply(&mut self, entry: Entry, committed: &mut Vec<Bytes>) -> bool {
+        self.summary.log_id = Some(entry.log_id);
+        match entry.payload {
+            EntryPayload::Blank => {}
+            EntryPayload::Membership(membership) => {
+                self.summary.membership = StoredMembership::new(Some(entry.log_id), membership);
+            }
+            EntryPayload::Normal(Batch { after, .. }) if after != self.summary.last => return false,
+            EntryPayload::Normal(Batch { write_sets, .. }) => {
+                for (dot, bytes) in
+                    write_sets.into_iter().filter_map(|bytes| Some((WriteSet::peek_dot(&bytes).ok()?, bytes)))
+                {
+                    self.summary.last = Some(dot);
+                    committed.push(bytes.clone());
+                    self.unapplied.push_back((dot, bytes));
+                }
+            }
+        }
+        true
+    }
+}
+
+impl Machine {
+    pub(crate) fn new(journal: Journal, outbox: Outbox, applied: watch::Receiver<AppliedSet>) -> Self {
+        let summary = journal.contents().header.snapshot.clone().unwrap_or_default();
+        outbox(FromVoter::Voters(voter_set(&summary.membership)));
+        let state = Arc::new(Mutex::new(State { summary, unapplied: VecDeque::new(), first: None }));
+        Self { state, journal, outbox, applied }
+    }
+
+    /// The last committed write set.
+    pub(crate) fn last(&self) -> Option<Dot> {
+        self.state.lock().summary.last
+    }
+
+    /// Whether the replica has all write sets of a snapshot on disk.
+    pub(crate) fn has_data_of(&self, summary: &Summary) -> bool {
+        summary.last.is_none_or(|last| self.applied.borrow().includes(last))
+    }
+
+    /// Sends write sets again if the replica has stored none since the last call. Its disk may have been full.
+    pub(crate) fn repeat_if_stalled(&self) {
+        let (mut state, applied) = (self.state.lock(), self.applied.borrow().clone());
+        while state.unapplied.pop_front_if(|(dot, _)| applied.includes(*dot)).is_some() {}
+        let first = state.unapplied.front().map(|(dot, _)| *dot);
+        if first.is_some() && std::mem::replace(&mut state.first, first) == first {
+            let mut bytes = 0;
+            let has_room = |write_set: &Bytes| {
+                bytes += write_set.len();
+                bytes - write_set.len() < REPEATED_BYTES
+            };
+            let write_sets = state.unapplied.iter().map(|(_, bytes)| bytes.clone()).take_while(has_room);
+            (self.outbox)(FromVoter::Committed(write_sets.collect()));
+        }
+    }
+}
+
+impl RaftStateMachine<Types> for Machine {
+    type SnapshotData = Option<Dot>;
+    type SnapshotBuilder = Builder;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        let Summary { log_id, membership, .. } = self.state.lock().summary.clone();
+        Ok((log_id, membership))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
+    {
+        let (mut committed, mut responses) = (Vec::new(), Vec::new());
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let (mut state, is_membership) = (self.state.lock(), matches!(entry.payload, EntryPayload::Membership(_)));
+            let has_effect = state.apply(entry, &mut committed);
+            responses.extend(responder.map(|responder| (responder, has_effect)));
+            if is_membership {
+                (self.outbox)(FromVoter::Voters(voter_set(&state.summary.membership)));
+            }
+        }
+        if !committed.is_empty() {
+            (self.outbox)(FromVoter::Committed(committed));
+        }
+        responses.into_iter().for_each(|(responder, has_effect)| responder.send(has_effect));
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Builder {
+        Builder { summary: self.state.lock().summary.clone(), machine: self.clone() }
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, last: Option<Dot>) -> io::Result<()> {
+        let summary = Summary::of(meta, last);
+        self.journal.update_header(|header| header.snapshot = Some(summary.clone())).await?;
+        (self.outbox)(FromVoter::Voters(voter_set(&summary.membership)));
+        *self.state.lock() = State { summary, unapplied: VecDeque::new(), first: None };
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        Ok(self.journal.contents().header.snapshot.clone().map(Summary::into_snapshot))
+    }
+}
+
+pub(crate) struct Builder {
+    summary: Summary,
+    machine: Machine,
+}
+
+impl RaftSnapshotBuilder<Types> for Builder {
+    type SnapshotData = Option<Dot>;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let Self { summary, machine } = self;
+        while !machine.has_data_of(summary) {
+            machine.applied.changed().await.map_err(io::Error::other)?;
+        }
+        // A newer snapshot may have been installed meanwhile.
+        let stored = machine.journal.update_header(|header| {
+            header.snapshot.take_if(|held| held.log_id < summary.log_id);
+            header.snapshot.get_or_insert_with(|| summary.clone());
+        });
+        stored.await?;
+        Ok(summary.clone().into_snapshot())
+    }
+}

@@ -1,0 +1,126 @@
+//! Changes of the voters. A new voter first receives the log as a learner, and joint consensus then makes the change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use openraft::{ChangeMembers, EmptyNode, ReadPolicy, ServerState};
+use polyarch_protocol::certification::VoterSet;
+use polyarch_protocol::voter::{FromVoter, VoterChange};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::network::{Network, Request, Response};
+use crate::types::{Outbox, Raft, server_id, voter_set};
+
+const POLL: Duration = Duration::from_millis(20);
+/// How long the removal of learners may take after a failed change.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) struct Reconfiguration {
+    pub(crate) raft: Raft,
+    pub(crate) network: Network,
+    pub(crate) outbox: Outbox,
+}
+
+impl Reconfiguration {
+    /// Creates the group with this node as its only voter, and then changes the voters.
+    pub(crate) async fn start_group(self, change: VoterChange) {
+        let started = async {
+            self.raft.initialize(BTreeSet::from([*self.raft.node_id()])).await.ok()?;
+            // This commits the first configuration, which a change requires.
+            while self.raft.write_blank().await.is_err() {
+                sleep(POLL).await;
+            }
+            Some(())
+        };
+        match timeout(Duration::from_millis(change.timeout_ms), started).await {
+            Ok(Some(())) => self.change(change).await,
+            _ => (self.outbox)(FromVoter::ChangeFailed("this node could not create the Raft log".to_owned())),
+        }
+    }
+
+    pub(crate) async fn change(self, VoterChange { voters, timeout_ms }: VoterChange) {
+        if let Err(reason) = self.try_change(&voters, Instant::now() + Duration::from_millis(timeout_ms)).await {
+            (self.outbox)(FromVoter::ChangeFailed(reason));
+        }
+        // A restarted voter waits for learners too, so none may be left. Otherwise the next change removes them.
+        let learners: BTreeSet<u64> = self.present().learners.into_iter().map(u64::from).collect();
+        if !learners.is_empty() {
+            let _ = timeout(CLEANUP_TIMEOUT, self.apply(ChangeMembers::RemoveNodes(learners))).await;
+        }
+    }
+
+    fn present(&self) -> VoterSet {
+        voter_set(&self.raft.metrics().borrow_watched().membership_config)
+    }
+
+    async fn try_change(&self, voters: &BTreeSet<u32>, deadline: Instant) -> Result<(), String> {
+        let late = |_| "a majority of the old or of the new voters did not respond in time".to_owned();
+        let present = self.present();
+        if present.voters == *voters
+            && self.raft.metrics().borrow_watched().membership_config.get_joint_config().len() == 1
+        {
+            return Ok(());
+        }
+        let new = voters - &present.nodes();
+        for member in new.iter().copied() {
+            let invited = timeout_at(deadline, self.invite(member)).await;
+            invited.map_err(|_| format!("member {member} did not respond in time"))??;
+        }
+        if !new.is_empty() {
+            let nodes: BTreeMap<u64, EmptyNode> = new.iter().map(|member| (u64::from(*member), EmptyNode {})).collect();
+            timeout_at(deadline, self.apply(ChangeMembers::AddNodes(nodes))).await.map_err(late)??;
+        }
+        self.catch_up(voters, &present.voters, deadline).await?;
+        let replacement = ChangeMembers::ReplaceAllVoters(voters.iter().copied().map(u64::from).collect());
+        timeout_at(deadline, self.apply(replacement)).await.map_err(late)?
+    }
+
+    async fn apply(&self, change: ChangeMembers<u64, EmptyNode>) -> Result<(), String> {
+        let changed = self.raft.change_membership(change, false).await;
+        changed.map(drop).map_err(|error| match error.forward_to_leader() {
+            Some(_) => deposed(),
+            None => error.to_string(),
+        })
+    }
+
+    /// An invitation empties the member's log, so the leadership is confirmed between its report and the invitation.
+    async fn invite(&self, member: u32) -> Result<(), String> {
+        loop {
+            if let Some(Response::Report(report)) = self.network.call(member, Request::Report).await {
+                self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.map_err(|_| deposed())?;
+                let present = self.present();
+                let invitation = Request::Invite { nonce: report.nonce, version: present.version };
+                if present.nodes().contains(&member)
+                    || matches!(self.network.call(member, invitation).await, Some(Response::Invited))
+                {
+                    return Ok(());
+                }
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// Waits until each new voter and a majority of `voters` have a new entry. Joint consensus could not end otherwise.
+    async fn catch_up(&self, voters: &BTreeSet<u32>, old: &BTreeSet<u32>, deadline: Instant) -> Result<(), String> {
+        let blank = timeout_at(deadline, self.raft.write_blank()).await.ok().and_then(Result::ok);
+        let target = Some(blank.ok_or_else(deposed)?.log_id);
+        loop {
+            let metrics = self.raft.metrics().borrow_watched().clone();
+            let matched = metrics.replication.filter(|_| metrics.state == ServerState::Leader).ok_or_else(deposed)?;
+            let current = matched.into_iter().filter(|(_, matched)| *matched >= target).map(|(id, _)| server_id(id));
+            let behind = voters - &current.chain([server_id(metrics.id)]).collect();
+            match behind.iter().find(|member| !old.contains(member) || 2 * behind.len() >= voters.len()) {
+                None => return Ok(()),
+                Some(member) if Instant::now() >= deadline => {
+                    return Err(format!("member {member} did not catch up in time"));
+                }
+                Some(_) => sleep(POLL).await,
+            }
+        }
+    }
+}
+
+fn deposed() -> String {
+    "the leader lost its majority".to_owned()
+}

@@ -1,0 +1,104 @@
+//! The types with which `openraft` is instantiated.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use openraft::impls::leader_id_std;
+use openraft::type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf, VoteOf};
+use openraft::{EmptyNode, TokioRuntime};
+use openraft_rt::deterministic_rng::DeterministicRng;
+use polyarch_crdt::Dot;
+use polyarch_protocol::certification::VoterSet;
+use polyarch_protocol::voter::FromVoter;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::machine::Machine;
+
+pub(crate) type Runtime = DeterministicRng<TokioRuntime>;
+
+openraft::declare_raft_types!(
+    /// A node id is a server id. The response to an entry is whether it took effect. A term has one leader at most, on which
+    /// the restart check relies.
+    pub(crate) Types:
+        D = Batch,
+        R = bool,
+        Node = EmptyNode,
+        LeaderId = leader_id_std::LeaderId<u64, u64>,
+        AsyncRuntime = Runtime,
+);
+
+pub(crate) type Raft = openraft::Raft<Types, Machine>;
+pub(crate) type Entry = EntryOf<Types>;
+pub(crate) type LogId = LogIdOf<Types>;
+pub(crate) type Vote = VoteOf<Types>;
+pub(crate) type StoredMembership = StoredMembershipOf<Types>;
+
+/// Passes a message to the replica.
+pub(crate) type Outbox = Arc<dyn Fn(FromVoter) + Send + Sync>;
+
+/// The first byte of every message and log record.
+const VERSION: u8 = 1;
+
+/// The content of a log entry: consecutive write sets of one leadership.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Batch {
+    /// The write set that these must directly follow. They were certified against it, so in any other place they have no
+    /// effect.
+    pub(crate) after: Option<Dot>,
+    pub(crate) write_sets: Vec<Bytes>,
+}
+
+impl Batch {
+    pub(crate) fn bytes(&self) -> usize {
+        self.write_sets.iter().map(Bytes::len).sum()
+    }
+}
+
+impl fmt::Display for Batch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} write sets after {:?}", self.write_sets.len(), self.after)
+    }
+}
+
+/// Omits the values, which must not reach a log.
+impl fmt::Debug for Batch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// What committed entries add up to. It is also the whole content of a Raft snapshot, because the replica has the data.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Summary {
+    pub(crate) log_id: Option<LogId>,
+    pub(crate) membership: StoredMembership,
+    /// The last write set that took effect.
+    pub(crate) last: Option<Dot>,
+}
+
+pub(crate) fn server_id(node_id: u64) -> u32 {
+    u32::try_from(node_id).unwrap_or(u32::MAX)
+}
+
+pub(crate) fn voter_set(stored: &StoredMembership) -> VoterSet {
+    VoterSet {
+        version: stored.log_id().map(|log_id| (log_id.leader_id.term, log_id.index)),
+        voters: stored.membership().voter_ids().map(server_id).collect(),
+        learners: stored.membership().learner_ids().map(server_id).collect(),
+    }
+}
+
+pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
+    let mut bytes = vec![VERSION];
+    polyarch_crdt::append_encoded(value, &mut bytes);
+    bytes
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    match postcard::take_from_bytes(bytes.strip_prefix(&[VERSION])?) {
+        Ok((value, [])) => Some(value),
+        _ => None,
+    }
+}

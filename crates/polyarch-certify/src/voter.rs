@@ -1,0 +1,355 @@
+//! The life cycle of a node's voter: outside the group, in the restart check, running, or failed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use polyarch_crdt::{AppliedSet, seeded_bug};
+use polyarch_protocol::voter::{FromVoter, Group, ToVoter, VoterChange, VoterRole, VoterStatus};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use crate::instance::Instance;
+use crate::journal::{Contents, Header, Journal, Record};
+use crate::leader::Leader;
+use crate::machine::Machine;
+use crate::membership::Reconfiguration;
+use crate::network::{Network, Request, Response};
+use crate::restart::{Report, Reports};
+use crate::types::{Outbox, Vote};
+use crate::{Host, VoterConfig};
+
+const TICK: Duration = Duration::from_millis(100);
+/// The pause before a failed voter starts again.
+const RESTART_AFTER: Duration = Duration::from_secs(10);
+
+enum Phase {
+    Outside,
+    Checking { reports: Reports, asked: BTreeSet<u32> },
+    Running { instance: Box<Instance>, commands: mpsc::UnboundedSender<ToVoter> },
+    Failed { reason: String, since: Instant },
+}
+
+/// Work that runs concurrently with the voter's loop. A request for a report yields the member and its response.
+type Task = BoxFuture<'static, Option<(u32, Option<Response>)>>;
+
+struct Voter<H> {
+    host: Arc<H>,
+    config: VoterConfig,
+    group: Group,
+    outbox: Outbox,
+    network: Network,
+    applied: watch::Sender<AppliedSet>,
+    journal: Option<Journal>,
+    phase: Phase,
+    tasks: FuturesUnordered<Task>,
+    /// What an invitation must name.
+    nonce: u64,
+    last_leadership: Arc<AtomicU64>,
+    status: VoterStatus,
+}
+
+pub(crate) async fn run<H: Host>(host: Arc<H>, config: VoterConfig, mut inbox: mpsc::UnboundedReceiver<ToVoter>) {
+    let Some(ToVoter::Follow(group)) = inbox.recv().await else { return };
+    let mut voter = Voter::new(host, config, group);
+    let mut result = voter.open().await;
+    let mut ticks = interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        if let Err(reason) = result {
+            voter.close().await;
+            voter.phase = Phase::Failed { reason, since: Instant::now() };
+        }
+        result = tokio::select! {
+            biased;
+            _ = ticks.tick(), if !matches!(voter.phase, Phase::Outside) => voter.tick().await,
+            Some(done) = voter.tasks.next() => voter.take_report(done).await,
+            message = inbox.recv() => match message {
+                Some(message) => voter.take(message).await,
+                None => return voter.close().await,
+            },
+        };
+    }
+}
+
+fn log_error(error: impl std::fmt::Display) -> String {
+    format!("cannot use the Raft log: {error}")
+}
+
+impl<H: Host> Voter<H> {
+    fn new(host: Arc<H>, config: VoterConfig, group: Group) -> Self {
+        let (outbox, network) = Self::connect(&host, &config, &group);
+        Self {
+            nonce: config.seed,
+            host,
+            config,
+            group,
+            outbox,
+            network,
+            applied: watch::Sender::default(),
+            journal: None,
+            phase: Phase::Outside,
+            tasks: FuturesUnordered::new(),
+            last_leadership: Arc::default(),
+            status: VoterStatus::default(),
+        }
+    }
+
+    fn connect(host: &Arc<H>, config: &VoterConfig, group: &Group) -> (Outbox, Network) {
+        let (host, id) = (host.clone(), group.id);
+        let outbox: Outbox = Arc::new(move |message| host.send(id, message));
+        (outbox.clone(), Network::new(outbox, 2 * config.heartbeat, config.seed >> 1))
+    }
+
+    /// Reads the Raft log if there is one, and discards it if it belongs to another group.
+    async fn open(&mut self) -> Result<(), String> {
+        self.journal = Journal::open(&self.host, &self.config, false).await.map_err(log_error)?;
+        if self.journal.as_ref().is_some_and(|journal| journal.contents().header.group != Some(self.group.id)) {
+            self.reset(Header::default()).await?;
+        }
+        self.join_if_listed().await
+    }
+
+    /// Empties the Raft log, which is created if necessary.
+    async fn reset(&mut self, header: Header) -> Result<Journal, String> {
+        if self.journal.is_none() {
+            self.journal = Journal::open(&self.host, &self.config, true).await.map_err(log_error)?;
+        }
+        let journal = self.journal.clone().ok_or_else(|| log_error("its directory does not exist"))?;
+        let header = Header { group: Some(self.group.id), ..header };
+        journal.write(|_| vec![Record::Reset(header)]).await.map_err(log_error)?;
+        Ok(journal)
+    }
+
+    async fn stop(&mut self) {
+        self.tasks.clear();
+        self.network.cancel_all();
+        if let Phase::Running { instance, .. } = std::mem::replace(&mut self.phase, Phase::Outside) {
+            (self.outbox)(FromVoter::Deposed);
+            // An error of the instance was reported when it occurred.
+            let _ = instance.raft.shutdown().await;
+        }
+    }
+
+    async fn close(&mut self) {
+        self.stop().await;
+        if let Some(journal) = self.journal.take() {
+            journal.close().await;
+        }
+    }
+
+    fn report(&self) -> Report {
+        match &self.journal {
+            Some(journal) => Report::of(&journal.contents(), &self.group, self.nonce),
+            None => Report::of(&Contents::default(), &self.group, self.nonce),
+        }
+    }
+
+    async fn take(&mut self, message: ToVoter) -> Result<(), String> {
+        match (message, &self.phase) {
+            (ToVoter::Follow(group), _) => return self.follow(group).await,
+            (ToVoter::Applied(applied), _) => _ = self.applied.send_replace(applied),
+            (ToVoter::Message { from, bytes }, _) => {
+                if let Some((id, request)) = self.network.receive(from, &bytes) {
+                    return self.serve(from, id, request).await;
+                }
+            }
+            (ToVoter::Start(change), Phase::Outside | Phase::Failed { .. }) => {
+                let started = self.start_group(change).await;
+                return started.inspect_err(|reason| (self.outbox)(FromVoter::ChangeFailed(reason.clone())));
+            }
+            (ToVoter::ChangeVoters(change), Phase::Running { instance, .. }) => {
+                self.tasks.push(self.reconfiguration(instance).change(change).map(|()| None).boxed());
+            }
+            (ToVoter::Start(_) | ToVoter::ChangeVoters(_), _) => {
+                (self.outbox)(FromVoter::ChangeFailed("this node's role has changed".to_owned()));
+            }
+            // The receiver lives as long as the instance.
+            (command, Phase::Running { commands, .. }) => _ = commands.send(command),
+            (ToVoter::Propose { .. } | ToVoter::Confirm { .. }, _) => {}
+        }
+        Ok(())
+    }
+
+    async fn follow(&mut self, group: Group) -> Result<(), String> {
+        if group.id == self.group.id {
+            self.group = group;
+            return self.join_if_listed().await;
+        }
+        self.close().await;
+        (self.outbox, self.network) = Self::connect(&self.host, &self.config, &group);
+        (self.group, self.status) = (group, VoterStatus::default());
+        self.open().await
+    }
+
+    /// Begins the restart check if the newest known configuration has this node.
+    async fn join_if_listed(&mut self) -> Result<(), String> {
+        if !matches!(self.phase, Phase::Outside) {
+            return Ok(());
+        }
+        let own = self.report();
+        if !own.voters.nodes().contains(&self.config.server_id) {
+            self.set_status(VoterStatus::default());
+            return Ok(());
+        }
+        let is_trusted = |journal: &Journal| self.config.trusts_disk && journal.contents().header.is_verified;
+        if let Some(journal) =
+            self.journal.clone().filter(|journal| is_trusted(journal) || seeded_bug("voter-restart-unchecked"))
+        {
+            return self.start(journal, None, None, None).await;
+        }
+        let mut reports = Reports::default();
+        reports.insert(self.config.server_id, own);
+        self.phase = Phase::Checking { reports, asked: BTreeSet::new() };
+        self.continue_check().await
+    }
+
+    async fn take_report(&mut self, done: Option<(u32, Option<Response>)>) -> Result<(), String> {
+        let (Some((member, response)), Phase::Checking { reports, asked }) = (done, &mut self.phase) else {
+            return Ok(());
+        };
+        asked.remove(&member);
+        // Otherwise the next tick asks again.
+        let Some(Response::Report(report)) = response else { return Ok(()) };
+        reports.insert(member, report);
+        self.continue_check().await
+    }
+
+    /// Requests the missing reports, or starts Raft if there are none.
+    async fn continue_check(&mut self) -> Result<(), String> {
+        let Phase::Checking { reports, asked } = &mut self.phase else { return Ok(()) };
+        let awaited = reports.awaited(&self.group);
+        for member in awaited.iter().copied().filter(|member| asked.insert(*member)) {
+            let network = self.network.clone();
+            self.tasks.push(async move { Some((member, network.call(member, Request::Report).await)) }.boxed());
+        }
+        if !awaited.is_empty() {
+            let mut status = VoterStatus::default();
+            (status.role, status.awaited) = (VoterRole::Checking, awaited.into_iter().collect());
+            self.set_status(status);
+            return Ok(());
+        }
+        let reports = std::mem::take(reports);
+        let vote = Some(Vote::new(reports.unused_term(), self.config.server_id.into()));
+        let journal = match self.journal.clone() {
+            Some(journal) => journal,
+            None => self.reset(Header::default()).await?,
+        };
+        journal.update_header(|header| (header.vote, header.is_verified) = (vote, false)).await.map_err(log_error)?;
+        self.start(journal, Some(reports), None, None).await
+    }
+
+    async fn start_group(&mut self, change: VoterChange) -> Result<(), String> {
+        let journal = self.reset(Header { is_verified: true, ..Header::default() }).await?;
+        self.start(journal, None, None, Some(change)).await
+    }
+
+    /// Starts Raft. With `first_change`, it creates the group and leads only after that change.
+    async fn start(
+        &mut self,
+        journal: Journal,
+        reports: Option<Reports>,
+        invited_at: Option<(u64, u64)>,
+        first_change: Option<VoterChange>,
+    ) -> Result<(), String> {
+        let machine = Machine::new(journal.clone(), self.outbox.clone(), self.applied.subscribe());
+        let instance =
+            Instance::start(&self.config, self.network.clone(), journal, machine, reports, invited_at).await?;
+        let leader = Leader {
+            raft: instance.raft.clone(),
+            machine: instance.machine.clone(),
+            outbox: self.outbox.clone(),
+            lease: self.config.lease(),
+            last_id: self.last_leadership.clone(),
+        };
+        let (reconfiguration, (commands, queue)) = (self.reconfiguration(&instance), mpsc::unbounded_channel());
+        let leading = async move {
+            if let Some(change) = first_change {
+                reconfiguration.start_group(change).await;
+            }
+            leader.run(queue).await;
+            None
+        };
+        self.tasks.push(leading.boxed());
+        self.phase = Phase::Running { instance: Box::new(instance), commands };
+        Ok(())
+    }
+
+    fn reconfiguration(&self, instance: &Instance) -> Reconfiguration {
+        Reconfiguration { raft: instance.raft.clone(), network: self.network.clone(), outbox: self.outbox.clone() }
+    }
+
+    async fn serve(&mut self, from: u32, id: u64, request: Request) -> Result<(), String> {
+        let response = match (request, &mut self.phase) {
+            (Request::Report, Phase::Outside | Phase::Checking { .. } | Phase::Running { .. }) => {
+                // The report includes entries that are not synced yet, because a leader may already count on them. It
+                // leaves only after the sync, so that they cannot vanish.
+                let (report, synced) =
+                    (self.report(), self.journal.as_ref().map(|journal| journal.write(|_| Vec::new())));
+                async move {
+                    if let Some(synced) = synced {
+                        synced.await.ok()?;
+                    }
+                    Some(Response::Report(report))
+                }
+                .boxed()
+            }
+            (Request::Invite { nonce, version }, _) if nonce == self.nonce => {
+                self.accept_invitation(version).await?;
+                std::future::ready(Some(Response::Invited)).boxed()
+            }
+            (request, Phase::Running { instance, .. }) => instance.serve(request, &self.group),
+            _ => std::future::ready(None).boxed(),
+        };
+        let network = self.network.clone();
+        let responding =
+            response.map(move |response| network.respond(from, id, response.unwrap_or(Response::Unavailable)));
+        self.tasks.push(responding.map(|()| None).boxed());
+        Ok(())
+    }
+
+    /// No leader counts on a member that is not in the group, so it needs no restart check.
+    async fn accept_invitation(&mut self, version: Option<(u64, u64)>) -> Result<(), String> {
+        self.nonce = self.nonce.wrapping_add(1);
+        self.stop().await;
+        let vote = self.journal.as_ref().and_then(|journal| journal.contents().header.vote);
+        let journal = self.reset(Header { vote, is_verified: true, ..Header::default() }).await?;
+        self.start(journal, None, version, None).await
+    }
+
+    async fn tick(&mut self) -> Result<(), String> {
+        match &mut self.phase {
+            Phase::Outside => {}
+            Phase::Checking { .. } => self.continue_check().await?,
+            Phase::Running { instance, .. } if instance.is_removed(&self.group) => {
+                self.close().await;
+                self.open().await?;
+            }
+            Phase::Running { instance, .. } => {
+                let status = instance.tick(&self.group).await?;
+                self.set_status(status);
+            }
+            Phase::Failed { since, .. } if since.elapsed() >= RESTART_AFTER => {
+                self.phase = Phase::Outside;
+                self.open().await?;
+            }
+            Phase::Failed { reason, .. } => {
+                let mut status = VoterStatus::default();
+                (status.role, status.failure) = (VoterRole::Failed, Some(reason.clone()));
+                self.set_status(status);
+            }
+        }
+        Ok(())
+    }
+
+    fn set_status(&mut self, status: VoterStatus) {
+        if self.status != status {
+            self.status = status.clone();
+            (self.outbox)(FromVoter::Status(status));
+        }
+    }
+}

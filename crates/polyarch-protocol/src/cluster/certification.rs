@@ -1,0 +1,102 @@
+//! The part of the catalog that concerns certified keyspaces: their Raft group, its leader and its voters.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use polyarch_crdt::{Dot, Sibling};
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::catalog::SystemRecord;
+use crate::model::keyspace::KeyspaceId;
+
+/// The server id in the GTIDs of certified write sets. Each leadership has its own epoch of this server.
+pub const CERTIFIED_SERVER_ID: u32 = 0;
+/// The most voters in a group.
+pub const VOTERS_MAX: usize = 9;
+
+/// One configuration of the Raft group.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VoterSet {
+    /// The term and index of its Raft log entry. A later configuration has a greater version.
+    pub version: Option<(u64, u64)>,
+    /// The voters. During a change, those of both the old and the new configuration.
+    pub voters: BTreeSet<u32>,
+    /// The members that receive the Raft log and do not vote yet.
+    pub learners: BTreeSet<u32>,
+}
+
+impl VoterSet {
+    /// The voters and the learners.
+    pub fn nodes(&self) -> BTreeSet<u32> {
+        &self.voters | &self.learners
+    }
+}
+
+/// The record that a leader writes before its first transaction, and whenever the voters change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Leader {
+    /// The group that it leads.
+    pub group: Dot,
+    /// The leader.
+    pub server_id: u32,
+    /// Its Raft term.
+    pub term: u64,
+    /// The committed configuration.
+    pub voters: VoterSet,
+}
+
+/// The Raft group and the certified keyspaces.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Certification {
+    pub(super) group: Option<Dot>,
+    leader: Option<(Dot, Leader)>,
+    pub(super) keyspaces: BTreeSet<KeyspaceId>,
+}
+
+impl Certification {
+    /// The group in force, named by the write set that started it.
+    pub fn group(&self) -> Option<Dot> {
+        self.group
+    }
+
+    /// The last known leader of that group.
+    pub fn leader(&self) -> Option<&Leader> {
+        self.leader.as_ref().map(|(_, leader)| leader)
+    }
+
+    /// The write set of [`Certification::leader`].
+    pub(crate) fn leader_dot(&self) -> Option<Dot> {
+        self.leader.as_ref().map(|(dot, _)| *dot)
+    }
+
+    /// The certified keyspaces.
+    pub fn keyspaces(&self) -> &BTreeSet<KeyspaceId> {
+        &self.keyspaces
+    }
+
+    /// Whether a keyspace is certified.
+    #[inline]
+    pub fn certifies(&self, keyspace: KeyspaceId) -> bool {
+        self.keyspaces.contains(&keyspace)
+    }
+
+    /// The record of an earlier group can return as a sibling. `certifier` sorts before `leader`.
+    pub(super) fn read_leader(&mut self, siblings: &[Sibling]) {
+        let leaders = siblings.iter().filter_map(|sibling| match SystemRecord::decode(&sibling.value) {
+            Ok(SystemRecord::Leader(leader)) if Some(leader.group) == self.group => Some((sibling, leader)),
+            _ => None,
+        });
+        let latest = leaders.max_by_key(|(sibling, _)| (sibling.hlc, sibling.dot));
+        self.leader = latest.map(|(sibling, leader)| (sibling.dot, leader));
+    }
+}
+
+/// The key of the record that starts a group.
+pub fn certifier_key() -> Bytes {
+    Bytes::from_static(b"certifier")
+}
+
+/// The key of the leader's record.
+pub fn leader_key() -> Bytes {
+    Bytes::from_static(b"leader")
+}

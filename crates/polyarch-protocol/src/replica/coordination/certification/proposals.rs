@@ -1,0 +1,137 @@
+//! The write sets that a leader has proposed and not yet applied.
+//!
+//! Later transactions are certified against them, so a key can be written many times in one round trip. That is safe
+//! because a proposal takes effect only directly after the one before it.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use polyarch_crdt::{AppliedSet, Dot, FieldChange, Record};
+
+use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::model::write_set::WriteSet;
+
+/// No further transaction starts while proposals have this many bytes.
+const BYTES_MAX: usize = 32 << 20;
+
+#[derive(Debug, Default)]
+pub(super) struct Proposals {
+    queue: VecDeque<Proposal>,
+    /// Each changed record, with the last proposal that changes it.
+    records: BTreeMap<RecordKey, (Dot, Record)>,
+    bytes: usize,
+    /// The number of marked proposals, which are the first in the queue.
+    marked: usize,
+}
+
+#[derive(Debug)]
+struct Proposal {
+    dot: Dot,
+    keys: Vec<RecordKey>,
+    bytes: usize,
+}
+
+impl Proposals {
+    /// Marks all present proposals.
+    pub(super) fn mark(&mut self) {
+        self.marked = self.queue.len();
+    }
+
+    pub(super) fn has_marked(&self) -> bool {
+        self.marked > 0
+    }
+
+    /// Whether a transaction can be certified now. The catalog does not include proposals, so one that changes it must be
+    /// applied first.
+    pub(super) fn has_room(&self) -> bool {
+        let changes_catalog = |last: &Proposal| last.keys.iter().any(|key| key.keyspace() == KeyspaceId::SYSTEM);
+        self.bytes < BYTES_MAX && !self.queue.back().is_some_and(changes_catalog)
+    }
+
+    pub(super) fn record(&self, key: &RecordKey) -> Option<&Record> {
+        self.records.get(key).map(|(_, record)| record)
+    }
+
+    /// Adds a write set of `bytes` bytes. `stored` has the records that it changes, unless an earlier proposal does.
+    pub(super) fn push(&mut self, write_set: &WriteSet, bytes: usize, mut stored: BTreeMap<RecordKey, Record>) {
+        let (dot, mut keys) = (write_set.dot, Vec::new());
+        for change in &write_set.changes {
+            let key = change.record_key();
+            let held = self.records.entry(key.clone());
+            let (last, record) = held.or_insert_with(|| (dot, stored.remove(&key).unwrap_or_default()));
+            let (path, supersedes) = (&change.field, &change.supersedes);
+            // It supersedes only values that are in the record, so none of them is still to arrive.
+            let applied: AppliedSet = supersedes.iter().copied().collect();
+            let _ = record.apply(
+                dot,
+                write_set.hlc,
+                &FieldChange { path, supersedes, put: change.effect.value() },
+                &applied,
+            );
+            *last = dot;
+            keys.push(key);
+        }
+        self.bytes += bytes;
+        self.queue.push_back(Proposal { dot, keys, bytes });
+    }
+
+    /// Removes the proposals that are applied.
+    pub(super) fn prune(&mut self, applied: &AppliedSet) {
+        while let Some(proposal) = self.queue.pop_front_if(|proposal| applied.includes(proposal.dot)) {
+            self.bytes -= proposal.bytes;
+            self.marked = self.marked.saturating_sub(1);
+            for key in &proposal.keys {
+                if self.records.get(key).is_some_and(|(last, _)| *last == proposal.dot) {
+                    self.records.remove(key);
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use polyarch_crdt::{FieldPath, Hlc, Origin};
+
+    use super::*;
+    use crate::model::write_set::{Change, Dependencies, Effect};
+
+    fn dot(seq: u64) -> Dot {
+        Dot::new(Origin::new(0, 7), seq)
+    }
+
+    fn put(seq: u64, keyspace: KeyspaceId, supersedes: &[Dot]) -> WriteSet {
+        let (key, effect) = (Bytes::from_static(b"k"), Effect::Put(seq.to_string().into()));
+        let change = Change { keyspace, key, field: FieldPath::opaque(), supersedes: supersedes.to_vec(), effect };
+        let dependencies = Dependencies::Changed(AppliedSet::new());
+        WriteSet { dot: dot(seq), hlc: Hlc::default(), dependencies, changes: vec![change] }
+    }
+
+    #[test]
+    fn a_record_shows_its_last_proposal_until_that_is_applied() {
+        let (mut proposals, keyspace) = (Proposals::default(), KeyspaceId::RECEIPTS);
+        proposals.push(&put(2, keyspace, &[]), 1, BTreeMap::new());
+        proposals.mark();
+        proposals.push(&put(3, keyspace, &[dot(2)]), 1, BTreeMap::new());
+        assert!(proposals.has_marked());
+        let values = |proposals: &Proposals| {
+            let record = proposals.record(&RecordKey::new(keyspace, b"k"))?;
+            Some(record.siblings(&FieldPath::opaque()).iter().map(|sibling| sibling.dot).collect::<Vec<_>>())
+        };
+        proposals.prune(&[dot(2)].into_iter().collect());
+        assert_eq!((values(&proposals), proposals.has_marked()), (Some(vec![dot(3)]), false));
+        proposals.prune(&[dot(3)].into_iter().collect());
+        assert_eq!(values(&proposals), None);
+    }
+
+    #[test]
+    fn a_catalog_change_or_too_many_bytes_delay_the_next_transaction() {
+        for (keyspace, bytes) in [(KeyspaceId::SYSTEM, 1), (KeyspaceId::RECEIPTS, BYTES_MAX)] {
+            let mut proposals = Proposals::default();
+            proposals.push(&put(2, keyspace, &[]), bytes, BTreeMap::new());
+            assert!(!proposals.has_room());
+            proposals.prune(&[dot(2)].into_iter().collect());
+            assert!(proposals.has_room());
+        }
+    }
+}

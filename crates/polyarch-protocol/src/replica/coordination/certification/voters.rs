@@ -1,0 +1,158 @@
+//! Starting a group, and changing its voters.
+//!
+//! A start runs three membership barriers. The first shows that every member is reachable, before anything is written. The
+//! second ends any earlier group on every member and collects its write sets, and the third spreads them.
+
+use std::collections::BTreeSet;
+
+use polyarch_crdt::{AppliedSet, Dot};
+
+use super::pending::{Pending, Wait};
+use crate::api::Refusal;
+use crate::api::admin::Command;
+use crate::api::forward::Work;
+use crate::api::voter::{ToVoter, VoterChange};
+use crate::cluster::catalog::{MemberStatus, SystemRecord};
+use crate::cluster::certification::{VOTERS_MAX, certifier_key};
+use crate::replica::coordination::barrier::Purpose;
+use crate::replica::{Now, Replica, RequestTag};
+use crate::replication::call::Report;
+use crate::storage::Storage;
+
+/// The start of a group that this node runs.
+#[derive(Debug)]
+pub(super) struct Start {
+    voters: Vec<u32>,
+    is_forced: bool,
+    step: Step,
+    deadline_ms: u64,
+}
+
+/// The barrier that is running, with the new group once its record is written.
+#[derive(Debug, Clone, Copy)]
+enum Step {
+    Reach,
+    Collect(Dot),
+    Spread(Dot),
+}
+
+impl<S: Storage> Replica<S> {
+    /// Whether a member is a voter or a learner.
+    pub(in crate::replica) fn is_voter(&self, server_id: u32) -> bool {
+        self.catalog.certification().leader().is_some_and(|leader| leader.voters.nodes().contains(&server_id))
+    }
+
+    /// Responds to `tag` when a leader has recorded these voters.
+    pub(in crate::replica::coordination) fn set_voters(
+        &mut self,
+        tag: RequestTag,
+        voters: Vec<u32>,
+        is_new_group: bool,
+        deadline_ms: u64,
+        now: Now,
+    ) -> Result<(), Refusal> {
+        self.check_upgraded("certification")?;
+        self.check_voters(&voters)?;
+        if !is_new_group && self.catalog.certification().leader().is_some() {
+            self.send_to_leader(tag, Command::SetVoters { voters, is_new_group }, deadline_ms, now);
+            return Ok(());
+        }
+        self.check_writable()?;
+        if self.coordination.certifier.start.is_some() {
+            return Err(Refusal::VoterChange("this node is already starting a group".to_owned()));
+        }
+        self.start_client_barrier(Purpose::StartGroup(tag), Report::Node, deadline_ms, now)?;
+        self.coordination.certifier.start =
+            Some(Start { voters, is_forced: is_new_group, step: Step::Reach, deadline_ms });
+        Ok(())
+    }
+
+    pub(in crate::replica::coordination) fn send_to_leader(
+        &mut self,
+        tag: RequestTag,
+        command: Command,
+        deadline_ms: u64,
+        now: Now,
+    ) {
+        let timeout_ms = u32::try_from(deadline_ms.saturating_sub(now.mono_ms)).unwrap_or(u32::MAX);
+        self.submit(tag, Work::Certified { command, timeout_ms }.into(), now);
+    }
+
+    fn check_voters(&self, voters: &[u32]) -> Result<BTreeSet<u32>, Refusal> {
+        let set: BTreeSet<u32> = voters.iter().copied().collect();
+        let status = |server_id: u32| self.catalog.member(server_id).map(|member| member.status);
+        let problem = match set.iter().find(|server_id| status(**server_id) != Some(MemberStatus::Active)) {
+            _ if set.len() != voters.len() => "a server id is listed twice".to_owned(),
+            _ if !(1..=VOTERS_MAX).contains(&set.len()) => format!("a group has 1 to {VOTERS_MAX} voters"),
+            None => return Ok(set),
+            Some(server_id) => match status(*server_id) {
+                Some(status) => format!("member {server_id} is {status}, and a voter must be active"),
+                None => format!("server {server_id} is not a member"),
+            },
+        };
+        Err(Refusal::InvalidVoters(problem))
+    }
+
+    /// Continues a start after one of its barriers.
+    pub(in crate::replica::coordination) fn continue_start(&mut self, tag: RequestTag, missing: Vec<u32>, now: Now) {
+        let Some(start) = self.coordination.certifier.start.take() else { return };
+        let result = match missing.is_empty() {
+            true => self.next_step(tag, start, now),
+            false => Err(Refusal::MembersMissing { missing }),
+        };
+        if let Err(refusal) = result {
+            self.answer_when_durable(tag, Err(refusal));
+        }
+    }
+
+    fn next_step(&mut self, tag: RequestTag, start: Start, now: Now) -> Result<(), Refusal> {
+        let certification = self.catalog.certification();
+        let step = match start.step {
+            Step::Reach if !start.is_forced && certification.leader().is_some() => {
+                return self.set_voters(tag, start.voters, false, start.deadline_ms, now);
+            }
+            Step::Reach => {
+                self.check_writable()?;
+                let written = self.write_system_at(certifier_key(), &SystemRecord::Certifier, now)?;
+                Step::Collect(written.dot.ok_or(Refusal::Busy)?)
+            }
+            Step::Collect(group) | Step::Spread(group) if certification.group() != Some(group) => {
+                return Err(Refusal::VoterChange("another group was started at the same time".to_owned()));
+            }
+            Step::Collect(group) => Step::Spread(group),
+            Step::Spread(_) => {
+                let change = self.await_voters(tag, &start.voters, start.deadline_ms, now)?;
+                self.send_to_voter(ToVoter::Start(change));
+                return Ok(());
+            }
+        };
+        self.start_barrier(Purpose::StartGroup(tag), Report::Node, start.deadline_ms, now);
+        self.coordination.certifier.start = Some(Start { step, ..start });
+        Ok(())
+    }
+
+    /// Changes the voters as the leader.
+    pub(super) fn change_voters(&mut self, tag: RequestTag, voters: &[u32], deadline_ms: u64, now: Now) {
+        match self.await_voters(tag, voters, deadline_ms, now) {
+            Ok(change) => self.send_to_voter(ToVoter::ChangeVoters(change)),
+            Err(refusal) => self.answer(tag, Err(refusal)),
+        }
+    }
+
+    fn await_voters(
+        &mut self,
+        tag: RequestTag,
+        voters: &[u32],
+        deadline_ms: u64,
+        now: Now,
+    ) -> Result<VoterChange, Refusal> {
+        let voters = self.check_voters(voters)?;
+        if self.coordination.certifier.pending.iter().any(|pending| matches!(pending.wait, Wait::Voters(_))) {
+            return Err(Refusal::VoterChange("another change is in progress".to_owned()));
+        }
+        let (result, wait) = (Ok(self.nothing_written()), Wait::Voters(voters.clone()));
+        self.wait_for_raft(Pending { tag, result, seen: AppliedSet::new(), concern: None, deadline_ms, wait });
+        // The voter gives up first, because its error names the cause.
+        Ok(VoterChange { voters, timeout_ms: deadline_ms.saturating_sub(now.mono_ms) / 10 * 9 })
+    }
+}
