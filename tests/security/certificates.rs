@@ -123,7 +123,7 @@ fn unwanted(field: &Field) -> Vec<Unwanted> {
             forge(&[node(), field.name("node/2")]),
             PEER,
             Told::Alert(49),
-            "has 2 subject alternative names; exactly one is allowed",
+            "has 2 polyarch:// URIs; exactly one is allowed",
         ),
         row("an expired node", of_age(3), PEER, expired(), "the certificate has expired"),
         row("a node from the future", of_age(-3), PEER, expired(), "the certificate is not valid yet"),

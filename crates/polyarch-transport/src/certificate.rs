@@ -1,7 +1,7 @@
-//! What a certificate says: its one name, and what an operator wants to see of it.
+//! The contents of a certificate: its identity, validity period and fingerprints.
 //!
-//! A certificate of a cluster carries exactly one alternative name, a URI, and no other of any kind. A second name would
-//! be a second identity, and which of them counts would depend on who reads it.
+//! A node or client certificate has exactly one `polyarch://` URI among its subject alternative names. Other names, such
+//! as host names, are ignored.
 
 use std::fmt;
 use std::fs::File;
@@ -9,13 +9,12 @@ use std::io::{self, Read};
 use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use x509_parser::time::ASN1Time;
 
 use crate::identity::{ClusterName, Identity, IdentityParseError};
-use crate::tls;
+use crate::revocation::KeyFingerprint;
+use crate::{pem, tls};
 
 /// Files of certificates and keys are a few kilobytes; more than this is refused unread.
 const PEM_FILE_BYTES_MAX: u64 = 256 * 1024;
@@ -75,13 +74,13 @@ pub struct CertificateSummary {
 }
 
 impl CertificateSummary {
-    /// Reads a PEM file's text with exactly one certificate. Nothing is verified, least of all who issued it.
+    /// Reads the first certificate of a PEM file's text. Nothing is verified, least of all who issued it.
     ///
     /// # Errors
     ///
     /// When it is none, or names nobody.
     pub fn from_pem(pem: &[u8]) -> Result<Self, CertificateError> {
-        Ok(Self::from_der(&one_certificate(pem)?)?)
+        Ok(Self::from_der(&pem::certificates(pem)?[0])?)
     }
 
     /// The same of a certificate in DER.
@@ -101,7 +100,50 @@ impl CertificateSummary {
     }
 }
 
-pub(crate) fn fingerprint_sha256(der: &[u8]) -> String {
+/// The contents of any X.509 certificate, including that of a CA without a Polyarch name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CertificateDetails {
+    /// The Polyarch name, or the reason why there is none.
+    pub name: Result<CertificateName, CertificateNameError>,
+    /// The distinguished name.
+    pub subject: String,
+    /// Whether the certificate has the basic constraint `CA:TRUE`.
+    pub is_authority: bool,
+    /// The start of the validity period.
+    pub not_before: SystemTime,
+    /// The end of the validity period.
+    pub not_after: SystemTime,
+    /// As [`CertificateSummary::fingerprint_sha256`].
+    pub fingerprint_sha256: String,
+    /// The fingerprint of the public key.
+    pub key: KeyFingerprint,
+    /// The first of `clientAuth` and `serverAuth` that its extended key usage excludes.
+    pub(crate) missing_usage: Option<&'static str>,
+}
+
+impl CertificateDetails {
+    pub(crate) fn from_der(der: &[u8]) -> Result<Self, CertificateNameError> {
+        let certificate = parse(der)?;
+        let usage = certificate.extended_key_usage().map_err(|_| CertificateNameError::Malformed)?;
+        Ok(Self {
+            name: name_of(&certificate),
+            subject: certificate.subject().to_string(),
+            is_authority: certificate.is_ca(),
+            not_before: system_time(certificate.validity().not_before)?,
+            not_after: system_time(certificate.validity().not_after)?,
+            fingerprint_sha256: fingerprint_sha256(der),
+            key: KeyFingerprint::of_certificate(der)?,
+            missing_usage: match usage.map(|usage| (usage.value.client_auth, usage.value.server_auth)) {
+                Some((false, _)) => Some("clientAuth"),
+                Some((_, false)) => Some("serverAuth"),
+                _ => None,
+            },
+        })
+    }
+}
+
+fn fingerprint_sha256(der: &[u8]) -> String {
     tls::sha256(der).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -118,13 +160,21 @@ pub enum CertificateError {
         /// The limit in bytes.
         max: u64,
     },
-    /// The file is not PEM, or holds none or several certificates. Give one with exactly one
-    /// `-----BEGIN CERTIFICATE-----` block.
-    #[error("is not a PEM file with exactly one certificate")]
+    /// The file has no `-----BEGIN CERTIFICATE-----` block, or an incomplete one.
+    #[error("is not a PEM file with complete certificates")]
     NotOneCertificate,
     /// The certificate does not carry exactly one name of ours.
     #[error(transparent)]
     Name(#[from] CertificateNameError),
+    /// The file is binary. Convert it to PEM.
+    #[error(
+        "is in a binary format (DER or PKCS #12), but PEM is required; convert it with `openssl x509 -inform der`, \
+         `openssl pkey -inform der` or `openssl pkcs12 -noenc`"
+    )]
+    Binary,
+    /// The private key is encrypted. Store it without a passphrase.
+    #[error("is protected by a passphrase, which is not supported; decrypt it with `openssl pkey -in FILE -out NEW`")]
+    Encrypted,
 }
 
 /// Why a certificate identifies nobody. Such a certificate was not made for a cluster; issue one that was.
@@ -137,13 +187,13 @@ pub enum CertificateNameError {
     /// The certificate has no alternative name.
     #[error("has no subject alternative name")]
     NoName,
-    /// The certificate has several alternative names. One certificate is one identity; issue one for each.
-    #[error("has {names} subject alternative names; exactly one is allowed")]
+    /// The certificate has several `polyarch://` URIs. One certificate is one identity; issue one for each.
+    #[error("has {names} polyarch:// URIs; exactly one is allowed")]
     SeveralNames {
         /// How many.
         names: usize,
     },
-    /// The one name is a host name, an address or of another kind, but no URI.
+    /// The certificate has only host names, addresses or other names that are not URIs.
     #[error("has a subject alternative name that is not a URI; a polyarch:// URI is required")]
     NotAUri,
     /// The one name is a URI, but none of ours.
@@ -155,6 +205,9 @@ pub enum CertificateNameError {
     /// The certificate is that of a node or client where an authority's was expected.
     #[error("is a node or client certificate; the CA certificate is required")]
     IsNoAuthority,
+    /// A certificate in the CA file cannot issue certificates.
+    #[error("has a certificate without the basic constraint CA:TRUE; only CA certificates are allowed in this file")]
+    NotACa,
 }
 
 /// The identity in a certificate that was already verified against the authority.
@@ -168,14 +221,6 @@ pub(crate) fn identity_of(der: &[u8]) -> Result<Identity, CertificateNameError> 
 /// The DER form of a certificate's public key, to be compared with that of a key.
 pub(crate) fn public_key_of(der: &[u8]) -> Result<Vec<u8>, CertificateNameError> {
     Ok(parse(der)?.public_key().raw.to_vec())
-}
-
-pub(crate) fn one_certificate(pem: &[u8]) -> Result<CertificateDer<'static>, CertificateError> {
-    let mut certificates = CertificateDer::pem_slice_iter(pem);
-    match (certificates.next(), certificates.next()) {
-        (Some(Ok(certificate)), None) => Ok(certificate),
-        _ => Err(CertificateError::NotOneCertificate),
-    }
 }
 
 pub(crate) fn read_bounded(file: &File) -> Result<Vec<u8>, CertificateError> {
@@ -198,11 +243,14 @@ fn name_of(certificate: &X509Certificate<'_>) -> Result<CertificateName, Certifi
     // Also refuses a certificate with the extension twice.
     let extension = certificate.subject_alternative_name().map_err(|_| CertificateNameError::Malformed)?;
     let names = extension.map(|extension| extension.value.general_names.as_slice()).unwrap_or_default();
-    match names {
-        [] => Err(CertificateNameError::NoName),
-        [GeneralName::URI(uri)] => Ok(uri.parse()?),
-        [_] => Err(CertificateNameError::NotAUri),
-        _ => Err(CertificateNameError::SeveralNames { names: names.len() }),
+    let uris = names.iter().filter_map(|name| if let GeneralName::URI(uri) = name { Some(*uri) } else { None });
+    let (ours, others): (Vec<&str>, Vec<&str>) =
+        uris.partition(|uri| uri.to_ascii_lowercase().starts_with("polyarch:"));
+    match (ours.as_slice(), others.as_slice()) {
+        ([uri], _) | ([], [uri, ..]) => Ok(uri.parse()?),
+        ([], []) if names.is_empty() => Err(CertificateNameError::NoName),
+        ([], []) => Err(CertificateNameError::NotAUri),
+        _ => Err(CertificateNameError::SeveralNames { names: ours.len() }),
     }
 }
 
@@ -233,7 +281,7 @@ mod tests {
         #[test]
         fn arbitrary_bytes_are_an_error_and_never_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
             prop_assert!(CertificateSummary::from_der(&bytes).is_err());
-            let _ = one_certificate(&bytes);
+            let _ = pem::certificates(&bytes);
         }
 
         #[test]

@@ -23,7 +23,7 @@ use rcgen::{
 };
 use rustls::pki_types::CertificateDer;
 
-use crate::certificate::{self, CertificateName, CertificateSummary};
+use crate::certificate::{self, CertificateName, CertificateNameError};
 use crate::credentials::{self, CredentialsError};
 use crate::identity::{ClusterName, Identity};
 
@@ -133,7 +133,7 @@ pub fn issue(
     options: &CertificateOptions,
 ) -> Result<CertificateFiles, IssueError> {
     let directory = directory.as_ref();
-    let authority = Authority::load(directory, options.now)?;
+    let authority = Authority::load(directory, options.now).map_err(IssueError::Authority)?;
     if identity.cluster() != &authority.cluster {
         return Err(IssueError::OtherCluster { authority: authority.cluster, identity: identity.cluster().clone() });
     }
@@ -223,26 +223,25 @@ struct Authority {
 }
 
 impl Authority {
-    fn load(directory: &Path, now: SystemTime) -> Result<Self, IssueError> {
+    /// `ca.pem` may be a bundle. The issuer is the certificate of `ca.key`.
+    fn load(directory: &Path, now: SystemTime) -> Result<Self, CredentialsError> {
         let files = CertificateFiles::of_authority(directory);
-        let (cluster, certificate) =
-            credentials::load_authority(files.certificate.as_path().into(), now).map_err(IssueError::Authority)?;
-        let summary = CertificateSummary::from_der(&certificate)
-            .map_err(|cause| IssueError::Authority(CredentialsError::certificate(&files.certificate, cause.into())))?;
-        let pem = credentials::read_key(&files.key).map_err(IssueError::Authority)?;
-        let key = std::str::from_utf8(&pem)
-            .ok()
-            .and_then(|pem| KeyPair::from_pem(pem).ok())
-            .ok_or_else(|| IssueError::Authority(CredentialsError::NotAKey { path: files.key.clone() }))?;
-        let public_key = certificate::public_key_of(&certificate)
-            .map_err(|cause| IssueError::Authority(CredentialsError::certificate(&files.certificate, cause.into())))?;
-        if key.subject_public_key_info() != public_key {
-            return Err(IssueError::Authority(CredentialsError::KeyMismatch {
-                key: files.key,
-                certificate: files.certificate,
-            }));
-        }
-        Ok(Self { cluster, certificate, not_after: summary.not_after, key })
+        let bundle = credentials::read_certificates(files.certificate.as_path().into())?;
+        let key = KeyPair::try_from(&credentials::load_key(files.key.as_path().into())?);
+        let key = key.map_err(|_| CredentialsError::NotAKey { path: files.key.clone() })?;
+        let is_of_key = |der: &[u8]| certificate::public_key_of(der) == Ok(key.subject_public_key_info());
+        let Some((details, certificate)) = bundle.into_iter().find(|(_, der)| is_of_key(der)) else {
+            return Err(CredentialsError::KeyMismatch { key: files.key, certificate: files.certificate });
+        };
+        credentials::check_validity(&files.certificate, &details, now)?;
+        let problem = match details.name {
+            Ok(CertificateName::Authority(cluster)) => {
+                return Ok(Self { cluster, certificate, not_after: details.not_after, key });
+            }
+            Ok(CertificateName::Member(_)) => CertificateNameError::IsNoAuthority,
+            Err(problem) => problem,
+        };
+        Err(CredentialsError::certificate(&files.certificate, problem.into()))
     }
 }
 

@@ -12,16 +12,28 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustls::RootCertStore;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 
-use crate::certificate::{self, CertificateError, CertificateName, CertificateNameError, CertificateSummary};
+use crate::certificate::{
+    self, CertificateDetails, CertificateError, CertificateName, CertificateNameError, CertificateSummary,
+};
 use crate::identity::{ClusterName, Identity};
+use crate::pem;
 use crate::reset_key::ResetKey;
+use crate::revocation::KeyFingerprint;
 use crate::tls::{self, PeerRefusal};
+use crate::trust::{Bundle, Issuer};
 
-/// A certificate with its private key, and the one authority that is trusted. Cheap to clone.
+/// The most certificates in a certificate file. A longer chain cannot be verified.
+const CHAIN_MAX: usize = 8;
+/// The permission bits that a private key must not have. Its group may read it, as with a mounted secret.
+const KEY_MODE_FORBIDDEN: u32 = 0o037;
+
+/// A certificate of a file.
+pub(crate) type Parsed = (CertificateDetails, CertificateDer<'static>);
+
+/// A certificate with its private key, and the trusted CA certificates. Cheap to clone.
 #[derive(Clone)]
 pub struct Credentials {
     shared: Arc<Shared>,
@@ -29,8 +41,9 @@ pub struct Credentials {
 
 struct Shared {
     identity: Identity,
-    authority_sha256: String,
-    not_after: SystemTime,
+    certificate: CertificateDetails,
+    issuer: Issuer,
+    trusted_sha256: Vec<String>,
     roots: Arc<RootCertStore>,
     certified_key: Arc<CertifiedKey>,
     reset_key: ResetKey,
@@ -51,7 +64,8 @@ impl<'a> From<&'a Path> for PemSource<'a> {
 }
 
 impl Credentials {
-    /// Loads and checks the authority's certificate, one's own certificate and its private key, all PEM files.
+    /// Loads and checks three PEM files: one or more CA certificates, one's own certificate followed by any intermediate
+    /// CA certificates, and the private key.
     ///
     /// # Errors
     ///
@@ -90,44 +104,29 @@ impl Credentials {
         key: PemSource<'_>,
         now: SystemTime,
     ) -> Result<Self, CredentialsError> {
-        let (authority_path, certificate_path, key_path) = (authority.path, certificate.path, key.path);
-        let (cluster, authority) = load_authority(authority, now)?;
-        let (identity, not_after, certificate) = load_member(certificate, now)?;
-        if identity.cluster() != &cluster {
-            return Err(CredentialsError::OtherCluster {
-                authority_path: authority_path.to_owned(),
-                authority: cluster,
-                certificate_path: certificate_path.to_owned(),
-                certificate: identity.cluster().clone(),
-            });
-        }
+        let bundle = Bundle::new(authority.path, read_certificates(authority)?, now)?;
+        let (identity, chain) = load_chain(certificate, now)?;
+        let issuer = bundle.issuer(certificate.path, &chain, &identity)?;
 
-        let authority_sha256 = certificate::fingerprint_sha256(&authority);
-        let mut roots = RootCertStore::empty();
-        roots
-            .add(authority)
-            .map_err(|_| CredentialsError::certificate(authority_path, CertificateNameError::Malformed.into()))?;
-        let roots = Arc::new(roots);
-        tls::check_issued(&roots, &certificate, &identity, unix_time(now)).map_err(|cause| {
-            CredentialsError::NotIssued {
-                certificate: certificate_path.to_owned(),
-                authority: authority_path.to_owned(),
-                cause,
-            }
-        })?;
-
-        let pem = key.memory.map_or_else(|| read_key(key_path), |pem| Ok(pem.to_vec()))?;
-        let not_a_key = || CredentialsError::NotAKey { path: key_path.to_owned() };
-        let key = PrivateKeyDer::from_pem_slice(&pem).map_err(|_| not_a_key())?;
-        let reset_key = ResetKey::derive(key.secret_der());
-        let key = tls::provider().key_provider.load_private_key(key).map_err(|_| not_a_key())?;
-        let certified_key = CertifiedKey::new(vec![certificate], key);
+        let private_key = load_key(key)?;
+        let reset_key = ResetKey::derive(private_key.secret_der());
+        let signing_key = tls::provider().key_provider.load_private_key(private_key);
+        let signing_key = signing_key.map_err(|_| CredentialsError::NotAKey { path: key.path.to_owned() })?;
+        let certified_key = CertifiedKey::new(chain.iter().map(|(_, der)| der.clone()).collect(), signing_key);
         certified_key.keys_match().map_err(|_| CredentialsError::KeyMismatch {
-            key: key_path.to_owned(),
-            certificate: certificate_path.to_owned(),
+            key: key.path.to_owned(),
+            certificate: certificate.path.to_owned(),
         })?;
-        let certified_key = Arc::new(certified_key);
-        Ok(Self { shared: Arc::new(Shared { identity, authority_sha256, not_after, roots, certified_key, reset_key }) })
+        let shared = Shared {
+            identity,
+            certificate: chain[0].0.clone(),
+            issuer,
+            trusted_sha256: bundle.fingerprints(),
+            roots: bundle.roots()?,
+            certified_key: Arc::new(certified_key),
+            reset_key,
+        };
+        Ok(Self { shared: Arc::new(shared) })
     }
 
     /// Who these credentials prove one to be.
@@ -135,15 +134,29 @@ impl Credentials {
         &self.shared.identity
     }
 
-    /// SHA-256 over the DER form of the authority's certificate, as 64 lower-case hexadecimal digits: two clusters of one
-    /// name have two authorities.
+    /// The SHA-256 fingerprint of the trusted CA that issued the certificate, as 64 lower-case hexadecimal digits.
     pub fn authority_sha256(&self) -> &str {
-        &self.shared.authority_sha256
+        &self.shared.issuer.fingerprint_sha256
+    }
+
+    /// The fingerprints of all trusted CA certificates, in the order of their file.
+    pub fn trusted_sha256(&self) -> &[String] {
+        &self.shared.trusted_sha256
+    }
+
+    /// The earliest expiry of the issuing CA and the intermediate CAs.
+    pub fn authority_not_after(&self) -> SystemTime {
+        self.shared.issuer.not_after
+    }
+
+    /// The fingerprint of the key, by which the certificate can be revoked.
+    pub fn key_fingerprint(&self) -> KeyFingerprint {
+        self.shared.certificate.key
     }
 
     /// The last moment at which others accept them. From then on no new connection succeeds; open ones stay.
     pub fn not_after(&self) -> SystemTime {
-        self.shared.not_after
+        self.shared.certificate.not_after
     }
 
     pub(crate) fn roots(&self) -> Arc<RootCertStore> {
@@ -164,21 +177,31 @@ impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Credentials")
             .field("identity", &self.shared.identity)
-            .field("not_after", &self.shared.not_after)
+            .field("not_after", &self.not_after())
             .finish_non_exhaustive()
     }
 }
 
-/// Reads the certificate in a PEM file and says whose it is and how long it is valid.
+/// Reads the first certificate in a PEM file and says whose it is and how long it is valid.
 ///
 /// Nothing is verified: neither who issued it nor whether it is valid now.
 ///
 /// # Errors
 ///
 /// [`CredentialsError::Missing`], [`CredentialsError::Unreadable`], or [`CredentialsError::Certificate`] when the file
-/// does not hold exactly one certificate with exactly one name of ours.
+/// does not begin with a certificate that has exactly one Polyarch name.
 pub fn describe(path: impl AsRef<Path>) -> Result<CertificateSummary, CredentialsError> {
-    Ok(read_certificate(path.as_ref().into())?.0)
+    let (path, certificates) = (path.as_ref(), read_certificates(path.as_ref().into())?);
+    CertificateSummary::from_der(&certificates[0].1).map_err(|cause| CredentialsError::certificate(path, cause.into()))
+}
+
+/// Reads all certificates in a PEM file. There is at least one. Nothing is verified.
+///
+/// # Errors
+///
+/// As [`describe`], except that certificates need no Polyarch name.
+pub fn describe_all(path: impl AsRef<Path>) -> Result<Vec<CertificateDetails>, CredentialsError> {
+    Ok(read_certificates(path.as_ref().into())?.into_iter().map(|(details, _)| details).collect())
 }
 
 /// The reason that credentials cannot be used. Nothing was changed.
@@ -248,8 +271,8 @@ pub enum CredentialsError {
         /// The verification error.
         cause: PeerRefusal,
     },
-    /// A private key is accessible to users other than its owner, who may have copied it.
-    #[error("{} is accessible to group or others (mode {mode:03o}); run: chmod 600 {}", path.display(), path.display())]
+    /// A private key is accessible to all users, or writable by its group.
+    #[error("{} is accessible to other users (mode {mode:03o}); run: chmod 600 {}", path.display(), path.display())]
     KeyExposed {
         /// The file.
         path: PathBuf,
@@ -270,6 +293,47 @@ pub enum CredentialsError {
         /// The certificate's file.
         certificate: PathBuf,
     },
+    /// The certificate's extended key usage excludes a side of connections that its holder needs. Issue a new one.
+    #[error(
+        "{} is missing the extended key usage {usage}; a client needs clientAuth, and a node also serverAuth",
+        path.display()
+    )]
+    MissingUsage {
+        /// The certificate's file.
+        path: PathBuf,
+        /// `clientAuth` or `serverAuth`.
+        usage: &'static str,
+    },
+    /// An intermediate CA certificate is outside its validity period. Replace the chain.
+    #[error("an intermediate CA certificate in {} has expired or is not valid yet", path.display())]
+    IntermediateNotValid {
+        /// The certificate's file.
+        path: PathBuf,
+    },
+    /// The certificate file has too many certificates.
+    #[error("{} has more than {max} certificates; keep only the certificate and its intermediate CAs", path.display())]
+    ChainTooLong {
+        /// The certificate's file.
+        path: PathBuf,
+        /// The limit.
+        max: usize,
+    },
+    /// A reloaded certificate is for another node or client. A running process keeps its identity.
+    #[error("{} is the certificate of {found}, but this process runs as {wanted}", path.display())]
+    OtherIdentity {
+        /// The certificate's file.
+        path: PathBuf,
+        /// The identity in the file.
+        found: Box<Identity>,
+        /// The identity of the process.
+        wanted: Box<Identity>,
+    },
+    /// A reloaded certificate is revoked. Issue a new one, with a new key.
+    #[error("{} is revoked; issue a certificate with a new key", path.display())]
+    Revoked {
+        /// The certificate's file.
+        path: PathBuf,
+    },
 }
 
 impl CredentialsError {
@@ -288,81 +352,71 @@ impl CredentialsError {
     }
 }
 
-/// The authority's cluster and certificate; it is valid at `now`.
-///
-/// The verifier takes a trusted root as it is, whatever its dates say. So they are checked here.
-pub(crate) fn load_authority(
-    source: PemSource<'_>,
-    now: SystemTime,
-) -> Result<(ClusterName, CertificateDer<'static>), CredentialsError> {
-    let (summary, certificate) = load_certificate(source, now)?;
-    match summary.name {
-        CertificateName::Authority(cluster) => Ok((cluster, certificate)),
-        CertificateName::Member(_) => {
-            Err(CredentialsError::certificate(source.path, CertificateNameError::IsNoAuthority.into()))
-        }
-    }
+pub(crate) fn load_key(source: PemSource<'_>) -> Result<PrivateKeyDer<'static>, CredentialsError> {
+    let file = source.memory.map_or_else(|| read_key(source.path), |pem| Ok(pem.to_vec()))?;
+    let key = pem::private_key(&file).map_err(|cause| CredentialsError::certificate(source.path, cause))?;
+    key.ok_or_else(|| CredentialsError::NotAKey { path: source.path.to_owned() })
 }
 
-/// The bytes of a private key that nobody but its owner can read.
-pub(crate) fn read_key(path: &Path) -> Result<Vec<u8>, CredentialsError> {
+fn read_key(path: &Path) -> Result<Vec<u8>, CredentialsError> {
     let file = File::open(path).map_err(|cause| CredentialsError::io(path, cause))?;
     // Of the open file, not of the path: it cannot be exchanged in between.
     let metadata = file.metadata().map_err(|cause| CredentialsError::io(path, cause))?;
     let mode = metadata.permissions().mode() & 0o777;
-    if mode & 0o077 != 0 {
+    if mode & KEY_MODE_FORBIDDEN != 0 {
         return Err(CredentialsError::KeyExposed { path: path.to_owned(), mode });
     }
     certificate::read_bounded(&file).map_err(|cause| CredentialsError::certificate(path, cause))
 }
 
-fn load_member(
-    source: PemSource<'_>,
-    now: SystemTime,
-) -> Result<(Identity, SystemTime, CertificateDer<'static>), CredentialsError> {
-    let (summary, certificate) = load_certificate(source, now)?;
-    match summary.name {
-        CertificateName::Member(identity) => Ok((identity, summary.not_after, certificate)),
-        CertificateName::Authority(_) => {
-            Err(CredentialsError::certificate(source.path, CertificateNameError::IsAuthority.into()))
+/// The certificates of a node's or client's file, and the identity in the first.
+fn load_chain(source: PemSource<'_>, now: SystemTime) -> Result<(Identity, Vec<Parsed>), CredentialsError> {
+    let (path, chain) = (source.path, read_certificates(source)?);
+    let own = &chain[0].0;
+    let problem = match own.name.clone() {
+        _ if chain.len() > CHAIN_MAX => {
+            return Err(CredentialsError::ChainTooLong { path: path.to_owned(), max: CHAIN_MAX });
         }
-    }
+        Ok(CertificateName::Member(identity)) => return check_validity(path, own, now).map(|()| (identity, chain)),
+        Err(problem) if !own.is_authority => problem,
+        _ => CertificateNameError::IsAuthority,
+    };
+    Err(CredentialsError::certificate(path, problem.into()))
 }
 
-fn load_certificate(
-    source: PemSource<'_>,
+pub(crate) fn check_validity(
+    path: &Path,
+    certificate: &CertificateDetails,
     now: SystemTime,
-) -> Result<(CertificateSummary, CertificateDer<'static>), CredentialsError> {
-    let path = source.path;
-    let (summary, certificate) = read_certificate(source)?;
-    if let Ok(ago) = now.duration_since(summary.not_after)
+) -> Result<(), CredentialsError> {
+    if let Ok(ago) = now.duration_since(certificate.not_after)
         && !ago.is_zero()
     {
         return Err(CredentialsError::Expired { path: path.to_owned(), ago });
     }
-    if let Ok(starts_in) = summary.not_before.duration_since(now)
+    if let Ok(starts_in) = certificate.not_before.duration_since(now)
         && !starts_in.is_zero()
     {
         return Err(CredentialsError::NotYetValid { path: path.to_owned(), starts_in });
     }
-    Ok((summary, certificate))
+    Ok(())
 }
 
-fn read_certificate(source: PemSource<'_>) -> Result<(CertificateSummary, CertificateDer<'static>), CredentialsError> {
+/// The certificates of a file. There is at least one.
+pub(crate) fn read_certificates(source: PemSource<'_>) -> Result<Vec<Parsed>, CredentialsError> {
     let refused = |cause| CredentialsError::certificate(source.path, cause);
-    let pem = match source.memory {
+    let file = match source.memory {
         Some(pem) => pem.to_vec(),
         None => {
             let file = File::open(source.path).map_err(|cause| CredentialsError::io(source.path, cause))?;
             certificate::read_bounded(&file).map_err(refused)?
         }
     };
-    let certificate = certificate::one_certificate(&pem).map_err(refused)?;
-    let summary = CertificateSummary::from_der(&certificate).map_err(|cause| refused(cause.into()))?;
-    Ok((summary, certificate))
+    let parse = |der: CertificateDer<'static>| Ok((CertificateDetails::from_der(&der)?, der));
+    pem::certificates(&file).and_then(|all| all.into_iter().map(parse).collect()).map_err(refused)
 }
 
-fn unix_time(now: SystemTime) -> UnixTime {
+pub(crate) fn unix_time(now: SystemTime) -> UnixTime {
     UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
@@ -423,7 +477,7 @@ mod tests {
     fn a_key_that_others_can_read_is_refused() {
         let (directory, ca) = authority("c");
         let files = issue(&directory, "polyarch://c/node/4");
-        for mode in [0o640, 0o604, 0o620] {
+        for mode in [0o644, 0o604, 0o620] {
             fs::set_permissions(&files.key, Permissions::from_mode(mode)).unwrap();
             let error = Credentials::load(&ca, &files.certificate, &files.key).unwrap_err();
             assert!(matches!(error, CredentialsError::KeyExposed { mode: seen, .. } if seen == mode), "{error}");
@@ -475,6 +529,38 @@ mod tests {
             matches!(&error, CredentialsError::Certificate { cause: CertificateError::NotOneCertificate, .. }),
             "{error}"
         );
+    }
+
+    #[test]
+    fn an_expired_ca_in_a_bundle_is_not_trusted_and_does_not_affect_the_others() {
+        let (old, (new, ca)) = (tempfile::tempdir().unwrap(), authority("c"));
+        let options = CertificateOptions { validity_days: Some(1), ..Default::default() };
+        let old_ca = certs::create_ca(old.path(), &"c".parse().unwrap(), &options).unwrap().certificate;
+        let fingerprints = [&old_ca, &ca].map(|file| describe(file).unwrap().fingerprint_sha256);
+        fs::write(&ca, [fs::read(&old_ca).unwrap(), fs::read(&ca).unwrap()].concat()).unwrap();
+        let files = issue(&new, "polyarch://c/node/1");
+        for (days, trusted) in [(0, &fingerprints[..]), (2, &fingerprints[1..])] {
+            let now = SystemTime::now() + Duration::from_secs(days * 24 * 60 * 60);
+            let [ca, certificate, key] = [&ca, &files.certificate, &files.key].map(|path| path.as_path().into());
+            let credentials = Credentials::load_at(ca, certificate, key, now).unwrap();
+            assert_eq!((credentials.trusted_sha256(), credentials.roots().len()), (trusted, trusted.len()));
+            assert_eq!(credentials.authority_sha256(), fingerprints[1]);
+            assert!(credentials.authority_not_after() > credentials.not_after());
+        }
+    }
+
+    #[test]
+    fn a_reload_does_not_install_a_revoked_key() {
+        let (directory, authority) = authority("c");
+        let CertificateFiles { certificate, key } = issue(&directory, "polyarch://c/node/1");
+        let files = crate::CredentialFiles { authority, certificate, key };
+        let before = files.load().unwrap();
+        let reloadable = crate::ReloadableCredentials::from(before.clone());
+        let options = CertificateOptions { overwrite: true, ..Default::default() };
+        certs::issue(directory.path(), before.identity(), &options).unwrap();
+        reloadable.set_revoked([files.load().unwrap().key_fingerprint()].into());
+        assert!(matches!(reloadable.reload(&files), Err(CredentialsError::Revoked { .. })));
+        assert_eq!(reloadable.current().key_fingerprint(), before.key_fingerprint());
     }
 
     #[test]

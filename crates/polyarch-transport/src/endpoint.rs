@@ -39,6 +39,8 @@ use crate::connection::{CloseCode, CloseReason, Connection, canonical};
 use crate::credentials::Credentials;
 use crate::identity::Identity;
 use crate::liveness::{self, Flaps};
+use crate::reloadable::ReloadableCredentials;
+use crate::revocation::KeyFingerprint;
 use crate::tls::{self, Alpn, Expect, PeerRefusal};
 
 /// What the accepting side writes on its first stream.
@@ -58,6 +60,8 @@ const CONNECTION_REFUSED: u64 = 2;
 
 /// RFC 9001, section 4.8: a TLS alert is this plus the alert's number.
 const TLS_ALERT: u64 = 0x100;
+
+const CERTIFICATE_REVOKED: u64 = TLS_ALERT + 44;
 
 const NO_APPLICATION_PROTOCOL: u64 = TLS_ALERT + 120;
 
@@ -88,6 +92,7 @@ pub struct Endpoint {
 
 struct Shared {
     quinn: quinn::Endpoint,
+    /// The credentials at the start. A reload never changes their identity.
     credentials: Credentials,
     config: TransportConfig,
     transport: Arc<quinn::TransportConfig>,
@@ -119,23 +124,25 @@ impl Endpoint {
         Self::bind_with(credentials, listen, config, CongestionControl::default())
     }
 
-    /// [`bind`](Self::bind) with a chosen congestion controller.
+    /// [`bind`](Self::bind) with a chosen congestion controller, and credentials that may be reloadable.
     ///
     /// # Errors
     ///
     /// As [`bind`](Self::bind).
     pub fn bind_with(
-        credentials: Credentials,
+        credentials: impl Into<ReloadableCredentials>,
         listen: SocketAddr,
         config: TransportConfig,
         congestion: CongestionControl,
     ) -> Result<Self, BindError> {
+        let reloadable = credentials.into();
+        let credentials = reloadable.current();
         if !credentials.identity().is_node() {
             return Err(BindError::NotANode { identity: credentials.identity().clone() });
         }
         config.check()?;
-        let crypto =
-            tls::server_config(&credentials, Arc::default()).map_err(|cause| BindError::Tls(cause.to_string()))?;
+        let crypto = tls::server_config(&credentials, reloadable.revoked(), Arc::default())
+            .map_err(|cause| BindError::Tls(cause.to_string()))?;
         let mut server = quinn::ServerConfig::with_crypto(Arc::new(crypto));
         server
             .transport_config(config.to_quinn_for_accepted(congestion)?)
@@ -144,7 +151,7 @@ impl Endpoint {
             .incoming_buffer_size(UNANSWERED_BYTES_MAX)
             .incoming_buffer_size_total(UNANSWERED_BYTES_MAX.saturating_mul(config.pending_handshakes_max as u64));
         let socket = open_socket(listen, &config).map_err(|cause| BindError::Socket { address: listen, cause })?;
-        Self::start(credentials, config, congestion, socket, Some(server))
+        Self::start(reloadable, config, congestion, socket, Some(server))
     }
 
     /// Opens an endpoint that only dials, from a port that the system chooses, over IPv6 and IPv4 as far as the system
@@ -157,13 +164,13 @@ impl Endpoint {
         Self::client_with(credentials, config, CongestionControl::default())
     }
 
-    /// [`client`](Self::client) with a chosen congestion controller.
+    /// [`client`](Self::client) with a chosen congestion controller, and credentials that may be reloadable.
     ///
     /// # Errors
     ///
     /// As [`client`](Self::client).
     pub fn client_with(
-        credentials: Credentials,
+        credentials: impl Into<ReloadableCredentials>,
         config: TransportConfig,
         congestion: CongestionControl,
     ) -> Result<Self, BindError> {
@@ -173,11 +180,11 @@ impl Endpoint {
         let socket = open_socket(any, &config)
             .or_else(|_| open_socket(any_v4, &config))
             .map_err(|cause| BindError::Socket { address: any_v4, cause })?;
-        Self::start(credentials, config, congestion, socket, None)
+        Self::start(credentials.into(), config, congestion, socket, None)
     }
 
     fn start(
-        credentials: Credentials,
+        reloadable: ReloadableCredentials,
         config: TransportConfig,
         congestion: CongestionControl,
         socket: Socket,
@@ -185,6 +192,7 @@ impl Endpoint {
     ) -> Result<Self, BindError> {
         let runtime = tokio::runtime::Handle::try_current().map_err(|_| BindError::NoRuntime)?;
         let (transport, peer_transport) = (config.to_quinn(congestion)?, config.to_quinn_for_peers(congestion)?);
+        let credentials = reloadable.current();
         // Many processes may share a client's key, and each restarts on a new port.
         let endpoint_config = match server {
             Some(_) => credentials.reset_key().endpoint_config(),
@@ -195,7 +203,7 @@ impl Endpoint {
         let quinn = quinn::Endpoint::new(endpoint_config, server.clone(), socket.into(), Arc::new(quinn::TokioRuntime))
             .map_err(BindError::Start)?;
 
-        let gate = Arc::new(Gate::new(&credentials, &config));
+        let gate = Arc::new(Gate::new(reloadable, &config));
         let (sender, accepted) = mpsc::channel(ACCEPT_QUEUE);
         let acceptor = server
             .map(|server| runtime.spawn(run_acceptor(quinn.clone(), Arc::clone(&gate), server, sender)).abort_handle());
@@ -219,7 +227,12 @@ impl Endpoint {
         self.shared.credentials.identity()
     }
 
-    /// The fingerprint of the authority that is trusted on this endpoint, as of [`Credentials::authority_sha256`].
+    /// The credentials that new handshakes use.
+    pub fn credentials(&self) -> &ReloadableCredentials {
+        &self.shared.gate.credentials
+    }
+
+    /// [`Credentials::authority_sha256`] of the credentials with which the endpoint was opened.
     pub fn authority_sha256(&self) -> &str {
         self.shared.credentials.authority_sha256()
     }
@@ -272,8 +285,14 @@ impl Endpoint {
         permit: OwnedSemaphorePermit,
     ) -> Result<Connection, ConnectError> {
         let refusal = Arc::new(OnceLock::new());
-        let crypto = tls::client_config(&self.shared.credentials, expect, alpn, Arc::clone(&refusal))
-            .map_err(|cause| ConnectError::Tls(cause.to_string()))?;
+        let crypto = tls::client_config(
+            &self.credentials().current(),
+            self.credentials().revoked(),
+            expect,
+            alpn,
+            Arc::clone(&refusal),
+        )
+        .map_err(|cause| ConnectError::Tls(cause.to_string()))?;
         let mut config = quinn::ClientConfig::new(Arc::new(crypto));
         config.transport_config(Arc::clone(match alpn {
             Alpn::Peer => &self.shared.peer_transport,
@@ -293,12 +312,15 @@ impl Endpoint {
         let admitted = timeout(after, await_admission(&quinn)).await;
         let admitted = admitted.map_err(|_| ConnectError::TimedOut { address, after })?;
         admitted.map_err(|error| error.map_or_else(|| ConnectError::NoAdmission, failed))?;
-        let (identity, agreed) = introduction(&quinn, &self.shared.gate.credentials)
+        let (identity, key, agreed) = introduction(&quinn, &self.shared.credentials)
             .map_err(|refusal| ConnectError::Peer { address, refusal })?;
         if agreed.0 != alpn {
             return Err(ConnectError::Alpn { address, alpn });
         }
-        Ok(self.shared.gate.watched(Connection::new(quinn, identity, agreed, Place { _permit: permit, _share: None })))
+        Ok(self
+            .shared
+            .gate
+            .watched(Connection::new(quinn, identity, agreed, Place { _permit: permit, _share: None }), key))
     }
 
     /// Closes all connections, tells the peers why, and waits until they know, at most
@@ -494,7 +516,7 @@ pub enum ConnectError {
 
 /// What incoming connections have to pass, and the counts of it.
 struct Gate {
-    credentials: Credentials,
+    credentials: ReloadableCredentials,
     config: TransportConfig,
     pending: AtomicUsize,
     pending_of: Shares<IpAddr>,
@@ -517,9 +539,9 @@ struct Counters {
 }
 
 impl Gate {
-    fn new(credentials: &Credentials, config: &TransportConfig) -> Self {
+    fn new(credentials: ReloadableCredentials, config: &TransportConfig) -> Self {
         Self {
-            credentials: credentials.clone(),
+            credentials,
             config: config.clone(),
             pending: AtomicUsize::new(0),
             pending_of: Shares::new(config.pending_handshakes_per_address_max),
@@ -579,7 +601,7 @@ impl Gate {
             quinn.close(code.into(), refusal.to_string().as_bytes());
             refusal
         };
-        let (identity, agreed) = introduction(&quinn, &self.credentials)
+        let (identity, key, agreed) = introduction(&quinn, &self.credentials.current())
             .map_err(|refusal| refuse(CloseCode::NOT_ACCEPTABLE, refusal.into()))?;
         if agreed.0 == Alpn::Peer && !identity.is_node() {
             let refusal = PeerRefusal::NotANode { found: identity };
@@ -606,13 +628,20 @@ impl Gate {
         let mut stream = quinn.open_uni().await?;
         stream.write_all(ADMITTED).await.map_err(|_| Refusal::Gone)?;
         stream.finish().map_err(|_| Refusal::Gone)?;
-        Ok(self.watched(Connection::new(quinn, identity, agreed, Place { _permit: permit, _share: share })))
+        Ok(self.watched(Connection::new(quinn, identity, agreed, Place { _permit: permit, _share: share }), key))
     }
 
-    /// Starts the watchdog of a new connection.
-    fn watched(&self, connection: Connection) -> Connection {
+    /// Starts the watchdog of a new connection, which closes it when the peer is silent or the peer's key is revoked.
+    fn watched(&self, connection: Connection, key: KeyFingerprint) -> Connection {
         let (peer, configured) = (connection.identity().clone(), self.config.idle_timeout(connection.alpn()));
-        tokio::spawn(liveness::watch(connection.downgrade(), peer, configured, self.flaps.clone()));
+        let liveness = liveness::watch(connection.downgrade(), peer, configured, self.flaps.clone());
+        let (watched, credentials) = (connection.downgrade(), self.credentials.clone());
+        tokio::spawn(async move {
+            tokio::select! {
+                () = liveness => {}
+                () = credentials.revocation(key) => watched.upgrade().iter().for_each(close_revoked),
+            }
+        });
         connection
     }
 
@@ -623,7 +652,7 @@ impl Gate {
         mut server: quinn::ServerConfig,
     ) -> Result<quinn::Connection, Refusal> {
         let refusal = Arc::new(OnceLock::new());
-        let crypto = tls::server_config(&self.credentials, Arc::clone(&refusal));
+        let crypto = tls::server_config(&self.credentials.current(), self.credentials.revoked(), Arc::clone(&refusal));
         server.crypto = Arc::new(crypto.map_err(|cause| PeerRefusal::Unverified(cause.to_string()))?);
         let shaken = async { incoming.accept_with(Arc::new(server))?.await };
         shaken.await.map_err(|error| match refusal.get() {
@@ -631,6 +660,12 @@ impl Gate {
             None => error.into(),
         })
     }
+}
+
+fn close_revoked(connection: &Connection) {
+    let (peer, address) = (connection.identity(), connection.remote_address());
+    tracing::warn!(%peer, %address, "closing a connection whose certificate is revoked");
+    connection.close(CloseCode::NOT_ACCEPTABLE, &PeerRefusal::Revoked.to_string());
 }
 
 /// From where a caller comes, as far as one caller has one such place: an IPv6 host has a whole network to choose from.
@@ -805,8 +840,11 @@ async fn run_acceptor(
     }
 }
 
-/// Who the peer is, and which service and version were agreed, once the handshake has verified its certificate.
-fn introduction(quinn: &quinn::Connection, credentials: &Credentials) -> Result<(Identity, (Alpn, u8)), PeerRefusal> {
+/// The peer's identity and key, and the agreed service and version, once the handshake has verified its certificate.
+fn introduction(
+    quinn: &quinn::Connection,
+    credentials: &Credentials,
+) -> Result<(Identity, KeyFingerprint, (Alpn, u8)), PeerRefusal> {
     let certificates = quinn.peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
     let certificate = certificates.as_ref().and_then(|certificates| certificates.first());
     let certificate = certificate.ok_or_else(|| PeerRefusal::Unverified("the peer sent no certificate".to_owned()))?;
@@ -815,7 +853,7 @@ fn introduction(quinn: &quinn::Connection, credentials: &Credentials) -> Result<
     let data = quinn.handshake_data().and_then(|any| any.downcast::<HandshakeData>().ok());
     let agreed = data.and_then(|data| data.protocol).and_then(|protocol| Alpn::parse(&protocol));
     let agreed = agreed.ok_or_else(|| PeerRefusal::Unverified("no application protocol was negotiated".to_owned()))?;
-    Ok((identity, agreed))
+    Ok((identity, KeyFingerprint::of_certificate(certificate)?, agreed))
 }
 
 /// Waits until the accepting side says that we are welcome. `Err(None)`: it says something else.
@@ -847,6 +885,7 @@ fn connect_error(
             CloseReason::AbortedByPeer { error: CONNECTION_REFUSED, .. } => ConnectError::Busy { address },
             CloseReason::AbortedByPeer { error: NO_APPLICATION_PROTOCOL, .. } => ConnectError::Alpn { address, alpn },
             CloseReason::AbortedByPeer { error, reason } if CERTIFICATE_ALERTS.contains(&error) => {
+                let reason = if error == CERTIFICATE_REVOKED { PeerRefusal::Revoked.to_string() } else { reason };
                 ConnectError::CertificateRefused { address, alert: (error - TLS_ALERT) as u8, reason }
             }
             reason => ConnectError::Lost { address, reason },

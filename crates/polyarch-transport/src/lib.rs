@@ -2,7 +2,7 @@
 //!
 //! Nothing here knows what a frame means. The crate answers three questions and no other:
 //!
-//! - **Who is at the other end?** Both sides of every connection present a certificate of the cluster's own authority
+//! - **Who is at the other end?** Both sides of every connection present a certificate of a trusted CA
 //!   ([`Credentials`], made by [`certs`]), and the certificate's one name is the peer's [`Identity`]. There is no
 //!   anonymous mode, no host name that could stand in for an identity, and no session resumption, which would take
 //!   over an old certificate without looking at it again.
@@ -42,19 +42,27 @@ mod endpoint;
 mod frame;
 mod identity;
 mod liveness;
+mod pem;
+mod reloadable;
 mod reset_key;
+mod revocation;
 mod stream;
 mod tls;
+mod trust;
 mod window_cap;
 
-pub use certificate::{CertificateError, CertificateName, CertificateNameError, CertificateSummary};
+pub use certificate::{
+    CertificateDetails, CertificateError, CertificateName, CertificateNameError, CertificateSummary,
+};
 pub use config::{ConfigError, TransportConfig};
 pub use congestion::CongestionControl;
 pub use connection::{CloseCode, CloseReason, Connection, ConnectionStats, StreamFrames};
-pub use credentials::{Credentials, CredentialsError, describe};
+pub use credentials::{Credentials, CredentialsError, describe, describe_all};
 pub use dial::{ADDRESSES_MAX, DIAL_STAGGER, DialError, Obstacle, first_success, nobody_listens};
 pub use endpoint::{BindError, ConnectError, Endpoint, EndpointStats};
 pub use frame::{FRAME_HEADER_BYTES, FrameDecoder, FrameError};
 pub use identity::{ClientName, ClusterName, Identity, IdentityParseError};
+pub use reloadable::{CredentialFiles, FilesVersion, ReloadableCredentials};
+pub use revocation::{KeyFingerprint, KeyFingerprintParseError};
 pub use stream::{FrameReader, FrameWriter, StreamError};
 pub use tls::{Alpn, Expect, PeerRefusal};

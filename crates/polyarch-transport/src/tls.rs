@@ -1,12 +1,12 @@
 //! TLS 1.3 with mutual authentication, and nothing else.
 //!
 //! A host name says where a server was reached, not who it is; addresses of nodes change, and certificates would have to
-//! follow. So both sides verify the same things of each other: that the one trusted authority issued the certificate,
+//! follow. So both sides verify the same things of each other: that a trusted CA issued the certificate,
 //! that it is valid now, that it was issued for this side of a connection, and that its one name is an identity of the
 //! same cluster. Whoever dials also says whom it expects, and refuses anyone else before it shows its own certificate.
 //!
 //! Not offered and not accepted: TLS 1.2, session tickets and resumption (a resumed session takes over the certificate of
-//! the first one without verifying it again), early data (it can be replayed), intermediate authorities.
+//! the first one without verifying it again) and early data (it can be replayed).
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -27,6 +27,7 @@ use rustls::{
 use crate::certificate::{self, CertificateNameError};
 use crate::credentials::Credentials;
 use crate::identity::{ClusterName, Identity};
+use crate::revocation::{KeyFingerprint, RevokedKeys};
 
 /// Which service a connection is for. It is agreed in the handshake (ALPN), together with the version of what is spoken on
 /// it: the newest that both sides know ([`Connection::version`](crate::Connection::version)).
@@ -125,6 +126,9 @@ pub enum PeerRefusal {
         /// Who it is.
         found: u32,
     },
+    /// Its key is revoked. Issue a new certificate, with a new key.
+    #[error("the certificate is revoked")]
+    Revoked,
 }
 
 /// *ring*, named explicitly: a library must not depend on what a process installed as its default, nor install one.
@@ -143,11 +147,13 @@ pub(crate) fn sha256(bytes: &[u8]) -> Vec<u8> {
 /// handshake's own error carries only text, and of a valid certificate not even that.
 pub(crate) fn server_config(
     credentials: &Credentials,
+    revoked: RevokedKeys,
     refusal: Arc<OnceLock<PeerRefusal>>,
 ) -> Result<QuicServerConfig, rustls::Error> {
     let verifier = MemberVerifier {
         chain: chain_verifier(credentials.roots())?,
         cluster: credentials.identity().cluster().clone(),
+        revoked,
         refusal,
     };
     let mut config = rustls::ServerConfig::builder_with_provider(provider())
@@ -165,6 +171,7 @@ pub(crate) fn server_config(
 /// carries only text.
 pub(crate) fn client_config(
     credentials: &Credentials,
+    revoked: RevokedKeys,
     expect: Expect,
     alpn: Alpn,
     refusal: Arc<OnceLock<PeerRefusal>>,
@@ -173,6 +180,7 @@ pub(crate) fn client_config(
         roots: credentials.roots(),
         algorithms: provider().signature_verification_algorithms,
         cluster: credentials.identity().cluster().clone(),
+        revoked,
         expect,
         refusal,
     };
@@ -192,14 +200,15 @@ pub(crate) fn client_config(
 pub(crate) fn check_issued(
     roots: &Arc<RootCertStore>,
     certificate: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
     identity: &Identity,
     now: UnixTime,
 ) -> Result<(), PeerRefusal> {
     let chain = chain_verifier(Arc::clone(roots)).map_err(|cause| refusal_of(&cause))?;
-    chain.verify_client_cert(certificate, &[], now).map_err(|cause| refusal_of(&cause))?;
+    chain.verify_client_cert(certificate, intermediates, now).map_err(|cause| refusal_of(&cause))?;
     if identity.is_node() {
         let algorithms = provider().signature_verification_algorithms;
-        verify_node_chain(roots, algorithms, certificate, now).map_err(|cause| refusal_of(&cause))?;
+        verify_node_chain(roots, algorithms, certificate, intermediates, now).map_err(|cause| refusal_of(&cause))?;
     }
     Ok(())
 }
@@ -213,11 +222,16 @@ pub(crate) fn check_member(certificate: &[u8], cluster: &ClusterName) -> Result<
     Ok(identity)
 }
 
+fn check_not_revoked(certificate: &[u8], revoked: &RevokedKeys) -> Result<(), PeerRefusal> {
+    if revoked.contains(&KeyFingerprint::of_certificate(certificate)?) { Err(PeerRefusal::Revoked) } else { Ok(()) }
+}
+
 /// The accepting side's demand: a member of the cluster, node or client.
 #[derive(Debug)]
 struct MemberVerifier {
     chain: Arc<dyn ClientCertVerifier>,
     cluster: ClusterName,
+    revoked: RevokedKeys,
     refusal: Arc<OnceLock<PeerRefusal>>,
 }
 
@@ -229,19 +243,15 @@ impl ClientCertVerifier for MemberVerifier {
     fn verify_client_cert(
         &self,
         end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        // There are no intermediate authorities, so none are looked at.
-        let verified = self.chain.verify_client_cert(end_entity, &[], now).inspect_err(|error| {
+        let verified = self.chain.verify_client_cert(end_entity, intermediates, now).inspect_err(|error| {
             let _ = self.refusal.set(refusal_of(error));
         })?;
-        match check_member(end_entity, &self.cluster) {
-            Ok(_) => Ok(verified),
-            Err(refusal) => {
-                let _ = self.refusal.set(refusal);
-                Err(not_wanted())
-            }
+        match check_member(end_entity, &self.cluster).and_then(|_| check_not_revoked(end_entity, &self.revoked)) {
+            Ok(()) => Ok(verified),
+            Err(refusal) => Err(not_wanted(refusal, &self.refusal)),
         }
     }
 
@@ -274,6 +284,7 @@ struct NodeVerifier {
     roots: Arc<RootCertStore>,
     algorithms: WebPkiSupportedAlgorithms,
     cluster: ClusterName,
+    revoked: RevokedKeys,
     expect: Expect,
     refusal: Arc<OnceLock<PeerRefusal>>,
 }
@@ -281,6 +292,7 @@ struct NodeVerifier {
 impl NodeVerifier {
     fn check_identity(&self, certificate: &[u8]) -> Result<(), PeerRefusal> {
         let identity = check_member(certificate, &self.cluster)?;
+        check_not_revoked(certificate, &self.revoked)?;
         let Some(found) = identity.server_id() else {
             return Err(PeerRefusal::NotANode { found: identity });
         };
@@ -295,19 +307,16 @@ impl ServerCertVerifier for NodeVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         _server_name: &ServerName<'_>,
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        if let Err(error) = verify_node_chain(&self.roots, self.algorithms, end_entity, now) {
+        if let Err(error) = verify_node_chain(&self.roots, self.algorithms, end_entity, intermediates, now) {
             let _ = self.refusal.set(refusal_of(&error));
             return Err(error);
         }
-        if let Err(refusal) = self.check_identity(end_entity) {
-            let _ = self.refusal.set(refusal);
-            return Err(not_wanted());
-        }
+        self.check_identity(end_entity).map_err(|refusal| not_wanted(refusal, &self.refusal))?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -344,15 +353,21 @@ fn verify_node_chain(
     roots: &RootCertStore,
     algorithms: WebPkiSupportedAlgorithms,
     certificate: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
     now: UnixTime,
 ) -> Result<(), rustls::Error> {
     let parsed = ParsedCertificate::try_from(certificate)?;
-    verify_server_cert_signed_by_trust_anchor(&parsed, roots, &[], now, algorithms.all)
+    verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms.all)
 }
 
-/// The alert `access_denied`: the certificate is valid, its holder is not wanted.
-fn not_wanted() -> rustls::Error {
-    rustls::Error::InvalidCertificate(TlsCertificateError::ApplicationVerificationFailure)
+/// Records why a valid certificate is rejected, and returns the alert `certificate_revoked` or `access_denied`.
+fn not_wanted(refusal: PeerRefusal, record: &OnceLock<PeerRefusal>) -> rustls::Error {
+    let cause = match refusal {
+        PeerRefusal::Revoked => TlsCertificateError::Revoked,
+        _ => TlsCertificateError::ApplicationVerificationFailure,
+    };
+    let _ = record.set(refusal);
+    rustls::Error::InvalidCertificate(cause)
 }
 
 fn refusal_of(error: &rustls::Error) -> PeerRefusal {
