@@ -34,6 +34,30 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         action: "Follow `polyarch alarms --explain digest-mismatch`.",
     },
     AlarmGuide {
+        name: "certificate-expired",
+        meaning: "The node's certificate, or a CA certificate that it depends on, has expired. Open connections \
+            continue, but new ones fail.",
+        risk: "The availability of the node. No data is lost.",
+        action: "Check the node's clock. Then install a new certificate and key, and a new CA if that has expired. The \
+            node reloads the files within seconds.",
+    },
+    AlarmGuide {
+        name: "certificate-expiring",
+        meaning: "The node's certificate, or a CA certificate that it depends on, expires within `expiry_warning_days` \
+            (30 by default).",
+        risk: "Nothing yet. After the expiry, new connections of clients and members fail.",
+        action: "Issue a certificate with `polyarch certs node --server-id ID --overwrite`, and install it with its key. \
+            The node reloads the files. To replace the CA, first add the new one to the `ca` file of every node and \
+            client. Renew client certificates of the same age too.",
+    },
+    AlarmGuide {
+        name: "certificate-revoked",
+        meaning: "The key of the node's certificate is revoked. Other members reject its links.",
+        risk: "Writes that only this node has are unavailable to the others until it reconnects.",
+        action: "If the node is to stay a member, issue a certificate with `polyarch certs node --server-id ID \
+            --overwrite`, and install it with its key. Otherwise stop the node and remove the member.",
+    },
+    AlarmGuide {
         name: "certified-branch",
         meaning: "Certified transactions have arrived that the current voters did not know: a disk of an earlier \
             group returned, or a majority of the voters was restored from old images.",
@@ -245,6 +269,14 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         action: "On the other node, save any data with `polyarch export KEYSPACE FILE`. Then stop the node, move its \
             data directory away, and run `polyarch join --config FILE` and `polyarch serve --config FILE`. Load the \
             saved data with `polyarch import --replace`.",
+    },
+    AlarmGuide {
+        name: "reload-failed",
+        meaning: "A certificate, key, CA or configuration file is invalid. The node uses the previous certificates or \
+            roles.",
+        risk: "Nothing while the node runs. A restart with these files can fail.",
+        action: "Correct the file that the alarm names, and check it with `polyarch config check FILE`. Certificates \
+            are reloaded automatically. After correcting the configuration file, send SIGHUP again.",
     },
     AlarmGuide {
         name: "rule-failed",

@@ -19,6 +19,7 @@ use crate::commands::cluster::quiesce::Quiesce;
 use crate::commands::cluster::status::Status;
 use crate::commands::cluster::topology::TopologyCommand;
 use crate::commands::cluster::upgrade::Upgrade;
+use crate::commands::config::Config;
 use crate::commands::conflicts::Conflicts;
 use crate::commands::conflicts::doctor::Doctor;
 use crate::commands::conflicts::review::Review;
@@ -75,9 +76,12 @@ pub(crate) struct Arguments {
 enum Command {
     Dev(Dev),
     Demo(Demo),
-    /// Create and inspect certificates
+    /// Create, inspect and revoke certificates
     #[command(subcommand)]
     Certs(Certs),
+    /// Write and check a node's configuration file
+    #[command(subcommand)]
+    Config(Config),
     /// Initialize a data directory as the first node of a new cluster
     #[command(after_help = "With --json: {\"cluster\", \"cluster_id\", \"server_id\"}\n\n\
         Example:\n  polyarch init --config certs/node-1.toml")]
@@ -88,7 +92,7 @@ enum Command {
     Join(Initialize),
     /// Run a node in the foreground
     #[command(after_help = "Prints `listening on ADDRESS` when the node accepts connections. SIGTERM or SIGINT \
-        stops the node gracefully; a second signal stops it immediately.\n\nExample:\n  polyarch serve --config certs/node-1.toml")]
+        stops the node gracefully; a second signal stops it immediately. SIGHUP reloads certificates and roles.\n\nExample:\n  polyarch serve --config certs/node-1.toml")]
     Serve(Serve),
     /// Create, list, change and remove keyspaces
     #[command(subcommand)]
@@ -174,7 +178,8 @@ impl Arguments {
         match self.command {
             Command::Dev(dev) => dev.run(program),
             Command::Demo(demo) => demo.run(program),
-            Command::Certs(certs) => certs.run(program),
+            Command::Certs(certs) => certs.run(program, connection),
+            Command::Config(config) => config.run(),
             Command::Init(initialize) => initialize.init(),
             Command::Join(initialize) => initialize.join(),
             Command::Serve(serve) => serve.run(node),
@@ -259,6 +264,11 @@ mod tests {
             "polyarch certs node --server-id 1",
             "polyarch certs client --name shop",
             "polyarch certs show f --json",
+            "polyarch certs revoke f --json",
+            "polyarch certs revoked",
+            "polyarch config check f --json",
+            "polyarch config template --server-id 2 --address b:1 --peers a:1,b:1 --metrics 0.0.0.0:1",
+            "polyarch serve --config f --join",
             "polyarch certs dev --cluster c --nodes 5 --base-port 9000",
             "polyarch dev --nodes 5 --dir d --base-port 9000",
             "polyarch init --config f",
@@ -388,6 +398,8 @@ mod tests {
             ("polyarch status --all --node 127.0.0.1:7401", ErrorKind::ArgumentConflict),
             ("polyarch events --all-nodes --node 127.0.0.1:7401", ErrorKind::ArgumentConflict),
             ("polyarch status --node nowhere", ErrorKind::ValueValidation),
+            ("polyarch certs revoke", ErrorKind::MissingRequiredArgument),
+            ("polyarch certs revoke --key-sha256 ab", ErrorKind::ValueValidation),
             ("polyarch certs node --server-id 0", ErrorKind::ValueValidation),
             ("polyarch certs ca --cluster Orders", ErrorKind::ValueValidation),
             ("polyarch diff", ErrorKind::MissingRequiredArgument),

@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
+use polyarch_client::{PeerRefusal, Tried};
 use polyarch_node::{ConfigError, RepairDataError, RestoreError, StartError};
 use polyarch_protocol::one_line;
 use polyarch_store::log::LogError;
@@ -195,6 +196,11 @@ impl From<polyarch_client::Error> for Failure {
             Error::Refused(_) | Error::SnapshotGivenUp { .. } | Error::NotQuiescent { .. } => Self::refused(&error),
             Error::ValueNotKnown { .. } => Self::not_found(&error)
                 .hint("`polyarch conflicts show` prints the known values; an offline member may have more"),
+            Error::Unreachable { tried } if let Some(hint) = certificate_hint(tried) => match error.obstacle() {
+                Some(Obstacle::NotTrusted) => Self::usage(&error).hint(hint),
+                Some(Obstacle::Refused) => Self::refused(&error).hint(hint),
+                _ => Self::unreachable(&error).hint(hint),
+            },
             Error::Unreachable { .. } => match error.obstacle() {
                 Some(Obstacle::NotTrusted) => Self::usage(&error).hint(
                     "`ca` of the profile must be the CA of these nodes; `polyarch certs show FILE` prints a certificate's identity",
@@ -213,6 +219,24 @@ impl From<polyarch_client::Error> for Failure {
             *object = error.refusal().and_then(ErrorObject::of).map(Box::new);
         }
         failure
+    }
+}
+
+/// The remedy if a handshake failed for another reason than the CA. [`Tried`] has that reason only as text.
+fn certificate_hint(tried: &[Tried]) -> Option<&'static str> {
+    let has = |refusal: PeerRefusal| tried.iter().any(|tried| tried.reason.contains(&refusal.to_string()));
+    match () {
+        () if has(PeerRefusal::Revoked) => {
+            Some("this client's certificate is revoked; `polyarch certs client` issues one with a new key")
+        }
+        () if has(PeerRefusal::Expired) => Some(
+            "the node's certificate has expired, unless this machine's clock is ahead; install a new certificate on the \
+             node, which reloads it without a restart",
+        ),
+        () if has(PeerRefusal::NotYetValid) => {
+            Some("the node's certificate is not valid yet; check this machine's clock")
+        }
+        () => None,
     }
 }
 
@@ -243,6 +267,12 @@ impl From<StartError> for Failure {
             | StartError::NotVacant { .. }
             | StartError::Identity { .. }
             | StartError::NoPeers => Self::usage(&error),
+            StartError::NoMemberTrusted { tried } if tried.contains(&PeerRefusal::Revoked.to_string()) => {
+                Self::usage(&error).hint("this node's certificate is revoked; `polyarch certs node` issues a new one")
+            }
+            StartError::NoMemberTrusted { tried } if tried.contains(&PeerRefusal::Expired.to_string()) => {
+                Self::usage(&error).hint("renew the member's certificate, or correct this machine's clock")
+            }
             StartError::NoMemberTrusted { .. } => Self::usage(&error)
                 .hint("all nodes need the same `ca`; `polyarch certs show FILE` prints a certificate's identity"),
             StartError::Bind(_) => Self::usage(&error)
@@ -366,7 +396,7 @@ impl From<DumpError> for Failure {
 
 #[cfg(test)]
 mod tests {
-    use polyarch_client::{Error, Obstacle, ProfileError, Refusal, Tried};
+    use polyarch_client::{Error, Obstacle, ProfileError, Refusal};
 
     use super::*;
 

@@ -115,6 +115,11 @@ fn is_ignored(kind: SignalKind) -> bool {
     }
 }
 
+/// SIGHUP as a request to reload. Unlike [`StopSignals::and_hang_up`], this also handles it under `nohup`.
+pub(crate) fn reload_signal() -> Result<Signal, Failure> {
+    of(SignalKind::hangup())
+}
+
 fn of(kind: SignalKind) -> Result<Signal, Failure> {
     signal(kind).map_err(|error| Failure::system("install signal handlers", &error))
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use polyarch_transport::{CongestionControl, Credentials, Endpoint, TransportConfig};
 
 use crate::address::NodeAddress;
+use crate::certificates::ProfileFiles;
 use crate::client::Client;
 use crate::deadline::Timeout;
 use crate::error::Error;
@@ -104,18 +105,19 @@ impl Builder {
     /// # Errors
     /// As [`Client::connect`].
     pub fn connect(self) -> Result<Client, Error> {
-        let (credentials, timeout, nodes) = match self.source {
+        let (credentials, files, timeout, nodes) = match self.source {
             Source::Profile(profile) => {
                 profile.check(Path::new("profile"))?;
-                (profile.load_credentials()?, profile.timeout(), profile.nodes)
+                let (credentials, files) = ProfileFiles::load(profile.credential_files())?;
+                (credentials, Some(files), profile.timeout(), profile.nodes)
             }
             Source::Memory(nodes, credentials) => {
                 check_nodes(&nodes, Path::new("client"))?;
-                (credentials.0.clone(), Timeout::Default, nodes)
+                (credentials.0.clone(), None, Timeout::Default, nodes)
             }
         };
         let endpoint = Endpoint::client_with(credentials, self.transport, self.congestion)?;
-        let dialler = Dialler::new(endpoint, self.in_flight_max, self.sole_node_timeout);
+        let dialler = Dialler::new(endpoint, files, self.in_flight_max, self.sole_node_timeout);
         Ok(Client {
             nodes: Arc::new(Nodes::new(dialler, nodes, self.preferred)),
             timeout,

@@ -380,6 +380,7 @@ fn is_write(request: &Request) -> bool {
         | Request::Conflicts(_)
         | Request::ConflictValue(_)
         | Request::ConflictRates
+        | Request::Certificates
         | Request::Coordination
         | Request::Ranges { .. }
         // Ids whose response is lost are a gap.

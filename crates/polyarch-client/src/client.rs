@@ -412,7 +412,8 @@ impl Client {
         self.nodes.dialler().endpoint().identity().cluster().as_str()
     }
 
-    /// The SHA-256 fingerprint of the trusted CA certificate, as 64 hexadecimal digits.
+    /// The SHA-256 fingerprint of the CA that issued the certificate with which this client was created, as 64
+    /// hexadecimal digits.
     pub fn authority_sha256(&self) -> &str {
         self.nodes.dialler().endpoint().authority_sha256()
     }

@@ -70,6 +70,7 @@ mod address;
 mod batch;
 mod builder;
 mod call;
+mod certificates;
 mod certified;
 mod client;
 mod concern;
@@ -129,6 +130,7 @@ pub use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin, ParseDotError, 
 pub use polyarch_protocol::admin::{CoordinationCounters, CoordinationView, KeyspaceStats, QuiesceView, Release};
 pub use polyarch_protocol::call::MemberReport;
 pub use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind, MemberChange, MemberStatus};
+pub use polyarch_protocol::certificates::{CertificatesView, Revocation};
 pub use polyarch_protocol::client::{
     AlarmView, BucketPage, BucketScan, CountersView, EventView, FeedView, FieldRulesView, KeyspaceView, PeerView,
     RecordOutline, Refusal, SiblingOutline, SiblingView, StatusView, Supersede, Written,
@@ -155,5 +157,6 @@ pub use polyarch_protocol::{
 };
 pub use polyarch_transport::{
     BindError, CertificateError, CertificateNameError, ClientName, ClusterName, CongestionControl, ConnectionStats,
-    Credentials, CredentialsError, Identity, Obstacle, PeerRefusal, TransportConfig,
+    Credentials, CredentialsError, Identity, KeyFingerprint, KeyFingerprintParseError, Obstacle, PeerRefusal,
+    TransportConfig,
 };

@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::address::NodeAddress;
+use crate::certificates::ProfileFiles;
 use crate::deadline::Deadline;
 use crate::error::{Error, Tried};
 use crate::link::Link;
@@ -42,6 +43,8 @@ pub(crate) struct Nodes {
 #[derive(Clone)]
 pub(crate) struct Dialler {
     endpoint: Endpoint,
+    /// `None` for credentials from memory.
+    files: Option<Arc<ProfileFiles>>,
     in_flight_max: u32,
     /// The idle timeout where there is no other node to fail over to.
     sole_node_timeout: Duration,
@@ -225,8 +228,13 @@ impl fmt::Debug for Nodes {
 }
 
 impl Dialler {
-    pub(crate) fn new(endpoint: Endpoint, in_flight_max: u32, sole_node_timeout: Duration) -> Self {
-        Self { endpoint, in_flight_max, sole_node_timeout }
+    pub(crate) fn new(
+        endpoint: Endpoint,
+        files: Option<Arc<ProfileFiles>>,
+        in_flight_max: u32,
+        sole_node_timeout: Duration,
+    ) -> Self {
+        Self { endpoint, files, in_flight_max, sole_node_timeout }
     }
 
     pub(crate) fn endpoint(&self) -> &Endpoint {
@@ -234,6 +242,9 @@ impl Dialler {
     }
 
     async fn dial(&self, address: &NodeAddress, is_sole: bool) -> Result<Link, DialFailure> {
+        if let Some(files) = self.files.clone() {
+            files.refresh(self.endpoint.credentials().clone()).await;
+        }
         let failure =
             |reason, is_closed| DialFailure { reason, obstacle: Obstacle::NoAnswer, is_lasting: false, is_closed };
         let connection = tokio::select! {

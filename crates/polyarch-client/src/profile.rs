@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use polyarch_transport::{Credentials, CredentialsError};
+use polyarch_transport::CredentialFiles;
 use serde::de::value::SeqAccessDeserializer;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -44,11 +44,11 @@ const TIMEOUT_MS_MAX: u64 = 3_600_000;
 pub struct Profile {
     /// The addresses of 1 to 64 nodes. The first reachable node is used, so list the nearest first.
     pub nodes: Vec<NodeAddress>,
-    /// The PEM file of the cluster's CA certificate.
+    /// The PEM file of the trusted CA certificates.
     pub ca: PathBuf,
     /// The PEM file of the client's certificate. The name in the certificate determines the client's role.
     pub cert: PathBuf,
-    /// The PEM file of the client's private key. Only its owner may have access to it.
+    /// The PEM file of the client's private key. Only its owner and its group may read it.
     pub key: PathBuf,
     /// The total timeout of each call, retries included, in milliseconds from 1 to 3,600,000. For scans and other paged
     /// reads, it limits the time without progress. Default: [`Profile::TIMEOUT_MS_DEFAULT`].
@@ -204,8 +204,8 @@ impl Profile {
         }
     }
 
-    pub(crate) fn load_credentials(&self) -> Result<Credentials, CredentialsError> {
-        Credentials::load(&self.ca, &self.cert, &self.key)
+    pub(crate) fn credential_files(&self) -> CredentialFiles {
+        CredentialFiles { authority: self.ca.clone(), certificate: self.cert.clone(), key: self.key.clone() }
     }
 
     /// Checks the limits that apply both to a file and to a profile built in code.

@@ -5,6 +5,8 @@
 //! - `peers`: the links to other members, with their feeds and snapshots.
 //! - `channels`: the messages between the driver and those tasks.
 //! - `view`: the published state that reads see.
+//! - `certificates`: reload, revocation and expiry of certificates.
+//! - `reload`: the reload of the configuration file.
 //! - `metrics`: the Prometheus and health endpoints.
 //! - `lifecycle`: init, join, restore and repair.
 //! - `backup_reader`: offline reads of a backup.
@@ -22,6 +24,7 @@
 
 mod backup_reader;
 mod buckets;
+mod certificates;
 mod channels;
 mod config;
 mod driver;
@@ -32,16 +35,18 @@ mod lifecycle;
 mod metrics;
 mod node;
 mod peers;
+mod reload;
 mod service;
 mod view;
 
 pub use backup_reader::{BackupReadError, BackupReader};
-pub use config::settings::{ClusterConfig, NetworkConfig, NodeSettings, RestartCheck, WatchConfig};
+pub use config::settings::{CertificatesConfig, ClusterConfig, NetworkConfig, NodeSettings, RestartCheck, WatchConfig};
 pub use config::{
     CompressionConfig, ConfigError, ConflictsConfig, DurabilityConfig, GossipConfig, LimitsConfig, LogRetention,
     MetricsConfig, NodeConfig, Roles, RuntimeConfig, StorageConfig,
 };
 pub use error::StartError;
+pub use lifecycle::check::{Checked, check};
 pub use lifecycle::init::{Founded, NodeIdentity, init, join, restore_is_unfinished};
 pub use lifecycle::repair::{RepairDataError, abandon_salvage, repair, resume_repair, survey};
 pub use lifecycle::restore::{RestoreError, RestoreSource, Restored, restore};
@@ -49,6 +54,7 @@ pub use node::{Node, NodeBuilder};
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, RegisterError};
 pub use polyarch_store::state::StateBackend;
 pub use polyarch_transport::CongestionControl;
+pub use reload::{ReloadError, Reloader};
 pub use service::authorize::Verb;
 pub use service::local::{LocalConnection, PendingResponse};
 

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
 
+use crate::certificates::Certificates;
 use crate::channels::link::Targets;
 use crate::channels::{ToDriver, ToDriverSender};
 use crate::config::NodeConfig;
@@ -28,6 +29,7 @@ use crate::lifecycle::markers::Markers;
 use crate::metrics::{self, Collector};
 use crate::peers::links::{DialConfig, Links};
 use crate::peers::snapshots::Donor;
+use crate::reload::Reloader;
 use crate::service::Service;
 use crate::service::admission::{Client, Clients};
 use crate::service::local::LocalConnection;
@@ -95,6 +97,7 @@ pub struct Node {
     running: watch::Receiver<()>,
     tasks: Vec<JoinHandle<()>>,
     service: Arc<Service>,
+    settings: Arc<NodeSettings>,
     runtime: Handle,
 }
 
@@ -123,6 +126,7 @@ impl Node {
 
     fn start_with(settings: &NodeSettings, rules: MergeRules) -> Result<Self, StartError> {
         let NodeSettings { config, network, .. } = settings;
+        let files_version = config.credential_files().version();
         let (credentials, identity) = identified(config)?;
         let NodeIdentity { cluster, server_id, .. } = identity.clone();
         let (mut store, frontier, report) = DiskStore::open_directory(&config.data_dir, &store_config(config))?;
@@ -149,6 +153,10 @@ impl Node {
             replica.catalog().clone(),
             replica.storage().durable_end(),
         );
+        let (driver, inbox) = mpsc::channel();
+        let certificates = Arc::new(Certificates::new(credentials, files_version, settings, driver.clone()));
+        certificates.enforce_revocations(&published.catalog);
+        let credentials = certificates.credentials();
         // Before the endpoint, whose port a failed start would keep until the runtime has run its tasks.
         let listener = config.metrics.listen.map(metrics::listen).transpose()?;
         let endpoint =
@@ -156,7 +164,6 @@ impl Node {
         let address = endpoint.local_address().map_err(StartError::Address)?;
 
         let view = Arc::new(View::new(records, published));
-        let (driver, inbox) = mpsc::channel();
         let (targets_sender, targets) = watch::channel(Targets::default());
         let latencies = Arc::new(Latencies::default());
         let events = EventLog::open(&config.data_dir);
@@ -205,6 +212,7 @@ impl Node {
             requests_max: config.limits.requests_max,
             stall_max: Duration::from_millis(config.limits.client_stall_ms),
             clients: Clients::new(config.roles.clone()),
+            certificates: certificates.clone(),
             next_stream: AtomicU64::new(1),
             open_streams: watch::Sender::new(0),
             donor,
@@ -219,7 +227,9 @@ impl Node {
         });
         let dialling = tokio::spawn(links.clone().dial());
         let accepting = tokio::spawn(accept(endpoint.clone(), links, service.clone()));
-        let tasks = [dialling, accepting].into_iter().chain(monitoring).collect();
+        let revoking = tokio::spawn(certificates.clone().watch_revocations(service.view.clone()));
+        let reloading = tokio::spawn(certificates.watch_files());
+        let tasks = [dialling, accepting, revoking, reloading].into_iter().chain(monitoring).collect();
         info!(%address, server_id, %cluster, "serving");
         Ok(Self {
             endpoint,
@@ -230,6 +240,7 @@ impl Node {
             running,
             tasks,
             service,
+            settings: Arc::new(settings.clone()),
             runtime: Handle::current(),
         })
     }
@@ -243,6 +254,12 @@ impl Node {
             Err(_) => Arc::new(Client::new(&client_name.escape_debug().to_string(), None)),
         };
         LocalConnection::open(self.service.clone(), client, &self.runtime)
+    }
+
+    /// A handle that reloads the node's certificates and roles on request. Changed certificate files are also reloaded
+    /// without it.
+    pub fn reloader(&self) -> Reloader {
+        Reloader { service: Arc::downgrade(&self.service), started: self.settings.clone() }
     }
 
     /// Where the node listens.

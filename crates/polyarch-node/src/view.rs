@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 use polyarch_crdt::{AppliedSet, Record, SessionToken, expiry};
 use polyarch_protocol::LogPosition;
 use polyarch_protocol::catalog::Catalog;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::Reader;
 
@@ -42,6 +42,7 @@ pub(crate) struct View {
     pub(crate) records: Reader,
     published: RwLock<Published>,
     advanced: watch::Sender<u64>,
+    catalog_changed: Notify,
     scans: Arc<Semaphore>,
     /// The last result of [`View::expiry_clock`].
     expiry_clock_ms: AtomicU64,
@@ -58,6 +59,7 @@ impl View {
             records,
             published: RwLock::new(published),
             advanced: watch::Sender::new(0),
+            catalog_changed: Notify::new(),
             scans,
             expiry_clock_ms: AtomicU64::new(0),
         }
@@ -100,10 +102,18 @@ impl View {
         self.advanced.subscribe()
     }
 
+    /// Completes if a new catalog was published since the last call. Only one task may wait here.
+    pub(crate) async fn catalog_changed(&self) {
+        self.catalog_changed.notified().await;
+    }
+
     /// Publishes records by `publish`, together with how far they are.
     pub(crate) fn advance(&self, publish: impl FnOnce() -> Published) {
         let mut published = self.published.write();
-        *published = publish();
+        let before = std::mem::replace(&mut *published, publish());
+        if !Arc::ptr_eq(&before.catalog, &published.catalog) {
+            self.catalog_changed.notify_one();
+        }
         self.routes_writes.store(published.catalog.routes_writes(), Ordering::Relaxed);
         drop(published);
         self.wake();

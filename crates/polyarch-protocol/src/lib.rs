@@ -26,6 +26,7 @@ mod text;
 mod watch;
 
 pub use api::admin;
+pub use api::certificates;
 pub use api::commit;
 pub use api::conflict;
 pub use api::conflict_rate;

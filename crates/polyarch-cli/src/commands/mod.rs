@@ -2,6 +2,7 @@
 
 pub(crate) mod certs;
 pub(crate) mod cluster;
+pub(crate) mod config;
 pub(crate) mod conflicts;
 pub(crate) mod data;
 pub(crate) mod dev;

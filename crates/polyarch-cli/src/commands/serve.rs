@@ -7,17 +7,18 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::join_all;
-use polyarch_node::{Node, NodeBuilder, NodeConfig, NodeIdentity, NodeSettings, StartError};
+use polyarch_node::{Node, NodeBuilder, NodeConfig, NodeIdentity, NodeSettings, Reloader, StartError};
 use polyarch_transport::nobody_listens;
 use tokio::runtime::{Builder, Runtime};
-use tokio::task::{JoinHandle, spawn_blocking};
-use tokio::time::timeout;
+use tokio::signal::unix::Signal;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::failure::Failure;
 use crate::json::IdentityObject;
 use crate::logging::{self, LogFormat};
-use crate::signals::{StopSignals, stdin_closed};
+use crate::signals::{StopSignals, reload_signal, stdin_closed};
 use crate::terminal::{Output, note};
 
 /// How long `init` waits for the peers' hosts to report closed ports.
@@ -25,6 +26,9 @@ const PORT_CLOSED_MAX: Duration = Duration::from_secs(1);
 
 /// How long a node whose supervisor has ended may take to stop gracefully.
 const ORPHAN_STOP_MAX: Duration = Duration::from_secs(10);
+
+/// The pause between two attempts of `serve --join`.
+const JOIN_RETRY: Duration = Duration::from_secs(1);
 
 /// The options of `init` and `join`.
 #[derive(Debug, Args)]
@@ -45,6 +49,9 @@ pub(crate) struct Serve {
     /// The node's configuration file (TOML)
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
+    /// If the data directory is empty, first join the cluster of `peers`, waiting until a member responds
+    #[arg(long)]
+    join: bool,
     /// Format of the log on standard error
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     log_format: LogFormat,
@@ -138,23 +145,22 @@ impl Serve {
         logging::start(self.log_format, self.log_level.as_deref())?;
         let settings = NodeSettings::load(&self.config)?;
         let runtime = runtime(settings.config.runtime.worker_threads)?;
-        let ended = runtime.block_on(serve(node, settings, self.supervision));
+        let ended = runtime.block_on(serve(node, settings, self));
         // An interrupted start continues on its thread until the process exits. The write-ahead log tolerates that.
         runtime.shutdown_background();
         ended
     }
 }
 
-async fn serve(node: NodeBuilder, settings: NodeSettings, supervision: Supervision) -> Result<(), Failure> {
-    let mut stop_signals = StopSignals::listen()?;
-    let mut supervisor_ended = std::pin::pin!(supervision.ended());
-    // Opening the data reads the log and may take long.
-    let starting: JoinHandle<_> = spawn_blocking(move || node.start_with(&settings));
+async fn serve(node: NodeBuilder, settings: NodeSettings, options: &Serve) -> Result<(), Failure> {
+    let (mut stop_signals, hang_up) = (StopSignals::listen()?, reload_signal()?);
+    let mut supervisor_ended = std::pin::pin!(options.supervision.ended());
     let node = tokio::select! {
-        node = starting => node.map_err(|error| Failure::refused(format_args!("the node failed to start: {error}")))??,
+        node = start(node, settings, options.join) => node?,
         _ = stop_signals.next() => return Ok(()),
         () = &mut supervisor_ended => return Ok(()),
     };
+    tokio::spawn(reload(hang_up, node.reloader(), options.config.clone()));
     announce(&node);
     tokio::select! {
         () = node.ended() => {
@@ -171,6 +177,46 @@ async fn serve(node: NodeBuilder, settings: NodeSettings, supervision: Supervisi
             let stopped = timeout(ORPHAN_STOP_MAX, node.stop()).await;
             stopped.map_err(|_| Failure::refused(format_args!("the node did not stop within {ORPHAN_STOP_MAX:?}")))
         }
+    }
+}
+
+async fn start(node: NodeBuilder, settings: NodeSettings, may_join: bool) -> Result<Node, Failure> {
+    if may_join && polyarch_node::check(&settings)?.identity.is_none() {
+        join(&settings.config).await?;
+    }
+    // Opening the data reads the log and may take long.
+    let started = spawn_blocking(move || node.start_with(&settings)).await;
+    Ok(started.map_err(|error| Failure::refused(format_args!("the node failed to start: {error}")))??)
+}
+
+/// Never creates a cluster: a node whose peers are down would otherwise start a second one.
+async fn join(config: &NodeConfig) -> Result<(), Failure> {
+    info!(peers = ?config.other_peers(), "the data directory is empty; joining the cluster");
+    loop {
+        match polyarch_node::join(config).await {
+            Ok(NodeIdentity { cluster, cluster_id, server_id, .. }) => {
+                info!(%cluster, %cluster_id, server_id, "joined the cluster");
+                return Ok(());
+            }
+            Err(error @ StartError::NoMemberAnswers { .. }) => {
+                warn!("cannot join yet, retrying: {error}; the first node of a new cluster needs `polyarch init`");
+                sleep(JOIN_RETRY).await;
+            }
+            Err(error @ StartError::NoPeers) => {
+                return Err(Failure::from(error).hint("the first node of a new cluster needs `polyarch init`"));
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+/// Reloads the configuration file on each SIGHUP.
+async fn reload(mut hang_up: Signal, reloader: Reloader, config: PathBuf) {
+    while hang_up.recv().await.is_some() {
+        info!(signal = "SIGHUP", "reloading");
+        let (reloader, config) = (reloader.clone(), config.clone());
+        // The node logs the result, and raises an alarm for a failure.
+        let _ = spawn_blocking(move || reloader.reload(&config)).await;
     }
 }
 

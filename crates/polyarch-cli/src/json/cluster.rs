@@ -9,6 +9,7 @@ use polyarch_client::{
 };
 use serde::Serialize;
 
+use super::certificates::CertificatesObject;
 use super::coordination::CoordinationObject;
 use super::gtids;
 use super::ranges::OwnedRangeObject;
@@ -44,6 +45,8 @@ pub(crate) struct StatusObject<'a> {
     conflict_rates: Option<Vec<KeyspaceCountsObject<'a>>>,
     #[serde(flatten)]
     coordination: Option<CoordinationObject<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    certificates: Option<CertificatesObject<'a>>,
 }
 
 /// How many writes of a keyspace conflicted in the last minute.
@@ -378,6 +381,10 @@ pub(crate) struct NoStatusObject<'a> {
 }
 
 impl<'a> StatusObject<'a> {
+    pub(crate) fn with_certificates(self, certificates: Option<CertificatesObject<'a>>) -> Self {
+        Self { certificates, ..self }
+    }
+
     pub(crate) fn with(self, coordination: Option<CoordinationObject<'a>>) -> Self {
         Self { coordination, ..self }
     }
@@ -420,6 +427,7 @@ impl<'a> StatusObject<'a> {
         Self {
             node: node.as_str(),
             coordination: None,
+            certificates: None,
             cluster_id: &status.cluster_id,
             server_id: status.server_id,
             version: &status.version,

@@ -345,6 +345,7 @@ pub(crate) struct CertificateObject {
     pub(crate) not_before: String,
     pub(crate) not_after: String,
     pub(crate) fingerprint_sha256: String,
+    pub(crate) key_sha256: String,
 }
 
 #[cfg(test)]

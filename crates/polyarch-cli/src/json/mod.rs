@@ -6,6 +6,7 @@
 //! - `"gtid"` is a write set's identity, as in `3-9f2c01ab:42`; `"hlc"` its stamp, as in `1764950400000.3`: Unix
 //!   milliseconds and a counter.
 
+pub(crate) mod certificates;
 pub(crate) mod certify;
 mod cluster;
 mod conflict;

@@ -31,8 +31,8 @@ pub(crate) enum ToDriver {
     Said(LinkId, PeerMessage, OwnedSemaphorePermit),
     /// A question for the last events, at most so many.
     Events(RequestTag, usize),
-    /// A question for what is wrong.
-    Alarms(RequestTag),
+    /// A request for the alarms, with the active ones that the driver does not track.
+    Alarms(RequestTag, Vec<Event>),
     /// A question for the hash of a chain.
     ChainHash(RequestTag, Dot),
     /// Something for the operator.

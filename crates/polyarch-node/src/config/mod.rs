@@ -13,6 +13,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use polyarch_protocol::{Durability, FeedTimings, Limits, LinkTimings, Timings};
+use polyarch_transport::CredentialFiles;
 use serde::Deserialize;
 
 use crate::config::settings::NodeSettings;
@@ -43,11 +44,11 @@ pub struct NodeConfig {
     /// the node's own address is ignored. Default: none.
     #[serde(default)]
     pub peers: Vec<String>,
-    /// The PEM file of the cluster's CA certificate. Required.
+    /// The PEM file of the trusted CA certificates. Required.
     pub ca: PathBuf,
     /// The PEM file of this node's certificate, which contains the cluster name and the server id. Required.
     pub cert: PathBuf,
-    /// The PEM file of this node's private key. Only its owner may have access to it. Required.
+    /// The PEM file of this node's private key. Only its owner and its group may read it. Required.
     pub key: PathBuf,
     /// Durability, the write-ahead log and the state store.
     #[serde(default)]
@@ -87,6 +88,7 @@ const TOP_LEVEL: &[&str] = &[
     "gossip",
     "runtime",
     "metrics",
+    "certificates",
     "conflicts",
     "network",
     "cluster",
@@ -111,6 +113,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
             "open_timeout_ms",
         ],
     ),
+    ("certificates", &["expiry_warning_days"]),
     ("roles", &["admin", "write", "read"]),
     ("cluster", &["restart_check", "expiry_grace_hours", "voter_heartbeat_ms"]),
     ("watch", &["log_mib_min"]),
@@ -185,6 +188,10 @@ impl NodeConfig {
             true => vec![self.listen.to_string()],
             false => self.advertise.clone(),
         }
+    }
+
+    pub(crate) fn credential_files(&self) -> CredentialFiles {
+        CredentialFiles { authority: self.ca.clone(), certificate: self.cert.clone(), key: self.key.clone() }
     }
 
     /// The replica's intervals.

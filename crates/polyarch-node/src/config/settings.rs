@@ -31,6 +31,24 @@ pub struct NodeSettings {
     pub cluster: ClusterConfig,
     /// `[watch]`
     pub watch: WatchConfig,
+    /// `[certificates]`
+    pub certificates: CertificatesConfig,
+}
+
+/// `[certificates]`
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct CertificatesConfig {
+    /// How long before the expiry of the node's or its CA's certificate an alarm is raised, in days. 0 disables that
+    /// alarm. Default 30.
+    pub expiry_warning_days: u32,
+}
+
+impl Default for CertificatesConfig {
+    fn default() -> Self {
+        Self { expiry_warning_days: 30 }
+    }
 }
 
 /// `[cluster]`
@@ -116,11 +134,12 @@ impl NodeSettings {
         let network = take_table(table.get_mut(), "network").map_err(malformed)?;
         let cluster = take_table(table.get_mut(), "cluster").map_err(malformed)?;
         let watch = take_table(table.get_mut(), "watch").map_err(malformed)?;
+        let certificates = take_table(table.get_mut(), "certificates").map_err(malformed)?;
         let config = NodeConfig::deserialize(Deserializer::from(table)).map_err(malformed)?;
         config.warn_of_unusable_addresses();
         match config.problem() {
             Some((key, problem)) => Err(ConfigError::OutOfRange { path: path.to_owned(), key, problem }),
-            None => Ok(Self { config, network, cluster, watch }),
+            None => Ok(Self { config, network, cluster, watch, certificates }),
         }
     }
 }
@@ -128,7 +147,13 @@ impl NodeSettings {
 impl From<NodeConfig> for NodeSettings {
     /// Uses the defaults for all other tables.
     fn from(config: NodeConfig) -> Self {
-        Self { config, network: Default::default(), cluster: Default::default(), watch: Default::default() }
+        Self {
+            config,
+            network: Default::default(),
+            cluster: Default::default(),
+            watch: Default::default(),
+            certificates: Default::default(),
+        }
     }
 }
 

@@ -184,8 +184,9 @@ impl Driver {
                 self.committer.handle(Input::Message(link, message));
             }
             ToDriver::Events(tag, limit) => self.answer(tag, Ok(Response::Events(self.committer.events.last(limit)))),
-            ToDriver::Alarms(tag) => {
-                let alarms = self.committer.events.alarms(&self.alarms(), self.committer.now().wall_ms);
+            ToDriver::Alarms(tag, others) => {
+                let alarms =
+                    self.committer.events.alarms(&[self.alarms(), others].concat(), self.committer.now().wall_ms);
                 self.answer(tag, Ok(Response::Alarms(alarms)));
             }
             ToDriver::ChainHash(tag, dot) => self.find_chain_hash(tag, dot),

@@ -1,5 +1,6 @@
 //! Operations on the data directory of a stopped node: init, join, restore and repair.
 
+pub(crate) mod check;
 pub(crate) mod init;
 pub(crate) mod markers;
 pub(crate) mod repair;

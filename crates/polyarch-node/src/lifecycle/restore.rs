@@ -14,6 +14,7 @@ use polyarch_store::{
     AdoptError, BackupManifest, BackupReport, DirectoryLock, DiskStore, JoinError, JoinProgress, LockError, OpenError,
     SnapshotError, SnapshotReceiver, VerifyError, verify_backup,
 };
+use polyarch_transport::Credentials;
 
 use crate::config::NodeConfig;
 use crate::config::derived::store_config;
@@ -139,7 +140,7 @@ pub fn restore(
     }
     let (manifest, cluster_id) = verified(&source.backup, &cluster)?;
     if !source.of_any_authority {
-        check_authority(&source.backup, &manifest, credentials.authority_sha256())?;
+        check_authority(&source.backup, &manifest, &credentials)?;
     }
     // Backups and directories raise their formats together.
     let identity = NodeIdentity { format: manifest.format, ..identity(cluster, cluster_id, server_id) };
@@ -173,13 +174,13 @@ fn verified(backup: &Path, cluster: &str) -> Result<(BackupManifest, ClusterId),
 }
 
 /// A cluster's name is no more than a word, and its id is a random number that no certificate has.
-fn check_authority(backup: &Path, manifest: &BackupManifest, wanted: &str) -> Result<(), RestoreError> {
+fn check_authority(backup: &Path, manifest: &BackupManifest, credentials: &Credentials) -> Result<(), RestoreError> {
     match &manifest.authority {
-        Some(found) if found != wanted => Err(RestoreError::OtherAuthority {
+        Some(found) if !credentials.trusted_sha256().contains(found) => Err(RestoreError::OtherAuthority {
             backup: backup.to_owned(),
             cluster: manifest.cluster.clone(),
             found: found.clone(),
-            wanted: wanted.to_owned(),
+            wanted: credentials.authority_sha256().to_owned(),
         }),
         _ => Ok(()),
     }

@@ -40,7 +40,7 @@ pub(crate) struct Collector {
 pub(super) struct Collected {
     /// For Prometheus.
     pub(super) metrics: String,
-    /// Why the node takes no writes, if it takes none.
+    /// Why clients cannot write, if they cannot.
     pub(super) writes_refused: Option<String>,
 }
 
@@ -87,6 +87,7 @@ impl Collector {
             conflict_rates: &answers.conflict_rates,
             alarms: &answers.alarms,
             coordination: &answers.coordination,
+            certificates: &self.service.certificates.view(&self.service.view.published().catalog),
             waiting_watches: self.service.waiting_watches.load(Ordering::Relaxed),
             alarms_told: self.alarms.load(Ordering::Relaxed),
             memtable_bytes: self.service.view.records.memtable_bytes(),
@@ -94,7 +95,8 @@ impl Collector {
             contested_reads: self.service.contested_reads.load(Ordering::Relaxed),
             latencies: &self.service.latencies,
         };
-        Collected { metrics: measured.text(), writes_refused: answers.status.writes_refused.clone() }
+        let writes_refused = answers.status.writes_refused.clone().or_else(|| self.service.certificates.rejection());
+        Collected { metrics: measured.text(), writes_refused }
     }
 }
 

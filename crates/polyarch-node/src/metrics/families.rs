@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use polyarch_protocol::admin::CoordinationView;
 use polyarch_protocol::catalog::MemberStatus;
+use polyarch_protocol::certificates::CertificatesView;
 use polyarch_protocol::client::{AlarmView, PeerView, StatusView};
 use polyarch_protocol::condition::ConditionView;
 use polyarch_protocol::conflict_rate::ConflictRateView;
@@ -23,6 +24,7 @@ pub(super) struct Measured<'a> {
     /// Those that hold now.
     pub(super) alarms: &'a [AlarmView],
     pub(super) coordination: &'a CoordinationView,
+    pub(super) certificates: &'a CertificatesView,
     pub(super) waiting_watches: usize,
     /// Told since the process began.
     pub(super) alarms_told: u64,
@@ -39,6 +41,7 @@ impl Measured<'_> {
     pub(super) fn text(&self) -> String {
         let mut text = Exposition::default();
         self.node(&mut text);
+        self.certificates(&mut text);
         self.write_sets(&mut text);
         self.conflicts(&mut text);
         self.storage(&mut text);
@@ -69,6 +72,13 @@ impl Measured<'_> {
             "Merge rules that are disabled because some members do not have them.",
         )
         .value(doubtful.count());
+    }
+
+    fn certificates(&self, text: &mut Exposition) {
+        let CertificatesView { not_after_ms, authority_not_after_ms, revoked, .. } = self.certificates;
+        text.gauge("polyarch_certificate_expiry_timestamp_seconds", "Unix time at which the certificate expires.")
+            .by("certificate", [("node", not_after_ms / 1_000), ("ca", authority_not_after_ms / 1_000)]);
+        text.gauge("polyarch_revoked_keys", "Revocations that this node has applied.").value(revoked.len());
     }
 
     fn write_sets(&self, text: &mut Exposition) {
@@ -309,6 +319,7 @@ mod tests {
             alarms: &[alarm("fork"), alarm("disk-full"), alarm("fork")],
             alarms_told: 2,
             coordination: &CoordinationView::default(),
+            certificates: &CertificatesView::default(),
             waiting_watches: 0,
             memtable_bytes: 4_096,
             request_bytes: 2_048,

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::authorize::Verb;
@@ -28,21 +28,30 @@ const TELL_EVERY: Duration = Duration::from_secs(1);
 
 /// What is known of each client that was ever here: one for each certificate's name.
 pub(crate) struct Clients {
-    roles: Roles,
+    /// Locked before `by_name`.
+    roles: RwLock<Roles>,
     by_name: Mutex<HashMap<String, Arc<Client>>>,
 }
 
 impl Clients {
     pub(crate) fn new(roles: Roles) -> Self {
-        Self { roles, by_name: Mutex::default() }
+        Self { roles: RwLock::new(roles), by_name: Mutex::default() }
     }
 
     pub(crate) fn of(&self, name: &str) -> Arc<Client> {
+        let roles = self.roles.read();
         self.by_name
             .lock()
             .entry(name.to_owned())
-            .or_insert_with(|| Arc::new(Client::new(name, self.roles.of(name))))
+            .or_insert_with(|| Arc::new(Client::new(name, roles.of(name))))
             .clone()
+    }
+
+    /// Replaces the roles, also for open connections.
+    pub(crate) fn set_roles(&self, new: Roles) {
+        let mut roles = self.roles.write();
+        *roles = new;
+        self.by_name.lock().values().for_each(|client| *client.role.write() = roles.of(&client.name));
     }
 
     /// The bytes of all requests that are not yet answered, in whole units of room.
@@ -55,8 +64,7 @@ impl Clients {
 /// What all connections of a client share.
 pub(crate) struct Client {
     pub(crate) name: String,
-    /// The most that it may do.
-    pub(crate) role: Option<Verb>,
+    role: RwLock<Option<Verb>>,
     room: Arc<Semaphore>,
     answering: Semaphore,
     told: Mutex<Option<Instant>>,
@@ -65,7 +73,18 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn new(name: &str, role: Option<Verb>) -> Self {
         let room = Arc::new(Semaphore::new(CLIENT_BYTES_MAX / ROOM_UNIT_BYTES));
-        Self { name: name.to_owned(), role, room, answering: Semaphore::new(ANSWERING_MAX), told: Mutex::default() }
+        Self {
+            name: name.to_owned(),
+            role: RwLock::new(role),
+            room,
+            answering: Semaphore::new(ANSWERING_MAX),
+            told: Mutex::default(),
+        }
+    }
+
+    /// The most that it may do.
+    pub(crate) fn role(&self) -> Option<Verb> {
+        *self.role.read()
     }
 
     /// Waits for room for a request of this many bytes, which must be at most a frame.

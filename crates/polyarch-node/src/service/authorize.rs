@@ -46,6 +46,7 @@ impl Verb {
             | Request::Conflicts(_)
             | Request::ConflictValue(_)
             | Request::ConflictRates
+            | Request::Certificates
             | Request::Coordination
             | Request::KeyspaceStats { .. }
             | Request::Lifetime { .. }

@@ -26,6 +26,7 @@ use polyarch_protocol::client::Refusal;
 use polyarch_protocol::peer::ClusterId;
 use tokio::task::spawn_blocking;
 
+use crate::certificates::Certificates;
 use crate::channels::ToDriverSender;
 use crate::latency::Latencies;
 use crate::peers::snapshots::Donor;
@@ -44,6 +45,7 @@ pub(crate) struct Service {
     /// How long a client may take no answer, or leave a request unfinished.
     pub(crate) stall_max: Duration,
     pub(crate) clients: Clients,
+    pub(crate) certificates: Arc<Certificates>,
     pub(crate) next_stream: AtomicU64,
     pub(crate) open_streams: tokio::sync::watch::Sender<usize>,
     pub(crate) donor: Arc<Donor>,

@@ -200,7 +200,7 @@ impl<T: Transport> Pipeline<T> {
             Received::Request(request, room) => (request, room),
             Received::Rejected(id, refusal) => return self.reject(id, refusal),
         };
-        if let Err(refusal) = check_role(&self.client.name, self.client.role, Verb::of(&request.request)) {
+        if let Err(refusal) = check_role(&self.client.name, self.client.role(), Verb::of(&request.request)) {
             return self.reject(request.id, refusal);
         }
         match request.token.as_deref().map(SessionToken::from_bytes).transpose() {
@@ -440,7 +440,11 @@ impl<T: Transport> Pipeline<T> {
             Request::ConflictRates => Input::ConflictRates(tag).into(),
             Request::ChainHash { dot } => ToDriver::ChainHash(tag, dot),
             Request::Events { limit } => ToDriver::Events(tag, limit as usize),
-            Request::Alarms => ToDriver::Alarms(tag),
+            Request::Alarms => ToDriver::Alarms(tag, service.certificates.alarms()),
+            Request::Certificates => {
+                let view = service.certificates.view(&service.view.published().catalog);
+                return Ok(Response::Certificates(Box::new(view)));
+            }
             _ => return Err(Refusal::Malformed("this node does not support the request".to_owned())),
         };
         self.service.driver.send(message).map_err(|_| Refusal::Stopping)?;

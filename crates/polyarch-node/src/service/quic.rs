@@ -58,7 +58,7 @@ impl Service {
 
     /// Sends a snapshot of this node to an administrator.
     async fn back_up(&self, client: &Client, frame: &[u8], mut writer: FrameWriter) {
-        match check_role(&client.name, client.role, Verb::Administer) {
+        match check_role(&client.name, client.role(), Verb::Administer) {
             Ok(()) => self.donor.clone().serve(frame, writer, format!("client {}", client.name)).await,
             Err(refusal) => give_up(&mut writer, refusal.to_string()).await,
         }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot};
 use serde::{Deserialize, Serialize};
 
+use crate::api::certificates::Revocation;
 use crate::api::voter::CertificationView;
 use crate::cluster::catalog::KeyspaceKind;
 use crate::codec;
@@ -130,6 +131,8 @@ pub enum Command {
         /// Ends the present group and starts another one, which needs every member but no quorum.
         is_new_group: bool,
     },
+    /// Makes every member reject the certificates of a key, and close their connections.
+    Revoke(Revocation),
 }
 
 impl Command {
@@ -137,6 +140,7 @@ impl Command {
     pub fn is_idempotent(&self) -> bool {
         match self {
             Self::FinishUpgrade | Self::Confirm { .. } | Self::Release(_) | Self::Barrier { .. } => true,
+            Self::Revoke(_) => true,
             Self::Alter { is_dry_run, .. } => *is_dry_run,
             Self::SetVoters { is_new_group, .. } => !is_new_group,
             _ => false,

@@ -311,6 +311,37 @@ pub enum Event {
     },
     /// The disk has room again; this node writes again.
     DiskHasRoom,
+    /// Alarm: the node's certificate, or a CA certificate that it depends on, expires soon.
+    CertificateExpiring {
+        /// Whether it is a CA certificate.
+        is_authority: bool,
+        /// The remaining days, rounded up.
+        days: u64,
+    },
+    /// Alarm: the node's certificate, or a CA certificate that it depends on, has expired.
+    CertificateExpired {
+        /// Whether it is a CA certificate.
+        is_authority: bool,
+    },
+    /// Alarm: the node's own certificate is revoked.
+    CertificateRevoked,
+    /// An operator revoked a key.
+    KeyRevoked {
+        /// The key's hash, in hexadecimal.
+        key_sha256: String,
+        /// The identity in its certificate; empty if it is unknown.
+        holder: String,
+    },
+    /// The node has reloaded files.
+    Reloaded {
+        /// What it has reloaded.
+        what: String,
+    },
+    /// Alarm: files cannot be reloaded. The previous certificates or roles stay in use.
+    ReloadFailed {
+        /// The file and its problem.
+        reason: String,
+    },
     /// The cluster's upgrade is finished.
     UpgradeFinished,
     /// This process is confirmed.
@@ -477,6 +508,12 @@ impl Event {
             Self::StateFailed { .. } => "state-failed",
             Self::DiskFull { .. } => "disk-full",
             Self::DiskHasRoom => "disk-has-room",
+            Self::CertificateExpiring { .. } => "certificate-expiring",
+            Self::CertificateExpired { .. } => "certificate-expired",
+            Self::CertificateRevoked => "certificate-revoked",
+            Self::KeyRevoked { .. } => "key-revoked",
+            Self::Reloaded { .. } => "reloaded",
+            Self::ReloadFailed { .. } => "reload-failed",
             Self::UpgradeFinished => "upgrade-finished",
             Self::Confirmed => "confirmed",
             Self::Unconfirmed { .. } => "unconfirmed",
@@ -520,6 +557,8 @@ impl Event {
                 | Self::DiskHasRoom
                 | Self::FeedsRetried { .. }
                 | Self::ClockRight
+                | Self::KeyRevoked { .. }
+                | Self::Reloaded { .. }
                 | Self::UpgradeFinished
                 | Self::Confirmed
                 | Self::MemberExcused { .. }

@@ -36,6 +36,21 @@ impl fmt::Display for Event {
                 "certified write set {dot} is concurrent with other certified write sets, because the voters lost \
                  committed transactions. Check the certified keyspaces with `polyarch conflicts list`"
             ),
+            Self::CertificateExpiring { is_authority, days } => {
+                write!(f, "{} expires within {}; replace it", certificate(*is_authority), plural(*days, "day"))
+            }
+            Self::CertificateExpired { is_authority } => {
+                write!(f, "{} has expired, so new connections fail; replace it", certificate(*is_authority))
+            }
+            Self::CertificateRevoked => f.write_str(
+                "this node's certificate is revoked, so other members reject it; install one with a new key",
+            ),
+            Self::KeyRevoked { key_sha256, holder } if holder.is_empty() => write!(f, "key {key_sha256} is revoked"),
+            Self::KeyRevoked { key_sha256, holder } => write!(f, "key {key_sha256} of {holder} is revoked"),
+            Self::Reloaded { what } => write!(f, "reloaded {what}"),
+            Self::ReloadFailed { reason } => {
+                write!(f, "a reload failed, and the previous certificates or roles stay in use: {reason}")
+            }
             Self::Confirmed => f.write_str("this node is confirmed"),
             Self::Unconfirmed { missing } => f.write_str(&unconfirmed("this node", missing)),
             Self::MemberExcused { server_id } => {
@@ -316,6 +331,10 @@ impl fmt::Display for Event {
             Self::DiskHasRoom => f.write_str("disk space is available again; this node accepts writes"),
         }
     }
+}
+
+fn certificate(is_authority: bool) -> &'static str {
+    if is_authority { "the certificate of this node's CA" } else { "this node's certificate" }
 }
 
 fn scope(keyspace: Option<&str>) -> String {

@@ -1,6 +1,7 @@
 //! The client API: requests, responses, errors and events.
 
 pub mod admin;
+pub mod certificates;
 pub mod commit;
 pub mod conflict;
 pub mod conflict_rate;
@@ -20,6 +21,7 @@ use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record, SealedContext, Sibling}
 use serde::{Deserialize, Serialize};
 
 use crate::api::admin::{BarrierView, Command, CoordinationView, KeyspaceStats};
+use crate::api::certificates::CertificatesView;
 use crate::api::commit::{Commit, Lifetime};
 use crate::api::conflict::{ConflictPage, ConflictQuery, ConflictValueQuery, ReviewRequest};
 use crate::api::conflict_rate::ConflictRateView;
@@ -198,6 +200,8 @@ pub enum Request {
     },
     /// Like [`Request::Scan`], but reads a certified keyspace without contacting the leader.
     StaleScan(ScanRequest),
+    /// The node's certificates and the revocations that it has applied.
+    Certificates,
 }
 
 /// Changes that are applied atomically.
@@ -356,6 +360,8 @@ pub enum Response {
         /// A session token that includes the reservation of the ids.
         token: Bytes,
     },
+    /// To [`Request::Certificates`].
+    Certificates(Box<CertificatesView>),
 }
 
 /// The merge rules of a keyspace, as a node sees them.
@@ -472,6 +478,7 @@ impl Request {
         match self {
             Self::Commit(_)
             | Self::Administer { .. }
+            | Self::Certificates
             | Self::Coordination
             | Self::KeyspaceStats { .. }
             | Self::Lifetime { .. }

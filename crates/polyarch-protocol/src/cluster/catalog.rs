@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::bases::{Bases, BasesReader};
 use crate::cluster::certification::{Certification, Leader, certifier_key, leader_key};
 use crate::cluster::ownership::{Boundary, Ownership};
+use crate::cluster::revocation::Revocation;
 use crate::cluster::schema::{Quiesce, Schema, level_key};
 use crate::cluster::topology::Topology;
 use crate::codec::{self, CodecError, Kind};
@@ -102,6 +103,8 @@ pub enum SystemRecord {
     Leader(Leader),
     /// A certified keyspace.
     CertifiedKeyspace(KeyspaceDefinition),
+    /// A revoked key.
+    Revocation(Revocation),
 }
 
 /// The merge rules of a document keyspace.
@@ -399,6 +402,9 @@ impl Catalog {
                 }
                 Ok(SystemRecord::Sequence(sequence)) if let Some(id) = named_by(key, "sequence/") => {
                     catalog.sequences.insert(id, sequence);
+                }
+                Ok(SystemRecord::Revocation(revocation)) if key.key() == revocation.record_key() => {
+                    catalog.schema.revoked.insert(revocation.key_sha256, revocation);
                 }
                 Ok(SystemRecord::Quiesce(quiesce)) if let Some(gtid) = named_by(key, "quiesce/") => {
                     catalog.schema.quiesces.insert(gtid, quiesce);

@@ -7,5 +7,6 @@ pub(crate) mod flood;
 pub(crate) mod link_state;
 pub mod ownership;
 pub(crate) mod progress;
+pub(crate) mod revocation;
 pub mod schema;
 pub(crate) mod topology;

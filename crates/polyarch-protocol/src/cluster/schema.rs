@@ -6,6 +6,7 @@ use bytes::Bytes;
 use polyarch_crdt::Dot;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::revocation::Revocation;
 use crate::model::keyspace::KeyspaceId;
 
 /// The feature level that `polyarch upgrade finish` sets. It equals the oldest peer protocol that members may speak.
@@ -20,7 +21,7 @@ pub struct Quiesce {
     pub until_ms: u64,
 }
 
-/// The feature level, dropped and expiring keyspaces, and quiesces.
+/// The feature level, dropped and expiring keyspaces, quiesces and revocations.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Schema {
     pub(super) level: u32,
@@ -32,6 +33,7 @@ pub struct Schema {
     pub(super) renamed_creations: BTreeMap<Dot, (KeyspaceId, String)>,
     pub(super) expiring: BTreeSet<KeyspaceId>,
     pub(super) quiesces: BTreeMap<Dot, Quiesce>,
+    pub(super) revoked: BTreeMap<[u8; 32], Revocation>,
 }
 
 impl Schema {
@@ -61,6 +63,11 @@ impl Schema {
     /// The keyspaces in which a key was ever given a deadline.
     pub fn expiring(&self) -> &BTreeSet<KeyspaceId> {
         &self.expiring
+    }
+
+    /// The revoked keys, by their hashes.
+    pub fn revoked(&self) -> &BTreeMap<[u8; 32], Revocation> {
+        &self.revoked
     }
 
     /// The quiesces that were not released, by their GTIDs. Some may be past their time limit.

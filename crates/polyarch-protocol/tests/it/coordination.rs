@@ -185,6 +185,22 @@ fn a_node_with_configured_peers_and_no_other_member_is_not_confirmed() {
     assert_eq!(node.answer(request), Some(Err(Refusal::StorageFailed("I/O".into()))));
 }
 
+fn revoke(key: u8, holder: &str) -> Command {
+    Command::Revoke(polyarch_protocol::certificates::Revocation { key_sha256: [key; 32], holder: holder.to_owned() })
+}
+
+#[test]
+fn a_key_is_revoked_once_and_its_holder_is_printable() {
+    let mut node = Node::founded(1);
+    node.command(Command::FinishUpgrade).expect("it is the only member");
+    let is_written = [revoke(1, "polyarch://c/client/a"), revoke(1, ""), revoke(2, "")]
+        .map(|command| node.command(command).expect("it is valid").dot.is_some());
+    assert_eq!(is_written, [true, false, true]);
+    for holder in ["a\x1b[2J", &"a".repeat(161)] {
+        assert!(matches!(node.command(revoke(3, holder)), Err(Refusal::Malformed(_))));
+    }
+}
+
 #[test]
 fn gated_features_are_rejected_until_the_upgrade_is_finished() {
     let (mut node, keyspace) = (Node::founded(1), || "l".to_owned());
@@ -203,6 +219,7 @@ fn gated_features_are_rejected_until_the_upgrade_is_finished() {
         Command::SetRanges { keyspace: keyspace(), ranges: Vec::new() },
         Command::SetPolicy { keyspace: keyspace(), policy: RoutingPolicy::Refuse },
         Command::SkipIds { keyspace: keyspace(), count: 1 },
+        revoke(1, ""),
         Command::Create { name: "s".into(), kind: KeyspaceKind::Lww, sequence: Sequence { increment: 1, span: 9 } },
     ];
     let mut keyed = put_of("l/k", "v");

@@ -8,6 +8,7 @@ use polyarch_crdt::{AppliedSet, Dot, Hlc, Origin, SealedContext};
 use polyarch_protocol::admin::{Command, Release};
 use polyarch_protocol::call::{Call, CallBody, MemberReport, Report};
 use polyarch_protocol::catalog::{KeyspaceDefinition, KeyspaceKind, SystemRecord};
+use polyarch_protocol::certificates::Revocation;
 use polyarch_protocol::client::{
     ClientRequest, ClientResponse, Cursor, Operation, Refusal, Request, Response, Supersede, Written,
 };
@@ -111,7 +112,12 @@ pub(crate) fn system_records() -> Vec<(&'static str, SystemRecord)> {
         ("routing-refuse", SystemRecord::Routing(RoutingPolicy::Refuse)),
         ("routing-prefer", SystemRecord::Routing(RoutingPolicy::Prefer)),
         ("sequence", SystemRecord::Sequence(SEQUENCE)),
+        ("revocation", SystemRecord::Revocation(revocation())),
     ]
+}
+
+fn revocation() -> Revocation {
+    Revocation { key_sha256: [7; 32], holder: "polyarch://c/node/2".into() }
 }
 
 fn full_commit(concern: WriteConcern) -> Commit {
@@ -159,6 +165,8 @@ pub(crate) fn requests() -> Vec<(&'static str, ClientRequest)> {
         ("skip-ids", administer(Command::SkipIds { keyspace: name(), count: 1_000 })),
         ("ranges", Request::Ranges { keyspace: name() }),
         ("next-ids", Request::NextIds(ids)),
+        ("revoke", administer(Command::Revoke(revocation()))),
+        ("certificates", Request::Certificates),
     ];
     requests.map(|(name, request)| (name, ClientRequest { id: 300, wait_ms: 0, token: None, request })).into()
 }
@@ -213,6 +221,10 @@ pub(crate) fn responses() -> Vec<(&'static str, ClientResponse)> {
     let (ranges, counts) =
         ([(integers(), Owner::Server(2))], json!({ "forwarded": 1, "misrouted": 2, "misrouted_conflicts": 3 }));
     let ranges = build!("keyspace": ID, "order": "Integer", "policy": "Refuse", "ranges": ranges, "counts": counts);
+    let certificates = build!(
+        "key_sha256": vec![9; 32], "not_after_ms": 1, "authority_sha256": "ab", "authority_not_after_ms": 2,
+        "trusted_sha256": ["ab", "cd"], "revoked": [revocation()]
+    );
     let responses = [
         ("barrier", Response::Barrier(build!("reached": applied(), "members": [report()], "token": "t"))),
         ("coordination", Response::Coordination(view)),
@@ -223,6 +235,7 @@ pub(crate) fn responses() -> Vec<(&'static str, ClientResponse)> {
         ("changes", Response::Changes(build!("events": [event], "cursor": cursor()))),
         ("ranges", Response::Ranges(ranges)),
         ("ids", Response::Ids { ids: vec![1, 1 << 60], token: "t".into() }),
+        ("certificates", Response::Certificates(certificates)),
     ];
     let errors = refusals().into_iter().map(|(name, refusal)| (name, Err(refusal)));
     let results = responses.into_iter().map(|(name, response)| (name, Ok(response))).chain(errors);

@@ -320,6 +320,7 @@ impl Node {
             Ok(SystemRecord::Expiring) => expiring_key(write_set.changes[0].keyspace),
             Ok(SystemRecord::Quiesce(_)) => quiesce_key(write_set.dot),
             Ok(SystemRecord::Boundary(boundary)) => boundary.key(),
+            Ok(SystemRecord::Revocation(revocation)) => revocation.record_key(),
             Ok(SystemRecord::RangeOrder(_)) => order_key(write_set.changes[0].keyspace),
             Ok(SystemRecord::Routing(_)) => routing_key(write_set.changes[0].keyspace),
             Ok(SystemRecord::Sequence(_)) => sequence_key(write_set.changes[0].keyspace),

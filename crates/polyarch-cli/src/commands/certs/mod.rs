@@ -1,21 +1,23 @@
-//! `polyarch certs`: create and inspect certificates.
+//! `polyarch certs`: create, inspect and revoke certificates.
 
 mod dev;
+mod revoke;
 
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
 use polyarch_transport::certs::{CertificateFiles, CertificateOptions, create_ca, issue};
-use polyarch_transport::{CertificateName, CertificateSummary, ClientName, ClusterName, Identity, describe};
+use polyarch_transport::{CertificateDetails, CertificateName, ClientName, ClusterName, Identity, describe_all};
 
+use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::CertificateObject;
-use crate::terminal::Output;
+use crate::terminal::{Output, printable_line};
 
 pub(crate) use dev::Dev;
 
-/// Create and inspect certificates
+/// Create, inspect and revoke certificates
 #[derive(Debug, Subcommand)]
 pub(crate) enum Certs {
     /// Create the certificate authority (CA) of a new cluster: ca.pem and ca.key
@@ -47,16 +49,19 @@ pub(crate) enum Certs {
         #[command(flatten)]
         making: Making,
     },
-    /// Show a certificate's identity, validity period and fingerprint
-    #[command(after_help = "With --json: {\"name\", \"not_before\", \"not_after\", \"fingerprint_sha256\"}\n\n\
+    /// Show the identity, validity period and fingerprints of each certificate in a file
+    #[command(after_help = "With --json, one line per certificate:\n  \
+        {\"name\", \"not_before\", \"not_after\", \"fingerprint_sha256\", \"key_sha256\"}\n\n\
         Example:\n  polyarch certs show certs/node-1.pem")]
     Show {
         /// Certificate file (PEM)
         file: PathBuf,
-        /// Print one JSON object
+        /// Print JSON lines
         #[arg(long)]
         json: bool,
     },
+    Revoke(revoke::Revoke),
+    Revoked(revoke::Revoked),
     Dev(Dev),
 }
 
@@ -81,7 +86,7 @@ impl Making {
 }
 
 impl Certs {
-    pub(crate) fn run(self, program: &str) -> Result<(), Failure> {
+    pub(crate) fn run(self, program: &str, connection: ConnectionArguments) -> Result<(), Failure> {
         match self {
             Self::Ca { cluster, making } => {
                 written(&create_ca(&making.dir, &cluster, &making.options())?)?;
@@ -96,7 +101,9 @@ impl Certs {
                 let identity = Identity::Client { cluster: cluster_of(&making.dir)?, name };
                 written(&issue(&making.dir, &identity, &making.options())?)
             }
-            Self::Show { file, json } => show(&describe(file)?, json),
+            Self::Show { file, json } => show(&describe_all(file)?, json),
+            Self::Revoke(revoke) => revoke.run(connection),
+            Self::Revoked(revoked) => revoked.run(connection),
             Self::Dev(dev) => dev.run(program),
         }
     }
@@ -109,7 +116,12 @@ fn cluster_of(directory: &Path) -> Result<ClusterName, Failure> {
         let hint = "`polyarch certs ca --cluster NAME` creates a CA; --dir selects its directory";
         return Err(Failure::usage(format_args!("there is no CA certificate at {}", file.display())).hint(hint));
     }
-    Ok(describe(&file)?.name.cluster().clone())
+    // A bundle may begin with a CA that has no Polyarch name.
+    match describe_all(&file)?.into_iter().find_map(|certificate| certificate.name.ok()) {
+        Some(name) => Ok(name.cluster().clone()),
+        None => Err(Failure::usage(format_args!("{} has no CA that `polyarch certs ca` created", file.display()))
+            .hint("issue the certificates of another CA with that CA's own tools")),
+    }
 }
 
 fn written(files: &CertificateFiles) -> Result<(), Failure> {
@@ -119,26 +131,35 @@ fn written(files: &CertificateFiles) -> Result<(), Failure> {
     output.flush()
 }
 
-fn show(summary: &CertificateSummary, json: bool) -> Result<(), Failure> {
-    let object = CertificateObject {
-        name: summary.name.to_string(),
-        not_before: date_time(summary.not_before),
-        not_after: date_time(summary.not_after),
-        fingerprint_sha256: summary.fingerprint_sha256.clone(),
-    };
+fn show(certificates: &[CertificateDetails], json: bool) -> Result<(), Failure> {
     let mut output = Output::stdout();
-    if json {
-        output.json(&object)?;
-        return output.flush();
+    for (index, certificate) in certificates.iter().enumerate() {
+        let object = CertificateObject {
+            name: certificate.name.as_ref().map_or_else(|_| certificate.subject.clone(), ToString::to_string),
+            not_before: date_time(certificate.not_before),
+            not_after: date_time(certificate.not_after),
+            fingerprint_sha256: certificate.fingerprint_sha256.clone(),
+            key_sha256: certificate.key.to_string(),
+        };
+        let kind = match &certificate.name {
+            Ok(CertificateName::Member(Identity::Node { .. })) => "node",
+            Ok(CertificateName::Member(Identity::Client { .. })) => "client",
+            Err(problem) if !certificate.is_authority => {
+                output.flush()?;
+                return Err(Failure::usage(format_args!("the certificate of {} {problem}", object.name)));
+            }
+            _ => "authority",
+        };
+        if json {
+            output.json(&object)?;
+            continue;
+        }
+        let separator = if index > 0 { "\n" } else { "" };
+        output.line(format_args!("{separator}{kind:10} {}", printable_line(&object.name)))?;
+        output.line(format_args!("valid      {} to {}", object.not_before, object.not_after))?;
+        output.line(format_args!("sha256     {}", object.fingerprint_sha256))?;
+        output.line(format_args!("key sha256 {}", object.key_sha256))?;
     }
-    let kind = match &summary.name {
-        CertificateName::Authority(_) => "authority",
-        CertificateName::Member(Identity::Node { .. }) => "node",
-        CertificateName::Member(Identity::Client { .. }) => "client",
-    };
-    output.line(format_args!("{kind:10} {}", object.name))?;
-    output.line(format_args!("valid      {} to {}", object.not_before, object.not_after))?;
-    output.line(format_args!("sha256     {}", object.fingerprint_sha256))?;
     output.flush()
 }
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use futures_util::future::join_all;
 use polyarch_client::{
-    Client, ConditionView, ConflictRateView, CoordinationView, DIGEST_BUCKETS, Dot, Error, FeedView, MemberStatus,
-    MergeRuleView, NodeAddress, Obstacle, PeerView, Refusal, RegainedView, StatusView, of_all_buckets,
+    CertificatesView, Client, ConditionView, ConflictRateView, CoordinationView, DIGEST_BUCKETS, Dot, Error, FeedView,
+    MemberStatus, MergeRuleView, NodeAddress, Obstacle, PeerView, Refusal, RegainedView, StatusView, of_all_buckets,
 };
 
 use crate::advice::quarantine_remedy;
@@ -14,6 +14,7 @@ use crate::commands::cluster::quarantine;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::fan_out::{FanOut, cause};
+use crate::json::certificates::CertificatesObject;
 use crate::json::coordination::CoordinationObject;
 use crate::json::{NoStatusObject, StatusObject};
 use crate::terminal::{Output, counted, moment};
@@ -37,7 +38,9 @@ With --json, one line per node:
    \"merge_rules\": [{\"keyspace\", \"rule\", \"unlawful\", \"not_applied_for\"}],
    \"different\": [{\"server_id\", \"equal_buckets\"}],
    \"conflict_rates\": [{\"keyspace\", \"writes\", \"conflicts\", \"alarm\"}],
-   \"upgrade_finished\", \"confirmed\", \"excused\": [ID..], \"quiesces\": [{\"gtid\", \"keyspace\", \"until_ms\"}]}
+   \"upgrade_finished\", \"confirmed\", \"excused\": [ID..], \"quiesces\": [{\"gtid\", \"keyspace\", \"until_ms\"}],
+   \"certificates\": {\"key_sha256\", \"not_after_ms\", \"ca_sha256\", \"ca_not_after_ms\", \"trusted_sha256\": [..],
+   \"revoked_keys\"}}
 
 \"node\" is the address that responded. \"skipped\" counts write sets that were received more than once, and \
 \"returned\" those among them that the node wrote itself. \"paused\" has the format of `polyarch quarantine list`. \
@@ -139,9 +142,10 @@ impl Status {
     }
 
     fn print(&self, node: &NodeAddress, answer: &Answer, output: &mut Output) -> Result<(), Failure> {
-        let Answer { status, condition, conflict_rates, coordination } = answer;
+        let Answer { status, condition, conflict_rates, coordination, certificates } = answer;
         if self.json {
             let object = StatusObject::of(node, status, condition.as_ref(), conflict_rates.as_deref());
+            let object = object.with_certificates(certificates.as_ref().map(CertificatesObject::from));
             return output.json(&object.with(coordination.as_ref().map(CoordinationObject::from)));
         }
         if let Some(alarm) = storage_alarm(node, status) {
@@ -177,6 +181,7 @@ impl Status {
             "  bytes     {} to the log, {} sent to members, {} received",
             c.log_bytes, c.link_bytes_sent, c.link_bytes_received
         ))?;
+        certificates.iter().try_for_each(|view| output.line(described_certificates(view)))?;
         status.peers.iter().try_for_each(|peer| output.line(format_args!("  member {}", described(peer))))?;
         status.feeds.iter().try_for_each(|feed| output.line(format_args!("  feed   {}", described_feed(feed))))?;
         if let Some(condition) = condition {
@@ -207,14 +212,27 @@ struct Answer {
     condition: Option<ConditionView>,
     conflict_rates: Option<Vec<ConflictRateView>>,
     coordination: Option<CoordinationView>,
+    certificates: Option<CertificatesView>,
 }
 
 impl Answer {
     /// Requests the rest, given the node's status.
     async fn with(status: StatusView, client: &Client) -> Result<Self, Error> {
         let (condition, conflict_rates) = (client.condition().await?, client.conflict_rates().await?);
-        Ok(Self { status, condition, conflict_rates, coordination: client.coordination().await? })
+        let (coordination, certificates) = tokio::try_join!(client.coordination(), client.certificates())?;
+        Ok(Self { status, condition, conflict_rates, coordination, certificates })
     }
+}
+
+fn described_certificates(view: &CertificatesView) -> String {
+    let date = |unix_ms| moment(unix_ms).split('T').next().unwrap_or_default().to_owned();
+    format!(
+        "  certs     valid until {}, its CA until {}; {}, {}",
+        date(view.not_after_ms),
+        date(view.authority_not_after_ms),
+        counted(view.trusted_sha256.len() as u64, "trusted CA"),
+        counted(view.revoked.len() as u64, "revoked key")
+    )
 }
 
 fn print_coordination(view: &CoordinationView, output: &mut Output) -> Result<(), Failure> {

@@ -71,6 +71,7 @@ impl<S: Storage> Replica<S> {
             Command::SetPolicy { keyspace, policy } => self.set_policy(&keyspace, policy, now).map(Some),
             Command::Pin { keyspace, to } => self.pin(&keyspace, to, now).map(Some),
             Command::SkipIds { keyspace, count } => self.skip_ids(&keyspace, count, now).map(Some),
+            Command::Revoke(revocation) => self.revoke(revocation, now).map(Some),
             Command::Release(release) => self.release(&release, now).map(Some),
             Command::Barrier { keyspace } => waits(self.report_members(tag, keyspace.as_deref(), deadline_ms, now)),
         }

@@ -13,6 +13,7 @@ mod confirmation;
 mod forwarding;
 mod quiesce;
 mod responder;
+mod revocation;
 mod routing;
 mod streams;
 mod sweeper;
@@ -165,6 +166,7 @@ impl<S: Storage> Replica<S> {
         self.follow_quiesces(before, after);
         self.log_leader_changes(before, after);
         self.follow_group();
+        self.follow_revocations(before, after);
         self.coordination.sweeper.follow_drops(before, after);
         self.coordination.concerns.note_change();
     }

@@ -1,0 +1,180 @@
+//! The node's certificates while it runs: reloads, revocations and alarms.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use parking_lot::Mutex;
+use polyarch_protocol::Event;
+use polyarch_protocol::catalog::Catalog;
+use polyarch_protocol::certificates::CertificatesView;
+use polyarch_transport::{CredentialFiles, Credentials, FilesVersion, KeyFingerprint, ReloadableCredentials};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::channels::{ToDriver, ToDriverSender};
+use crate::config::settings::NodeSettings;
+use crate::view::View;
+
+/// How often the files and the expiry dates are checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const DAY_SECONDS: u64 = 24 * 60 * 60;
+
+/// The credentials that all listeners of a node share, and their source.
+pub(crate) struct Certificates {
+    credentials: ReloadableCredentials,
+    driver: ToDriverSender,
+    /// Locked while files are read, which can block.
+    source: Mutex<Source>,
+    health: Mutex<Health>,
+}
+
+struct Source {
+    files: CredentialFiles,
+    /// The version in use; `None` after a failed reload, which is then repeated.
+    loaded: Option<FilesVersion>,
+    /// The version at the previous check.
+    seen: FilesVersion,
+}
+
+#[derive(Default)]
+struct Health {
+    warning_days: u32,
+    /// Why the last reload of the PEM files failed.
+    files_failure: Option<String>,
+    /// Why the last reload of the configuration file failed.
+    config_failure: Option<String>,
+    /// The active alarms that the event log already has.
+    logged: Vec<Event>,
+}
+
+impl Certificates {
+    /// `version` is that of the files before `credentials` were loaded.
+    pub(crate) fn new(
+        credentials: Credentials,
+        version: FilesVersion,
+        settings: &NodeSettings,
+        driver: ToDriverSender,
+    ) -> Self {
+        let source = Source { files: settings.config.credential_files(), loaded: Some(version.clone()), seen: version };
+        let health = Health { warning_days: settings.certificates.expiry_warning_days, ..Health::default() };
+        Self { credentials: credentials.into(), driver, source: Mutex::new(source), health: Mutex::new(health) }
+    }
+
+    /// The handle for a listener.
+    pub(crate) fn credentials(&self) -> ReloadableCredentials {
+        self.credentials.clone()
+    }
+
+    /// Reloads changed files and logs new alarms, until the task is aborted.
+    pub(crate) async fn watch_files(self: Arc<Self>) {
+        loop {
+            self.log_alarms();
+            sleep(CHECK_INTERVAL).await;
+            let certificates = self.clone();
+            // An error means that the runtime is shutting down.
+            let _ = spawn_blocking(move || certificates.reload_if_changed()).await;
+        }
+    }
+
+    /// Enforces each revocation when it is published, until the task is aborted.
+    pub(crate) async fn watch_revocations(self: Arc<Self>, view: Arc<View>) {
+        loop {
+            self.enforce_revocations(&view.published().catalog);
+            view.catalog_changed().await;
+        }
+    }
+
+    pub(crate) fn enforce_revocations(&self, catalog: &Catalog) {
+        self.credentials.set_revoked(catalog.schema().revoked().keys().copied().map(KeyFingerprint).collect());
+    }
+
+    /// Reloads the files that `settings` names. If the configuration is invalid, reloads the previous files. Blocks.
+    pub(crate) fn reload(&self, settings: Result<&NodeSettings, String>) -> Result<(), String> {
+        let mut source = self.source.lock();
+        if let Ok(settings) = settings {
+            source.files = settings.config.credential_files();
+            self.health.lock().warning_days = settings.certificates.expiry_warning_days;
+        }
+        self.health.lock().config_failure = settings.as_ref().err().cloned();
+        let loaded = self.load(&mut source);
+        // Each request is logged, even if it fails for the same reason as the last.
+        self.health.lock().logged.retain(|alarm| !matches!(alarm, Event::ReloadFailed { .. }));
+        self.log_alarms();
+        settings.and(loaded)
+    }
+
+    /// Files are loaded only after a whole interval without a change, so that none is read half-written.
+    fn reload_if_changed(&self) {
+        let mut source = self.source.lock();
+        let version = source.files.version();
+        if source.seen != version {
+            source.seen = version;
+        } else if source.loaded != Some(version) {
+            // The alarm reports a failure.
+            let _ = self.load(&mut source);
+        }
+    }
+
+    fn load(&self, source: &mut Source) -> Result<(), String> {
+        let version = source.files.version();
+        let result = self.credentials.reload(&source.files).map_err(|error| error.to_string());
+        source.loaded = result.is_ok().then_some(version);
+        self.health.lock().files_failure = result.clone().err();
+        if result.is_ok() {
+            self.log(Event::Reloaded { what: "the certificate, its key and the CA bundle".to_owned() });
+        }
+        result
+    }
+
+    pub(crate) fn log(&self, event: Event) {
+        // The driver may have stopped.
+        let _ = self.driver.send(ToDriver::Tell(event));
+    }
+
+    fn log_alarms(&self) {
+        let active = self.alarms();
+        let logged = std::mem::replace(&mut self.health.lock().logged, active.clone());
+        active.into_iter().filter(|alarm| !logged.contains(alarm)).for_each(|alarm| self.log(alarm));
+    }
+
+    /// The alarms that are active now.
+    pub(crate) fn alarms(&self) -> Vec<Event> {
+        let (current, health) = (self.credentials.current(), self.health.lock());
+        let revoked = self.credentials.is_revoked(current.key_fingerprint()).then_some(Event::CertificateRevoked);
+        let failures = [&health.config_failure, &health.files_failure].into_iter().flatten();
+        let failures = failures.map(|reason| Event::ReloadFailed { reason: reason.clone() });
+        expiry_alarms(&current, health.warning_days).chain(revoked).chain(failures).collect()
+    }
+
+    /// Why others reject this node's certificate, if they do.
+    pub(crate) fn rejection(&self) -> Option<String> {
+        let is_rejection =
+            |alarm: &Event| matches!(alarm, Event::CertificateExpired { .. } | Event::CertificateRevoked);
+        self.alarms().into_iter().find(is_rejection).map(|alarm| alarm.to_string())
+    }
+
+    pub(crate) fn view(&self, catalog: &Catalog) -> CertificatesView {
+        let unix_ms = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let (current, mut view) = (self.credentials.current(), CertificatesView::default());
+        view.key_sha256 = current.key_fingerprint().0;
+        view.not_after_ms = unix_ms(current.not_after());
+        view.authority_sha256 = current.authority_sha256().to_owned();
+        view.authority_not_after_ms = unix_ms(current.authority_not_after());
+        view.trusted_sha256 = current.trusted_sha256().to_vec();
+        view.revoked = catalog.schema().revoked().values().cloned().collect();
+        view
+    }
+}
+
+/// The alarms about the expiry of a node's certificate and of its CA.
+pub(crate) fn expiry_alarms(credentials: &Credentials, warning_days: u32) -> impl Iterator<Item = Event> {
+    let (now, dates) =
+        (SystemTime::now(), [(false, credentials.not_after()), (true, credentials.authority_not_after())]);
+    dates.into_iter().filter_map(move |(is_authority, not_after)| match not_after.duration_since(now) {
+        Ok(remaining) => {
+            let days = remaining.as_secs() / DAY_SECONDS + 1;
+            (days <= u64::from(warning_days)).then_some(Event::CertificateExpiring { is_authority, days })
+        }
+        Err(_) => Some(Event::CertificateExpired { is_authority }),
+    })
+}

@@ -1,0 +1,40 @@
+//! Revocation of certificates. The replica stores the records, and each node's transport enforces them.
+
+use crate::api::certificates::Revocation;
+use crate::api::event::Event;
+use crate::api::{Refusal, Written};
+use crate::cluster::catalog::{Catalog, SystemRecord};
+use crate::replica::{Now, Replica};
+use crate::storage::Storage;
+
+/// The most revocations of a cluster. Each write to the system keyspace reads all of them.
+const REVOCATIONS_MAX: usize = 4_096;
+/// The limit on [`Revocation::holder`], which the longest identity fits.
+const HOLDER_BYTES_MAX: usize = 160;
+
+impl<S: Storage> Replica<S> {
+    pub(super) fn revoke(&mut self, revocation: Revocation, now: Now) -> Result<Written, Refusal> {
+        self.check_upgraded("certificate revocation")?;
+        self.check_administrable()?;
+        let (revoked, holder) = (self.catalog.schema().revoked(), &revocation.holder);
+        if holder.len() > HOLDER_BYTES_MAX || !holder.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(Refusal::Malformed("the holder of a revoked key must be an identity or empty".to_owned()));
+        }
+        if revoked.contains_key(&revocation.key_sha256) {
+            return Ok(self.nothing_written());
+        }
+        if revoked.len() >= REVOCATIONS_MAX {
+            let problem = format!("the limit of {REVOCATIONS_MAX} revocations is reached; replace the CA instead");
+            return Err(Refusal::Malformed(problem));
+        }
+        self.write_system_at(revocation.record_key(), &SystemRecord::Revocation(revocation), now)
+    }
+
+    pub(super) fn follow_revocations(&mut self, before: &Catalog, after: &Catalog) {
+        for (key, revocation) in after.schema().revoked() {
+            if !before.schema().revoked().contains_key(key) {
+                self.event(Event::KeyRevoked { key_sha256: revocation.key_hex(), holder: revocation.holder.clone() });
+            }
+        }
+    }
+}
