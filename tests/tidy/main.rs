@@ -15,6 +15,7 @@ mod layers;
 mod licences;
 mod lockfile;
 mod metrics;
+mod monitoring;
 mod paths;
 mod promises;
 mod purity;

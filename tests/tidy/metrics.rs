@@ -14,7 +14,7 @@ const SOURCES: &str = "crates/polyarch-node/src/metrics/";
 const SUFFIXES: [&str; 3] = ["_bucket", "_sum", "_count"];
 
 /// The metrics that a text names.
-fn named(text: &str) -> BTreeSet<String> {
+pub(crate) fn named(text: &str) -> BTreeSet<String> {
     let words = text.split(|character: char| !character.is_ascii_alphanumeric() && character != '_');
     let samples = words.filter(|word| word.starts_with("polyarch_"));
     let metric = |sample: &str| SUFFIXES.iter().find_map(|suffix| sample.strip_suffix(suffix)).map(str::to_owned);
@@ -22,7 +22,7 @@ fn named(text: &str) -> BTreeSet<String> {
 }
 
 /// The metrics that stand in strings of the code; outside of strings such names are crates.
-fn served(files: &[RepositoryFile]) -> BTreeSet<String> {
+pub(crate) fn served(files: &[RepositoryFile]) -> BTreeSet<String> {
     let lines = shipped_lines(files.iter().filter(|file| file.path.starts_with(SOURCES)));
     lines.iter().flat_map(|line| line.code.split('"').skip(1).step_by(2).flat_map(named).collect::<Vec<_>>()).collect()
 }

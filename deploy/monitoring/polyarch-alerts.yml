@@ -1,0 +1,74 @@
+# Prometheus alert rules. They expect the scrape job to be named `polyarch`.
+groups:
+  - name: polyarch
+    rules:
+      - alert: PolyarchDown
+        expr: up{job="polyarch"} == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} is down, or its metrics cannot be scraped"
+
+      - alert: PolyarchTakesNoWrites
+        expr: polyarch_takes_writes == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} rejects writes; /readyz gives the reason"
+
+      - alert: PolyarchAlarm
+        expr: polyarch_active_alarms{alarm!~"certificate-expiring|certificate-expired"} > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has the alarm {{ $labels.alarm }}; run `polyarch alarms`"
+
+      - alert: PolyarchDataDiffers
+        expr: polyarch_member_digest_equal == 0 or polyarch_active_alarms{alarm="digest-mismatch"} > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} and another member have different data; run `polyarch alarms`"
+
+      - alert: PolyarchMemberUnreachable
+        expr: polyarch_member_reachable == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach member {{ $labels.member }}"
+
+      - alert: PolyarchFallsBehind
+        expr: max by (job, instance) (polyarch_feed_behind_seconds) > 30
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has a replication lag above 30 s"
+
+      - alert: PolyarchSlowDisk
+        expr: >-
+          histogram_quantile(0.99, sum by (job, instance, le) (rate(polyarch_log_sync_duration_seconds_bucket[5m]))) > 0.5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has a p99 fsync latency above 500 ms"
+
+      - alert: PolyarchCertificateExpiring
+        expr: polyarch_active_alarms{alarm="certificate-expiring"} > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} or of its CA expires soon; run `polyarch alarms`"
+
+      # Lower the threshold if your certificates are valid for only a few days.
+      - alert: PolyarchCertificateExpiresToday
+        expr: polyarch_certificate_expiry_timestamp_seconds - time() < 86400
+        labels:
+          severity: critical
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within a day, or has expired"
