@@ -7,16 +7,17 @@ export LC_ALL=C PATH="$PATH:/usr/sbin"
 
 usage() {
     cat << 'END'
-Usage: benches/compare.sh [--rounds N] [--seconds S] [--sustained] [--polyarch FILE]
+Usage: benches/compare.sh [--rounds N] [--seconds S] [--sustained] [--load LOAD] [--polyarch FILE]
 
   --rounds N       so often each load is measured [default: 3]
   --seconds S      so long each time [default: 10]
   --sustained      60 s each time, and on until every node has finished two checkpoints
+  --load LOAD      measure only this load, such as 'set 64 1': operation, clients, pipeline
   --polyarch FILE  the program [default: target/release/polyarch]
 
 Needs `cargo build --release` and the Debian packages redis-server, redis-tools and jq; for Galera
 mariadb-server besides, for etcd etcd-server, etcd-client and nghttp2-client. Takes about
-rounds × (24 × seconds + 100) s, and a third as much again for each of the two, in which nothing
+rounds × (28 × seconds + 120) s, and a third as much again for each of the two, in which nothing
 else should run. Progress goes to stderr, the tables to stdout. All data is below TMPDIR for the
 time of the run: have that on a disk.
 END
@@ -275,7 +276,7 @@ measure() {
 # measure_polyarch DURABILITY WHAT CLIENTS PIPELINE: clock and CPU time run on until all nodes are equal.
 measure_polyarch() {
     local workload=$2 length=(--seconds "$seconds")
-    [ "$2" = get ] || workload='put'
+    [ "$2" != set ] || workload='put'
     # Reads make no checkpoints that one could wait for.
     [ -z "$sustained" ] || [ "$2" = get ] || length=(--sustained)
     run "$polyarch" bench load "$workload" --clients "$3" --pipeline "$4" "${length[@]}" --keys "$keys" \
@@ -307,6 +308,11 @@ compare() {
     note redis "$1" "${@:3}"
     measure_polyarch "$2" "${@:3}"
     note polyarch "$1" "${@:3}"
+    # Certified keyspaces commit on a quorum, like Galera and etcd.
+    if [ "$1 $3" = 'always set' ]; then
+        measure_polyarch "$2" certified "${@:4}"
+        note certified "$1" "${@:3}"
+    fi
 }
 
 # spread FILE COLUMN: the least, the median and the greatest figure of all rounds.
@@ -328,7 +334,7 @@ table() {
     printf '|---|---|---|---|\n'
     for load in "${loads[@]}"; do
         read -r what clients pipeline <<< "$load"
-        for system in polyarch redis "${peers[@]}"; do
+        for system in polyarch certified redis "${peers[@]}"; do
             file="$directory/$system, $1, $what $clients $pipeline"
             [ -e "$file" ] || continue
             printf '| %s %s × %s | %s | %s | %s |\n' "$what" "$clients" "$pipeline" "$system" \
@@ -347,6 +353,11 @@ while [ $# -gt 0 ]; do
         --sustained)
             sustained=yes
             seconds=60
+            ;;
+        --load)
+            [[ ${2-} =~ ^(set|get)( [1-9][0-9]{0,3}){2}$ ]] || fail "--load takes a load such as 'set 64 1'"
+            loads=("$2")
+            shift
             ;;
         --polyarch)
             polyarch=${2:?--polyarch takes a file}
@@ -404,4 +415,4 @@ done
 
 table always sync
 table everysec interval
-printf '\nPolyarch has 16 clients per connection; the other systems have one.\n'
+printf '\n"certified" is Polyarch with a certified keyspace. Polyarch has 16 clients per connection; the others have one.\n'
