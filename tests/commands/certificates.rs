@@ -107,11 +107,13 @@ async fn a_revoked_client_is_cut_off_on_every_node_and_a_new_certificate_of_its_
 
 #[test]
 fn a_revoked_node_loses_its_links_until_it_has_a_new_certificate() {
-    let cluster = Cluster::start(2);
+    let mut cluster = Cluster::start(2);
     let certificate = cluster.directory().join("node-2.pem");
-    // Node 2 writes the revocation itself, so it is certain to have it, and cannot learn that node 1 has it too.
-    let revoked = ["certs", "revoke", certificate.to_str().unwrap(), "--timeout", "2s", "--node", &cluster.address(2)];
-    assert!(matches!(cluster.polyarch(revoked).code, Some(0 | 5)));
+    // Node 2 is stopped, so it never receives the revocation.
+    cluster.node(2).stop();
+    let revoked = ["certs", "revoke", certificate.to_str().unwrap(), "--timeout", "1s", "--node", &cluster.address(1)];
+    cluster.polyarch(revoked).exits(5);
+    cluster.node(2).serve();
     await_alarms(&cluster, 2, &["certificate-revoked"]);
     eventually("node 1 to close the link and reject the next", EQUAL_MAX, || {
         let log = fs::read_to_string(cluster.directory().join("node-1.log")).unwrap();
@@ -121,6 +123,13 @@ fn a_revoked_node_loses_its_links_until_it_has_a_new_certificate() {
     reissue(cluster.directory(), "node/2", SystemTime::now(), None);
     cluster.wait_until_linked(EQUAL_MAX);
     await_alarms(&cluster, 2, &[]);
+
+    // The new key is revoked while the link is up.
+    assert!(matches!(cluster.polyarch(revoked).code, Some(0 | 5)));
+    await_alarms(&cluster, 2, &["certificate-revoked"]);
+    eventually("node 1 to close the link", EQUAL_MAX, || {
+        (cluster.status(1)?["peers"][0]["linked"] == false).then_some(())
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -149,6 +158,21 @@ async fn sighup_reloads_roles_for_open_connections_and_an_invalid_file_changes_n
     fs::write(&config, valid.replace("node-1.pem", "node-2.pem").replace("node-1.key", "node-2.key")).unwrap();
     cluster.node(1).signal("HUP");
     assert!(await_alarms(&cluster, 1, &["reload-failed"]).contains("this process runs as polyarch://dev/node/1"));
+}
+
+#[test]
+fn a_bundled_ca_is_trusted_from_its_start_date_without_a_change_of_files() {
+    let cluster = Cluster::start(1);
+    let (new, ca) = (cluster.directory().join("new"), cluster.directory().join("ca.pem"));
+    let starting_at = |now| {
+        let options = CertificateOptions { now, validity_days: None, overwrite: true };
+        create_ca(&new, &"dev".parse().unwrap(), &options).unwrap().certificate
+    };
+    let now = SystemTime::now();
+    let backdating = now.duration_since(describe(starting_at(now)).unwrap().not_before).unwrap();
+    let new_ca = starting_at(now + backdating + Duration::from_secs(6));
+    fs::write(&ca, [fs::read(&ca).unwrap(), fs::read(new_ca).unwrap()].concat()).unwrap();
+    await_files(&cluster);
 }
 
 #[test]

@@ -109,10 +109,16 @@ impl Certificates {
         let version = source.files.version();
         if source.seen != version {
             source.seen = version;
-        } else if source.loaded != Some(version) {
+        } else if source.loaded != Some(version) || self.has_other_authorities_now() {
             // The alarm reports a failure.
             let _ = self.load(&mut source);
         }
+    }
+
+    /// Credentials whose own CA has expired cannot be loaded again, and have their own alarm.
+    fn has_other_authorities_now(&self) -> bool {
+        let current = self.credentials.current();
+        current.is_trust_outdated() && current.authority_not_after().min(current.not_after()) > SystemTime::now()
     }
 
     fn load(&self, source: &mut Source) -> Result<(), String> {
@@ -140,7 +146,7 @@ impl Certificates {
     /// The alarms that are active now.
     pub(crate) fn alarms(&self) -> Vec<Event> {
         let (current, health) = (self.credentials.current(), self.health.lock());
-        let revoked = self.credentials.is_revoked(current.key_fingerprint()).then_some(Event::CertificateRevoked);
+        let revoked = self.credentials.is_current_revoked().then_some(Event::CertificateRevoked);
         let failures = [&health.config_failure, &health.files_failure].into_iter().flatten();
         let failures = failures.map(|reason| Event::ReloadFailed { reason: reason.clone() });
         expiry_alarms(&current, health.warning_days).chain(revoked).chain(failures).collect()

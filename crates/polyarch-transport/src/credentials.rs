@@ -44,6 +44,7 @@ struct Shared {
     certificate: CertificateDetails,
     issuer: Issuer,
     trusted_sha256: Vec<String>,
+    trust_changes_at: Option<SystemTime>,
     roots: Arc<RootCertStore>,
     certified_key: Arc<CertifiedKey>,
     reset_key: ResetKey,
@@ -122,6 +123,7 @@ impl Credentials {
             certificate: chain[0].0.clone(),
             issuer,
             trusted_sha256: bundle.fingerprints(),
+            trust_changes_at: bundle.next_change(),
             roots: bundle.roots()?,
             certified_key: Arc::new(certified_key),
             reset_key,
@@ -142,6 +144,12 @@ impl Credentials {
     /// The fingerprints of all trusted CA certificates, in the order of their file.
     pub fn trusted_sha256(&self) -> &[String] {
         &self.shared.trusted_sha256
+    }
+
+    /// Whether a CA certificate of the bundle has become valid or has expired since it was loaded. Only a reload changes
+    /// which CAs are trusted.
+    pub fn is_trust_outdated(&self) -> bool {
+        self.shared.trust_changes_at.is_some_and(|date| date < SystemTime::now())
     }
 
     /// The earliest expiry of the issuing CA and the intermediate CAs.

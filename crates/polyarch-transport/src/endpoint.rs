@@ -285,14 +285,9 @@ impl Endpoint {
         permit: OwnedSemaphorePermit,
     ) -> Result<Connection, ConnectError> {
         let refusal = Arc::new(OnceLock::new());
-        let crypto = tls::client_config(
-            &self.credentials().current(),
-            self.credentials().revoked(),
-            expect,
-            alpn,
-            Arc::clone(&refusal),
-        )
-        .map_err(|cause| ConnectError::Tls(cause.to_string()))?;
+        let current = self.credentials().current();
+        let crypto = tls::client_config(&current, self.credentials().revoked(), expect, alpn, Arc::clone(&refusal))
+            .map_err(|cause| ConnectError::Tls(cause.to_string()))?;
         let mut config = quinn::ClientConfig::new(Arc::new(crypto));
         config.transport_config(Arc::clone(match alpn {
             Alpn::Peer => &self.shared.peer_transport,
@@ -311,7 +306,14 @@ impl Endpoint {
         let after = after.max(liveness::delay_max(quinn.rtt()));
         let admitted = timeout(after, await_admission(&quinn)).await;
         let admitted = admitted.map_err(|_| ConnectError::TimedOut { address, after })?;
-        admitted.map_err(|error| error.map_or_else(|| ConnectError::NoAdmission, failed))?;
+        admitted.map_err(|error| error.map_or_else(|| ConnectError::NoAdmission, failed)).inspect_err(|error| {
+            // The handshake has authenticated the sender of this alert.
+            if let ConnectError::CertificateRefused { alert, .. } = error
+                && TLS_ALERT + u64::from(*alert) == CERTIFICATE_REVOKED
+            {
+                self.credentials().note_rejected(current.key_fingerprint());
+            }
+        })?;
         let (identity, key, agreed) = introduction(&quinn, &self.shared.credentials)
             .map_err(|refusal| ConnectError::Peer { address, refusal })?;
         if agreed.0 != alpn {

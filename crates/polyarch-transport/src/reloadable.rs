@@ -18,6 +18,8 @@ use crate::revocation::{KeyFingerprint, RevokedKeys};
 pub struct ReloadableCredentials {
     current: watch::Sender<Credentials>,
     revoked: watch::Sender<RevokedKeys>,
+    /// The last key of this process that an authenticated node has rejected as revoked.
+    rejected: watch::Sender<Option<KeyFingerprint>>,
 }
 
 impl ReloadableCredentials {
@@ -57,6 +59,17 @@ impl ReloadableCredentials {
         self.revoked.borrow().contains(&key)
     }
 
+    /// Whether the current key is revoked. A process can lose its links before it receives its own revocation, so a
+    /// node's rejection of the key counts too.
+    pub fn is_current_revoked(&self) -> bool {
+        let key = self.current.borrow().key_fingerprint();
+        self.is_revoked(key) || *self.rejected.borrow() == Some(key)
+    }
+
+    pub(crate) fn note_rejected(&self, key: KeyFingerprint) {
+        self.rejected.send_replace(Some(key));
+    }
+
     /// Completes when a key is revoked. A listener closes the connections of that key then. Cancel safe.
     pub async fn revocation(&self, key: KeyFingerprint) {
         // The channel stays open, because `self` has a sender.
@@ -70,7 +83,7 @@ impl ReloadableCredentials {
 
 impl From<Credentials> for ReloadableCredentials {
     fn from(credentials: Credentials) -> Self {
-        Self { current: watch::Sender::new(credentials), revoked: watch::Sender::default() }
+        Self { current: watch::Sender::new(credentials), revoked: Default::default(), rejected: Default::default() }
     }
 }
 

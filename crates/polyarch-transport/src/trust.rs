@@ -54,6 +54,12 @@ impl<'a> Bundle<'a> {
         self.store(self.valid())
     }
 
+    /// The next time at which a CA of the bundle becomes valid or expires.
+    pub(crate) fn next_change(&self) -> Option<SystemTime> {
+        let dates = self.authorities.iter().flat_map(|(ca, _)| [ca.not_before, ca.not_after]);
+        dates.filter(|date| *date >= self.now).min()
+    }
+
     pub(crate) fn fingerprints(&self) -> Vec<String> {
         self.valid().map(|(details, _)| details.fingerprint_sha256.clone()).collect()
     }

@@ -217,8 +217,12 @@ pub(crate) fn check_vacant(directory: &Path) -> Result<(), StartError> {
     if restore_is_unfinished(directory)? {
         return Err(StartError::RestoreUnfinished { directory: directory.to_owned() });
     }
-    let is_empty = std::fs::read_dir(directory)
-        .map_or(true, |mut entries| entries.all(|entry| entry.is_ok_and(|entry| is_lost_and_found(&entry))));
+    // An interrupted `init` or `join` leaves the temporary file, which the next one replaces.
+    let is_ignored = |entry: std::fs::DirEntry| {
+        is_lost_and_found(&entry) || entry.file_name() == format!("{IDENTITY_FILE}.tmp").as_str()
+    };
+    let is_empty =
+        std::fs::read_dir(directory).map_or(true, |mut entries| entries.all(|entry| entry.is_ok_and(is_ignored)));
     match is_empty {
         true => Ok(()),
         false => Err(StartError::NotVacant { directory: directory.to_owned(), holds: "other files".to_owned() }),
