@@ -30,6 +30,7 @@ const WORLDS: &[(&str, &[&str])] = &[
     ("openraft", &["polyarch-certify"]),
     ("sled", &["polyarch-store"]),
     ("fjall", &["polyarch-store"]),
+    ("lsm-tree", &["polyarch-store"]),
     // The transport checks what it is given; peers that follow no rules are made without it.
     ("quinn", &["polyarch-transport", "polyarch-rogue"]),
     ("quinn-proto", &["polyarch-transport"]),
