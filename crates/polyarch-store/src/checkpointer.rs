@@ -123,6 +123,8 @@ pub(crate) struct Checkpointer<S> {
     frozen: Option<Frozen>,
     log_bytes: u64,
     retry_at_log_bytes: u64,
+    // How many more are due whatever was written.
+    requested: u8,
     // From the first review on.
     ledger: Option<LedgerWatch>,
     // Where the last spill wrote its runs, some MiB, for the next. A checkpoint frees it.
@@ -162,6 +164,7 @@ impl<S: StateStore> Checkpointer<S> {
             frozen: None,
             log_bytes: 0,
             retry_at_log_bytes: 0,
+            requested: 0,
         }
     }
 
@@ -180,6 +183,16 @@ impl<S: StateStore> Checkpointer<S> {
         }
     }
 
+    /// See [`Store::request_checkpoints`](crate::Store::request_checkpoints).
+    pub(crate) fn request(&mut self, count: u8) {
+        self.requested = self.requested.max(count);
+    }
+
+    /// Whether none is requested, running or waiting for a retry.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.requested == 0 && self.frozen.is_none()
+    }
+
     /// Whether one should begin.
     pub(crate) fn is_due(&self) -> bool {
         let (bytes_max, (bytes, ledger_bytes)) =
@@ -189,7 +202,7 @@ impl<S: StateStore> Checkpointer<S> {
         let much_in_log = self.log_bytes >= self.config.log_bytes_max;
         let much_in_ledger = self.ledger.as_ref().is_some_and(LedgerWatch::is_due);
         let may_begin = self.log_bytes >= self.retry_at_log_bytes;
-        self.is_full() || (much_in_memory || much_in_log || much_in_ledger || self.frozen.is_some()) && may_begin
+        self.is_full() || (much_in_memory || much_in_log || much_in_ledger || !self.is_idle()) && may_begin
     }
 
     /// Whether memory holds all it may of what is not in the state.
@@ -218,6 +231,7 @@ impl<S: StateStore> Checkpointer<S> {
     ) -> Option<CheckpointJob<F, S>> {
         if self.frozen.is_none() {
             self.log_bytes = 0;
+            self.requested = self.requested.saturating_sub(1);
             let (generation, frontier) = (self.published.memtable.freeze(), frontier.clone());
             self.frozen = Some(Frozen { generation, is_spill: false, position, frontier, running: Weak::new() });
         }

@@ -165,6 +165,14 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
+/// Whether a path exists. Unlike [`Path::exists`], it does not take a failed lookup for a missing file.
+pub(crate) fn exists(path: &Path) -> io::Result<bool> {
+    match fs::exists(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(false),
+        found => found,
+    }
+}
+
 /// Whether an entry is the `lost+found` directory at the root of a file system. A directory that holds nothing else
 /// counts as empty, so that a fresh volume can be used as it is mounted.
 pub fn is_lost_and_found(entry: &fs::DirEntry) -> bool {

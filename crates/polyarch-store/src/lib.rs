@@ -8,6 +8,7 @@
 //! kept is a backup ([`BackupDirectory`], [`verify_backup`]).
 
 pub mod files;
+pub mod host;
 pub mod log;
 pub mod memtable;
 pub mod state;
@@ -34,11 +35,13 @@ pub use maintenance::backup::{
     BackupDirectory, BackupDirectoryError, BackupManifest, BackupOrigin, BackupReport, BackupSurvey, SurveyError,
     verify_backup,
 };
+pub use maintenance::convert::{ConvertError, ConvertPhase, ConvertProgress, Converted, convert};
 pub use maintenance::repair::{
     LeftOut, Parting, RepairError, RepairPart, RepairParts, RepairReport, Repaired, make_repair, repair, resume_repair,
     settle, whole_checkpoint, write_marks,
 };
 pub use maintenance::salvage::{Salvage, SalvageReader};
+pub use maintenance::usage::DiskUsage;
 pub use maintenance::verify::{
     DumpError, LogEntry, Problem, VerifyConfig, VerifyError, VerifyReport, chain_heads, dump, verify, verify_parts,
 };
@@ -50,4 +53,6 @@ pub use pins::Pin;
 pub use seeded::SeededBugs;
 pub use snapshot::merge::{JoinConfig, JoinError, JoinJob, JoinPhase, JoinProgress, Joined, RetiredState};
 pub use snapshot::{DonorRecords, SequenceError, SnapshotError, SnapshotPhase, SnapshotProgress, SnapshotReceiver};
-pub use store::{AdoptError, DiskStore, Store, StoreFiles};
+pub use store::{
+    AdoptError, Compacted, CompactionError, CompactionJob, CompactionLimits, DiskStore, Store, StoreFiles,
+};

@@ -18,7 +18,7 @@ use polyarch_protocol::{LogPosition, one_line};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::files::Files;
+use crate::files::{Files, exists};
 
 /// The file that says how far the state was.
 pub(crate) const CHECKPOINT: &str = "checkpoint.toml";
@@ -120,8 +120,8 @@ pub(crate) fn write_log_begins(data: &impl Files, begins: u64) -> io::Result<()>
 }
 
 /// Whether a repair of a data directory was cut short when it had begun to change it.
-pub(crate) fn is_unfinished(directory: &Path) -> bool {
-    directory.join(REPAIR).join(READY).exists()
+pub(crate) fn is_unfinished(directory: &Path) -> io::Result<bool> {
+    exists(&directory.join(REPAIR).join(READY))
 }
 
 #[derive(Deserialize)]

@@ -10,8 +10,8 @@
 //! | is at or past the mark | replay the log from the state's position |
 //! | is behind the mark (it rolled back) | count its digest anew; if that is right and the log reaches back so far, the same |
 //! | is past the log's end (the log lost what was synced) | nothing: [`LogError::Lost`] |
-//! | is damaged, hangs or panics, or its digest is wrong | set aside, rebuilt |
-//!
+//! | does not open because of a [`HostFault`], a timeout included | nothing: [`OpenError::State`] |
+//! | is damaged, loops or panics, or its digest is wrong | set aside, rebuilt |
 //! | is of a join that did not end | the same as if it were damaged |
 //!
 //! To rebuild is to replay the whole log over an empty state. A log that no longer goes back to the
@@ -19,7 +19,7 @@
 //! can one that has a *boundary* ([`LogBoundary`]), where a joined snapshot brought what the log does
 //! not have: [`OpenError::StateLostBehindSnapshot`].
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -32,9 +32,10 @@ use polyarch_protocol::{
 use crate::checkpointer::{CheckpointError, Checkpointer, Purpose};
 use crate::config::StoreConfig;
 use crate::files::{Files, is_full};
+use crate::host::HostFault;
 use crate::lock::LockError;
 use crate::log::{Log, LogBoundary, LogError, Recovery, Survey};
-use crate::marks::MarkError;
+use crate::marks::{MarkError, is_unfinished};
 use crate::memtable::staged::StagedRecords;
 use crate::pins::Pins;
 use crate::state::{Checkpoint, Provenance, StateError, StateOpener, StateStore, count_digest, for_each_record};
@@ -179,6 +180,26 @@ impl OpenError {
             Self::Checkpoint(error) => error.is_full(),
             _ => false,
         }
+    }
+
+    /// The fault of the host that caused the error, if any. The data is then not known to be damaged.
+    pub fn host_fault(&self) -> Option<HostFault> {
+        match self {
+            Self::State(error) | Self::Checkpoint(CheckpointError::State(error)) => error.host_fault(),
+            // Their text may quote an earlier error.
+            Self::StateLost { .. } | Self::StateLostBehindSnapshot { .. } => None,
+            _ if self.is_full() => Some(HostFault::NoSpace),
+            other => HostFault::in_message(&other.to_string()),
+        }
+    }
+}
+
+/// Fails if an interrupted repair has to be completed before the directory is used.
+pub(crate) fn check_no_repair(directory: &Path) -> Result<(), OpenError> {
+    match is_unfinished(directory) {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(OpenError::RepairUnfinished(directory.to_owned())),
+        Err(source) => Err(OpenError::Directory { directory: directory.display().to_string(), source }),
     }
 }
 
@@ -414,23 +435,10 @@ impl From<StateError> for Unusable {
     }
 }
 
-/// Whether an empty state in the place of this one would meet the same.
+/// Whether the error is no evidence of damage, so that the state store must not be replaced.
 pub(crate) fn would_recur(error: &StateError) -> bool {
-    use std::io::ErrorKind;
-    match error {
-        StateError::Version(_) | StateError::OtherBackend { .. } | StateError::NotBuilt(_) => true,
-        StateError::Io { source, .. } => matches!(
-            source.kind(),
-            ErrorKind::PermissionDenied
-                | ErrorKind::StorageFull
-                | ErrorKind::QuotaExceeded
-                | ErrorKind::ReadOnlyFilesystem
-                | ErrorKind::WouldBlock
-                | ErrorKind::ResourceBusy
-                | ErrorKind::OutOfMemory
-        ),
-        _ => false,
-    }
+    matches!(error, StateError::Version(_) | StateError::OtherBackend { .. } | StateError::NotBuilt(_))
+        || error.host_fault().is_some()
 }
 
 /// Applies the log's write sets, one after the other, to records and frontier.

@@ -12,6 +12,7 @@
 //! group and [`Store::sync`] every so often. Either way only what is durable in the log is ever
 //! given to a checkpoint, so the state is never ahead of the log.
 
+mod compaction;
 mod snapshots;
 
 use std::io;
@@ -31,15 +32,18 @@ use crate::files::{Directory, Files};
 use crate::lock::DirectoryLock;
 use crate::log::check_thread::{LogCheckThread, LogFinding};
 use crate::log::{Log, LogCheck, LogError, LogReader, SegmentSummary, Survey};
-use crate::marks::{self, LOG_BEGINS, read_log_begins, read_mark, write_log_begins};
+use crate::marks::{LOG_BEGINS, read_log_begins, read_mark, write_log_begins};
 use crate::memtable::published::{Published, StateReader};
 use crate::memtable::staged::{StagedRecords, storage_error};
-use crate::open::{OpenError, OpenReport, Opened, Replay, begin_owed_boundary, open_state, owed_open_entries};
+use crate::open::{
+    OpenError, OpenReport, Opened, Replay, begin_owed_boundary, check_no_repair, open_state, owed_open_entries,
+};
 use crate::pins::{Pin, Pins};
 #[cfg(feature = "seeded-bugs")]
 use crate::seeded::SeededBugs;
 use crate::snapshot::merge::{JoinConfig, RetiredState};
 use crate::state::{DiskState, StateDirectory, StateError, StateOpener, StateStore, Succession};
+pub use compaction::{Compacted, CompactionError, CompactionJob, CompactionLimits};
 pub use snapshots::AdoptError;
 
 /// The log's directory within the data directory.
@@ -81,7 +85,7 @@ pub struct Store<F: Files, S: StateStore> {
     pins: Pins,
     succession: Arc<dyn Succession<S>>,
     join: JoinConfig,
-    // Alive as long as a join runs or its result was not adopted.
+    // Alive as long as a join or a compaction runs, or its result was not adopted.
     joining: Weak<()>,
     retired: Option<RetiredState<S>>,
     log_check: Option<LogCheckThread>,
@@ -106,9 +110,7 @@ impl DiskStore {
         };
         let data = opened(directory)?;
         let lock = DirectoryLock::acquire(directory)?;
-        if marks::is_unfinished(directory) {
-            return Err(OpenError::RepairUnfinished(directory.to_owned()));
-        }
+        check_no_repair(directory)?;
         let log = opened(&directory.join(LOG))?;
         let snapshot = opened(&directory.join(SNAPSHOT))?;
         let state = StateDirectory::on_disk(directory, config.state.clone());

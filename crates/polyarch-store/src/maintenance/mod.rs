@@ -1,6 +1,8 @@
 //! Maintenance of a data directory: backup, verification, repair and salvage.
 
 pub(crate) mod backup;
+pub(crate) mod convert;
 pub(crate) mod repair;
 pub(crate) mod salvage;
+pub(crate) mod usage;
 pub(crate) mod verify;

@@ -78,7 +78,11 @@ impl Salvage {
 
     /// What is wrong with that of a data directory, if there is one and anything is. Nothing is changed.
     pub(crate) fn problem(data: &Path) -> Option<String> {
-        let files = Directory::existing(data.join(SALVAGE)).ok()?;
+        let files = match Directory::existing(data.join(SALVAGE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
+            Err(error) => return Some(error.to_string()),
+            Ok(files) => files,
+        };
         let mark = match read_mark(&files) {
             Ok(mark) => mark,
             Err(error) => return Some(error.to_string()),

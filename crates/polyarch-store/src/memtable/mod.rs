@@ -158,6 +158,11 @@ impl<S> Memtable<S> {
         state
     }
 
+    /// Replaces the state with one that has the same contents, and returns the old one.
+    pub(crate) fn replace_with_copy(&self, copy: Arc<S>) -> Arc<S> {
+        mem::replace(&mut self.generations.write().state, copy)
+    }
+
     /// The first records of `range` up to `budget`, as they were at one moment. Empty records are not counted.
     pub fn page(&self, range: &ScanRange, mut budget: ScanBudget) -> MemtablePage<S> {
         if Order::is_put_off(range) {

@@ -12,7 +12,7 @@ use polyarch_protocol::{KeyspaceId, LedgerNotes, RecordKey, Records, StorageErro
 use crate::memtable::hashing::BuildKeyHasher;
 use crate::memtable::published::Published;
 use crate::memtable::{Changed, Entry, newest_first};
-use crate::state::{ScanBudget, ScanRange, StateError, StateStore};
+use crate::state::{ScanBudget, ScanRange, StateError, StateStore, record_footprint};
 
 /// Records changed since the last publication, over those that are published.
 pub(crate) struct StagedRecords<S> {
@@ -30,6 +30,7 @@ pub(crate) struct StagedRecords<S> {
     notes: LedgerNotes,
     // Whether records may be newer than what is replayed over them, as a crash leaves them where batches are not atomic.
     is_torn: bool,
+    deleted_bytes: u64,
 }
 
 /// A record since the last publication.
@@ -41,11 +42,19 @@ struct Held {
     is_staged: bool,
     /// Whether it came into a conflict or out of one: most do several times before they are published.
     is_contested: bool,
+    /// Its footprint when it was first held.
+    bytes_before: usize,
 }
 
 impl Held {
     fn new(record: Arc<Record>, is_staged: bool) -> Self {
-        Self { record, is_staged, is_contested: false }
+        Self { bytes_before: record_footprint(&record), record, is_staged, is_contested: false }
+    }
+
+    /// What it has lost, if that is more than half of it.
+    fn deleted_bytes(&self, key: &RecordKey) -> u64 {
+        let bytes = record_footprint(&self.record);
+        if bytes < self.bytes_before / 2 { (key.as_bytes().len() + self.bytes_before - bytes) as u64 } else { 0 }
     }
 }
 
@@ -66,6 +75,7 @@ impl<S: StateStore> StagedRecords<S> {
             adopted: None,
             notes: LedgerNotes::default(),
             is_torn,
+            deleted_bytes: 0,
         }
     }
 
@@ -84,6 +94,11 @@ impl<S: StateStore> StagedRecords<S> {
 
     pub(crate) fn published(&self) -> &Arc<Published<S>> {
         &self.published
+    }
+
+    /// See [`Store::deleted_bytes`](crate::Store::deleted_bytes).
+    pub(crate) fn deleted_bytes(&self) -> u64 {
+        self.deleted_bytes
     }
 
     /// Whether all records are published.
@@ -157,6 +172,7 @@ impl<S: StateStore> StagedRecords<S> {
         let retired = self.adopted.take().map(|state| self.published.memtable.replace(state));
         assert_eq!(self.records.len(), self.staged, "a staged record that is not counted would be lost");
         if !self.is_empty() {
+            self.deleted_bytes += self.records.iter().map(|(key, held)| held.deleted_bytes(key)).sum::<u64>();
             let changed = |(key, Held { record, is_contested, .. })| Changed { key, record, is_contested };
             let records = self.records.drain(..).map(changed);
             self.published.memtable.publish(&mut self.notes.settled, records);

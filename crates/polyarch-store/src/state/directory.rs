@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::files::{private_directory, private_file};
+use crate::host::CpuClock;
 
 use super::{DiskState, StateBackend, StateConfig, StateError, StateOpener, StateStore, Succession};
 
@@ -25,6 +26,11 @@ const SET_ASIDE: &str = "state.damaged-";
 /// What the name of a state that is not yet the current one is followed by, in the name of a file
 /// beside it. Without the file it is the current one.
 const JOINING: &str = ".joining";
+
+/// The CPU time that an open may use however short the timeout is.
+const OPEN_CPU_MIN: Duration = Duration::from_secs(5);
+/// A thread is computing if it gets at least one part in this many of a core.
+const BUSY_SHARE: u32 = 100;
 
 type Open<S> = dyn Fn(&Path) -> Result<S, StateError> + Send + Sync;
 
@@ -60,12 +66,35 @@ struct Place<S> {
 impl StateDirectory<DiskState> {
     /// The state in the data directory `data`.
     pub fn on_disk(data: impl Into<PathBuf>, config: StateConfig) -> Self {
-        let first = OnceLock::new();
-        Self::new(data, config.open_timeout, move |dir| {
-            // What takes its place is made in the same backend.
-            let backend = config.backend.or_else(|| *first.get_or_init(|| StateBackend::of(dir)));
+        let data = data.into();
+        Self::new(data.clone(), config.open_timeout, move |dir| {
+            let backend = match config.backend {
+                None => StateBackend::of_directory(&data).map_err(StateError::io("found"))?,
+                named => named,
+            };
             DiskState::open(dir, &StateConfig { backend, ..config.clone() })
         })
+    }
+}
+
+impl StateBackend {
+    /// The backend that a data directory uses: that of its state store, or else of the one that was set aside last.
+    ///
+    /// # Errors
+    /// If the directory cannot be read.
+    pub fn of_directory(data: &Path) -> io::Result<Option<Self>> {
+        match Self::of_current_state(data)? {
+            None => Self::of_current_in(&data.join(set_aside_name(set_aside_count(data)?))),
+            current => Ok(current),
+        }
+    }
+
+    pub(crate) fn of_current_state(data: &Path) -> io::Result<Option<Self>> {
+        Self::of_current_in(&data.join(STATE))
+    }
+
+    fn of_current_in(states: &Path) -> io::Result<Option<Self>> {
+        numbers_in(states)?.current().map_or(Ok(None), |number| Self::of(&states.join(format!("{number:04}"))))
     }
 }
 
@@ -121,22 +150,13 @@ impl<S: StateStore> Place<S> {
 
     /// The greatest number that a state had which was set aside.
     fn greatest_set_aside(&self) -> io::Result<u64> {
-        let set_aside = self.set_aside_count()?;
+        let set_aside = set_aside_count(&self.data)?;
         let mut greatest = set_aside;
         for count in 1..=set_aside {
             let numbers = numbers_in(&self.data.join(set_aside_name(count)))?;
             greatest = greatest.max(numbers.directories.last().copied().unwrap_or(0));
         }
         Ok(greatest)
-    }
-
-    fn set_aside_count(&self) -> io::Result<u64> {
-        let numbers = fs::read_dir(&self.data)?.map(|entry| {
-            let name = entry?.file_name();
-            let number = name.to_str().and_then(|name| name.strip_prefix(SET_ASIDE));
-            Ok(number.and_then(|number| number.parse().ok()).unwrap_or(0))
-        });
-        Ok(numbers.collect::<io::Result<Vec<u64>>>()?.into_iter().max().unwrap_or(0))
     }
 
     /// Creates the directory so that it outlasts a power cut.
@@ -156,7 +176,7 @@ impl<S: StateStore> Place<S> {
         }
         let open = Arc::clone(&self.open);
         let opened_in = dir.clone();
-        let state = watched(self.patience, move || open(&opened_in))?;
+        let state = watched_open(self.patience, move || open(&opened_in))?;
         // A backend may create directories of its own without syncing their parent.
         File::open(&dir).and_then(|dir| dir.sync_all()).map_err(StateError::io("synced"))?;
         Ok(state)
@@ -240,6 +260,15 @@ fn numbers_in(dir: &Path) -> io::Result<Numbers> {
     Ok(numbers)
 }
 
+fn set_aside_count(data: &Path) -> io::Result<u64> {
+    let numbers = fs::read_dir(data)?.map(|entry| {
+        let name = entry?.file_name();
+        let number = name.to_str().and_then(|name| name.strip_prefix(SET_ASIDE));
+        Ok(number.and_then(|number| number.parse().ok()).unwrap_or(0))
+    });
+    Ok(numbers.collect::<io::Result<Vec<u64>>>()?.into_iter().max().unwrap_or(0))
+}
+
 fn set_aside_name(count: u64) -> String {
     format!("{SET_ASIDE}{count}")
 }
@@ -283,7 +312,7 @@ impl<S: StateStore> StateOpener for StateDirectory<S> {
     fn set_aside(&mut self) -> Result<String, StateError> {
         let place = &self.place;
         let rename = || {
-            let aside = place.data.join(set_aside_name(place.set_aside_count()? + 1));
+            let aside = place.data.join(set_aside_name(set_aside_count(&place.data)? + 1));
             fs::rename(place.state(), &aside)?;
             File::open(&place.data)?.sync_all()?;
             Ok(aside.display().to_string())
@@ -300,7 +329,11 @@ impl<S: StateStore> StateOpener for StateDirectory<S> {
         read: impl FnOnce() -> Result<T, StateError> + Send + 'static,
     ) -> Result<T, StateError> {
         // A read goes over all records; an open only over an index.
-        watched(self.place.patience.saturating_mul(10), read)
+        watched(self.place.patience.saturating_mul(10), read).map_err(|error| {
+            // The backend's own watchdog may have found the read in an endless loop.
+            let current = self.place.current().ok().filter(|_| matches!(error, StateError::Hung(_)));
+            current.and_then(|number| suspicion(&self.place.directory(number))).map_or(error, StateError::Damaged)
+        })
     }
 }
 
@@ -325,15 +358,54 @@ pub fn watched<T: Send + 'static>(
     patience: Duration,
     work: impl FnOnce() -> Result<T, StateError> + Send + 'static,
 ) -> Result<T, StateError> {
+    wait(&spawn(work)?, patience).unwrap_or(Err(StateError::Hung(patience)))
+}
+
+/// Like [`watched`], but keeps waiting while the thread computes. A thread that only waits has met a slow disk, and one
+/// that computes endlessly has met damaged pages.
+fn watched_open<T: Send + 'static>(
+    patience: Duration,
+    open: impl FnOnce() -> Result<T, StateError> + Send + 'static,
+) -> Result<T, StateError> {
+    let clock = Arc::new(OnceLock::new());
+    let shared = Arc::clone(&clock);
+    let outcome = spawn(move || {
+        shared.get_or_init(CpuClock::of_this_thread);
+        open()
+    })?;
+    let used = || clock.get().copied().flatten().map_or(Duration::ZERO, CpuClock::used);
+    let mut period = patience;
+    loop {
+        let before = used();
+        if let Some(result) = wait(&outcome, period) {
+            return result;
+        }
+        if used() >= patience.max(OPEN_CPU_MIN) {
+            return Err(StateError::Damaged("opening it loops endlessly".into()));
+        }
+        if used().saturating_sub(before) < period / BUSY_SHARE {
+            return wait(&outcome, Duration::ZERO).unwrap_or(Err(StateError::Hung(patience)));
+        }
+        period = Duration::from_secs(1);
+    }
+}
+
+fn spawn<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StateError> + Send + 'static,
+) -> Result<Receiver<Result<T, StateError>>, StateError> {
     let (done, outcome) = mpsc::sync_channel(1);
     let spawned = thread::Builder::new().name("state-watched".into()).spawn(move || {
         let _ = done.send(caught(work));
     });
-    spawned.map_err(StateError::io("opened on a thread"))?;
-    match outcome.recv_timeout(patience) {
-        Ok(result) => result,
-        Err(RecvTimeoutError::Timeout) => Err(StateError::Hung(patience)),
-        Err(RecvTimeoutError::Disconnected) => Err(StateError::Panicked("its thread ended".into())),
+    spawned.map(|_| outcome).map_err(StateError::io("opened on a thread"))
+}
+
+/// `None` after a timeout.
+fn wait<T>(outcome: &Receiver<Result<T, StateError>>, timeout: Duration) -> Option<Result<T, StateError>> {
+    match outcome.recv_timeout(timeout) {
+        Ok(result) => Some(result),
+        Err(RecvTimeoutError::Timeout) => None,
+        Err(RecvTimeoutError::Disconnected) => Some(Err(StateError::Panicked("its thread ended".into()))),
     }
 }
 
@@ -362,5 +434,19 @@ mod tests {
         let (_never, wait) = mpsc::channel::<()>();
         let hung = watched(Duration::from_millis(10), move || Ok(wait.recv().is_ok()));
         assert!(matches!(hung, Err(StateError::Hung(_))));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn an_open_that_loops_is_damage() {
+        let running = Arc::new(());
+        let watched = Arc::downgrade(&running);
+        let looped = watched_open(Duration::from_secs(1), move || {
+            while watched.strong_count() > 0 {
+                std::hint::spin_loop();
+            }
+            Ok(())
+        });
+        assert!(matches!(looped, Err(StateError::Damaged(_))), "{looped:?}");
     }
 }

@@ -1,6 +1,6 @@
-use std::fmt;
 use std::path::Path;
 use std::time::Duration;
+use std::{fmt, io};
 
 use polyarch_crdt::Record;
 use polyarch_protocol::RecordKey;
@@ -10,6 +10,7 @@ use serde::Deserialize;
 use super::fjall::FjallState;
 use super::sled::SledState;
 use super::{BatchEntry, Checkpoint, ScanBudget, ScanPage, ScanRange, StateError, StateStore, WeightVisitor};
+use crate::files::exists;
 
 /// What keeps a state on a disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -33,9 +34,13 @@ impl StateBackend {
     }
 
     /// What made the state in `dir`, by a directory that only it has; `None` when there is no state yet.
-    pub(super) fn of(dir: &Path) -> Option<Self> {
-        let marks = [(Self::Sled, "slabs"), (Self::Sled, "metadata"), (Self::Fjall, "keyspaces")];
-        marks.into_iter().find(|(_, mark)| dir.join(mark).is_dir()).map(|(backend, _)| backend)
+    pub(super) fn of(dir: &Path) -> io::Result<Option<Self>> {
+        for (backend, mark) in [(Self::Sled, "slabs"), (Self::Sled, "metadata"), (Self::Fjall, "keyspaces")] {
+            if exists(&dir.join(mark))? {
+                return Ok(Some(backend));
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -77,7 +82,7 @@ impl DiskState {
     /// # Errors
     /// When the backend refuses the directory, is not in this build, or is not the one that is asked for.
     pub fn open(dir: &Path, config: &StateConfig) -> Result<Self, StateError> {
-        let backend = StateBackend::of(dir).or(config.backend).unwrap_or_default();
+        let backend = StateBackend::of(dir).map_err(StateError::io("found"))?.or(config.backend).unwrap_or_default();
         if backend.is_built()
             && let Some(wanted) = config.backend.filter(|wanted| *wanted != backend)
         {

@@ -27,8 +27,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fjall::compaction::Leveled;
-use fjall::config::CompressionPolicy;
-use fjall::{AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, SeqNo};
+use fjall::config::{CompressionPolicy, PartitioningPolicy};
+use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, SeqNo};
+use lsm_tree::AbstractTree;
 use polyarch_crdt::Record;
 use polyarch_protocol::RecordKey;
 use xxhash_rust::xxh3::xxh3_128;
@@ -39,9 +40,11 @@ use super::layout::{Layout, RECORD_PREFIX};
 use super::{
     BatchEntry, Checkpoint, ScanBudget, ScanPage, ScanRange, StateConfig, StateError, StateStore, WeightVisitor,
 };
-use crate::files::{Directory, Files};
+use crate::files::{Directory, Files, exists};
+use crate::host::{HostFault, descriptor_limit};
 
-/// Files of tables that are kept open.
+/// Files of tables that are kept open: at least what fjall requires, and otherwise at most a quarter of the process's limit.
+const OPEN_FILES_MIN: usize = 10;
 const OPEN_FILES_MAX: usize = 256;
 /// What a batch may write beside records: metadata, indexes and filters.
 const FLUSH_BYTES: u64 = 8 << 20;
@@ -82,12 +85,10 @@ impl FjallState {
         check_files(dir)?;
         let database = Database::builder(dir)
             .cache_size(config.cache_bytes as u64)
-            .max_cached_files(Some(OPEN_FILES_MAX))
+            .max_cached_files(Some((descriptor_limit() / 4).clamp(OPEN_FILES_MIN, OPEN_FILES_MAX)))
             .worker_threads_unchecked(0)
             .open()
             .map_err(failed("opened"))?;
-        let compression = CompressionPolicy::all(CompressionType::Lz4);
-        let options = || KeyspaceCreateOptions::default().data_block_compression_policy(compression);
         let records = database.keyspace("records", options).map_err(failed("opened"))?;
         // fjall does not sync what names its trees, and nothing of what is written next may go with that.
         sync(&dir.join(TREES))?;
@@ -218,6 +219,17 @@ impl Drop for FjallState {
     }
 }
 
+/// The options of a new state store. An existing one keeps those that it was created with.
+///
+/// The cache has more and smaller shards on a machine with many cores. A table's whole index or filter then fits in no
+/// shard, and would be read again by every lookup. Partitions have the size of a data block.
+fn options() -> KeyspaceCreateOptions {
+    KeyspaceCreateOptions::default()
+        .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
+        .index_block_partitioning_policy(PartitioningPolicy::all(true))
+        .filter_block_partitioning_policy(PartitioningPolicy::all(true))
+}
+
 /// Looks at what fjall takes on trust or would remove. What a kill left in the page cache is synced before fjall removes
 /// what it replaced.
 fn check_files(dir: &Path) -> Result<(), StateError> {
@@ -232,9 +244,10 @@ fn check_files(dir: &Path) -> Result<(), StateError> {
     // The first tree says which others there are.
     let first_manifest = format!("{TREES}/0/current");
     let holds_tables = trees.iter().map(|tree| has_tables(tree)).collect::<Result<Vec<_>, _>>()?.contains(&true);
-    let needed = [VERSION_FILE, JOURNAL].into_iter().chain(holds_tables.then_some(first_manifest.as_str()));
-    if let Some(missing) = needed.into_iter().find(|name| !dir.join(name).exists()) {
-        return Err(StateError::Damaged(format!("its file {missing} is missing")));
+    for name in [VERSION_FILE, JOURNAL].into_iter().chain(holds_tables.then_some(first_manifest.as_str())) {
+        if !exists(&dir.join(name)).map_err(StateError::io("read"))? {
+            return Err(StateError::Damaged(format!("its file {name} is missing")));
+        }
     }
     trees.iter().try_for_each(|tree| check_manifest(tree))
 }
@@ -283,7 +296,50 @@ fn failed(doing: &'static str) -> impl FnOnce(fjall::Error) -> StateError {
         let mut causes = iter::successors(Some(&error as &(dyn Error + 'static)), |error| (*error).source());
         match causes.find_map(|cause| cause.downcast_ref::<io::Error>()) {
             Some(source) => StateError::Io { doing, source: io::Error::new(source.kind(), source.to_string()) },
+            // Not every variant exposes its cause.
+            None if HostFault::in_message(&error.to_string()).is_some() => {
+                StateError::Io { doing, source: io::Error::other(error.to_string()) }
+            }
             None => StateError::Damaged(error.to_string()),
         }
+    }
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use std::borrow::Cow;
+
+    use polyarch_protocol::KeyspaceId;
+    use xxhash_rust::xxh3::xxh3_64;
+
+    use super::*;
+    use crate::state::BatchRecord;
+
+    /// The bytes that this thread has read from files.
+    fn bytes_read() -> u64 {
+        let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
+        counters.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse().unwrap()
+    }
+
+    /// A tiny cache stands in for the small shards of a machine with many cores.
+    #[test]
+    fn a_lookup_reads_a_few_small_blocks_although_the_index_does_not_fit_in_the_cache() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = StateConfig { cache_bytes: 16 << 10, ..StateConfig::default() };
+        let state = FjallState::open(dir.path(), &config).unwrap();
+        let key = |number: u64| RecordKey::new(KeyspaceId::SYSTEM, &xxh3_64(&number.to_be_bytes()).to_be_bytes());
+        let mut keys: Vec<_> = (0..20_000).map(key).collect();
+        keys.sort_unstable();
+        let entry = |key: &RecordKey| (key.clone(), Some(BatchRecord::Encoded(Cow::Borrowed(&[7; 1_000]))));
+        state.apply_sorted(keys.iter().map(entry).collect(), &Checkpoint::default()).unwrap();
+        // Moves the table out of the first level, whose indexes stay in memory.
+        state.write(|handles| handles.records.major_compact().map_err(failed("compacted"))).unwrap();
+        let before = bytes_read();
+        for number in 0..100 {
+            assert!(state.read(|handles| handles.value(&LAYOUT.place(&key(number)))).unwrap().is_some());
+        }
+        let per_lookup = (bytes_read() - before) / 100;
+        assert!(per_lookup < 20 << 10, "{per_lookup} bytes");
     }
 }

@@ -48,7 +48,7 @@ impl Health {
         }
     }
 
-    /// Takes note of a failure. Damage, and a panic is taken for that, ends the state's life.
+    /// Takes note of a failure. Damage, and a panic that the host did not cause is taken for that, ends the state's life.
     pub(super) fn note(&self, error: &StateError) {
         let stop = Stop { cause: error.to_string(), is_full: error.is_full() };
         if self.stopped.set(stop).is_ok() {
@@ -68,7 +68,7 @@ impl Health {
             }
             _ => false,
         };
-        if is_damage {
+        if is_damage && error.host_fault().is_none() {
             suspect(&self.dir, &error.to_string());
         }
     }

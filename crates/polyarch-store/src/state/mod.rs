@@ -10,6 +10,7 @@
 
 mod bundle;
 mod checkpoint;
+mod copy;
 mod directory;
 mod disk;
 #[cfg(feature = "fjall")]
@@ -34,8 +35,10 @@ use polyarch_crdt::Record;
 use polyarch_protocol::{Digest, KeyspaceId, RecordKey};
 
 use crate::files::is_full;
+use crate::host::HostFault;
 
 pub use checkpoint::{Checkpoint, Provenance};
+pub(crate) use copy::{BATCH_DISK_BYTES, CopyProgress, copy};
 pub(crate) use directory::{STATE, panic_message};
 pub use directory::{StateDirectory, watched};
 pub use disk::{DiskState, StateBackend, StateConfig};
@@ -256,8 +259,8 @@ pub enum StateError {
     Version(u8),
     /// It was made in another backend than the configuration asks for. The state is as it was.
     #[error(
-        "the state store uses {found}, but the configuration specifies {wanted}; a state store cannot change its \
-         backend. Set `storage.state_backend = \"{found}\"`, or start with an empty data directory"
+        "the state store uses {found}, but the configuration specifies {wanted}. Nothing was changed. Remove the \
+         setting, set `storage.state_backend = \"{found}\"`, or run `polyarch storage convert --to {wanted}`"
     )]
     OtherBackend {
         /// What it was made in.
@@ -293,6 +296,17 @@ impl StateError {
             Self::Io { source, .. } => is_full(source),
             Self::StoppedFull(_) => true,
             _ => false,
+        }
+    }
+
+    /// The fault of the host that caused the error, if any. The state store is then not known to be damaged.
+    pub fn host_fault(&self) -> Option<HostFault> {
+        match self {
+            Self::Io { source, .. } => HostFault::of(source),
+            Self::Panicked(message) | Self::Stopped(message) => HostFault::in_message(message),
+            Self::StoppedFull(_) => Some(HostFault::NoSpace),
+            Self::Hung(_) => Some(HostFault::Timeout),
+            Self::Damaged(_) | Self::Version(_) | Self::OtherBackend { .. } | Self::NotBuilt(_) => None,
         }
     }
 

@@ -84,11 +84,6 @@ impl<F: Files> RunFiles<F> {
         writer.finish().map(|()| copied)
     }
 
-    /// What all files take.
-    pub(super) fn bytes(&self) -> io::Result<u64> {
-        self.0.list()?.iter().map(|name| self.0.open_to_read(name)?.len()).sum()
-    }
-
     /// Removes the files that are of no use; `used_bytes` has what is pointed to in the others. Returns the sparse ones, if it
     /// is time to move what they have, and as far as the disk has room for that.
     pub(super) fn remove_unused(&self, used_bytes: &BTreeMap<u64, u64>) -> io::Result<BTreeSet<u64>> {

@@ -16,7 +16,7 @@
 //! - A failed read, too, makes it refuse everything that is not in its memory, for good, and its lock on
 //!   the directory keeps a second handle from being opened: only a restart helps.
 //! - It never evicts a leaf that it has written since it was opened, whatever its cache is to have: a flush marks the leaf
-//!   as not yet flushed, and nothing takes the mark away. Operators are warned. (Rejected: to open it anew now and then.
+//!   as not yet flushed, and nothing takes the mark away. The node raises an alarm in time. (Rejected: to open it anew now and then.
 //!   One checkpoint of random keys writes nearly all leaves, and an open syncs all disks of the machine, twice.)
 //! - Its errors begin with where in its source they arose, which says nothing to an operator.
 //! - A failed flush may have marked what it did not write as clean: after an error nothing is
@@ -31,7 +31,7 @@ use std::mem;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use polyarch_crdt::Record;
@@ -70,8 +70,6 @@ pub(super) struct SledState {
     may_reclaim: AtomicBool,
     health: Health,
     watch: Arc<Watch>,
-    /// So much may have been written, compressed, before the next warning that all of it is in memory.
-    unwarned_bytes_max: AtomicU64,
 }
 
 struct Handles {
@@ -141,7 +139,6 @@ impl SledState {
             handles: Some(Handles { db: Mutex::new(db), idle: Mutex::default() }),
             health: Health::of(dir),
             watch: Watch::begin(dir.to_path_buf(), config.open_timeout),
-            unwarned_bytes_max: AtomicU64::new((config.cache_bytes as u64).saturating_mul(2)),
         })
     }
 
@@ -155,6 +152,7 @@ impl SledState {
         let handles = self.handles();
         let idle = handles.idle.lock().pop();
         let handle = idle.unwrap_or_else(|| Handle { tree: Tree::clone(&handles.db.lock()), beat: self.watch.beat() });
+        handle.beat.enter();
         let lent = Lent { tree: &handle.tree, beat: &handle.beat, watch: &self.watch };
         let result = caught(|| work(&lent));
         handle.beat.rest();
@@ -241,21 +239,6 @@ impl SledState {
         // As long as the disk takes.
         self.write(|lent| lent.tree.flush().map(drop).map_err(failed("flushed")))
     }
-
-    /// How many bytes, compressed, it may keep in memory beside its cache, each time that this has doubled.
-    fn outgrown_bytes(&self) -> Option<u64> {
-        let bytes_max = self.unwarned_bytes_max.load(Ordering::Relaxed);
-        let written_bytes = self.handles().db.lock().stats().cache.flush_sum.write_batch.heap_bytes_written;
-        if written_bytes <= bytes_max {
-            return None;
-        }
-        // A leaf that was written twice is there once.
-        let bytes = written_bytes.min(self.size().ok()?.saturating_sub(self.runs.bytes().ok()?));
-        (bytes > bytes_max).then(|| {
-            self.unwarned_bytes_max.store(2 * bytes, Ordering::Relaxed);
-            bytes
-        })
-    }
 }
 
 impl StateStore for SledState {
@@ -326,13 +309,6 @@ impl StateStore for SledState {
         if self.may_reclaim.load(Ordering::Relaxed) {
             self.reclaim()?;
         }
-        if let Some(bytes) = self.outgrown_bytes() {
-            tracing::warn!(
-                written_mib = bytes >> 20,
-                "sled keeps everything that it has written in memory until a restart, regardless of \
-                 `storage.state_cache_mib`; for data larger than memory, see docs/configuration.md#the-state-in-fjall"
-            );
-        }
         Ok(())
     }
 
@@ -400,28 +376,7 @@ const _: () = {
 
 #[cfg(test)]
 mod tests {
-    use xxhash_rust::xxh3::xxh3_64_with_seed;
-
     use super::*;
-
-    #[test]
-    fn what_it_keeps_beyond_its_cache_is_told_each_time_that_it_has_doubled() {
-        let dir = tempfile::tempdir().unwrap();
-        let config = StateConfig { cache_bytes: 500_000, ..StateConfig::default() };
-        let state = SledState::open(dir.path(), &config).unwrap();
-        let is_told = |part: &u64| {
-            let tree = Tree::clone(&state.handles().db.lock());
-            // 200 kB that do not compress.
-            for number in 1_000 * part..1_000 * (part + 1) {
-                let value = (0..25).flat_map(|seed| xxh3_64_with_seed(&number.to_be_bytes(), seed).to_le_bytes());
-                tree.insert(number.to_be_bytes(), value.collect::<Vec<u8>>()).unwrap();
-            }
-            tree.flush().unwrap();
-            state.outgrown_bytes().is_some()
-        };
-        let told: Vec<u64> = (1..=14).filter(is_told).collect();
-        assert!(matches!(told[..], [4..=5, 9..=11]), "{told:?}");
-    }
 
     #[test]
     fn the_places_in_sleds_source_are_not_told() {

@@ -7,26 +7,50 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::directory::suspect;
+use crate::host::CpuClock;
 
 /// Watches steps that take no time as long as a state is whole, and never end in one that is damaged so
 /// that its pages lead round in a circle.
 ///
 /// A thread counts ticks. Whoever begins a step notes at which tick, and that it has ended; one that has
-/// lasted for some ticks is stuck. Nothing can end it, but others are kept from going the same way, and
-/// the state is marked for the next open.
+/// lasted for some ticks is stuck. Nothing can end it, but others are kept from going the same way. The
+/// state is marked as damaged only if the step also keeps using the CPU: a step that waits has met a stalled disk.
 pub(super) struct Watch {
     dir: PathBuf,
     patience: Duration,
     /// At least 1.
     tick: AtomicU64,
-    beats: Mutex<Vec<Weak<AtomicU64>>>,
+    beats: Mutex<Vec<Weak<Step>>>,
     is_stuck: AtomicBool,
 }
 
-/// What one user of the state is at: the tick at which its step began, 0 between steps.
+/// What one user of the state is at.
 #[derive(Debug, Default)]
-pub(super) struct Beat(Arc<AtomicU64>);
+pub(super) struct Beat(Arc<Step>);
 
+#[derive(Debug, Default)]
+struct Step {
+    /// The tick at which it began, 0 between steps.
+    began: AtomicU64,
+    /// The clock of the thread that runs it.
+    clock: Mutex<Option<CpuClock>>,
+    /// The value of `began` that the watchdog saw last, and the thread's CPU time when it first saw that value.
+    seen: Mutex<(u64, Duration)>,
+}
+
+impl Step {
+    /// The CPU time that the step which began at this tick has used since the watchdog first saw it.
+    fn cpu_time(&self, began: u64) -> Duration {
+        let (used, mut seen) = (self.clock.lock().map_or(Duration::ZERO, CpuClock::used), self.seen.lock());
+        if seen.0 != began {
+            *seen = (began, used);
+        }
+        used.saturating_sub(seen.1)
+    }
+}
+
+/// The CPU time that a step may use however short the timeout is.
+const STEP_CPU_MIN: Duration = Duration::from_secs(1);
 /// Ticks that a step may take, about.
 const TICKS_MAX: u64 = 8;
 
@@ -41,7 +65,7 @@ impl Watch {
             loop {
                 thread::sleep(pause);
                 match watched.upgrade() {
-                    Some(watch) if !watch.is_stuck() => watch.look(),
+                    Some(watch) if watch.look() => {}
                     _ => return,
                 }
             }
@@ -70,33 +94,54 @@ impl Watch {
 
     /// A step begins, and the one before has ended.
     pub(super) fn step(&self, beat: &Beat) {
-        beat.0.store(self.tick.load(Ordering::Relaxed), Ordering::Relaxed);
+        beat.0.began.store(self.tick.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
-    fn look(&self) {
+    /// Counts a tick. Returns false once the state is marked as damaged.
+    fn look(&self) -> bool {
         let now = self.tick.fetch_add(1, Ordering::Relaxed) + 1;
-        let mut beats = self.beats.lock();
-        beats.retain(|beat| beat.strong_count() > 0);
-        let began = beats.iter().filter_map(Weak::upgrade).map(|beat| beat.load(Ordering::Relaxed));
-        if began.filter(|began| *began > 0).any(|began| now - began > TICKS_MAX) {
-            let why = format!("it did not respond within {} s", self.patience.as_secs_f32());
+        let Some(cpu_time) = self.overdue_cpu_time(now) else { return true };
+        let is_looping = cpu_time >= STEP_CPU_MIN.max(self.patience / 4);
+        if is_looping {
+            suspect(&self.dir, "reading it loops endlessly");
             tracing::error!(
                 directory = %self.dir.display(),
-                "the state store did not respond within {} s and is no longer read: its pages are damaged, or the \
-                 disk has stalled. Restart the node to rebuild the state store from the log. If the log was pruned, \
-                 run `polyarch repair`, which checks the state store and keeps it if it is intact",
+                "the state store is damaged: reading it loops endlessly. Restart the node to rebuild it from the log. \
+                 If the log was pruned, run `polyarch repair`"
+            );
+        }
+        if !self.is_stuck.swap(true, Ordering::AcqRel) {
+            tracing::error!(
+                directory = %self.dir.display(),
+                "the state store did not respond within {} s and is no longer read. Check the disk and restart the node",
                 self.patience.as_secs_f32()
             );
-            suspect(&self.dir, &why);
-            self.is_stuck.store(true, Ordering::Release);
         }
+        !is_looping
+    }
+
+    /// The most CPU time that an overdue step has used; `None` if no step is overdue.
+    fn overdue_cpu_time(&self, now: u64) -> Option<Duration> {
+        let mut beats = self.beats.lock();
+        beats.retain(|beat| beat.strong_count() > 0);
+        let overdue = |step: Arc<Step>| {
+            let began = Some(step.began.load(Ordering::Relaxed)).filter(|began| *began > 0)?;
+            let cpu_time = step.cpu_time(began);
+            (now - began > TICKS_MAX).then_some(cpu_time)
+        };
+        beats.iter().filter_map(Weak::upgrade).filter_map(overdue).max()
     }
 }
 
 impl Beat {
+    /// The calling thread runs the next steps.
+    pub(super) fn enter(&self) {
+        *self.0.clock.lock() = CpuClock::of_this_thread();
+    }
+
     /// What comes now may take its time.
     pub(super) fn rest(&self) {
-        self.0.store(0, Ordering::Relaxed);
+        self.0.began.store(0, Ordering::Relaxed);
     }
 }
 
@@ -105,18 +150,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_step_that_does_not_end_is_found_and_one_that_rests_is_not() {
+    fn a_step_that_waits_is_stuck_but_no_damage() {
         let dir = tempfile::tempdir().unwrap();
         let watch = Watch::begin(dir.path().into(), Duration::from_secs(3_600));
         let (resting, stepping) = (watch.beat(), watch.beat());
         watch.step(&resting);
         resting.rest();
+        stepping.enter();
         for _ in 0..20 * TICKS_MAX {
             watch.step(&stepping);
             watch.look();
         }
         assert!(!watch.is_stuck());
-        (0..=TICKS_MAX).for_each(|_| watch.look());
-        assert!(watch.is_stuck() && dir.path().join("DAMAGED").exists());
+        assert!((0..=TICKS_MAX).all(|_| watch.look()));
+        assert!(watch.is_stuck() && !dir.path().join("DAMAGED").exists());
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_step_that_loops_is_damage() {
+        let dir = tempfile::tempdir().unwrap();
+        let watch = Watch::begin(dir.path().into(), Duration::from_millis(100));
+        let (beat, started) = (watch.beat(), std::time::Instant::now());
+        beat.enter();
+        watch.step(&beat);
+        while !dir.path().join("DAMAGED").exists() {
+            assert!(started.elapsed() < Duration::from_secs(120), "the loop is not found");
+        }
     }
 }

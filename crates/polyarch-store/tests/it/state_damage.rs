@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use polyarch_protocol::{Frontier, RecordKey};
@@ -13,8 +13,8 @@ use polyarch_store::files::Directory;
 use polyarch_store::log::LogConfig;
 use polyarch_store::state::{DiskState, StateBackend, StateConfig, StateDirectory, StateError, StateOpener};
 use polyarch_store::{
-    DiskStore, LockError, OpenError, OpenReport, StateReport, Store, StoreConfig, StoreFiles, VerifyConfig,
-    VerifyError, dump, verify,
+    CompactionLimits, DiskStore, LockError, OpenError, OpenReport, StateReport, Store, StoreConfig, StoreFiles,
+    VerifyConfig, VerifyError, dump, verify,
 };
 use tempfile::TempDir;
 
@@ -397,6 +397,47 @@ fn a_state_stays_in_the_backend_that_it_was_made_in() {
 }
 
 #[test]
+fn a_rebuilt_state_keeps_its_backend_if_none_is_configured() {
+    let data = Data::new_in(StateBackend::Fjall);
+    fs::write(data.state().join("DAMAGED"), "a reader found damage").unwrap();
+    let config = StoreConfig { state: StateConfig::default(), ..config() };
+    assert!(matches!(data.comes_back(&config), StateReport::Rebuilt { .. }));
+    assert!(data.path().join("state/0002/keyspaces").is_dir());
+}
+
+#[test]
+fn a_compaction_keeps_concurrent_writes_and_yields_to_a_checkpoint() {
+    let always = CompactionLimits { amplification_min: 1, slack_bytes: 0, live_bytes_max: u64::MAX, free_bytes_min: 0 };
+    for backend in BACKENDS {
+        let data = Data::new_in(backend);
+        let mut node = open(&data.path(), &config_in(backend)).unwrap();
+        for number in 10..RECORDS + 500 {
+            node.write(&Write { origin: 0, changes: vec![(number, Sees::All, false)] });
+        }
+        node.store.sync().unwrap();
+        node.checkpoint();
+        let compact = |node: &mut DiskNode| node.store.begin_compaction(always).unwrap().run(|| true).unwrap().unwrap();
+
+        let superseded = compact(&mut node);
+        write(&mut node, 0..20, 1);
+        node.checkpoint();
+        assert!(!node.store.finish_compaction(superseded).unwrap());
+
+        let compacted = compact(&mut node);
+        write(&mut node, 15..30, 2);
+        let live = node.live();
+        assert!(node.store.finish_compaction(compacted).unwrap());
+        assert_eq!(node.live(), live);
+        // A crash before the original is removed.
+        drop(node);
+        let node = open(&data.path(), &config_in(backend)).unwrap();
+        assert_eq!((node.live(), &node.report.state), (live, &StateReport::Intact));
+        drop(node);
+        assert!(data.verify().is_clean() && !data.state().exists());
+    }
+}
+
+#[test]
 fn a_state_that_rolled_back_in_part_is_rebuilt() {
     let data = Data::new();
     // The index of before, over leaves of today: sled takes their checksums for good.
@@ -406,21 +447,16 @@ fn a_state_that_rolled_back_in_part_is_rebuilt() {
 }
 
 #[test]
-fn an_open_that_hangs_is_given_up_and_the_state_rebuilt() {
+fn an_open_that_times_out_sets_nothing_aside() {
     let data = Data::new();
-    let calls = Arc::new(AtomicU32::new(0));
     let (_never, wait) = mpsc::channel::<()>();
     let wait = parking_lot::Mutex::new(wait);
-    let state = StateDirectory::new(data.path(), Duration::from_secs(2), move |dir| {
-        if calls.fetch_add(1, Ordering::Relaxed) == 0 {
-            let _ = wait.lock().recv();
-        }
-        DiskState::open(dir, &config().state)
+    let state = StateDirectory::new(data.path(), Duration::from_millis(100), move |_| {
+        let _ = wait.lock().recv();
+        Err(StateError::Damaged("the test has ended".into()))
     });
-    let (store, frontier, report) = open_with(&data.path(), state).unwrap();
-    assert!(matches!(&report.state, StateReport::Rebuilt { why, .. } if why.contains("did not respond")));
-    data.check(&Node { store, frontier, report });
-    assert!(matches!(data.comes_back(&config()), StateReport::Behind { .. }), "no checkpoint was made since");
+    assert!(matches!(open_with(&data.path(), state), Err(OpenError::State(StateError::Hung(_)))));
+    assert_eq!(data.comes_back(&config()), StateReport::Intact);
 }
 
 #[test]
@@ -439,12 +475,17 @@ fn an_open_that_panics_is_given_up_and_the_state_rebuilt() {
 #[test]
 fn an_open_that_is_refused_by_the_system_sets_nothing_aside() {
     let data = Data::new();
-    let refused = |_: &Path| {
-        let source = io::Error::from(io::ErrorKind::PermissionDenied);
-        Err(StateError::Io { doing: "opened", source })
-    };
-    let state = StateDirectory::new(data.path(), Duration::from_secs(20), refused);
-    assert!(matches!(open_with(&data.path(), state), Err(OpenError::State(_))));
+    for code in [libc::EACCES, libc::EMFILE, libc::ENOMEM, libc::EAGAIN, libc::EROFS, libc::EIO] {
+        for panics in [false, true] {
+            let refused = move |_: &Path| {
+                let source = io::Error::from_raw_os_error(code);
+                assert!(!panics, "the backend unwrapped {source:?}");
+                Err(StateError::Io { doing: "opened", source })
+            };
+            let state = StateDirectory::new(data.path(), Duration::from_secs(20), refused);
+            assert!(matches!(open_with(&data.path(), state), Err(OpenError::State(_))), "{code}");
+        }
+    }
     assert_eq!(data.comes_back(&config()), StateReport::Intact);
 }
 

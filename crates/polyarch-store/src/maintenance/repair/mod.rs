@@ -29,7 +29,8 @@ use polyarch_protocol::{LogPosition, WriteSet, one_line};
 use serde::{Deserialize, Serialize};
 
 use crate::config::StoreConfig;
-use crate::files::{Directory, Files, private_directory};
+use crate::files::{Directory, Files, exists, private_directory};
+use crate::host::HostFault;
 use crate::lock::{DirectoryLock, LockError};
 use crate::log::{LogError, LogSalvaged};
 use crate::maintenance::salvage::SALVAGE;
@@ -144,6 +145,18 @@ pub enum RepairError {
     Stopped,
 }
 
+impl RepairError {
+    /// The fault of the host that caused the error, if any.
+    pub fn host_fault(&self) -> Option<HostFault> {
+        match self {
+            Self::State(error) => error.host_fault(),
+            Self::NotEnded(error) => error.host_fault(),
+            Self::LeftOut(_) => None,
+            other => HostFault::in_message(&other.to_string()),
+        }
+    }
+}
+
 /// How far a repair is that can be ended.
 #[derive(Debug, Serialize, Deserialize)]
 struct Ready {
@@ -179,7 +192,8 @@ pub fn repair(
     mut goes_on: impl FnMut(u64) -> bool,
 ) -> Result<RepairReport, RepairError> {
     let place = Place(directory);
-    if ![LOG, STATE, REPAIR, SALVAGE, CHECKPOINT, LOG_BEGINS].iter().any(|part| place.path(part).exists()) {
+    let parts = [LOG, STATE, REPAIR, SALVAGE, CHECKPOINT, LOG_BEGINS].iter().map(|part| is_present(&place.path(part)));
+    if !parts.collect::<Result<Vec<_>, _>>()?.contains(&true) {
         return Err(RepairError::Nothing(directory.to_owned()));
     }
     let _lock = DirectoryLock::acquire(directory)?;
@@ -200,13 +214,17 @@ pub fn repair(
 /// # Errors
 /// See [`RepairError`].
 pub fn resume_repair(directory: &Path, config: &StoreConfig) -> Result<Option<RepairReport>, RepairError> {
-    match is_unfinished(directory) {
+    match is_unfinished(directory).map_err(io_error(directory))? {
         false => Ok(None),
         true => {
             let _lock = DirectoryLock::acquire(directory)?;
             Place(directory).resume(config)
         }
     }
+}
+
+fn is_present(path: &Path) -> Result<bool, RepairError> {
+    exists(path).map_err(io_error(path))
 }
 
 fn io_error(path: &Path) -> impl FnOnce(io::Error) -> RepairError {
@@ -297,7 +315,7 @@ impl Place<'_> {
     /// The checkpoint of the state, if that is whole.
     fn kept(&self, config: &StoreConfig) -> Result<Checkpoint, StateError> {
         let lost = |why: String| Err(StateError::Damaged(why));
-        if !self.path(STATE).exists() {
+        if !exists(&self.path(STATE)).map_err(StateError::io("found"))? {
             return lost("there is no state store".into());
         }
         let mut opener = StateDirectory::on_disk(self.0, config.state.clone());
@@ -313,7 +331,7 @@ impl Place<'_> {
     fn try_finish(&self, config: &StoreConfig, ready: &Ready) -> Result<Vec<PathBuf>, RepairError> {
         let mut set_aside = Vec::new();
         let kept = ready.kept();
-        if kept.is_none() && self.path(STATE).exists() {
+        if kept.is_none() && is_present(&self.path(STATE))? {
             let mut opener = StateDirectory::on_disk(self.0, StateConfig::default());
             set_aside.push(opener.set_aside().map_err(RepairError::State)?.into());
         }
@@ -322,17 +340,17 @@ impl Place<'_> {
         }
         // Without a state the next start begins a log; where it is kept, the log that was made goes on.
         let made = self.path(REPAIR).join(LOG);
-        if self.path(LOG).exists() && (kept.is_none() || made.exists()) {
+        if is_present(&self.path(LOG))? && (kept.is_none() || is_present(&made)?) {
             let aside = self.free_name(LOG_SET_ASIDE);
             self.rename(&self.path(LOG), &aside)?;
             set_aside.push(aside);
         }
-        if made.exists() {
+        if is_present(&made)? {
             self.rename(&made, &self.path(LOG))?;
         }
         let salvage = self.path(REPAIR).join(SALVAGE);
-        if salvage.exists() {
-            if self.path(SALVAGE).exists() {
+        if is_present(&salvage)? {
+            if is_present(&self.path(SALVAGE))? {
                 let aside = self.free_name(SALVAGE_SET_ASIDE);
                 self.rename(&self.path(SALVAGE), &aside)?;
                 set_aside.push(aside);

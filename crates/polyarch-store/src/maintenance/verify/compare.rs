@@ -12,6 +12,7 @@ use polyarch_protocol::{ChainHeads, Digest, Frontier, LogPosition, RecordKey, Re
 use super::fingerprint::{is_fingerprint_of, with_fingerprints};
 use super::{Findings, VerifyError};
 use crate::files::Files;
+use crate::host::HostFault;
 use crate::ledger::read_all_runs;
 use crate::log::{Inspected, LogError, LogInspection, check_begins};
 use crate::memtable::published::Published;
@@ -35,7 +36,7 @@ impl<S: StateStore> Base<S> {
         findings: &mut Findings,
     ) -> Option<Self> {
         let read = Self::try_read(opener, findings);
-        let base = read.map_err(|error| findings.add("state", error)).ok()?;
+        let base = read.map_err(|error| findings.add_state_error("state", &error)).ok()?;
         if let Some(mark) = mark.filter(|mark| base.held.position < *mark) {
             let what = format!("it is at {}, but checkpoint.toml records that it was at {mark}", base.held.position);
             findings.add("state", what);
@@ -61,7 +62,7 @@ impl<S: StateStore> Base<S> {
         })?;
         let reading = Arc::clone(&state);
         if let Err(error) = opener.guarded(move || read_all_runs(&*reading)) {
-            findings.add("conflict ledger", error);
+            findings.add_state_error("conflict ledger", &error);
         }
         let is_empty = held.is_none();
         let held = held.unwrap_or_default();
@@ -306,7 +307,7 @@ impl<S: StateStore> Walk<S> {
             false => Some(format!("{} does not follow the state store's history", write_set.dot)),
         };
         if let Some(what) = failed {
-            findings.add(format!("log, before {end}"), what);
+            findings.add_unless(HostFault::in_message(&what), format!("log, before {end}"), what);
             self.upon_state = None;
         }
     }
@@ -342,7 +343,7 @@ fn compare_replicas<S: StateStore>(
     for entry in paged(ScanRange::everything(), |rest| published.scan(rest, ScanBudget::PAGE)) {
         let (key, record) = match entry {
             Ok((key, record)) => (key, essence(&record, applied)),
-            Err(error) => return findings.add("state", error),
+            Err(error) => return findings.add_state_error("state", &error),
         };
         if record.is_empty() {
             continue;

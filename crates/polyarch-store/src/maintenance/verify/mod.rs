@@ -23,11 +23,12 @@ use std::path::{Path, PathBuf};
 use polyarch_protocol::{Frontier, LogPosition};
 
 use crate::files::{Directory, Files};
+use crate::host::HostFault;
 use crate::lock::{DirectoryLock, LockError};
 use crate::maintenance::salvage::{SALVAGE, Salvage};
 use crate::marks::{self, CHECKPOINT, MarkError, read_log_begins, read_mark};
 use crate::snapshot::{INCOMING, SnapshotError, SnapshotProgress, look};
-use crate::state::{STATE, StateConfig, StateDirectory, StateOpener};
+use crate::state::{STATE, StateConfig, StateDirectory, StateError, StateOpener};
 use crate::store::{LOG, SNAPSHOT, StoreFiles};
 use compare::{Base, Walk};
 pub use dump::{DumpError, LogEntry, chain_heads, dump};
@@ -136,6 +137,27 @@ pub enum VerifyError {
         /// What the system said.
         source: io::Error,
     },
+    /// A fault of the host prevented reading the state store. That is no evidence of damage.
+    #[error("cannot verify the state store: {cause}")]
+    Host {
+        /// The kind of fault.
+        fault: HostFault,
+        /// The state store's error.
+        cause: String,
+    },
+}
+
+impl VerifyError {
+    /// The fault of the host that caused the error, if any.
+    pub fn host_fault(&self) -> Option<HostFault> {
+        match self {
+            Self::Host { fault, .. } => Some(*fault),
+            Self::Unreadable { source, .. } | Self::Locked(LockError::Io { source, .. }) => HostFault::of(source),
+            // The temporary directory needs other remedies than the data directory.
+            Self::Scratch { source, .. } => HostFault::of(source).filter(|fault| *fault == HostFault::Descriptors),
+            _ => None,
+        }
+    }
 }
 
 /// Verifies a data directory. Takes memory for all records where the log goes back to the beginning.
@@ -148,11 +170,15 @@ pub fn verify(directory: &Path, config: &VerifyConfig) -> Result<VerifyReport, V
     let scratch = Scratch::copy_of(directory, &config.scratch)?;
     let mut state = StateDirectory::on_disk(scratch.path(), config.state.clone());
     let mut report = verify_parts(&files, &mut state, config.problems_max)?;
+    let unreadable = |part: &str, source| VerifyError::Unreadable { path: directory.join(part), source };
     if let Some(what) = Salvage::problem(directory) {
+        if HostFault::in_message(&what).is_some() {
+            return Err(unreadable(SALVAGE, io::Error::other(what)));
+        }
         let what = format!("{what}; `polyarch repair` keeps the intact write sets");
         report.problems.push(Problem { place: "salvage".into(), what });
     }
-    if marks::is_unfinished(directory) {
+    if marks::is_unfinished(directory).map_err(|source| unreadable(marks::REPAIR, source))? {
         let what = "it was interrupted; run `polyarch repair` again to complete it";
         report.problems.insert(0, Problem { place: "repair".into(), what: what.into() });
     }
@@ -169,7 +195,7 @@ pub fn verify_parts<F: Files, O: StateOpener>(
     state: &mut O,
     problems_max: usize,
 ) -> Result<VerifyReport, VerifyError> {
-    let mut findings = Findings { report: VerifyReport::default(), problems_max };
+    let mut findings = Findings { report: VerifyReport::default(), problems_max, host_error: None };
     let mark = findings.read(read_mark(&files.data))?.flatten();
     let begins = findings.read(read_log_begins(&files.data))?;
     findings.snapshot(&files.snapshot)?;
@@ -177,15 +203,29 @@ pub fn verify_parts<F: Files, O: StateOpener>(
     let mut walk = Walk::new(base);
     walk.log(files.log.clone(), mark, begins, &mut findings)?;
     walk.compare(&mut findings);
-    Ok(findings.report)
+    findings.host_error.map_or(Ok(findings.report), Err)
 }
 
 struct Findings {
     report: VerifyReport,
     problems_max: usize,
+    /// The first fault of the host, which makes the report void.
+    host_error: Option<VerifyError>,
 }
 
 impl Findings {
+    fn add_state_error(&mut self, place: &str, error: &StateError) {
+        self.add_unless(error.host_fault(), place, error);
+    }
+
+    /// Adds a problem, unless the host caused it.
+    fn add_unless(&mut self, fault: Option<HostFault>, place: impl fmt::Display, what: impl fmt::Display) {
+        match fault {
+            Some(fault) => _ = self.host_error.get_or_insert(VerifyError::Host { fault, cause: what.to_string() }),
+            None => self.add(place, what),
+        }
+    }
+
     /// What a small file says; nothing when it is of no use.
     fn read<T>(&mut self, read: Result<T, MarkError>) -> Result<Option<T>, VerifyError> {
         match read {

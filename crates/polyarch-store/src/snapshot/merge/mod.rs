@@ -186,19 +186,25 @@ pub struct Joined<F: Files, S: StateStore> {
 }
 
 /// A state that is being made. Dropped before it is adopted, it is removed.
-struct NextState<S: StateStore> {
+pub(crate) struct NextState<S: StateStore> {
     state: Option<Arc<S>>,
     succession: Arc<dyn Succession<S>>,
 }
 
 impl<S: StateStore> NextState<S> {
-    fn begin(succession: Arc<dyn Succession<S>>) -> Result<Self, StateError> {
+    pub(crate) fn begin(succession: Arc<dyn Succession<S>>) -> Result<Self, StateError> {
         let state = Some(Arc::new(succession.begin()?));
         Ok(Self { state, succession })
     }
 
-    fn state(&self) -> Arc<S> {
+    pub(crate) fn state(&self) -> Arc<S> {
         Arc::clone(self.state.as_ref().expect("it is taken when the guard ends"))
+    }
+
+    /// Makes it the current state, durably.
+    pub(crate) fn adopt(mut self) -> Result<Arc<S>, StateError> {
+        self.succession.adopt()?;
+        Ok(self.state.take().expect("it is taken here"))
     }
 }
 

@@ -1,0 +1,36 @@
+//! The CPU time of a thread. It distinguishes an endless loop over damaged pages from a wait for a stalled disk.
+
+use std::time::Duration;
+
+/// The CPU clock of one thread. Any thread can read it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CpuClock(libc::clockid_t);
+
+impl CpuClock {
+    /// The calling thread's clock.
+    #[cfg(target_os = "linux")]
+    #[expect(unsafe_code, reason = "the standard library has no CPU clocks")]
+    pub(crate) fn of_this_thread() -> Option<Self> {
+        let mut id = 0;
+        // SAFETY: the calling thread exists, and the call only writes the id.
+        (unsafe { libc::pthread_getcpuclockid(libc::pthread_self(), &raw mut id) } == 0).then_some(Self(id))
+    }
+
+    /// Other systems have no such clock, so every timeout counts as a stall there.
+    #[cfg(not(target_os = "linux"))]
+    pub(crate) fn of_this_thread() -> Option<Self> {
+        None
+    }
+
+    /// The CPU time that the thread has used; zero once it has ended.
+    #[expect(unsafe_code, reason = "the standard library has no CPU clocks")]
+    pub(crate) fn used(self) -> Duration {
+        // SAFETY: all zeros is a valid `timespec`. The call only writes it, and leaves it as it is for an invalid id.
+        let time = unsafe {
+            let mut time: libc::timespec = std::mem::zeroed();
+            libc::clock_gettime(self.0, &raw mut time);
+            time
+        };
+        Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
+    }
+}

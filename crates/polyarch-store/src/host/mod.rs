@@ -1,0 +1,12 @@
+//! The operating system's resources as storage sees them: their limits, and the errors that a shortage causes.
+//!
+//! **Architecture Invariant:** a [`HostFault`] is no evidence about the data. Code that decides that data is damaged or
+//! lost returns such an error to the operator instead, and changes nothing.
+
+mod cpu_clock;
+mod descriptors;
+mod fault;
+
+pub(crate) use cpu_clock::CpuClock;
+pub use descriptors::{descriptor_limit, raise_descriptor_limit};
+pub use fault::HostFault;
