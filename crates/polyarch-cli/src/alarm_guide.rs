@@ -186,6 +186,14 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             context of its read.",
     },
     AlarmGuide {
+        name: "memory-low",
+        meaning: "The node uses the sled backend, which keeps its data in memory, and has used 60 % of the memory that \
+            is available to it.",
+        risk: "No acknowledged write. If memory runs out, the operating system kills the node.",
+        action: "Add memory, or stop the node and run `polyarch storage convert --config FILE --to fjall`. Convert one \
+            node at a time.",
+    },
+    AlarmGuide {
         name: "no-answer",
         meaning: "The member does not respond to this command.",
         risk: "Its latest writes that were not yet replicated are unavailable until it runs again. The other members \

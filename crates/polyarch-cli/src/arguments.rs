@@ -41,6 +41,7 @@ use crate::commands::maintenance::fork::Fork;
 use crate::commands::maintenance::log::Log;
 use crate::commands::maintenance::repair::Repair;
 use crate::commands::maintenance::restore::Restore;
+use crate::commands::maintenance::storage::Storage;
 use crate::commands::maintenance::verify::Verify;
 use crate::commands::serve::{Initialize, Serve};
 use crate::commands::shell::{Completions, Man};
@@ -49,9 +50,17 @@ use crate::demo::Demo;
 use crate::failure::Failure;
 use crate::logging;
 
+const VERSION: &str = match polyarch_node::HAS_SEEDED_BUGS {
+    true => concat!(
+        env!("CARGO_PKG_VERSION"),
+        " (TEST BUILD with seeded bugs: it can LOSE DATA; never use it in production)"
+    ),
+    false => env!("CARGO_PKG_VERSION"),
+};
+
 /// A multi-master key-value store: every node accepts writes, and concurrent writes are kept
 #[derive(Debug, Parser)]
-#[command(name = "polyarch", version, max_term_width = 110)]
+#[command(name = "polyarch", version = VERSION, max_term_width = 110)]
 #[command(after_help = "\
 Getting started:
   polyarch dev                    start a cluster on this machine
@@ -162,6 +171,9 @@ enum Command {
     Restore(Restore),
     Verify(Verify),
     Repair(Repair),
+    /// Change the storage backend of a stopped node
+    #[command(subcommand)]
+    Storage(Storage),
     /// Inspect the write-ahead log of a stopped node
     #[command(subcommand)]
     Log(Log),
@@ -174,6 +186,8 @@ impl Arguments {
         if !matches!(self.command, Command::Serve(_)) {
             logging::start_if_asked()?;
         }
+        // Several commands open a state store.
+        polyarch_store::host::raise_descriptor_limit();
         let connection = self.connection;
         match self.command {
             Command::Dev(dev) => dev.run(program),
@@ -228,6 +242,7 @@ impl Arguments {
             Command::Restore(restore) => restore.run(),
             Command::Verify(verify) => verify.run(),
             Command::Repair(repair) => repair.run(),
+            Command::Storage(storage) => storage.run(),
             Command::Log(log) => log.run(),
             Command::Completions(completions) => completions.run(Self::command()),
             Command::Man(man) => man.run(Self::command()),
@@ -272,6 +287,7 @@ mod tests {
             "polyarch certs dev --cluster c --nodes 5 --base-port 9000",
             "polyarch dev --nodes 5 --dir d --base-port 9000",
             "polyarch init --config f",
+            "polyarch storage convert --config f --to fjall --json",
             "polyarch join --config f --json",
             "polyarch serve --config f --log-format json --log-level debug,quinn=warn",
             "polyarch keyspace create k --kind mv",

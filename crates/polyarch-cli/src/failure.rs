@@ -8,7 +8,9 @@ use std::process::ExitCode;
 use polyarch_client::{PeerRefusal, Tried};
 use polyarch_node::{ConfigError, RepairDataError, RestoreError, StartError};
 use polyarch_protocol::one_line;
+use polyarch_store::host::HostFault;
 use polyarch_store::log::LogError;
+use polyarch_store::state::StateError;
 use polyarch_store::{
     BackupDirectoryError, DumpError, LockError, OpenError, RepairError, SnapshotError, SurveyError, VerifyError,
 };
@@ -18,7 +20,7 @@ use polyarch_transport::certs::IssueError;
 use crate::advice::VALUE_LIMIT;
 use crate::json::coordination::ErrorObject;
 use crate::signals::StopSignal;
-use crate::terminal;
+use crate::{log_queue, terminal};
 
 /// The reason why a command did not complete.
 #[derive(Debug)]
@@ -116,6 +118,11 @@ impl Failure {
         }
     }
 
+    /// Adds the remedy for a fault of the host.
+    pub(crate) fn host_hint(self, fault: HostFault) -> Self {
+        self.hint(format_args!("{}, then try again. This error is no sign of damaged data", fault.remedy()))
+    }
+
     /// Adds a hint unless there is one already.
     pub(crate) fn or_hint(self, hint: impl Display) -> Self {
         match self {
@@ -152,7 +159,8 @@ impl Failure {
     /// Prints the failure and returns the exit status.
     pub(crate) fn report(&self) -> ExitCode {
         if let Self::Said { message, hint, .. } = self {
-            terminal::complain(message, hint.as_deref());
+            let (message, hint) = (message.clone(), hint.clone());
+            log_queue::print_last(move || terminal::complain(&message, hint.as_deref()));
         }
         ExitCode::from(self.status() as u8)
     }
@@ -283,6 +291,16 @@ impl From<StartError> for Failure {
             StartError::NoMemberAnswers { .. } => {
                 Self::unreachable(&error).hint("start a member with `polyarch serve`, then join again")
             }
+            StartError::Descriptors { .. } => Self::usage(&error).host_hint(HostFault::Descriptors),
+            StartError::Open(open)
+                if !open.is_full()
+                    && let Some(fault) = open.host_fault() =>
+            {
+                Self::refused(&error).host_hint(fault)
+            }
+            StartError::Open(OpenError::State(StateError::OtherBackend { .. } | StateError::NotBuilt(_))) => {
+                Self::refused(&error)
+            }
             StartError::Open(OpenError::Locked(_) | OpenError::Directory { .. } | OpenError::RepairUnfinished(_)) => {
                 Self::refused(&error)
             }
@@ -320,6 +338,7 @@ impl From<VerifyError> for Failure {
         match &error {
             VerifyError::Directory { .. } => Self::usage(&error).hint("pass the `data_dir` of a node's configuration"),
             VerifyError::Locked(LockError::InUse(_)) => Self::refused(&error),
+            _ if let Some(fault) = error.host_fault() => Self::usage(&error).host_hint(fault),
             _ => Self::usage(&error),
         }
     }
@@ -378,6 +397,9 @@ impl From<RepairDataError> for Failure {
             RepairDataError::Start(error) => error.into(),
             RepairDataError::Verify(error) => error.into(),
             RepairDataError::Open(error) => StartError::Open(error).into(),
+            RepairDataError::Repair(error) if let Some(fault) = error.host_fault() => {
+                Self::usage(error).host_hint(fault)
+            }
             RepairDataError::Repair(RepairError::Nothing(_) | RepairError::Io { .. }) => Self::usage(error),
             error => Self::refused(error),
         }

@@ -22,6 +22,7 @@
 //! - `failure`: conversion of errors into an exit status and a message.
 //! - `terminal`: standard output, escaping, line input and colours.
 //! - `logging`: log format and level.
+//! - `log_queue`: a node's non-blocking access to standard error.
 //!
 //! # Exit status
 //!
@@ -47,6 +48,7 @@ mod failure;
 mod fan_out;
 mod json;
 mod local_cluster;
+mod log_queue;
 mod logging;
 mod signals;
 mod terminal;
@@ -105,7 +107,9 @@ fn run_with(args: impl IntoIterator<Item = OsString>, node: NodeBuilder) -> Exit
         Ok(arguments) => arguments,
         Err(error) => return explain(&with_synonym(error), &args),
     };
-    match arguments.run(&program, node) {
+    let result = arguments.run(&program, node);
+    log_queue::flush();
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if let Some(object) = failure.object().filter(|_| arguments::wants_json(&args)) {

@@ -382,6 +382,7 @@ fn is_write(request: &Request) -> bool {
         | Request::ConflictRates
         | Request::Certificates
         | Request::Coordination
+        | Request::Disk
         | Request::Ranges { .. }
         // Ids whose response is lost are a gap.
         | Request::NextIds(_)

@@ -78,6 +78,7 @@ mod conditions;
 mod conflict;
 mod deadline;
 mod delete_prefix;
+mod disk;
 mod document;
 mod error;
 mod idempotency;
@@ -146,6 +147,7 @@ pub use polyarch_protocol::conflict::{
     ReviewRequest, Settler,
 };
 pub use polyarch_protocol::conflict_rate::{ConflictCause, ConflictRateView, HotKey, WriteCounts};
+pub use polyarch_protocol::disk::DiskView;
 pub use polyarch_protocol::edit::{Action, Edit, ExplainedField, Explanation, FieldOutcome};
 pub use polyarch_protocol::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPolicy};
 pub use polyarch_protocol::ranges::{RangesView, RoutingCounts};

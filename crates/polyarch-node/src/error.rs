@@ -117,4 +117,12 @@ pub enum StartError {
     /// The system gives no more threads.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
+    /// The process may open too few files.
+    #[error("this process may have only {limit} open files, and a node needs at least {needed}; nothing was changed")]
+    Descriptors {
+        /// The limit, after the node has tried to raise it.
+        limit: usize,
+        /// The lowest limit that works.
+        needed: usize,
+    },
 }

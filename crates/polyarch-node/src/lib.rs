@@ -8,7 +8,8 @@
 //! - `certificates`: reload, revocation and expiry of certificates.
 //! - `reload`: the reload of the configuration file.
 //! - `metrics`: the Prometheus and health endpoints.
-//! - `lifecycle`: init, join, restore and repair.
+//! - `lifecycle`: init, join, restore, repair and conversion of the state store.
+//! - `host`: file descriptors, disk space and memory.
 //! - `backup_reader`: offline reads of a backup.
 //! - `config`: the configuration file.
 //!
@@ -30,6 +31,7 @@ mod config;
 mod driver;
 mod error;
 mod events;
+mod host;
 mod latency;
 mod lifecycle;
 mod metrics;
@@ -47,6 +49,7 @@ pub use config::{
 };
 pub use error::StartError;
 pub use lifecycle::check::{Checked, check};
+pub use lifecycle::convert::{ConvertDataError, convert};
 pub use lifecycle::init::{Founded, NodeIdentity, init, join, restore_is_unfinished};
 pub use lifecycle::repair::{RepairDataError, abandon_salvage, repair, resume_repair, survey};
 pub use lifecycle::restore::{RestoreError, RestoreSource, Restored, restore};
@@ -75,6 +78,10 @@ pub mod api {
     pub use polyarch_protocol::edit::{Action, Edit, EditRequest};
     pub use polyarch_protocol::ranges::IdRequest;
 }
+
+/// Whether this build has the cargo feature `seeded-bugs`, with which an environment variable can switch off durability.
+/// Such a build is for tests only.
+pub const HAS_SEEDED_BUGS: bool = cfg!(feature = "seeded-bugs");
 
 /// Reads records on any thread.
 pub(crate) type Reader = polyarch_store::StateReader<polyarch_store::state::DiskState>;

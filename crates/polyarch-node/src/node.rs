@@ -23,6 +23,7 @@ use crate::config::settings::NodeSettings;
 use crate::driver::{Committer, Driver};
 use crate::error::StartError;
 use crate::events::EventLog;
+use crate::host::{Host, LineCounter, descriptors};
 use crate::latency::Latencies;
 use crate::lifecycle::init::{NodeIdentity, identified};
 use crate::lifecycle::markers::Markers;
@@ -46,6 +47,7 @@ const FEED_PROGRESS_INTERVAL_MAX: Duration = Duration::from_millis(100);
 #[must_use = "nothing runs before `start`"]
 pub struct NodeBuilder {
     pub(crate) rules: MergeRules,
+    dropped_log_lines: Option<LineCounter>,
 }
 
 impl NodeBuilder {
@@ -69,6 +71,12 @@ impl NodeBuilder {
         Ok(self)
     }
 
+    /// Exports the number of lines that the application's logger has dropped, as `polyarch_log_lines_dropped_total`.
+    pub fn dropped_log_lines(mut self, count: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
+        self.dropped_log_lines = Some(LineCounter(Arc::new(count)));
+        self
+    }
+
     /// As [`Node::start`].
     ///
     /// # Errors
@@ -82,7 +90,7 @@ impl NodeBuilder {
     /// # Errors
     /// As [`Node::start`].
     pub fn start_with(self, settings: &NodeSettings) -> Result<Node, StartError> {
-        Node::start_with(settings, self.rules)
+        Node::start_with(settings, self)
     }
 }
 
@@ -110,7 +118,8 @@ impl Drop for Node {
 }
 
 impl Node {
-    /// Opens the data, listens, and dials the other members. Must be called on a tokio runtime.
+    /// Opens the data, listens, and dials the other members. Must be called on a tokio runtime. It raises the
+    /// process's soft limit of open files.
     ///
     /// # Errors
     /// When the configuration, the certificate and the data do not fit together, or a part of the
@@ -124,8 +133,15 @@ impl Node {
         NodeBuilder::default()
     }
 
-    fn start_with(settings: &NodeSettings, rules: MergeRules) -> Result<Self, StartError> {
+    fn start_with(settings: &NodeSettings, builder: NodeBuilder) -> Result<Self, StartError> {
         let NodeSettings { config, network, .. } = settings;
+        let NodeBuilder { rules, dropped_log_lines } = builder;
+        if crate::HAS_SEEDED_BUGS {
+            error!(
+                "TEST BUILD with seeded bugs: POLYARCH_SEEDED_BUG can make it LOSE DATA. Never use it in production"
+            );
+        }
+        descriptors::ensure_enough()?;
         let files_version = config.credential_files().version();
         let (credentials, identity) = identified(config)?;
         let NodeIdentity { cluster, server_id, .. } = identity.clone();
@@ -205,6 +221,7 @@ impl Node {
             Arc::new(Links::new(endpoint.clone(), server_id, driver.clone(), log, targets, dial, donor.clone()));
         let service = Arc::new(Service {
             merging: Merging::new(rules, driver.clone()),
+            host: Host { data_dir: config.data_dir.clone(), backend: config.storage.state_backend, dropped_log_lines },
             view,
             driver: driver.clone(),
             cluster_id,

@@ -30,6 +30,7 @@ pub use api::certificates;
 pub use api::commit;
 pub use api::conflict;
 pub use api::conflict_rate;
+pub use api::disk;
 pub use api::edit;
 pub use api::event::{Event, LostEpoch};
 pub use api::forward::{Submission, Work};

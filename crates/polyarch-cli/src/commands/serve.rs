@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::io::{self, Write};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use tracing::{info, warn};
 
 use crate::failure::Failure;
 use crate::json::IdentityObject;
+use crate::log_queue;
 use crate::logging::{self, LogFormat};
 use crate::signals::{StopSignals, reload_signal, stdin_closed};
 use crate::terminal::{Output, note};
@@ -143,6 +145,7 @@ async fn peers_note(config: &NodeConfig, problems: &[String]) -> String {
 impl Serve {
     pub(crate) fn run(&self, node: NodeBuilder) -> Result<(), Failure> {
         logging::start(self.log_format, self.log_level.as_deref())?;
+        let node = node.dropped_log_lines(log_queue::dropped_lines);
         let settings = NodeSettings::load(&self.config)?;
         let runtime = runtime(settings.config.runtime.worker_threads)?;
         let ended = runtime.block_on(serve(node, settings, self));
@@ -161,7 +164,9 @@ async fn serve(node: NodeBuilder, settings: NodeSettings, options: &Serve) -> Re
         () = &mut supervisor_ended => return Ok(()),
     };
     tokio::spawn(reload(hang_up, node.reloader(), options.config.clone()));
-    announce(&node);
+    let address = node.address();
+    // Standard output may be blocked too.
+    spawn_blocking(move || announce(address));
     tokio::select! {
         () = node.ended() => {
             node.stop().await;
@@ -221,9 +226,10 @@ async fn reload(mut hang_up: Signal, reloader: Reloader, config: PathBuf) {
 }
 
 /// Prints the line that scripts wait for. The node keeps running if the line cannot be written.
-fn announce(node: &Node) {
+fn announce(address: SocketAddr) {
+    log_queue::flush();
     let mut stdout = io::stdout().lock();
-    let told = writeln!(stdout, "listening on {}", node.address()).and_then(|()| stdout.flush());
+    let told = writeln!(stdout, "listening on {address}").and_then(|()| stdout.flush());
     if let Err(error) = told {
         warn!(%error, "cannot write the listening address to standard output");
     }

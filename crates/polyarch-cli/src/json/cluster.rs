@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::certificates::CertificatesObject;
 use super::coordination::CoordinationObject;
+use super::disk::DiskObject;
 use super::gtids;
 use super::ranges::OwnedRangeObject;
 use super::record::Key;
@@ -47,6 +48,8 @@ pub(crate) struct StatusObject<'a> {
     coordination: Option<CoordinationObject<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     certificates: Option<CertificatesObject<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    disk: Option<DiskObject<'a>>,
 }
 
 /// How many writes of a keyspace conflicted in the last minute.
@@ -389,6 +392,10 @@ impl<'a> StatusObject<'a> {
         Self { coordination, ..self }
     }
 
+    pub(crate) fn with_disk(self, disk: Option<DiskObject<'a>>) -> Self {
+        Self { disk, ..self }
+    }
+
     pub(crate) fn of(
         node: &'a NodeAddress,
         status: &'a StatusView,
@@ -428,6 +435,7 @@ impl<'a> StatusObject<'a> {
             node: node.as_str(),
             coordination: None,
             certificates: None,
+            disk: None,
             cluster_id: &status.cluster_id,
             server_id: status.server_id,
             version: &status.version,

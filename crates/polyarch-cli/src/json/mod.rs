@@ -11,6 +11,7 @@ pub(crate) mod certify;
 mod cluster;
 mod conflict;
 pub(crate) mod coordination;
+pub(crate) mod disk;
 pub(crate) mod duplicates;
 pub(crate) mod input;
 mod maintenance;

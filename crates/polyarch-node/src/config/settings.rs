@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use polyarch_store::state::StateBackend;
 use polyarch_transport::CongestionControl;
 use serde::Deserialize;
 use toml::de::{DeTable, Deserializer, ValueDeserializer};
@@ -105,6 +106,7 @@ pub struct NetworkConfig {
 
 impl NodeSettings {
     /// Reads and checks a file of at most 1 MiB, in UTF-8 or UTF-16. Relative paths in it start at the file's directory.
+    /// If the file does not set `storage.state_backend`, the result has the backend that the data directory uses.
     ///
     /// # Errors
     /// [`ConfigError`] if the file cannot be read, or contains an unknown setting or an invalid value.
@@ -119,6 +121,11 @@ impl NodeSettings {
             if let Some(problem) = polyarch_toml::path_problem(file) {
                 return Err(ConfigError::OutOfRange { path: path.to_owned(), key, problem: problem.to_owned() });
             }
+        }
+        if !names_backend(&text) {
+            // If the directory cannot be read, opening it reports why.
+            let found = StateBackend::of_directory(&settings.config.data_dir).ok().flatten();
+            settings.config.storage.state_backend = found.unwrap_or_default();
         }
         Ok(settings)
     }
@@ -155,6 +162,11 @@ impl From<NodeConfig> for NodeSettings {
             certificates: Default::default(),
         }
     }
+}
+
+fn names_backend(text: &str) -> bool {
+    let file = text.parse::<toml::Table>().unwrap_or_default();
+    file.get("storage").is_some_and(|storage| storage.get("state_backend").is_some())
 }
 
 /// Removes a table and reads it. A missing table has its defaults.

@@ -37,8 +37,9 @@ pub struct StorageConfig {
     /// The time after its last write at which a segment is deleted even if a member still needs it, in hours. Applies
     /// with `log_retention = "members"`. 0 means no limit. Default 0.
     pub log_hours_max: u64,
-    /// The state store backend. It is fixed at the first start, and the node does not start with another one. `"fjall"`
-    /// requires the cargo feature `fjall`. Default `"sled"`.
+    /// The state store backend. The node does not start if its data directory uses another one;
+    /// [`convert`](crate::convert) changes that. `"fjall"` requires the cargo feature `fjall`. Default: what
+    /// [`NodeConfig::load`](super::NodeConfig::load) finds in the data directory, and otherwise `"sled"`.
     pub state_backend: StateBackend,
     /// The state store's read cache, in MiB. sled also keeps written data in memory. Default 128.
     pub state_cache_mib: u64,

@@ -13,6 +13,8 @@ mod checkpoints;
 mod committer;
 mod digest_scan;
 mod links;
+mod memory_alarm;
+mod reclamation;
 mod retention;
 mod salvage;
 mod snapshots;
@@ -39,6 +41,8 @@ use checkpoints::Checkpoints;
 pub(crate) use committer::Committer;
 use digest_scan::DigestScan;
 use links::LinkTable;
+use memory_alarm::MemoryAlarm;
+use reclamation::Reclamation;
 use retention::{LogPruner, Retention};
 use salvage::SalvageReplay;
 use snapshots::Snapshots;
@@ -57,6 +61,8 @@ pub(crate) struct Driver {
     links: LinkTable,
     checkpoints: Checkpoints,
     retention: LogPruner,
+    reclamation: Reclamation,
+    memory: MemoryAlarm,
     snapshots: Snapshots,
     salvage: SalvageReplay,
     digest_scan: DigestScan,
@@ -82,6 +88,12 @@ impl Driver {
         Self {
             salvage: SalvageReplay::new(&mut committer, salvage),
             voter: Voter::new(settings, committer.replica.server_id(), committer.inbox.clone()),
+            reclamation: Reclamation::new(
+                committer.replica.storage_mut(),
+                retention != Retention::All,
+                storage.disk_reserve_mib << 20,
+            ),
+            memory: MemoryAlarm::new(storage.state_backend),
             committer,
             inbox,
             outbox: Outbox::default(),
@@ -129,6 +141,8 @@ impl Driver {
         self.links.signal_targets(&self.committer.replica);
         self.checkpoints.watch_state(&mut self.committer);
         self.retention.tick(&mut self.committer);
+        self.reclamation.tick(&mut self.committer, self.snapshots.is_merging());
+        self.memory.tick(&mut self.committer.events);
         let now_ms = self.committer.now().wall_ms;
         self.committer.replica.storage_mut().review_ledger(now_ms);
     }
@@ -290,6 +304,7 @@ impl Driver {
         alarms.extend(self.retention.alarms(&self.committer));
         alarms.extend(self.salvage.alarms());
         alarms.extend(self.checkpoints.alarm());
+        alarms.extend(self.memory.alarm());
         alarms
     }
 
@@ -303,6 +318,7 @@ impl Driver {
         self.digest_scan.stop();
         self.background_scans.stop();
         self.snapshots.stop();
+        self.reclamation.stop();
         self.checkpoints.stop();
     }
 }

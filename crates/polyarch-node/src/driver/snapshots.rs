@@ -75,6 +75,11 @@ impl Snapshots {
         }
     }
 
+    /// Whether a complete snapshot waits for its merge or is being merged.
+    pub(super) fn is_merging(&self) -> bool {
+        !matches!(self.joining, Joining::No)
+    }
+
     /// Whether a merged state is waiting to be installed.
     pub(super) fn awaits_adoption(&self) -> bool {
         matches!(self.joining, Joining::Done(_))
@@ -238,7 +243,7 @@ impl Snapshots {
     }
 
     /// Removes the state that was current before, once its last reader is gone.
-    fn remove_retired(committer: &mut Committer) {
+    pub(super) fn remove_retired(committer: &mut Committer) {
         let Some(mut retired) = committer.replica.storage_mut().take_retired() else { return };
         let remove = move || {
             for _ in 0..RETIRED_TRIES {

@@ -221,8 +221,11 @@ pub(crate) fn check_vacant(directory: &Path) -> Result<(), StartError> {
     let is_ignored = |entry: std::fs::DirEntry| {
         is_lost_and_found(&entry) || entry.file_name() == format!("{IDENTITY_FILE}.tmp").as_str()
     };
-    let is_empty =
-        std::fs::read_dir(directory).map_or(true, |mut entries| entries.all(|entry| entry.is_ok_and(is_ignored)));
+    let is_empty = match std::fs::read_dir(directory) {
+        Ok(mut entries) => entries.all(|entry| entry.is_ok_and(is_ignored)),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => true,
+        Err(error) => return Err(StartError::Identity { path: directory.to_owned(), problem: error.to_string() }),
+    };
     match is_empty {
         true => Ok(()),
         false => Err(StartError::NotVacant { directory: directory.to_owned(), holds: "other files".to_owned() }),

@@ -1,6 +1,7 @@
 //! Operations on the data directory of a stopped node: init, join, restore and repair.
 
 pub(crate) mod check;
+pub(crate) mod convert;
 pub(crate) mod init;
 pub(crate) mod markers;
 pub(crate) mod repair;

@@ -6,13 +6,14 @@ use polyarch_crdt::Dot;
 use polyarch_protocol::{LogPosition, LogReadError, WriteSet, WriteSetError};
 use polyarch_store::log::LogError;
 use polyarch_store::{
-    DiskStore, LeftOut, OpenError, Parting, RepairError, RepairReport, Salvage, VerifyConfig, VerifyError,
-    VerifyReport, verify,
+    DirectoryLock, DiskStore, LeftOut, OpenError, Parting, RepairError, RepairReport, Salvage, VerifyConfig,
+    VerifyError, VerifyReport, verify,
 };
 
 use crate::config::NodeConfig;
 use crate::config::derived::store_config;
 use crate::error::StartError;
+use crate::host::descriptors;
 use crate::lifecycle::init::identified;
 
 /// Bytes of write sets that are read at once.
@@ -62,8 +63,13 @@ pub enum RepairDataError {
 /// # Errors
 /// When it could not be verified, or is not the node's; whatever else is wrong with it is in the report.
 pub fn survey(config: &NodeConfig) -> Result<VerifyReport, RepairDataError> {
+    descriptors::ensure_enough()?;
     identified(config)?;
-    Ok(verify(&config.data_dir, &VerifyConfig::default())?)
+    // A directory that cannot be written is why the node does not start, and a repair would fail too.
+    drop(DirectoryLock::acquire(&config.data_dir).map_err(VerifyError::from)?);
+    let mut verification = VerifyConfig::default();
+    verification.state.open_timeout = store_config(config).state.open_timeout;
+    Ok(verify(&config.data_dir, &verification)?)
 }
 
 /// Repairs the data directory of a node, or takes one side of a fork in it: see [`polyarch_store::repair()`].
@@ -75,6 +81,7 @@ pub fn repair(
     parting: Option<Parting<'_>>,
     goes_on: impl FnMut(u64) -> bool,
 ) -> Result<RepairReport, RepairDataError> {
+    descriptors::ensure_enough()?;
     identified(config)?;
     super::markers::discard_confirmation(&config.data_dir)?;
     Ok(polyarch_store::repair(&config.data_dir, &store_config(config), parting, goes_on)?)

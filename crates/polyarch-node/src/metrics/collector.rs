@@ -8,6 +8,7 @@ use polyarch_protocol::admin::CoordinationView;
 use polyarch_protocol::client::{AlarmView, Request, Response, StatusView};
 use polyarch_protocol::condition::ConditionView;
 use polyarch_protocol::conflict_rate::ConflictRateView;
+use polyarch_protocol::disk::DiskView;
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
@@ -28,7 +29,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct Collector {
     service: Arc<Service>,
     /// One for each request, because a connection evaluates one report at a time and each may wait for a sync.
-    connections: [LocalConnection; 5],
+    connections: [LocalConnection; 6],
     /// The cluster's name.
     cluster: String,
     /// How many were told.
@@ -56,7 +57,7 @@ impl Collector {
     pub(crate) fn new(service: Arc<Service>, cluster: String, alarms: Arc<AtomicU64>) -> Self {
         // The collector is no client of `[roles]`, and shares no limit with one.
         let client = Arc::new(Client::new("metrics", Some(Verb::Read)));
-        let connections = [(); 5].map(|()| LocalConnection::open(service.clone(), client.clone(), &Handle::current()));
+        let connections = [(); 6].map(|()| LocalConnection::open(service.clone(), client.clone(), &Handle::current()));
         Self { service, connections, cluster, alarms, latest: Mutex::default() }
     }
 
@@ -88,6 +89,8 @@ impl Collector {
             alarms: &answers.alarms,
             coordination: &answers.coordination,
             certificates: &self.service.certificates.view(&self.service.view.published().catalog),
+            disk: &answers.disk,
+            dropped_log_lines: self.service.host.dropped_log_lines(),
             waiting_watches: self.service.waiting_watches.load(Ordering::Relaxed),
             alarms_told: self.alarms.load(Ordering::Relaxed),
             memtable_bytes: self.service.view.records.memtable_bytes(),
@@ -108,17 +111,19 @@ struct Answers {
     /// Those that hold now.
     alarms: Vec<AlarmView>,
     coordination: Box<CoordinationView>,
+    disk: Box<DiskView>,
 }
 
 /// Requests everything that the metrics show. `None` when the node has stopped, or its storage failed at that moment.
-async fn ask(connections: [LocalConnection; 5]) -> Option<Answers> {
-    let [a, b, c, d, e] = &connections;
+async fn ask(connections: [LocalConnection; 6]) -> Option<Answers> {
+    let [a, b, c, d, e, disk] = &connections;
     let responses = tokio::try_join!(
         a.call(Request::Status),
         b.call(Request::Condition),
         c.call(Request::ConflictRates),
         d.call(Request::Alarms),
         e.call(Request::Coordination),
+        disk.call(Request::Disk),
     );
     let (
         Response::Status(status),
@@ -126,10 +131,11 @@ async fn ask(connections: [LocalConnection; 5]) -> Option<Answers> {
         Response::ConflictRates(conflict_rates),
         Response::Alarms(mut alarms),
         Response::Coordination(coordination),
+        Response::Disk(disk),
     ) = responses.ok()?
     else {
         return None;
     };
     alarms.retain(|alarm| alarm.holds);
-    Some(Answers { status, condition, conflict_rates, alarms, coordination })
+    Some(Answers { status, condition, conflict_rates, alarms, coordination, disk })
 }

@@ -8,6 +8,7 @@ use polyarch_protocol::certificates::CertificatesView;
 use polyarch_protocol::client::{AlarmView, PeerView, StatusView};
 use polyarch_protocol::condition::ConditionView;
 use polyarch_protocol::conflict_rate::ConflictRateView;
+use polyarch_protocol::disk::DiskView;
 
 use polyarch_protocol::voter::VoterRole;
 
@@ -25,6 +26,8 @@ pub(super) struct Measured<'a> {
     pub(super) alarms: &'a [AlarmView],
     pub(super) coordination: &'a CoordinationView,
     pub(super) certificates: &'a CertificatesView,
+    pub(super) disk: &'a DiskView,
+    pub(super) dropped_log_lines: u64,
     pub(super) waiting_watches: usize,
     /// Told since the process began.
     pub(super) alarms_told: u64,
@@ -66,6 +69,11 @@ impl Measured<'_> {
         text.histogram("polyarch_request_duration_seconds", "Latency of client reads and writes on this node.")
             .by("kind", [("read", &self.latencies.reads), ("write", &self.latencies.writes)]);
         text.gauge("polyarch_request_bytes", "Memory used by client requests in flight.").value(self.request_bytes);
+        text.counter(
+            "polyarch_log_lines_dropped_total",
+            "Log lines that were dropped because standard error was blocked.",
+        )
+        .value(self.dropped_log_lines);
         let doubtful = self.condition.merge_rules.iter().filter(|rule| !rule.members.is_empty());
         text.gauge(
             "polyarch_unapplied_merge_rules",
@@ -177,6 +185,11 @@ impl Measured<'_> {
             "Uncompressed size of the memtable records that no checkpoint has started to write.",
         )
         .value(self.memtable_bytes);
+        text.gauge("polyarch_disk_used_bytes", "Disk space that the data directory uses.").value(self.disk.used_bytes);
+        if let Some(free_bytes) = self.disk.free_bytes {
+            text.gauge("polyarch_disk_free_bytes", "Disk space that is available to the data directory.")
+                .value(free_bytes);
+        }
         text.gauge("polyarch_snapshot_in_progress", "Whether this node is fetching or merging a snapshot.")
             .value(u32::from(self.condition.snapshot.is_some()));
     }
@@ -320,6 +333,8 @@ mod tests {
             alarms_told: 2,
             coordination: &CoordinationView::default(),
             certificates: &CertificatesView::default(),
+            disk: &DiskView::default(),
+            dropped_log_lines: 0,
             waiting_watches: 0,
             memtable_bytes: 4_096,
             request_bytes: 2_048,

@@ -33,10 +33,11 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::error::StartError;
+use crate::host::descriptors;
 
 pub(crate) use collector::Collector;
 
-/// Connections at a time. One more ends the oldest that has not asked for anything: else they would hold up a health
+/// Connections at a time, unless file descriptors are scarce. One more ends the oldest that has not asked for anything: else they would hold up a health
 /// check, for which a node is killed.
 const CONNECTIONS_MAX: usize = 256;
 /// Bytes of a request up to its body, of which nothing is read.
@@ -64,15 +65,15 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 
 /// Answers whoever connects, until its task is aborted, which ends all connections too.
 pub(crate) async fn serve(listener: TcpListener, collector: Collector) {
-    let collector = Arc::new(collector);
+    let (collector, connections_max) = (Arc::new(collector), CONNECTIONS_MAX.min(descriptors::for_metrics()));
     let (mut connections, mut silent) = (JoinSet::new(), VecDeque::<(AbortHandle, Arc<AtomicBool>)>::new());
     loop {
         tokio::select! {
             // With one too many the next waits until some connection has ended.
-            accepted = listener.accept(), if connections.len() <= CONNECTIONS_MAX => match accepted {
+            accepted = listener.accept(), if connections.len() <= connections_max => match accepted {
                 Ok((stream, _)) => {
                     silent.retain(|(task, has_asked)| !task.is_finished() && !has_asked.load(Ordering::Relaxed));
-                    if connections.len() == CONNECTIONS_MAX && let Some((oldest, _)) = silent.pop_front() {
+                    if connections.len() == connections_max && let Some((oldest, _)) = silent.pop_front() {
                         oldest.abort();
                     }
                     let has_asked = Arc::<AtomicBool>::default();

@@ -48,6 +48,7 @@ impl Verb {
             | Request::ConflictRates
             | Request::Certificates
             | Request::Coordination
+            | Request::Disk
             | Request::KeyspaceStats { .. }
             | Request::Lifetime { .. }
             | Request::Watch(_)

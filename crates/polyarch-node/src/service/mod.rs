@@ -28,6 +28,7 @@ use tokio::task::spawn_blocking;
 
 use crate::certificates::Certificates;
 use crate::channels::ToDriverSender;
+use crate::host::Host;
 use crate::latency::Latencies;
 use crate::peers::snapshots::Donor;
 use crate::view::View;
@@ -37,6 +38,7 @@ use merge::Merging;
 /// What all client streams share.
 pub(crate) struct Service {
     pub(crate) merging: Merging,
+    pub(crate) host: Host,
     pub(crate) view: Arc<View>,
     pub(crate) driver: ToDriverSender,
     pub(crate) cluster_id: ClusterId,

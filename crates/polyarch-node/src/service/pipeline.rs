@@ -432,6 +432,7 @@ impl<T: Transport> Pipeline<T> {
                 let (rules, keyspace) = blocking(check).await?;
                 Input::SetFieldRules(tag, keyspace, rules).into()
             }
+            Request::Disk => return blocking(move || Ok(Response::Disk(Box::new(service.host.disk())))).await,
             Request::Status => Input::Status(tag).into(),
             Request::Condition => Input::Condition(tag).into(),
             Request::Coordination => Input::Coordination(tag).into(),

@@ -442,6 +442,13 @@ pub enum Event {
         /// The first such write set of its origin.
         dot: Dot,
     },
+    /// Alarm: a node with the sled backend uses most of the memory that is available to it.
+    MemoryLow {
+        /// The memory that the process uses.
+        used_bytes: u64,
+        /// The most that it can get.
+        limit_bytes: u64,
+    },
 }
 
 /// How much of an epoch of its own a server had lost.
@@ -506,6 +513,7 @@ impl Event {
             Self::SalvageUnreadable { .. } => "salvage-unreadable",
             Self::StorageFailed { .. } => "storage-failed",
             Self::StateFailed { .. } => "state-failed",
+            Self::MemoryLow { .. } => "memory-low",
             Self::DiskFull { .. } => "disk-full",
             Self::DiskHasRoom => "disk-has-room",
             Self::CertificateExpiring { .. } => "certificate-expiring",

@@ -325,6 +325,13 @@ impl fmt::Display for Event {
             Self::StateFailed { reason } => {
                 write!(f, "the state store failed; restart this node, or writes will stop: {reason}")
             }
+            Self::MemoryLow { used_bytes, limit_bytes } => write!(
+                f,
+                "this node uses {} MiB of the {} MiB of memory available to it, and sled keeps its data in memory; add \
+                 memory, or stop the node and run `polyarch storage convert --config FILE --to fjall`",
+                used_bytes >> 20,
+                limit_bytes >> 20
+            ),
             Self::DiskFull { reason } => {
                 write!(f, "the disk is full, and this node rejects writes until space is freed: {reason}")
             }

@@ -5,6 +5,7 @@ pub mod certificates;
 pub mod commit;
 pub mod conflict;
 pub mod conflict_rate;
+pub mod disk;
 pub mod edit;
 pub(crate) mod event;
 mod event_text;
@@ -25,6 +26,7 @@ use crate::api::certificates::CertificatesView;
 use crate::api::commit::{Commit, Lifetime};
 use crate::api::conflict::{ConflictPage, ConflictQuery, ConflictValueQuery, ReviewRequest};
 use crate::api::conflict_rate::ConflictRateView;
+use crate::api::disk::DiskView;
 use crate::api::edit::{EditRequest, Explanation};
 use crate::api::health::ConditionView;
 use crate::api::ranges::{IdRequest, RangesView};
@@ -202,6 +204,8 @@ pub enum Request {
     StaleScan(ScanRequest),
     /// The node's certificates and the revocations that it has applied.
     Certificates,
+    /// The node's disk use and free space.
+    Disk,
 }
 
 /// Changes that are applied atomically.
@@ -362,6 +366,8 @@ pub enum Response {
     },
     /// To [`Request::Certificates`].
     Certificates(Box<CertificatesView>),
+    /// To [`Request::Disk`].
+    Disk(Box<DiskView>),
 }
 
 /// The merge rules of a keyspace, as a node sees them.
@@ -480,6 +486,7 @@ impl Request {
             | Self::Administer { .. }
             | Self::Certificates
             | Self::Coordination
+            | Self::Disk
             | Self::KeyspaceStats { .. }
             | Self::Lifetime { .. }
             | Self::Watch(_)

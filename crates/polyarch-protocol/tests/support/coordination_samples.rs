@@ -167,6 +167,7 @@ pub(crate) fn requests() -> Vec<(&'static str, ClientRequest)> {
         ("next-ids", Request::NextIds(ids)),
         ("revoke", administer(Command::Revoke(revocation()))),
         ("certificates", Request::Certificates),
+        ("disk", Request::Disk),
     ];
     requests.map(|(name, request)| (name, ClientRequest { id: 300, wait_ms: 0, token: None, request })).into()
 }
@@ -225,6 +226,7 @@ pub(crate) fn responses() -> Vec<(&'static str, ClientResponse)> {
         "key_sha256": vec![9; 32], "not_after_ms": 1, "authority_sha256": "ab", "authority_not_after_ms": 2,
         "trusted_sha256": ["ab", "cd"], "revoked": [revocation()]
     );
+    let disk = build!("backend": "sled", "used_bytes": 4, "state_bytes": 1, "log_bytes": 2, "free_bytes": 9);
     let responses = [
         ("barrier", Response::Barrier(build!("reached": applied(), "members": [report()], "token": "t"))),
         ("coordination", Response::Coordination(view)),
@@ -236,6 +238,7 @@ pub(crate) fn responses() -> Vec<(&'static str, ClientResponse)> {
         ("ranges", Response::Ranges(ranges)),
         ("ids", Response::Ids { ids: vec![1, 1 << 60], token: "t".into() }),
         ("certificates", Response::Certificates(certificates)),
+        ("disk", Response::Disk(disk)),
     ];
     let errors = refusals().into_iter().map(|(name, refusal)| (name, Err(refusal)));
     let results = responses.into_iter().map(|(name, response)| (name, Ok(response))).chain(errors);

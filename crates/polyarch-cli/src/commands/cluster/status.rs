@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use futures_util::future::join_all;
+use indicatif::HumanBytes;
 use polyarch_client::{
-    CertificatesView, Client, ConditionView, ConflictRateView, CoordinationView, DIGEST_BUCKETS, Dot, Error, FeedView,
-    MemberStatus, MergeRuleView, NodeAddress, Obstacle, PeerView, Refusal, RegainedView, StatusView, of_all_buckets,
+    CertificatesView, Client, ConditionView, ConflictRateView, CoordinationView, DIGEST_BUCKETS, DiskView, Dot, Error,
+    FeedView, MemberStatus, MergeRuleView, NodeAddress, Obstacle, PeerView, Refusal, RegainedView, StatusView,
+    of_all_buckets,
 };
 
 use crate::advice::quarantine_remedy;
@@ -38,6 +40,7 @@ With --json, one line per node:
    \"merge_rules\": [{\"keyspace\", \"rule\", \"unlawful\", \"not_applied_for\"}],
    \"different\": [{\"server_id\", \"equal_buckets\"}],
    \"conflict_rates\": [{\"keyspace\", \"writes\", \"conflicts\", \"alarm\"}],
+   \"disk\": {\"backend\", \"used_bytes\", \"state_bytes\", \"log_bytes\", \"free_bytes\"},
    \"upgrade_finished\", \"confirmed\", \"excused\": [ID..], \"quiesces\": [{\"gtid\", \"keyspace\", \"until_ms\"}],
    \"certificates\": {\"key_sha256\", \"not_after_ms\", \"ca_sha256\", \"ca_not_after_ms\", \"trusted_sha256\": [..],
    \"revoked_keys\"}}
@@ -142,9 +145,10 @@ impl Status {
     }
 
     fn print(&self, node: &NodeAddress, answer: &Answer, output: &mut Output) -> Result<(), Failure> {
-        let Answer { status, condition, conflict_rates, coordination, certificates } = answer;
+        let Answer { status, condition, conflict_rates, coordination, certificates, disk } = answer;
         if self.json {
             let object = StatusObject::of(node, status, condition.as_ref(), conflict_rates.as_deref());
+            let object = object.with_disk(disk.as_ref().map(Into::into));
             let object = object.with_certificates(certificates.as_ref().map(CertificatesObject::from));
             return output.json(&object.with(coordination.as_ref().map(CoordinationObject::from)));
         }
@@ -182,6 +186,7 @@ impl Status {
             c.log_bytes, c.link_bytes_sent, c.link_bytes_received
         ))?;
         certificates.iter().try_for_each(|view| output.line(described_certificates(view)))?;
+        disk.iter().try_for_each(|disk| output.line(format_args!("  disk      {}", described_disk(disk))))?;
         status.peers.iter().try_for_each(|peer| output.line(format_args!("  member {}", described(peer))))?;
         status.feeds.iter().try_for_each(|feed| output.line(format_args!("  feed   {}", described_feed(feed))))?;
         if let Some(condition) = condition {
@@ -213,15 +218,23 @@ struct Answer {
     conflict_rates: Option<Vec<ConflictRateView>>,
     coordination: Option<CoordinationView>,
     certificates: Option<CertificatesView>,
+    disk: Option<DiskView>,
 }
 
 impl Answer {
     /// Requests the rest, given the node's status.
     async fn with(status: StatusView, client: &Client) -> Result<Self, Error> {
         let (condition, conflict_rates) = (client.condition().await?, client.conflict_rates().await?);
-        let (coordination, certificates) = tokio::try_join!(client.coordination(), client.certificates())?;
-        Ok(Self { status, condition, conflict_rates, coordination, certificates })
+        let (coordination, certificates, disk) =
+            tokio::try_join!(client.coordination(), client.certificates(), client.disk())?;
+        Ok(Self { status, condition, conflict_rates, coordination, certificates, disk })
     }
+}
+
+fn described_disk(disk: &DiskView) -> String {
+    let [used, state, log] = [disk.used_bytes, disk.state_bytes, disk.log_bytes].map(HumanBytes);
+    let free = disk.free_bytes.map(|bytes| format!(", {} free", HumanBytes(bytes))).unwrap_or_default();
+    format!("{used} used (state store {state} in {}, log {log}){free}", disk.backend)
 }
 
 fn described_certificates(view: &CertificatesView) -> String {

@@ -1,4 +1,4 @@
-//! Commands that back up, restore, verify and repair a data directory.
+//! Commands that back up, restore, verify, repair and convert a data directory.
 
 pub(crate) mod backup;
 pub(crate) mod dropped_writes;
@@ -6,4 +6,5 @@ pub(crate) mod fork;
 pub(crate) mod log;
 pub(crate) mod repair;
 pub(crate) mod restore;
+pub(crate) mod storage;
 pub(crate) mod verify;

@@ -1,0 +1,169 @@
+//! `polyarch storage`: maintenance of a stopped node's state store.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+
+use clap::{Args, Subcommand, ValueEnum};
+use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
+use polyarch_node::{ConvertDataError, NodeConfig, StartError, StateBackend, convert};
+use polyarch_store::state::StateError;
+use polyarch_store::{ConvertError, ConvertPhase, ConvertProgress, Converted};
+use tokio::runtime::Builder;
+
+use crate::commands::maintenance::repair::nothing_changed;
+use crate::failure::Failure;
+use crate::json::disk::ConvertedObject;
+use crate::signals::stoppable;
+use crate::terminal::{Output, counted, note};
+
+/// The subcommands of `storage`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Storage {
+    Convert(Convert),
+}
+
+/// Convert a stopped node's state store to another backend, in place
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The command copies all records and the conflict ledger to a new state store, verifies the copy, and replaces the old \
+state store in one step. It needs disk space for the copy. The log and all other files stay as they are. Run it as \
+the user that runs the node.
+
+If the command is interrupted or killed, the node has either the old or the new state store. Run it again to finish.
+
+A configuration without `storage.state_backend` needs no change afterwards.
+
+With --json: {\"converted\", \"from\", \"to\", \"records\", \"bytes_before\", \"bytes_after\"}
+
+Example:
+  polyarch storage convert --config certs/node-1.toml --to fjall")]
+pub(crate) struct Convert {
+    /// The node's configuration file (TOML)
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+    /// The new backend
+    #[arg(long, value_enum, value_name = "BACKEND")]
+    to: Backend,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Backend {
+    /// For data of any size
+    Fjall,
+    /// For data that fits in memory
+    Sled,
+}
+
+impl Storage {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        match self {
+            Self::Convert(convert) => convert.run(),
+        }
+    }
+}
+
+impl Convert {
+    fn run(&self) -> Result<(), Failure> {
+        let config = NodeConfig::load(&self.config)?;
+        check_owner(&config.data_dir)?;
+        let to = match self.to {
+            Backend::Fjall => StateBackend::Fjall,
+            Backend::Sled => StateBackend::Sled,
+        };
+        let runtime = Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| Failure::system("start", &error))?;
+        let converted = runtime.block_on(convert_until_signal(config, to))?;
+        let mut output = Output::stdout();
+        match self.json {
+            true => output.json(&ConvertedObject::of(&converted, to))?,
+            false => output.line(summary(&converted, to))?,
+        }
+        output.flush()?;
+        if NodeConfig::load(&self.config).is_ok_and(|config| config.storage.state_backend != to) {
+            let file = self.config.display();
+            note(&format!("before you start the node, remove `state_backend` from {file} or set it to \"{to}\""));
+        }
+        Ok(())
+    }
+}
+
+async fn convert_until_signal(config: NodeConfig, to: StateBackend) -> Result<Converted, Failure> {
+    let (converted, signal) = stoppable("conversion", move |is_stopped| {
+        let mut display = ProgressDisplay::default();
+        convert(&config, to, |progress| {
+            display.show(progress);
+            !is_stopped.load(Ordering::Relaxed)
+        })
+    })
+    .await?;
+    converted.map_err(|error| match (error, signal) {
+        (ConvertDataError::Convert(ConvertError::Stopped), Some(signal)) => nothing_changed(signal),
+        (ConvertDataError::Start(error), _) => error.into(),
+        (ConvertDataError::Convert(ConvertError::Open(error)), _) => StartError::Open(error).into(),
+        (ConvertDataError::Convert(ConvertError::State(error)), _) => state_failure(&error),
+        (error, _) => Failure::usage(error),
+    })
+}
+
+fn state_failure(error: &StateError) -> Failure {
+    match (error.host_fault(), error) {
+        (Some(fault), _) => Failure::refused(error).host_hint(fault),
+        (None, StateError::NotBuilt(_) | StateError::Version(_)) => Failure::usage(error),
+        (None, _) => Failure::refused(error).hint("run `polyarch repair` first, then convert again"),
+    }
+}
+
+fn summary(converted: &Converted, to: StateBackend) -> String {
+    match converted.from {
+        None => format!("there was no state store yet; created one in {to}"),
+        Some(from) if from == to => format!("the state store already uses {to}"),
+        Some(from) => format!(
+            "converted {} from {from} ({}) to {to} ({})",
+            counted(converted.records, "record"),
+            HumanBytes(converted.bytes_before),
+            HumanBytes(converted.bytes_after)
+        ),
+    }
+}
+
+/// The new files are private to their creator, so a conversion by root would lock the node's user out.
+#[expect(unsafe_code, reason = "the standard library cannot query the user id")]
+fn check_owner(data_dir: &Path) -> Result<(), Failure> {
+    // SAFETY: the call has no arguments and cannot fail.
+    let user = unsafe { libc::geteuid() };
+    match std::fs::metadata(data_dir.join("identity.toml")).map(|metadata| metadata.uid()) {
+        Ok(owner) if user == 0 && owner != 0 => Err(Failure::usage(format_args!(
+            "{} belongs to user {owner}, who could not read files that root creates; nothing was changed",
+            data_dir.display()
+        ))
+        .hint(format_args!("run the command as that user, for example with `sudo -u '#{owner}'`"))),
+        _ => Ok(()),
+    }
+}
+
+/// One progress bar for each phase, on standard error. It is drawn only on a terminal.
+#[derive(Default)]
+struct ProgressDisplay(Option<(ConvertPhase, ProgressBar)>);
+
+impl ProgressDisplay {
+    fn show(&mut self, progress: ConvertProgress) {
+        self.0.take_if(|(phase, _)| *phase != progress.phase);
+        let (_, bar) = self.0.get_or_insert_with(|| (progress.phase, progress_bar(progress)));
+        bar.set_position(progress.records);
+    }
+}
+
+fn progress_bar(progress: ConvertProgress) -> ProgressBar {
+    let Some(total) = progress.total else { return crate::commands::spinner("counting records") };
+    let style = ProgressStyle::with_template("{msg:9} {wide_bar} {human_pos}/{human_len} records  {eta} left");
+    let bar = ProgressBar::new(total)
+        .with_style(style.expect("the template is valid"))
+        .with_message(if progress.phase == ConvertPhase::Copying { "copying" } else { "verifying" })
+        .with_finish(ProgressFinish::AndClear);
+    bar.tick();
+    bar
+}

@@ -1,0 +1,44 @@
+//! The alarm that a node's data is outgrowing its memory. It concerns sled, whose cache limit does not bound its memory.
+
+use std::time::{Duration, Instant};
+
+use polyarch_protocol::Event;
+use polyarch_store::state::StateBackend;
+
+use crate::events::EventLog;
+use crate::host::memory::MemoryUse;
+
+const MEASURE_EVERY: Duration = Duration::from_secs(2);
+/// The share of the available memory at which the alarm is raised, which leaves room for checkpoints and growth.
+const RAISE_PERCENT: u64 = 60;
+/// The share below which it ends.
+const CLEAR_PERCENT: u64 = 50;
+
+/// Watches the process's memory.
+pub(super) struct MemoryAlarm {
+    /// `None` if the backend's memory is bounded.
+    next: Option<Instant>,
+    alarm: Option<Event>,
+}
+
+impl MemoryAlarm {
+    pub(super) fn new(backend: StateBackend) -> Self {
+        Self { next: (backend == StateBackend::Sled).then(Instant::now), alarm: None }
+    }
+
+    pub(super) fn alarm(&self) -> Option<Event> {
+        self.alarm.clone()
+    }
+
+    pub(super) fn tick(&mut self, events: &mut EventLog) {
+        let Some(next) = self.next.as_mut().filter(|next| **next <= Instant::now()) else { return };
+        *next = Instant::now() + MEASURE_EVERY;
+        let Some(MemoryUse { used_bytes, limit_bytes }) = MemoryUse::measure() else { return };
+        let percent = if self.alarm.is_some() { CLEAR_PERCENT } else { RAISE_PERCENT };
+        let alarm = (used_bytes >= limit_bytes / 100 * percent).then_some(Event::MemoryLow { used_bytes, limit_bytes });
+        if let (None, Some(alarm)) = (&self.alarm, &alarm) {
+            events.tell(alarm);
+        }
+        self.alarm = alarm;
+    }
+}

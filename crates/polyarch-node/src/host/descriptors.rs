@@ -1,0 +1,24 @@
+//! The budget of file descriptors. Storage comes first, because a failed open stops the log until a restart.
+
+use polyarch_store::host::{descriptor_limit, raise_descriptor_limit};
+
+use crate::error::StartError;
+
+/// The lowest limit that a node works with. sled keeps about 85 files open, and twice as many while a state store is
+/// replaced.
+const LIMIT_MIN: usize = 256;
+/// Descriptors that connections to the metrics port never get.
+const RESERVED: usize = LIMIT_MIN - 32;
+
+/// Raises the process's soft limit, and fails if it is still too low.
+pub(crate) fn ensure_enough() -> Result<(), StartError> {
+    match raise_descriptor_limit() {
+        limit @ ..LIMIT_MIN => Err(StartError::Descriptors { limit, needed: LIMIT_MIN }),
+        _ => Ok(()),
+    }
+}
+
+/// How many descriptors unauthenticated connections may use. fjall's share also grows with the limit.
+pub(crate) fn for_metrics() -> usize {
+    (descriptor_limit().saturating_sub(RESERVED) / 3).max(1)
+}

@@ -1,0 +1,85 @@
+//! The memory that this process uses and may use, as Linux reports it.
+
+use std::fs;
+use std::path::Path;
+
+/// The files of a control group that limit its memory: those of cgroup v2, and that of v1.
+const CGROUP_LIMITS: [(&str, &str); 3] = [("", "memory.max"), ("", "memory.high"), ("memory", "memory.limit_in_bytes")];
+
+/// A measurement, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct MemoryUse {
+    /// The process's anonymous memory, resident or swapped out.
+    pub(crate) used_bytes: u64,
+    /// What `used_bytes` can grow to: the lowest of the control groups' limits and of what the machine has left.
+    pub(crate) limit_bytes: u64,
+}
+
+impl MemoryUse {
+    /// `None` on systems without `/proc`.
+    pub(crate) fn measure() -> Option<Self> {
+        Self::read(&|path| fs::read_to_string(path).ok())
+    }
+
+    fn read(file: &impl Fn(&Path) -> Option<String>) -> Option<Self> {
+        let status = file(Path::new("/proc/self/status"))?;
+        let used_bytes = field_bytes(&status, "RssAnon:")? + field_bytes(&status, "VmSwap:").unwrap_or(0);
+        let available = file(Path::new("/proc/meminfo")).and_then(|text| field_bytes(&text, "MemAvailable:"));
+        let limits = available.map(|available| used_bytes + available).into_iter().chain(cgroup_limit(file));
+        Some(Self { used_bytes, limit_bytes: limits.min()? })
+    }
+}
+
+/// The lowest limit of the process's control group and its ancestors.
+fn cgroup_limit(file: &impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let groups = file(Path::new("/proc/self/cgroup"))?;
+    let limit = |&(controller, name): &(&str, &str)| {
+        let mut lines = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
+        let (_, group) = lines.find(|(controllers, _)| controllers.split(',').any(|it| it == controller))?;
+        let root = Path::new("/sys/fs/cgroup").join(controller);
+        let of = |group: &Path| file(&root.join(group).join(name))?.trim().parse::<u64>().ok();
+        Path::new(group.trim_start_matches('/')).ancestors().filter_map(of).min()
+    };
+    CGROUP_LIMITS.iter().filter_map(limit).min()
+}
+
+/// The value of a line such as `VmSwap:  12 kB`.
+fn field_bytes(text: &str, name: &str) -> Option<u64> {
+    let value = text.lines().find_map(|line| line.strip_prefix(name))?;
+    Some(value.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? << 10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limit_mib(files: &[(&str, &str)]) -> u64 {
+        let machine = [
+            ("/proc/self/status", "Name:\tpolyarch\nRssAnon:\t  1024 kB\nVmSwap:\t  1024 kB\n"),
+            ("/proc/meminfo", "MemTotal:  999999 kB\nMemAvailable:  102400 kB\n"),
+        ];
+        let file = |path: &Path| {
+            let found = machine.iter().chain(files).find(|(name, _)| Path::new(name) == path);
+            found.map(|(_, text)| (*text).to_owned())
+        };
+        let measured = MemoryUse::read(&file).unwrap();
+        assert_eq!(measured.used_bytes, 2 << 20);
+        measured.limit_bytes >> 20
+    }
+
+    #[test]
+    fn the_lowest_limit_of_the_machine_and_the_control_groups_counts() {
+        assert_eq!(limit_mib(&[]), 102);
+        let unit = [
+            ("/proc/self/cgroup", "0::/system.slice/polyarch.service\n"),
+            ("/sys/fs/cgroup/system.slice/polyarch.service/memory.max", "max\n"),
+            ("/sys/fs/cgroup/system.slice/memory.max", "8388608\n"),
+        ];
+        assert_eq!((limit_mib(&unit[..2]), limit_mib(&unit)), (102, 8));
+        let container = [
+            ("/proc/self/cgroup", "5:cpu,cpuacct:/box\n4:memory:/box\n"),
+            ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "4194304\n"),
+        ];
+        assert_eq!(limit_mib(&container), 4);
+    }
+}
