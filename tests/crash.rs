@@ -1,4 +1,4 @@
-//! kill -9 of real nodes under load. `POLYARCH_CRASH_KILLS` says how often (default 5).
+//! kill -9 of real nodes under load. `POLYARCH_CRASH_KILLS` says how often, half of it with each backend (default 10).
 
 mod support;
 
@@ -13,17 +13,18 @@ const SETTINGS: &str = "[storage]\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_acknowledged_write_is_lost_when_nodes_are_killed() {
-    kill_under_load(SETTINGS, size("POLYARCH_CRASH_KILLS", 5)).await;
+    kill_under_load("sled").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_acknowledged_write_is_lost_with_the_states_in_fjall() {
-    kill_under_load(&format!("{SETTINGS}state_backend = \"fjall\"\n"), 5).await;
+    kill_under_load("fjall").await;
 }
 
-async fn kill_under_load(settings: &str, kills: u64) {
+async fn kill_under_load(backend: &str) {
+    let kills = size("POLYARCH_CRASH_KILLS", 10).div_ceil(2);
     let (seed, mut rng) = Rng::from_environment();
-    let mut cluster = Cluster::start_with(3, settings);
+    let mut cluster = Cluster::start_with(3, &format!("{SETTINGS}state_backend = \"{backend}\"\n"));
     cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");
     cluster.wait_until_equal(&[1, 2, 3], Duration::from_secs(20));
     let clients: Vec<_> = (1..=3).map(|server_id| cluster.client_of(server_id)).collect();

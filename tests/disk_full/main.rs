@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use disk::SmallDisk;
-use namespace::run_apart;
+use namespace::{run_apart, run_apart_with};
 use polyarch_client::{Client, Error, KeyspaceKind, Supersede};
 use polyarch_protocol::client::Refusal;
 use serde_json::Value;
@@ -43,6 +43,11 @@ const SPREAD_STEP: usize = 64;
 const SPREAD_BATCH: usize = 50;
 /// What the disk then has room for: more than a checkpoint counts.
 const SPREAD_LEFT: u64 = 13 << 20;
+
+/// Runs a test with each backend. The two runs are concurrent, because they mostly wait.
+fn run_apart_on_each_backend(test: &str, story: impl AsyncFnOnce()) {
+    run_apart_with(test, &[&[("POLYARCH_STATE_BACKEND", "sled")], &[("POLYARCH_STATE_BACKEND", "fjall")]], story);
+}
 
 /// A cluster of two whose first node has a small disk.
 struct Crowded {
@@ -124,7 +129,7 @@ impl Crowded {
 
 #[test]
 fn a_full_disk_stops_writes_and_nothing_else() {
-    run_apart("a_full_disk_stops_writes_and_nothing_else", async || {
+    run_apart_on_each_backend("a_full_disk_stops_writes_and_nothing_else", async || {
         let (seed, mut rng) = Rng::from_environment();
         let mut crowded = Crowded::start(DISK_MIB, "disk_reserve_mib = 16\nlog_retention = \"all\"\n").await;
         crowded.disk.take(16);
@@ -206,7 +211,7 @@ async fn a_state_that_failed_is_an_alarm_until_a_restart_though_the_cause_is_gon
 #[test]
 #[ignore = "long; .ci/run runs it"]
 fn a_full_disk_has_room_again_once_a_peer_has_the_log() {
-    run_apart("a_full_disk_has_room_again_once_a_peer_has_the_log", async || {
+    run_apart_on_each_backend("a_full_disk_has_room_again_once_a_peer_has_the_log", async || {
         let (_, mut rng) = Rng::from_environment();
         let mut ledger = Ledger::default();
         let crowded = Crowded::start(DISK_MIB, "disk_reserve_mib = 16\nlog_retention = \"members\"\n").await;
@@ -229,7 +234,7 @@ fn a_full_disk_has_room_again_once_a_peer_has_the_log() {
 #[test]
 #[ignore = "long; .ci/run runs it"]
 fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
-    run_apart("a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies", async || {
+    run_apart_on_each_backend("a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies", async || {
         let (seed, mut rng) = Rng::from_environment();
         let mut ledger = Ledger::default();
         let mut crowded = Crowded::start(DISK_MIB, "disk_reserve_mib = 0\nlog_retention = \"members\"\n").await;

@@ -16,6 +16,11 @@ const WAYS: [&[&str]; 2] = [&["--user", "--map-root-user", "--mount"], &["--moun
 /// Runs this test once more, as a process of its own in a mount namespace of its own, and `story` there. What it mounts
 /// goes with it, however it ends.
 pub(crate) fn run_apart(test: &str, story: impl AsyncFnOnce()) {
+    run_apart_with(test, &[&[]], story);
+}
+
+/// The same, in one concurrent process for each set of environment variables.
+pub(crate) fn run_apart_with(test: &str, environments: &[&[(&str, &str)]], story: impl AsyncFnOnce()) {
     if std::env::var_os(INSIDE).is_some() {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
         return runtime.expect("a runtime can be made").block_on(story());
@@ -31,14 +36,20 @@ pub(crate) fn run_apart(test: &str, story: impl AsyncFnOnce()) {
              as root, or set {SKIP}=1 to leave it out"
         )
     });
+    std::thread::scope(|scope| {
+        environments.iter().for_each(|environment| _ = scope.spawn(|| run_again(test, way, environment)));
+    });
+}
+
+fn run_again(test: &str, way: &[&str], environment: &[(&str, &str)]) {
     let executable = std::env::current_exe().expect("a process knows its program");
     let mut again = Command::new("unshare");
     again.args(way).arg(executable).args(["--exact", test, "--include-ignored", "--nocapture"]).env(INSIDE, "1");
-    let output = again.output().expect("it was there a moment ago");
+    let output = again.envs(environment.iter().copied()).output().expect("it was there a moment ago");
     // By way of the macros, so that it is shown with the rest of the test.
     println!("{}", String::from_utf8_lossy(&output.stdout));
     eprintln!("{}", String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "see what it says above");
+    assert!(output.status.success(), "{environment:?}: see what it says above");
     assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "no test is named {test}");
 }
 

@@ -70,7 +70,10 @@ impl Field {
         let (mut disks, mut clocks) = (BTreeMap::new(), BTreeMap::new());
         for at in &places {
             let node = cluster.node(at.server_id);
-            node.configure(settings);
+            // Every cluster has both backends, unless the environment selects one.
+            let mixed = ["sled", "fjall"][((seed ^ u64::from(at.server_id)) % 2) as usize];
+            let backend = std::env::var("POLYARCH_STATE_BACKEND").unwrap_or_else(|_| mixed.to_owned());
+            node.configure(&format!("{settings}state_backend = \"{backend}\"\n"));
             if apart::is_apart() {
                 node.run_under(apart::within(at.server_id));
                 disks.insert(at.server_id, disk_under(&mut cluster, at.server_id));
