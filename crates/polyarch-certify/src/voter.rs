@@ -239,6 +239,7 @@ impl<H: Host> Voter<H> {
             Some(journal) => journal,
             None => self.reset(Header::default()).await?,
         };
+        let vote = if seeded_bug("restored-voter-keeps-its-term") { journal.contents().header.vote } else { vote };
         journal.update_header(|header| (header.vote, header.is_verified) = (vote, false)).await.map_err(log_error)?;
         self.start(journal, Some(reports), None, None).await
     }

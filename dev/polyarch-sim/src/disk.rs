@@ -36,7 +36,7 @@ pub type SimJoinJob = JoinJob<SimulatedDisk, MemoryState>;
 pub type SimJoined = Joined<SimulatedDisk, MemoryState>;
 
 /// Bytes that a power cut keeps or loses as a whole.
-const PAGE_BYTES: usize = 512;
+pub(crate) const PAGE_BYTES: usize = 512;
 /// The disks that a node has had, told apart by what is added to the seed.
 const NEXT_DISK: u64 = 1;
 const SALVAGE_DISK: u64 = 1 << 63;
@@ -313,12 +313,12 @@ impl Devices {
     }
 }
 
-fn contents(disk: &SimulatedDisk) -> Vec<(String, Vec<u8>)> {
+pub(crate) fn contents(disk: &SimulatedDisk) -> Vec<(String, Vec<u8>)> {
     let names = disk.list().unwrap_or_default();
     names.into_iter().filter_map(|name| disk.contents(&name).map(|bytes| (name, bytes))).collect()
 }
 
-fn disk_with(seed: u64, files: &[(String, Vec<u8>)]) -> SimulatedDisk {
+pub(crate) fn disk_with(seed: u64, files: &[(String, Vec<u8>)]) -> SimulatedDisk {
     let disk = SimulatedDisk::new(seed, PAGE_BYTES);
     for (name, bytes) in files {
         disk.damage(name, |file| file.clone_from(bytes));

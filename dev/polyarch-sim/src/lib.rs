@@ -11,6 +11,7 @@
 //! - [`judges`]: what clients were promised, judged by what they were told and nothing else
 //! - [`coordination`]: scenarios for barriers, schema changes, quiesce, write concern, expiry and watch
 //! - [`ownership`]: scenarios for key ranges, compare-and-set, ids and idempotency keys
+//! - [`certified`]: scenarios for certified keyspaces, with their Raft voters
 //! - [`registers`], [`History`]: what should be seen, worked out from the outside
 //! - [`evidence`]: what a damaged disk may cost, worked out from the outside too
 //! - [`script`], [`story`]: small worlds in which nothing happens but what is said
@@ -23,6 +24,7 @@
 
 pub mod bugs;
 pub mod case;
+pub mod certified;
 pub mod client_history;
 pub mod coordination;
 pub mod coverage;

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use commands::cases::{replay, shrink};
+use commands::certify::{CertifyArguments, certify};
 use commands::exhaust::{ExhaustArguments, exhaust};
 use commands::run::{Seeds, run};
 use commands::{clear_progress, processors, show_progress};
@@ -64,6 +65,8 @@ enum Command {
     },
     /// Run every ordering of a few events on three nodes.
     Exhaust(ExhaustArguments),
+    /// Run transactions on a certified keyspace under faults, and check them for strict serializability.
+    Certify(CertifyArguments),
     /// Run each seeded bug until it is detected.
     Bugs {
         /// Number of seeds after which a bug counts as missed.
@@ -98,6 +101,7 @@ fn main() -> ExitCode {
         Some(Command::Shrink { seed, bug, seconds, out }) => shrink(seed, bug, seconds, out),
         Some(Command::Replay { which, trace, bug }) => replay(&which, trace, bug),
         Some(Command::Topologies { nodes, json }) => count_topologies(&nodes, json),
+        Some(Command::Certify(arguments)) => certify(&arguments),
         Some(Command::Exhaust(arguments)) => exhaust(&arguments),
         Some(Command::Bugs { seeds, judges_alone: true, .. }) => judge_bugs(seeds),
         Some(Command::Bugs { seeds, jobs, near, .. }) => catch_bugs(seeds, jobs, near),

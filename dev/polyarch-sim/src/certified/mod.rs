@@ -1,0 +1,240 @@
+//! Scenarios for certified keyspaces: list-append transactions on real replicas and voters, under faults.
+//!
+//! A voter is asynchronous, so these scenarios have a small event loop of their own. They share the nodes and the disks
+//! with the other scenarios. No node removes its log, so Raft snapshots occur and Polyarch snapshots do not.
+
+pub mod checks;
+mod clients;
+mod cluster;
+mod faults;
+mod history;
+mod network;
+mod voter;
+
+use std::fmt;
+use std::ops::AddAssign;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use polyarch_crdt::ClusterKey;
+use polyarch_protocol::admin::Command;
+use polyarch_protocol::catalog::{KeyspaceKind, MemberStatus};
+use polyarch_protocol::{Input, RequestTag, Topology};
+
+use crate::bugs::{self, Bug};
+use crate::invariants::{Checked, Violation, require};
+use crate::run::NO_PANIC;
+use crate::{Rng, Sink};
+use checks::MAKES_PROGRESS;
+use clients::KEYSPACE;
+use cluster::Cluster;
+
+/// The seeded bugs that these scenarios detect.
+pub const BUGS: [Bug; 7] = [
+    Bug { name: "conditions-ignored", what: "the leader commits a transaction whose reads have changed" },
+    Bug { name: "read-barrier-skipped", what: "a read does not ask the leader" },
+    Bug { name: "acknowledged-before-commit", what: "the leader responds before a majority has the write set" },
+    Bug { name: "raft-log-not-synced", what: "a voter acknowledges entries that are not on disk" },
+    Bug { name: "voter-restart-unchecked", what: "a restarted voter trusts its disk" },
+    Bug { name: "restored-voter-keeps-its-term", what: "a restarted voter does not move to an unused term" },
+    Bug { name: "restored-voter-votes-for-anyone", what: "a restarted voter supports a candidate that lacks entries" },
+];
+
+const FAULTS: usize = 12;
+/// How long a cluster without faults may take for any step.
+const PROGRESS_MS: u64 = 40_000;
+const COMMAND_TIMEOUT_MS: u32 = 5_000;
+
+/// What a seed fixes for its whole run.
+#[derive(Debug, Clone, Copy)]
+struct Settings {
+    nodes: usize,
+    voters: usize,
+    topology: &'static str,
+    heartbeat_ms: u64,
+    log_bytes: usize,
+    delay_ms_max: u64,
+    sync_ms_max: u64,
+    held_permille: u64,
+    /// How often the voters are changed, relative to the faults.
+    change_weight: u64,
+}
+
+impl Settings {
+    fn draw(rng: &mut Rng) -> Self {
+        let (nodes, voters) = rng.weighted(&[((3, 3), 3), ((4, 3), 3), ((5, 3), 2), ((5, 5), 2), ((6, 5), 1)]);
+        Self {
+            nodes,
+            voters,
+            topology: rng.weighted(&[("mesh", 1), ("ring", 1)]),
+            heartbeat_ms: rng.weighted(&[(250, 3), (500, 1)]),
+            log_bytes: rng.weighted(&[(1 << 10, 2), (4 << 10, 2), (1 << 20, 1)]),
+            delay_ms_max: rng.weighted(&[(2, 1), (10, 1), (30, 1)]),
+            sync_ms_max: rng.weighted(&[(2, 2), (20, 1)]),
+            held_permille: rng.weighted(&[(0, 1), (5, 1), (30, 1)]),
+            change_weight: rng.weighted(&[(0, 1), (4, 1), (10, 2)]),
+        }
+    }
+}
+
+/// What happened in one or more runs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Acknowledged transactions that appended.
+    pub commits: u64,
+    /// Linearizable reads.
+    pub reads: u64,
+    /// Transactions and reads that failed.
+    pub failed: u64,
+    /// Transactions with an unknown outcome.
+    pub unknown: u64,
+    /// Faults, and requests for other voters.
+    pub faults: u64,
+    /// Machines that were restored or emptied.
+    pub restores: u64,
+    /// Leaderships.
+    pub leaderships: u64,
+    /// Committed configurations of the group.
+    pub configurations: u64,
+}
+
+impl AddAssign for Counts {
+    fn add_assign(&mut self, other: Self) {
+        self.commits += other.commits;
+        self.reads += other.reads;
+        self.failed += other.failed;
+        self.unknown += other.unknown;
+        self.faults += other.faults;
+        self.restores += other.restores;
+        self.leaderships += other.leaderships;
+        self.configurations += other.configurations;
+    }
+}
+
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { commits, reads, failed, unknown, faults, restores, leaderships, configurations } = self;
+        write!(f, "{commits} commits, {reads} reads, {failed} failed, {unknown} unknown; {faults} faults, ")?;
+        write!(f, "{restores} restores, {leaderships} leaderships, {configurations} configurations")
+    }
+}
+
+/// The result of one seed.
+#[derive(Debug, Clone)]
+pub struct Run {
+    /// The first invariant that was broken.
+    pub violation: Option<Violation>,
+    /// The hash of the trace, which is the same on every run of the seed.
+    pub trace_hash: u64,
+    /// What happened.
+    pub counts: Counts,
+}
+
+/// Runs one seed, with one of [`BUGS`] or without.
+pub fn run(seed: u64, bug: Option<Bug>, sink: Sink) -> Run {
+    checks::watch_panics();
+    bugs::switch_on(bug);
+    let mut cluster = Cluster::new(seed, sink);
+    let result = catch_unwind(AssertUnwindSafe(|| cluster.run()));
+    bugs::switch_on(None);
+    let panicked = |_| checks::no_task_panicked().and(Err(Violation::new(NO_PANIC, "the simulator panicked")));
+    Run { violation: result.unwrap_or_else(panicked).err(), trace_hash: cluster.trace.hash(), counts: cluster.counts }
+}
+
+impl Cluster {
+    fn run(&mut self) -> Checked {
+        let settings = self.settings;
+        self.note(format_args!("{settings:?}"));
+        self.form()?;
+        self.start_clients();
+        self.faults.held_permille = settings.held_permille;
+        for _ in 0..FAULTS {
+            self.run_within((200, 14 * settings.heartbeat_ms))?;
+            self.inject_fault()?;
+        }
+        self.run_within((0, 2_000))?;
+        self.end_faults();
+        self.recover()?;
+        self.clients.history.check_isolation()?;
+        self.clients.history.check_outcomes()?;
+        self.check_final_state()
+    }
+
+    /// Forms the cluster and its group. Images are taken at every stage.
+    fn form(&mut self) -> Checked {
+        let Settings { nodes, voters, topology, .. } = self.settings;
+        (0..nodes).try_for_each(|at| self.start(at))?;
+        self.push(0, Input::Found(ClusterKey { id: 1, secret: [7; 32] }));
+        self.expect("all nodes join", |cluster| {
+            let catalogs = (0..nodes).filter_map(|at| cluster.process(at)).map(|process| &process.catalog);
+            let members = catalogs.flat_map(|catalog| catalog.members());
+            members.filter(|member| member.status == MemberStatus::Active).count() == nodes * nodes
+        })?;
+        let topology: Topology = topology.parse().expect("it is a topology");
+        self.request("the topology is set", |tag| Input::SetTopology(tag, topology.clone()))?;
+        self.command(&Command::FinishUpgrade)?;
+        (0..nodes).for_each(|at| self.take_image(at));
+        let set_voters = self.draw_voters(voters);
+        self.command(&set_voters)?;
+        let (name, kind) = (KEYSPACE.to_owned(), KeyspaceKind::Lww);
+        self.command(&Command::CreateCertified { name, kind, sequence: Default::default() })?;
+        (0..nodes).for_each(|at| self.take_image(at));
+        Ok(())
+    }
+
+    /// Requires that the cluster works again, and reads all keys.
+    fn recover(&mut self) -> Checked {
+        let (nodes, ended_ms) = (self.machines.len(), self.now_ms);
+        self.expect("every node commits", |cluster| {
+            cluster.clients.committed_ms.values().filter(|at_ms| **at_ms > ended_ms).count() == nodes
+        })?;
+        self.clients.are_stopping = true;
+        self.expect("every request gets a response", |cluster| cluster.clients.are_idle())?;
+        let set_voters = self.draw_voters(self.settings.voters);
+        self.command(&set_voters)?;
+        self.expect("all nodes and voters catch up", Self::has_converged)?;
+        self.retry("the final read succeeds", |cluster, at| {
+            cluster.begin_final_read(at)?;
+            cluster.expect("the final read gets a response", |cluster| cluster.clients.are_idle())?;
+            Ok(cluster.clients.history.last_read().is_some())
+        })?;
+        self.expect("all nodes and voters catch up", Self::has_converged)
+    }
+
+    fn expect(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) -> Checked {
+        let is_done = self.run_until(PROGRESS_MS, is_done)?;
+        self.require_progress(what, is_done)
+    }
+
+    fn require_progress(&self, what: &str, is_done: bool) -> Checked {
+        require(MAKES_PROGRESS, is_done, || {
+            let voters = self.machines.iter().map(|machine| (machine.status.role, machine.status.term));
+            format!("expected within {PROGRESS_MS} ms: {what}. The voters are {:?}", voters.collect::<Vec<_>>())
+        })
+    }
+
+    /// Repeats `attempt` on running nodes until it succeeds.
+    fn retry(&mut self, what: &str, attempt: impl Fn(&mut Self, usize) -> Result<bool, Violation>) -> Checked {
+        let end_ms = self.now_ms + PROGRESS_MS;
+        loop {
+            let at = self.rng.index(self.machines.len());
+            if self.process(at).is_some() && attempt(self, at)? {
+                return Ok(());
+            }
+            self.require_progress(what, self.now_ms < end_ms)?;
+            self.run_within((200, 500))?;
+        }
+    }
+
+    fn request(&mut self, what: &str, input: impl Fn(RequestTag) -> Input) -> Checked {
+        self.retry(what, |cluster, at| {
+            cluster.note(format_args!("node {} is asked: {what}", cluster::server_id(at)));
+            let request = cluster.administer(at, &input);
+            cluster.run_until(2 * u64::from(COMMAND_TIMEOUT_MS), |cluster| cluster.responses.contains_key(&request))?;
+            Ok(cluster.responses.get(&request).is_some_and(Result::is_ok))
+        })
+    }
+
+    fn command(&mut self, command: &Command) -> Checked {
+        self.request(&format!("{command:?}"), |tag| Input::Administer(tag, command.clone(), COMMAND_TIMEOUT_MS))
+    }
+}
