@@ -282,7 +282,9 @@ fn a_client_of_protocol_1_gets_an_error_that_it_can_decode() {
     for (name, new) in coordination_samples::refusals() {
         match new.clone().for_version_1() {
             Refusal::NotJoined => assert_eq!(new, Refusal::Joining),
-            Refusal::StorageFailed(_) => assert!(matches!(new, Refusal::OutcomeUnknown { .. }), "{name}"),
+            Refusal::StorageFailed(_) => {
+                assert!(matches!(new, Refusal::OutcomeUnknown { .. } | Refusal::Undecided), "{name}")
+            }
             old @ Refusal::Context(_) => assert_eq!(old.to_string(), new.to_string()),
             other => panic!("{name} became {other:?}"),
         }

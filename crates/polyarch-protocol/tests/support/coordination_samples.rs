@@ -9,8 +9,9 @@ use polyarch_protocol::admin::{Command, Release};
 use polyarch_protocol::call::{Call, CallBody, MemberReport, Report};
 use polyarch_protocol::catalog::{KeyspaceDefinition, KeyspaceKind, SystemRecord};
 use polyarch_protocol::certificates::Revocation;
+use polyarch_protocol::certification::{Leader, VoterSet};
 use polyarch_protocol::client::{
-    ClientRequest, ClientResponse, Cursor, Operation, Refusal, Request, Response, Supersede, Written,
+    ClientRequest, ClientResponse, Cursor, Operation, Refusal, Request, Response, ScanRequest, Supersede, Written,
 };
 use polyarch_protocol::commit::{Check, Commit, Condition, Idempotency, KeyExpiry, Lifetime, WriteConcern};
 use polyarch_protocol::conflict::{ReviewAction, ReviewRequest};
@@ -57,6 +58,10 @@ fn integers() -> KeyRange {
     KeyRange::integers(1, 1_000).expect("the bounds are in order")
 }
 
+fn set_voters() -> Command {
+    Command::SetVoters { voters: vec![1, 2, 3], is_new_group: true }
+}
+
 fn encoded(value: &impl serde::Serialize) -> Bytes {
     let mut bytes = Vec::new();
     polyarch_crdt::append_encoded(value, &mut bytes);
@@ -77,6 +82,8 @@ pub(crate) fn calls() -> Vec<(&'static str, PeerMessage)> {
         Work::Review(ReviewRequest { keyspace: name(), key: "k".into(), action }),
         Work::Move { keyspace: name(), range: integers(), to: 2, timeout_ms: 5_000 },
     ];
+    let leader_requests =
+        [Work::ReadBarrier { timeout_ms: 5_000 }, Work::Certified { command: set_voters(), timeout_ms: 5_000 }];
     let written = Written { dot: Some(DOT), hlc: Some(Hlc::new(TIME_MS, 3)), token: "t".into() };
     let results = vec![Ok(written), Err(Refusal::NotOwner { owner: 2, addresses: Vec::new() })];
     let bodies = [
@@ -87,6 +94,8 @@ pub(crate) fn calls() -> Vec<(&'static str, PeerMessage)> {
         ("reached-report", CallBody::Reached(Some(report()))),
         ("forward", forward(applied(), "app", &requests)),
         ("forwarded", CallBody::Forwarded(encoded(&(results, Some(applied()))))),
+        ("forward-to-leader", forward(applied(), "app", &leader_requests)),
+        ("raft", CallBody::Raft { group: DOT, bytes: "r".into() }),
     ];
     let call =
         |body| PeerMessage::Call(Box::new(Call { from: 1, to: 3, caller: 1 << 70, id: 300, hops_left: 6, body }));
@@ -98,9 +107,10 @@ pub(crate) fn system_records() -> Vec<(&'static str, SystemRecord)> {
     let boundary = |order, start, owner| {
         SystemRecord::Boundary(Boundary { keyspace: ID, order, start: Bytes::from_static(start), owner })
     };
+    let voters = VoterSet { version: Some((5, 300)), voters: [1, 2, 3].into(), learners: [4].into() };
     vec![
         ("level", SystemRecord::Level(3)),
-        ("redefined", SystemRecord::Redefined(definition)),
+        ("redefined", SystemRecord::Redefined(definition.clone())),
         ("dropped", SystemRecord::Dropped(name())),
         ("expiring", SystemRecord::Expiring),
         ("quiesce", SystemRecord::Quiesce(Quiesce { keyspace: Some(ID), until_ms: TIME_MS })),
@@ -113,6 +123,12 @@ pub(crate) fn system_records() -> Vec<(&'static str, SystemRecord)> {
         ("routing-prefer", SystemRecord::Routing(RoutingPolicy::Prefer)),
         ("sequence", SystemRecord::Sequence(SEQUENCE)),
         ("revocation", SystemRecord::Revocation(revocation())),
+        ("certifier", SystemRecord::Certifier),
+        ("leader", SystemRecord::Leader(Leader { group: DOT, server_id: 2, term: 6, voters })),
+        (
+            "certified-keyspace",
+            SystemRecord::CertifiedKeyspace(KeyspaceDefinition { kind: KeyspaceKind::Lww, ..definition }),
+        ),
     ]
 }
 
@@ -168,6 +184,21 @@ pub(crate) fn requests() -> Vec<(&'static str, ClientRequest)> {
         ("revoke", administer(Command::Revoke(revocation()))),
         ("certificates", Request::Certificates),
         ("disk", Request::Disk),
+        (
+            "create-certified",
+            administer(Command::CreateCertified { name: name(), kind: KeyspaceKind::Lww, sequence: SEQUENCE }),
+        ),
+        ("set-voters", administer(set_voters())),
+        ("stale-get", Request::StaleGet { keyspace: name(), key: "k".into() }),
+        (
+            "stale-scan",
+            Request::StaleScan(ScanRequest {
+                keyspace: "users".to_owned(),
+                prefix: Bytes::from_static(b"k"),
+                after: Some(Bytes::from_static(b"key")),
+                limit: 300,
+            }),
+        ),
     ];
     requests.map(|(name, request)| (name, ClientRequest { id: 300, wait_ms: 0, token: None, request })).into()
 }
@@ -201,6 +232,14 @@ pub(crate) fn refusals() -> Vec<(&'static str, Refusal)> {
         ("idempotency-unavailable", Refusal::IdempotencyUnavailable("clock".into())),
         ("idempotency-mismatch", Refusal::IdempotencyMismatch),
         ("retry-too-late", Refusal::RetryTooLate),
+        ("no-quorum", Refusal::NoQuorum { voters: vec![1, 2, 3] }),
+        ("leader-changed", Refusal::LeaderChanged),
+        ("undecided", Refusal::Undecided),
+        ("no-voters", Refusal::NoVoters),
+        ("mixed-transaction", Refusal::MixedTransaction { certified: name(), other: "carts".into() }),
+        ("not-for-certified", Refusal::NotForCertified { keyspace: name(), feature: "expiry".into() }),
+        ("invalid-voters", Refusal::InvalidVoters("twice".into())),
+        ("voter-change", Refusal::VoterChange("late".into())),
     ]
 }
 
@@ -212,11 +251,20 @@ pub(crate) fn responses() -> Vec<(&'static str, ClientResponse)> {
     let counters = json!({
         "calls_sent": 1, "calls_relayed": 2, "calls_dropped": 3, "concern_timeouts": 4, "conditions_failed": 5,
         "swept_dropped": 6, "swept_expired": 7, "late_writes": 8, "forwarded_writes": 9, "misrouted_writes": 10,
-        "replayed_writes": 11, "swept_receipts": 12,
+        "replayed_writes": 11, "swept_receipts": 12, "certified_commits": 13, "certified_aborts": 14, "no_quorum": 15,
     });
     let quiesces = [json!({ "gtid": DOT, "keyspace": name(), "until_ms": TIME_MS })];
-    let view =
-        build!("is_upgraded": true, "is_confirmed": false, "excused": [2], "quiesces": quiesces, "counters": counters);
+    let lags = [json!({ "server_id": 3, "entries": 7, "lag_ms": 300 })];
+    let voter =
+        json!({ "role": "Leader", "term": 6, "has_leader": true, "awaited": [1], "failure": "f", "lags": lags });
+    let certification = json!({
+        "group": DOT, "leader": 2, "term": 6, "has_leader": true, "voters": [1, 2, 3], "learners": [4],
+        "keyspaces": [ID], "voter": voter,
+    });
+    let view = build!(
+        "is_upgraded": true, "is_confirmed": false, "excused": [2], "quiesces": quiesces, "counters": counters,
+        "certification": certification,
+    );
     let stats = build!("keys": 1, "bytes": 2, "conflicting_keys": 3, "expiring_keys": 4, "expired_keys": 5);
     let lifetime = |lifetime| Response::Lifetime { lifetime, token: "t".into() };
     let (ranges, counts) =

@@ -68,6 +68,8 @@ pub(super) struct Observations {
     successors: BTreeMap<Option<Dot>, Dot>,
     /// The versions of the committed configurations.
     configurations: BTreeSet<Option<(u64, u64)>>,
+    /// How often a voter has started without a configuration, as an invited one does.
+    pub(super) empty_starts: u64,
     /// The machine that led in each term, and since when.
     pub(super) leaders: BTreeMap<u64, (usize, u64)>,
     /// For each machine: when the last write set that its voter committed was proposed.
@@ -108,7 +110,12 @@ impl Cluster {
             FromVoter::Committed(write_sets) => {
                 let dots: Vec<Dot> = write_sets.iter().map(dot_of).collect();
                 self.note(format_args!("voter {id} commits {} up to {:?}", dots.len(), dots.last()));
-                dots.into_iter().try_for_each(|dot| self.observations.note_commit(at, dot))?;
+                for dot in dots {
+                    let (committed, (after, _)) = (&mut self.machines[at].committed, self.observations.proposals[&dot]);
+                    let skips = !committed.is_empty() && after.is_some_and(|after| !committed.contains(&after));
+                    self.counts.snapshots += u64::from(committed.insert(dot) && skips);
+                    self.observations.note_commit(at, dot)?;
+                }
             }
             FromVoter::Status(status) => {
                 let before = std::mem::replace(&mut self.machines[at].status, status.clone());
@@ -130,6 +137,7 @@ impl Cluster {
             }
             FromVoter::Voters(voters) => {
                 self.note(format_args!("voter {id}: {voters:?}"));
+                self.observations.empty_starts += u64::from(voters.version.is_none());
                 self.counts.configurations += u64::from(self.observations.configurations.insert(voters.version));
             }
             FromVoter::Deposed | FromVoter::ChangeFailed(_) => self.note(format_args!("voter {id}: {message:?}")),

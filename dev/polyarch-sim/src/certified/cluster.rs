@@ -1,6 +1,6 @@
 //! The machines, their processes, and the event loop.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -55,6 +55,8 @@ pub(super) struct Machine {
     /// Whether the Raft disk is about to fail in a write, which a power cut follows.
     pub(super) is_losing_power: bool,
     pub(super) status: VoterStatus,
+    /// The write sets that the voter of this process has committed.
+    pub(super) committed: BTreeSet<Dot>,
     voter: Option<Voter>,
     for_voter: Vec<ToVoter>,
     wake_ms: Option<u64>,
@@ -97,6 +99,7 @@ impl Cluster {
                 raft_disk: SimulatedDisk::new(rng.bits(), PAGE_BYTES),
                 is_losing_power: false,
                 status: VoterStatus::default(),
+                committed: BTreeSet::new(),
                 voter: None,
                 for_voter: Vec::new(),
                 wake_ms: None,
@@ -235,7 +238,7 @@ impl Cluster {
     pub(super) fn kill(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         (machine.node.process, machine.voter, machine.node.paused_until_us) = (None, None, 0);
-        (machine.for_voter, machine.status) = Default::default();
+        (machine.for_voter, machine.status, machine.committed) = Default::default();
         machine.node.devices.kill();
         machine.raft_disk.restart();
         self.drop_links_of(at);

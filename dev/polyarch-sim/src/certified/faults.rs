@@ -31,7 +31,7 @@ impl Cluster {
     /// Injects one fault, or changes the voters.
     pub(super) fn inject_fault(&mut self) -> Checked {
         type Inject = fn(&mut Cluster, usize) -> Checked;
-        let faults: [(Inject, u64); 9] = [
+        let faults: [(Inject, u64); 11] = [
             (Self::partition_around, 4),
             (Self::disturb_link, 2),
             (Self::pause, 2),
@@ -40,6 +40,8 @@ impl Cluster {
             (Self::tear_raft_log, 1),
             (Self::restore, 4),
             (Self::restore_beside_stale_voters, 3),
+            (Self::restore_during_restart_checks, 2),
+            (Self::reinvite_beside_stale_voters, self.settings.change_weight / 3),
             (Self::request_other_voters, self.settings.change_weight),
         ];
         let any = self.rng.index(self.machines.len());
@@ -58,6 +60,13 @@ impl Cluster {
     /// The machine that led in the greatest term.
     fn leader(&self) -> usize {
         self.observations.leaders.values().last().map_or(0, |(at, _)| *at)
+    }
+
+    /// The followers, in a random order.
+    fn followers(&mut self) -> Vec<usize> {
+        let mut followers = self.draw_machines(self.machines.len());
+        followers.retain(|at| *at != self.leader() && self.machines[*at].status.role == VoterRole::Follower);
+        followers
     }
 
     /// `count` different machines.
@@ -173,9 +182,7 @@ impl Cluster {
 
     /// Restores a voter of a bare majority, so that it and the others form a majority that lacks the last commits.
     fn restore_beside_stale_voters(&mut self, _: usize) -> Checked {
-        let leader = self.leader();
-        let mut followers = self.draw_machines(self.machines.len());
-        followers.retain(|at| *at != leader && self.machines[*at].status.role == VoterRole::Follower);
+        let (leader, mut followers) = (self.leader(), self.followers());
         let stale: BTreeSet<usize> = followers.drain(..followers.len() / 2).collect();
         let Some(restored) = followers.pop().filter(|at| self.may_restore(*at)) else { return Ok(()) };
         self.take_image(restored);
@@ -190,11 +197,54 @@ impl Cluster {
         Ok(())
     }
 
-    fn request_other_voters(&mut self, at: usize) -> Checked {
-        let count = self.rng.weighted(&[(2, 1), (3, 6), (4, 1), (5, 3)]).min(self.machines.len());
-        let command = self.draw_voters(count);
+    /// Restores the only voter that has some entries, after it has reported them to the other, restarted voters.
+    fn restore_during_restart_checks(&mut self, _: usize) -> Checked {
+        self.note(format_args!("FAULT a restore during the restart checks"));
+        let leader = self.leader();
+        let partition = self.partition([leader].into());
+        self.run_within((200, 600))?;
+        self.crash_all(leader)?;
+        self.heal(partition);
+        self.run_until(5_000, |cluster| cluster.machines[leader].status.role == VoterRole::Follower)?;
+        self.run_within((0, 600))?;
+        self.restore(leader)
+    }
+
+    /// Removes a majority of the voters, of which only one learns of it. That one is then invited again, which empties its
+    /// log, and is left alone with the others.
+    fn reinvite_beside_stale_voters(&mut self, _: usize) -> Checked {
+        let (leader, mut followers) = (self.leader(), self.followers());
+        let mut removed: BTreeSet<usize> = followers.drain(..followers.len() / 2).collect();
+        let mut voters: Vec<usize> = (0..self.machines.len()).filter(|at| !removed.contains(at)).collect();
+        let Some(invited) = followers.pop().filter(|_| voters.len() > 2) else { return Ok(()) };
+        self.note(format_args!("FAULT node {} is removed and invited again", server_id(invited)));
+        let partition = self.partition(removed.clone());
+        self.run_within((1_500, 2_000))?;
+        voters.retain(|at| *at != invited);
+        self.request_voters(leader, &voters);
+        if self.run_until(3_000, |cluster| cluster.machines[invited].status.role == VoterRole::NonVoter)? {
+            voters.push(invited);
+            self.request_voters(leader, &voters);
+            let starts = self.observations.empty_starts;
+            self.run_until(3_000, |cluster| cluster.observations.empty_starts > starts)?;
+            removed.insert(invited);
+            let partition = self.partition(removed);
+            self.schedule_within((2_000, 5_000), Event::Heal(partition));
+        }
+        self.heal(partition);
+        Ok(())
+    }
+
+    fn request_voters(&mut self, at: usize, voters: &[usize]) {
+        let command = set_voters(voters);
         self.note(format_args!("node {} is asked for {command:?}", server_id(at)));
         self.administer(at, |tag| Input::Administer(tag, command, CHANGE_TIMEOUT_MS));
+    }
+
+    fn request_other_voters(&mut self, at: usize) -> Checked {
+        let count = self.rng.weighted(&[(2, 1), (3, 6), (4, 1), (5, 3)]).min(self.machines.len());
+        let voters = self.draw_machines(count);
+        self.request_voters(at, &voters);
         // The next fault then often hits the change itself.
         if self.rng.chance(500) {
             self.run_within((0, 300))?;
@@ -202,9 +252,8 @@ impl Cluster {
         }
         Ok(())
     }
+}
 
-    pub(super) fn draw_voters(&mut self, count: usize) -> Command {
-        let voters = self.draw_machines(count).into_iter().map(server_id).collect();
-        Command::SetVoters { voters, is_new_group: false }
-    }
+pub(super) fn set_voters(machines: &[usize]) -> Command {
+    Command::SetVoters { voters: machines.iter().copied().map(server_id).collect(), is_new_group: false }
 }

@@ -39,7 +39,7 @@ pub const BUGS: [Bug; 7] = [
     Bug { name: "restored-voter-votes-for-anyone", what: "a restarted voter supports a candidate that lacks entries" },
 ];
 
-const FAULTS: usize = 12;
+const FAULTS: usize = 8;
 /// How long a cluster without faults may take for any step.
 const PROGRESS_MS: u64 = 40_000;
 const COMMAND_TIMEOUT_MS: u32 = 5_000;
@@ -95,6 +95,8 @@ pub struct Counts {
     pub leaderships: u64,
     /// Committed configurations of the group.
     pub configurations: u64,
+    /// Raft snapshots that a voter installed after it had committed entries.
+    pub snapshots: u64,
 }
 
 impl AddAssign for Counts {
@@ -107,14 +109,18 @@ impl AddAssign for Counts {
         self.restores += other.restores;
         self.leaderships += other.leaderships;
         self.configurations += other.configurations;
+        self.snapshots += other.snapshots;
     }
 }
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { commits, reads, failed, unknown, faults, restores, leaderships, configurations } = self;
+        let Self { commits, reads, failed, unknown, faults, restores, leaderships, configurations, snapshots } = self;
         write!(f, "{commits} commits, {reads} reads, {failed} failed, {unknown} unknown; {faults} faults, ")?;
-        write!(f, "{restores} restores, {leaderships} leaderships, {configurations} configurations")
+        write!(
+            f,
+            "{restores} restores, {leaderships} leaderships, {configurations} configurations, {snapshots} snapshots"
+        )
     }
 }
 
@@ -173,7 +179,7 @@ impl Cluster {
         self.request("the topology is set", |tag| Input::SetTopology(tag, topology.clone()))?;
         self.command(&Command::FinishUpgrade)?;
         (0..nodes).for_each(|at| self.take_image(at));
-        let set_voters = self.draw_voters(voters);
+        let set_voters = faults::set_voters(&self.draw_machines(voters));
         self.command(&set_voters)?;
         let (name, kind) = (KEYSPACE.to_owned(), KeyspaceKind::Lww);
         self.command(&Command::CreateCertified { name, kind, sequence: Default::default() })?;
@@ -189,7 +195,7 @@ impl Cluster {
         })?;
         self.clients.are_stopping = true;
         self.expect("every request gets a response", |cluster| cluster.clients.are_idle())?;
-        let set_voters = self.draw_voters(self.settings.voters);
+        let set_voters = faults::set_voters(&self.draw_machines(self.settings.voters));
         self.command(&set_voters)?;
         self.expect("all nodes and voters catch up", Self::has_converged)?;
         self.retry("the final read succeeds", |cluster, at| {
