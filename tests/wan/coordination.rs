@@ -6,7 +6,7 @@ use crate::support::watcher::Watcher;
 use crate::support::{EQUAL_MAX, eventually};
 
 /// Equal applied-sets alone do not show that the far node has written its member record.
-fn two_members() -> Sites {
+pub(crate) fn two_members() -> Sites {
     let mut sites = Sites::start(INTERCONTINENTAL, 2, "");
     sites.start_far();
     eventually("the far node to join", EQUAL_MAX, || sites.cluster.status(2).filter(|s| s["status"] == "active"));

@@ -3,6 +3,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod certified;
 mod coordination;
 mod idle;
 mod interruptions;

@@ -39,6 +39,6 @@ pub use hlc::{Hlc, HlcClock, Observed};
 pub use record::{Field, FieldChange, FieldPath, Outcome, Record, Sibling, SiblingRef};
 pub use seeded::seeded_bug;
 #[cfg(feature = "seeded-bugs")]
-pub use seeded::switch_on;
+pub use seeded::{switch_on, switch_on_in_process};
 pub use token::{SessionToken, TokenError};
 pub use view::{lww, mv};

@@ -11,11 +11,14 @@ pub const fn seeded_bug(_name: &str) -> bool {
 }
 
 #[cfg(feature = "seeded-bugs")]
-pub use on::{seeded_bug, switch_on};
+pub use on::{seeded_bug, switch_on, switch_on_in_process};
 
 #[cfg(feature = "seeded-bugs")]
 mod on {
     use std::cell::Cell;
+    use std::sync::OnceLock;
+
+    static PROCESS_BUG: OnceLock<String> = OnceLock::new();
 
     thread_local! {
         static BUG: Cell<Option<&'static str>> = const { Cell::new(None) };
@@ -23,11 +26,16 @@ mod on {
 
     /// Whether the bug of this name is switched on in this thread.
     pub fn seeded_bug(name: &str) -> bool {
-        BUG.get() == Some(name)
+        BUG.get() == Some(name) || PROCESS_BUG.get().is_some_and(|bug| bug == name)
     }
 
     /// Switches one bug on in this thread, or all off.
     pub fn switch_on(name: Option<&'static str>) {
         BUG.set(name);
+    }
+
+    /// Switches one bug on in all threads, until the process ends. Only the first call has an effect.
+    pub fn switch_on_in_process(name: &str) {
+        PROCESS_BUG.get_or_init(|| name.to_owned());
     }
 }
