@@ -58,6 +58,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a p99 fsync latency above 500 ms"
 
+      - alert: PolyarchDiskFillsUp
+        expr: polyarch_disk_free_bytes < polyarch_disk_used_bytes / 4
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has less free disk space than a quarter of its data"
+
+      - alert: PolyarchNoQuorum
+        expr: polyarch_has_leader == 0 and polyarch_voters > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot serve certified keyspaces; run `polyarch certify status`"
+
       - alert: PolyarchCertificateExpiring
         expr: polyarch_active_alarms{alarm="certificate-expiring"} > 0
         labels:

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use polyarch_client::{Error, Refusal};
+use polyarch_client::{Error, Refusal, WriteConcern};
 use serde_json::json;
 
 use crate::group::{FAST_ELECTIONS, VOTERS, certified, despite_elections, other_voters};
@@ -38,11 +38,18 @@ async fn without_a_quorum_only_certified_writes_and_default_reads_fail() {
         tx.put("accounts", "refused", tx.get("accounts", "a").await?.unwrap());
         Ok::<_, Error>(())
     });
-    let waiting =
-        async { tokio::join!(impatient.put("accounts", "refused", "v"), impatient.get("accounts", "a"), transaction) };
+    // It arrives while the first read waits.
+    let later_get = async {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        impatient.get("accounts", "a").await
+    };
+    let (put, get) = (impatient.put("accounts", "refused", "v"), impatient.get("accounts", "a"));
+    let waiting = async { tokio::join!(put, get, later_get, transaction) };
+    let durable = client.with_write_concern(WriteConcern::Members(2));
     let others = async {
         for count in 0..5 {
             client.put("notes", "n", count.to_string()).await.unwrap();
+            durable.put("notes", "n", count.to_string()).await.unwrap();
             client.get("notes", "n").await.unwrap().unwrap();
             client.with_stale_reads().get("accounts", "a").await.unwrap().unwrap();
         }
@@ -53,8 +60,8 @@ async fn without_a_quorum_only_certified_writes_and_default_reads_fail() {
         _ = &mut waiting => panic!("requests that need no quorum waited behind those that do"),
         () = others => {}
     }
-    let (put, get, transaction) = waiting.await;
-    for error in [put.unwrap_err(), get.unwrap_err(), transaction.unwrap_err()] {
+    let (put, get, later_get, transaction) = waiting.await;
+    for error in [put.unwrap_err(), get.unwrap_err(), later_get.unwrap_err(), transaction.unwrap_err()] {
         assert_eq!(error.refusal(), Some(&Refusal::NoQuorum { voters: VOTERS.to_vec() }), "{error}");
     }
     eventually("the alarm", WITHIN, || cluster.has_alarm(leader, "no-quorum").then_some(()));

@@ -100,3 +100,50 @@ fn one_session_token_covers_certified_and_plain_writes() {
     assert_eq!(cluster.decided(4, &format!("get notes n --token {both}")).ok().text(), "first");
     cluster.decided(4, "get accounts b").exits(1);
 }
+
+#[test]
+fn a_quiesce_is_not_proven_while_proposals_of_a_former_leader_can_still_commit() {
+    let mut cluster = certified(3, FAST_ELECTIONS);
+    cluster.wait_for_voters(&ALL[..3]);
+    // All members are reachable, and no voter can be elected, because none can read its log.
+    for id in 1..=3 {
+        cluster.node(id).kill();
+        let raft = cluster.raft_directory(id);
+        std::fs::rename(&raft, raft.with_extension("away")).unwrap();
+        std::fs::write(raft, "").unwrap();
+    }
+    (1..=3).for_each(|id| cluster.node(id).serve());
+    cluster.wait_until_linked(WITHIN);
+    cluster.at(1, "quiesce notes").ok();
+    cluster.at(1, "quiesce accounts --timeout 3s").exits(4);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_runs_again_if_its_keyspace_is_truncated_after_its_read() {
+    let cluster = &certified(3, FAST_ELECTIONS);
+    cluster.commit(1, "a", "one");
+    let (client, mut attempts) = (cluster.client_of(1).with_timeout(WITHIN), 0);
+    let read = client.transaction(|tx| {
+        attempts += 1;
+        async move {
+            let read = tx.get("accounts", "a").await?;
+            if attempts == 1 {
+                cluster.decided(1, "keyspace truncate accounts --yes").ok();
+            }
+            tx.put("accounts", "b", "two");
+            Ok::<_, polyarch_client::Error>(read)
+        }
+    });
+    assert_eq!(read.await.unwrap(), None);
+}
+
+#[test]
+fn an_import_restores_a_deleted_key_without_a_note_about_its_context() {
+    let cluster = certified(3, FAST_ELECTIONS);
+    cluster.commit(1, "a", "one");
+    let exported = cluster.decided(1, "export accounts").ok().text();
+    cluster.decided(1, "delete accounts a").ok();
+    let imported = cluster.decided_with_input(1, "import accounts -", exported.as_bytes()).ok();
+    assert!(!imported.stderr.contains("ignored the context"), "{imported:?}");
+    assert_eq!(cluster.read(2, "a"), "one");
+}

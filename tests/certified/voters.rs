@@ -62,3 +62,14 @@ fn after_the_majority_is_lost_for_good_a_new_group_keeps_what_a_survivor_had() {
     assert_eq!(cluster.read(3, "a"), "two");
     cluster.assert_one_history(&[3, 4]);
 }
+
+#[test]
+fn a_leader_that_was_just_removed_can_be_added_again_immediately() {
+    let cluster = certified(3, FAST_ELECTIONS);
+    let leader = cluster.wait_for_voters(&VOTERS);
+    cluster.at(leader, &format!("node remove {leader}")).exits(3).says("it is a voter");
+    cluster.decided(leader, &format!("certify voters {}", listed(&other_voters(leader)))).ok();
+    cluster.decided(leader, "certify voters 1,2,3").ok();
+    assert!(!cluster.has_logged(leader, "this node reaches no leader"));
+    cluster.wait_for_voters(&VOTERS);
+}

@@ -12,6 +12,10 @@ tests:
       - { series: 'polyarch_log_sync_duration_seconds_bucket{instance="good", le="0.01"}', values: 0+9x20 }
       - { series: 'polyarch_log_sync_duration_seconds_bucket{instance="good", le="+Inf"}', values: 0+9x20 }
       - { series: 'polyarch_certificate_expiry_timestamp_seconds{instance="good"}', values: 9000000x20 }
+      - { series: 'polyarch_disk_used_bytes{instance="good"}', values: 1000x20 }
+      - { series: 'polyarch_disk_free_bytes{instance="good"}', values: 900x20 }
+      - { series: 'polyarch_has_leader{instance="good"}', values: 0x20 }
+      - { series: 'polyarch_voters{instance="good"}', values: 0x20 }
       - { series: 'up{job="polyarch", instance="bad"}', values: 0x20 }
       - { series: 'polyarch_takes_writes{instance="bad"}', values: 0x20 }
       - { series: 'polyarch_active_alarms{instance="bad", alarm="disk-full"}', values: 1x20 }
@@ -22,8 +26,12 @@ tests:
       - { series: 'polyarch_log_sync_duration_seconds_bucket{instance="bad", le="1"}', values: 0+9x20 }
       - { series: 'polyarch_log_sync_duration_seconds_bucket{instance="bad", le="+Inf"}', values: 0+9x20 }
       - { series: 'polyarch_certificate_expiry_timestamp_seconds{instance="bad"}', values: 3600x20 }
+      - { series: 'polyarch_disk_used_bytes{instance="bad"}', values: 1000x20 }
+      - { series: 'polyarch_disk_free_bytes{instance="bad"}', values: 100x20 }
+      - { series: 'polyarch_has_leader{instance="bad"}', values: 0x20 }
+      - { series: 'polyarch_voters{instance="bad"}', values: 3x20 }
     promql_expr_test:
       - expr: count by (instance) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
-          - { labels: '{instance="bad"}', value: 9 }
+          - { labels: '{instance="bad"}', value: 11 }

@@ -136,7 +136,11 @@ impl Instance {
                 self.raft.trigger().transfer_leader(successor).await.map_err(|error| error.to_string())?;
             }
         }
-        Ok(self.status(&metrics))
+        let mut status = self.status(&metrics);
+        if let Some(reports) = self.reports.as_ref().filter(|_| !status.has_leader) {
+            status.awaited = reports.ahead_of(last, group);
+        }
+        Ok(status)
     }
 
     /// Purges only up to the snapshot before the last, so that a follower that is slightly behind needs none.

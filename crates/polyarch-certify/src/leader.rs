@@ -3,6 +3,7 @@
 //! A leadership begins with a blank entry, whose commit decides everything that was proposed before. It ends at the first
 //! rejected proposal, or when the majority stops responding.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use openraft::async_runtime::WatchReceiver;
-use openraft::{Instant as _, RaftMetrics, ReadPolicy, ServerState};
+use openraft::{ChangeMembers, Instant as _, RaftMetrics, ReadPolicy, ServerState};
 use polyarch_protocol::voter::{FromVoter, ToVoter};
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -78,6 +79,7 @@ impl Leader {
         let mut outcomes = FuturesUnordered::<BoxFuture<'_, bool>>::new();
         let (mut polls, mut received) = (interval(POLL), Vec::new());
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        outcomes.push(self.leave_joint_consensus().map(|()| true).boxed());
         loop {
             let continues = tokio::select! {
                 biased;
@@ -100,6 +102,15 @@ impl Leader {
                         .boxed(),
                 );
             }
+        }
+    }
+
+    /// Completes a change of voters that an earlier leadership began. Until then, both majorities are needed.
+    async fn leave_joint_consensus(&self) {
+        let is_joint = self.raft.metrics().borrow_watched().membership_config.get_joint_config().len() > 1;
+        if is_joint {
+            // After an error, the next leadership or the next change completes it.
+            let _ = self.raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), false).await;
         }
     }
 

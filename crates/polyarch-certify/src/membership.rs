@@ -62,6 +62,9 @@ impl Reconfiguration {
         {
             return Ok(());
         }
+        if !present.nodes().contains(&server_id(*self.raft.node_id())) {
+            return Err("the leader is no longer a voter".to_owned());
+        }
         let new = voters - &present.nodes();
         for member in new.iter().copied() {
             let invited = timeout_at(deadline, self.invite(member)).await;

@@ -60,6 +60,12 @@ impl Reports {
         asked.into_iter().filter(|member| !self.0.contains_key(member) && !group.excused.contains(member)).collect()
     }
 
+    /// The members that reported entries after `last`, without which this voter cannot be elected.
+    pub(crate) fn ahead_of(&self, last: Option<LogId>, group: &Group) -> Vec<u32> {
+        let ahead = self.0.iter().filter(|(member, report)| report.last > last && !group.excused.contains(member));
+        ahead.map(|(member, _)| *member).collect()
+    }
+
     /// A term in which this server has certainly not voted.
     pub(crate) fn unused_term(&self) -> u64 {
         self.0.values().map(|report| report.term).max().unwrap_or(0) + 1
@@ -116,5 +122,7 @@ mod tests {
         assert_eq!(reports.floor(&group(&[])), Some(log_id::<Types>(5, 1, 40)));
         assert_eq!(reports.floor(&group(&[2])), Some(log_id::<Types>(2, 1, 10)));
         assert_eq!(reports.unused_term(), 6);
+        let own = Some(log_id::<Types>(2, 1, 10));
+        assert_eq!((reports.ahead_of(own, &group(&[])), reports.ahead_of(own, &group(&[2]))), (vec![2], vec![]));
     }
 }

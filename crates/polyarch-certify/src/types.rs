@@ -1,5 +1,6 @@
 //! The types with which `openraft` is instantiated.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -83,11 +84,11 @@ pub(crate) fn server_id(node_id: u64) -> u32 {
 }
 
 pub(crate) fn voter_set(stored: &StoredMembership) -> VoterSet {
-    VoterSet {
-        version: stored.log_id().map(|log_id| (log_id.leader_id.term, log_id.index)),
-        voters: stored.membership().voter_ids().map(server_id).collect(),
-        learners: stored.membership().learner_ids().map(server_id).collect(),
-    }
+    let old = stored.membership().get_joint_config().first();
+    let voters: BTreeSet<u32> = old.into_iter().flatten().copied().map(server_id).collect();
+    let nodes: BTreeSet<u32> = stored.membership().nodes().map(|(id, _)| server_id(*id)).collect();
+    let version = stored.log_id().map(|log_id| (log_id.leader_id.term, log_id.index));
+    VoterSet { version, learners: &nodes - &voters, voters }
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {

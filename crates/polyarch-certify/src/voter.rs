@@ -130,6 +130,7 @@ impl<H: Host> Voter<H> {
         self.network.cancel_all();
         if let Phase::Running { instance, .. } = std::mem::replace(&mut self.phase, Phase::Outside) {
             (self.outbox)(FromVoter::Deposed);
+            (self.outbox)(FromVoter::ChangeFailed("this node's voter has stopped".to_owned()));
             // An error of the instance was reported when it occurred.
             let _ = instance.raft.shutdown().await;
         }

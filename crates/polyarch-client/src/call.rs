@@ -79,7 +79,11 @@ impl Client {
         let is_write = is_write(&request.request);
         let mut needs_leader = self.nodes.routes.certified.need_leader(&request.request);
         let can_wait = needs_leader || self.nodes.routes.can_wait(&request.request);
-        let nodes = if can_wait { self.nodes.for_waiting() } else { &*self.nodes };
+        let nodes = match (needs_leader, can_wait) {
+            (true, _) => self.nodes.for_certified(),
+            (false, true) => self.nodes.for_waiting(),
+            (false, false) => &*self.nodes,
+        };
         let mut course = Course { nodes, deadline, is_write, setbacks: 0, behind: Vec::new(), detour: None };
         let waits_for_members =
             request.request.timeout_ms_mut().is_some_and(|timeout_ms| *timeout_ms == UNTIL_DEADLINE);
@@ -252,7 +256,11 @@ impl Course<'_> {
             Refusal::NoQuorum { .. } if self.deadline.at() > Instant::now() + 2 * MEMBERS_MARGIN.1 => {
                 self.take_detour(index, refusal)
             }
-            Refusal::LeaderChanged if self.deadline.allows_retry() => Ok(()),
+            Refusal::LeaderChanged => {
+                self.setbacks += 1;
+                sleep_until((Instant::now() + backoff(self.setbacks - 1)).min(self.deadline.at())).await;
+                if self.deadline.allows_retry() { Ok(()) } else { Err(Error::Refused(refusal)) }
+            }
             Refusal::OutcomeUnknown { owner } => {
                 let cause = format!("the node forwarded it to member {owner}, which did not respond");
                 Err(Error::OutcomeUnknown { node: self.nodes.address(index).clone(), cause })

@@ -36,6 +36,7 @@ pub(crate) struct Nodes {
     current: Arc<AtomicUsize>,
     rounds: AsyncMutex<Rounds>,
     waiting: OnceLock<Arc<Self>>,
+    certified: OnceLock<Arc<Self>>,
     pub(crate) routes: Routes,
 }
 
@@ -89,6 +90,7 @@ impl Nodes {
         Self {
             current: Arc::new(AtomicUsize::new(first % nodes.len())),
             waiting: OnceLock::new(),
+            certified: OnceLock::new(),
             dialler,
             nodes,
             rounds: AsyncMutex::default(),
@@ -103,9 +105,18 @@ impl Nodes {
     }
 
     /// The connections for calls that can wait for other members. A node responds in order, so such calls would delay all
-    /// others on their connection. Both sets of connections fail over together.
+    /// others on their connection. All sets of connections fail over together.
     pub(crate) fn for_waiting(&self) -> &Self {
-        self.waiting.get_or_init(|| Arc::new(Self { current: Arc::clone(&self.current), ..self.detached() }))
+        self.waiting.get_or_init(|| self.other_connections())
+    }
+
+    /// The connections for calls that need the Raft leader. Without a quorum, they must delay no other keyspace.
+    pub(crate) fn for_certified(&self) -> &Self {
+        self.certified.get_or_init(|| self.other_connections())
+    }
+
+    fn other_connections(&self) -> Arc<Self> {
+        Arc::new(Self { current: Arc::clone(&self.current), ..self.detached() })
     }
 
     pub(crate) fn len(&self) -> usize {

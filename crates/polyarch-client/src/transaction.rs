@@ -77,7 +77,8 @@ impl Client {
             let result = body(attempt.clone()).await;
             let conflict = match attempt.commit(self, result.is_ok()).await {
                 Ok(()) => return result,
-                Err(conflict @ Error::Refused(Refusal::Changed { .. })) => conflict,
+                // A context is rejected if its keyspace was truncated after the read.
+                Err(conflict @ Error::Refused(Refusal::Changed { .. } | Refusal::Context(_))) => conflict,
                 Err(error) => return Err(error.into()),
             };
             // The pause scales with the attempt's duration, which is how long the attempt could lose a conflict.

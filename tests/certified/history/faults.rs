@@ -103,10 +103,7 @@ impl Trial {
         replace(&image, &data);
         self.cluster.node(voter).serve();
         // The restart check needs all voters, and is complete once this voter follows a leader.
-        self.cluster.wait_for_group(voter, "all voters to vote", |status| {
-            let mut roles = status["members"].as_array().into_iter().flatten().map(|member| &member["role"]);
-            status["has_quorum"] == true && roles.all(|role| role != "checking" && role != "unreachable")
-        });
+        self.wait_until_all_vote();
         let [one, other] = other_voters(voter);
         let (witness, behind) = if self.leader_except(None) == one { (one, other) } else { (other, one) };
         self.isolate(behind);

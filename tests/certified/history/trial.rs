@@ -81,6 +81,16 @@ impl Trial {
         eventually("a leader", WITHIN, || VOTERS.into_iter().filter(|id| Some(*id) != except).find(leads))
     }
 
+    /// Asks each voter directly, because `certify status` would use the addresses of the relay.
+    #[track_caller]
+    pub(super) fn wait_until_all_vote(&self) {
+        let votes = |id: u32| {
+            let view = self.runtime.block_on(self.clients[id as usize - 1].certification());
+            view.is_ok_and(|view| view.has_leader)
+        };
+        eventually("all voters to vote", WITHIN, || VOTERS.into_iter().all(votes).then_some(()));
+    }
+
     /// Ends the load. The final reads go to the non-voter.
     pub(super) fn finish(&mut self) -> History {
         self.runtime.block_on(std::mem::take(&mut self.workload).finish(&self.clients[3]))

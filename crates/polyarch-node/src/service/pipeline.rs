@@ -27,6 +27,9 @@ use crate::channels::answers::Answer;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// How long a read waits for the forwarded writes of its connection to be replicated to this node.
 const FORWARDED_WAIT_MAX: Duration = Duration::from_secs(4);
+/// No request is received while a read waits for a leader. If none is found, the requests that start within this time have
+/// used up an unknown part of their deadlines, so they do not wait for a leader again.
+const BACKLOG_TIME: Duration = Duration::from_millis(200);
 /// A request for more ids starts only when all earlier responses are sent, so that large responses do not accumulate.
 const PIPELINED_IDS_MAX: u32 = 128;
 
@@ -91,6 +94,8 @@ pub(super) struct Pipeline<T> {
     watcher: Option<Watcher>,
     /// The forwarded writes of this connection that later reads wait for.
     forwarded: AppliedSet,
+    /// When a read last waited for a leader in vain.
+    no_quorum_at: Option<Instant>,
 }
 
 /// A request that has started.
@@ -133,6 +138,7 @@ impl<T: Transport> Pipeline<T> {
             advanced,
             watcher: None,
             forwarded: AppliedSet::new(),
+            no_quorum_at: None,
         }
     }
 
@@ -244,8 +250,11 @@ impl<T: Transport> Pipeline<T> {
         self.held.is_none()
     }
 
-    fn start(&mut self, request: ClientRequest, room: Room) {
+    fn start(&mut self, mut request: ClientRequest, room: Room) {
         let id = request.id;
+        if self.no_quorum_at.is_some_and(|at| at.elapsed() < BACKLOG_TIME) {
+            request.wait_ms = 1;
+        }
         if !is_immediate(&request.request) {
             self.reads.add(&ReadScope::of(&request.request));
             return self.pending.push_back(Pending::Deferred {
@@ -360,7 +369,12 @@ impl<T: Transport> Pipeline<T> {
 
     async fn wait_to_read(&mut self, request: &Request, since: Instant, wait: Duration) -> Result<(), Refusal> {
         if self.service.needs_barrier(request) {
-            self.service.pass_barrier(since, wait).await?;
+            let passed = self.service.pass_barrier(since, wait).await;
+            // A shortened wait must not shorten others, or no read could succeed again.
+            if matches!(passed, Err(Refusal::NoQuorum { .. })) && since.elapsed() >= BACKLOG_TIME {
+                self.no_quorum_at = Some(Instant::now());
+            }
+            passed?;
         }
         self.await_forwarded_writes().await
     }

@@ -22,7 +22,7 @@ impl fmt::Display for Event {
             ),
             Self::NoQuorum { awaited } => write!(
                 f,
-                "this node does not vote, because {} did not respond since its start. Restore the connection, or run \
+                "this node has waited for the Raft state of {} since its start. Restore the connection, or run \
                  `polyarch confirm --without {}` on this node if its data directory was not restored",
                 listed(awaited),
                 awaited.iter().map(u32::to_string).collect::<Vec<_>>().join(",")

@@ -154,7 +154,7 @@ pub struct VoterStatus {
     pub term: u64,
     /// Whether it leads a majority, or has recently received a message from a leader.
     pub has_leader: bool,
-    /// With [`VoterRole::Checking`]: the members that have not responded.
+    /// After a start: the members that have not responded, or whose reported entries have not arrived.
     pub awaited: Vec<u32>,
     /// With [`VoterRole::Failed`]: the error.
     pub failure: Option<String>,

@@ -19,9 +19,9 @@ pub const VOTERS_MAX: usize = 9;
 pub struct VoterSet {
     /// The term and index of its Raft log entry. A later configuration has a greater version.
     pub version: Option<(u64, u64)>,
-    /// The voters. During a change, those of both the old and the new configuration.
+    /// The voters. Until a change is complete, those of the old configuration.
     pub voters: BTreeSet<u32>,
-    /// The members that receive the Raft log and do not vote yet.
+    /// The other members that receive the Raft log, because they are becoming voters.
     pub learners: BTreeSet<u32>,
 }
 

@@ -121,7 +121,7 @@ impl<S: Storage> Replica<S> {
             Ok(status) if status != member.status && needs_no_ranges && self.owns_ranges(server_id) => Err(
                 "it owns key ranges (`polyarch node list`); move them first with `polyarch ranges move` or `polyarch keyspace pin`",
             ),
-            Ok(status) if status != member.status && needs_no_ranges && self.is_voter(server_id) => {
+            changed if changed != Ok(member.status) && needs_no_ranges && self.is_voter(server_id) => {
                 Err("it is a voter; replace it first with `polyarch certify voters`")
             }
             changed => changed,

@@ -283,7 +283,7 @@ fn a_client_of_protocol_1_gets_an_error_that_it_can_decode() {
         match new.clone().for_version_1() {
             Refusal::NotJoined => assert_eq!(new, Refusal::Joining),
             Refusal::StorageFailed(_) => {
-                assert!(matches!(new, Refusal::OutcomeUnknown { .. } | Refusal::Undecided), "{name}")
+                assert!(matches!(new, Refusal::OutcomeUnknown { .. } | Refusal::Undecided), "{name}");
             }
             old @ Refusal::Context(_) => assert_eq!(old.to_string(), new.to_string()),
             other => panic!("{name} became {other:?}"),

@@ -84,7 +84,7 @@ pub(crate) fn certify(arguments: &CertifyArguments) -> ExitCode {
         }
     };
     std::thread::scope(|scope| {
-        (0..arguments.jobs.unwrap_or_else(processors).max(1)).for_each(|_| _ = scope.spawn(work))
+        (0..arguments.jobs.unwrap_or_else(processors).max(1)).for_each(|_| _ = scope.spawn(work));
     });
     clear_progress();
     let Totals { done, failed, counts, .. } = *lock();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Subcommand;
 use futures_util::future::join_all;
-use polyarch_client::{CertificationView, Client, VoterRole};
+use polyarch_client::{CertificationView, Client, Refusal, VoterRole};
 
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
@@ -26,7 +26,7 @@ With --json: {\"voters\"}
 
 Examples:
   polyarch certify voters 1,2,3
-  polyarch node remove 3 --force && polyarch certify voters 1,2,4")]
+  polyarch certify voters 1,2,4 && polyarch node drain 3")]
     Voters {
         /// The server ids of all voters, separated by commas
         #[arg(value_name = "ID", required = true, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..))]
@@ -68,10 +68,12 @@ impl Certify {
 }
 
 async fn set_voters(client: &Client, mut voters: Vec<u32>, is_new_group: bool, json: bool) -> Result<(), Failure> {
-    match is_new_group {
-        true => client.start_new_group(&voters).await?,
-        false => client.set_voters(&voters).await?,
-    }
+    let result = if is_new_group { client.start_new_group(&voters).await } else { client.set_voters(&voters).await };
+    result.map_err(|error| match error.refusal() {
+        Some(Refusal::NoQuorum { .. }) => Failure::from(error)
+            .hint("if most voters are lost permanently or were restored from backups, add --new-group"),
+        _ => error.into(),
+    })?;
     voters.sort_unstable();
     if voters.len().is_multiple_of(2) {
         note("an even number of voters survives no more failures than one voter less");

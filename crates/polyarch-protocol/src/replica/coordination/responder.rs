@@ -70,7 +70,7 @@ impl<S: Storage> Replica<S> {
     /// Responds to the calls whose write sets are applied. The responses leave after the next sync.
     pub(super) fn respond(&mut self) {
         // A quiesced keyspace still changes until the leader's proposals from before the quiesce are committed.
-        if self.coordination.certifier.has_proposals_before_quiesce() {
+        if self.has_proposals_before_quiesce() {
             self.coordination.responder.checked_at = None;
             return self.respond_where(|report| report == Report::Nothing);
         }

@@ -48,10 +48,12 @@ impl Target {
             let is_kept = |sibling: &SiblingView| record.values.iter().any(|value| value.value == sibling.value);
             return Ok((if siblings.iter().all(is_kept) { Outcome::Put } else { Outcome::Replaced }, false));
         }
+        let mut is_context_invalid = false;
         if let Some(context) = &record.context {
             match self.merge(record, context, siblings).await {
+                Err(Error::Refused(Refusal::Context(_))) => is_context_invalid = true,
                 // In a certified keyspace a context is a condition.
-                Err(Error::Refused(Refusal::Context(_) | Refusal::Changed { .. })) => {}
+                Err(Error::Refused(Refusal::Changed { .. })) => {}
                 merged => return Ok((merged?, false)),
             }
         }
@@ -65,7 +67,7 @@ impl Target {
             _ if record.values.iter().all(has_bytes) => Outcome::Unchanged,
             _ => Outcome::Skipped,
         };
-        Ok((outcome, record.context.is_some()))
+        Ok((outcome, is_context_invalid))
     }
 
     async fn add(&self, record: &ImportRecord) -> Result<Outcome, Error> {

@@ -54,9 +54,14 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Whether this node has applied the record of its leadership, and with it every earlier committed write set.
-    pub(super) fn is_ready_leader(&self) -> bool {
+    pub(super) fn is_recorded_leader(&self) -> bool {
         let recorded = self.catalog.certification().leader_dot().map(|dot| dot.origin);
-        recorded.is_some() && recorded == self.leading_origin() && self.writes_refused().is_none()
+        recorded.is_some() && recorded == self.leading_origin()
+    }
+
+    /// A leader that has removed itself from the voters is about to step down, so requests wait for its successor.
+    pub(super) fn is_ready_leader(&self) -> bool {
+        self.is_recorded_leader() && self.is_voter(self.config.server_id) && self.writes_refused().is_none()
     }
 
     pub(super) fn has_room_to_certify(&self) -> bool {

@@ -60,11 +60,6 @@ impl Certifier {
     pub(super) fn note_quiesce(&mut self) {
         self.leadership.iter_mut().for_each(|leadership| leadership.proposals.mark());
     }
-
-    /// Whether write sets that were proposed before the last quiesce began are not yet applied.
-    pub(super) fn has_proposals_before_quiesce(&self) -> bool {
-        self.leadership.as_ref().is_some_and(|leadership| leadership.proposals.has_marked())
-    }
 }
 
 impl<S: Storage> Replica<S> {
@@ -72,6 +67,20 @@ impl<S: Storage> Replica<S> {
     #[inline]
     pub(in crate::replica) fn proposed_record(&self, key: &RecordKey) -> Option<&Record> {
         self.coordination.certifier.leadership.as_ref()?.proposals.record(key)
+    }
+
+    /// Whether write sets that this node proposed before a quiesce began can still be committed. Once its leadership has
+    /// ended, also by a restart, only the record of the next leader rules that out.
+    pub(super) fn has_proposals_before_quiesce(&self) -> bool {
+        let (certification, now_ms) = (self.catalog.certification(), self.writes.wall_ms());
+        let is_quiesced = |id| self.catalog.schema().quiesced_until(Some(id), now_ms).is_some();
+        match &self.coordination.certifier.leadership {
+            Some(leadership) if self.is_recorded_leader() => leadership.proposals.has_marked(),
+            _ => {
+                certification.leader().is_some_and(|leader| leader.server_id == self.config.server_id)
+                    && certification.keyspaces().iter().copied().any(is_quiesced)
+            }
+        }
     }
 
     /// Whether the keyspace of this name is certified.

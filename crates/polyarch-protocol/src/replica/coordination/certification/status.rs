@@ -87,7 +87,10 @@ impl<S: Storage> Replica<S> {
             Dependencies::Whole { applied, .. } => applied.seq(newest) == self.frontier.heads.head(newest).seq,
             Dependencies::Changed(_) => write_set.dot.origin == newest,
         };
-        if !continues && self.coordination.certifier.health.branches.insert(write_set.dot.origin) {
+        let branches = &mut self.coordination.certifier.health.branches;
+        if !continues && branches.insert(write_set.dot.origin) {
+            // The next write set of the other branch is no new incident.
+            branches.insert(newest);
             self.event(Event::CertifiedBranch { dot: write_set.dot });
         }
     }
