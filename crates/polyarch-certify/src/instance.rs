@@ -16,7 +16,7 @@ use crate::journal::Journal;
 use crate::leader::leading_term;
 use crate::machine::Machine;
 use crate::network::{Network, Request, Response};
-use crate::restart::Reports;
+use crate::restart::{Report, Reports};
 use crate::types::{Raft, Types, server_id, voter_set};
 
 /// A follower takes no more entries while its log has this many bytes, which happens if its replica stores nothing.
@@ -100,6 +100,14 @@ impl Instance {
             }
         };
         response.boxed()
+    }
+
+    /// Replaces a report of the restart check. Entries that were never committed can vanish with a restored disk, and no
+    /// candidate could reach the floor then. A later report is as valid as a first one that was delayed.
+    pub(crate) fn renew_report(&mut self, member: u32, report: Report) {
+        if let Some(reports) = &mut self.reports {
+            reports.insert(member, report);
+        }
     }
 
     fn may_campaign(&self, group: &Group) -> bool {

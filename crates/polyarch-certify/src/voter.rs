@@ -30,7 +30,7 @@ const RESTART_AFTER: Duration = Duration::from_secs(10);
 enum Phase {
     Outside,
     Checking { reports: Reports, asked: BTreeSet<u32> },
-    Running { instance: Box<Instance>, commands: mpsc::UnboundedSender<ToVoter> },
+    Running { instance: Box<Instance>, commands: mpsc::UnboundedSender<ToVoter>, asked: BTreeSet<u32> },
     Failed { reason: String, since: Instant },
 }
 
@@ -210,25 +210,33 @@ impl<H: Host> Voter<H> {
     }
 
     async fn take_report(&mut self, done: Option<(u32, Option<Response>)>) -> Result<(), String> {
-        let (Some((member, response)), Phase::Checking { reports, asked }) = (done, &mut self.phase) else {
-            return Ok(());
-        };
-        asked.remove(&member);
-        // Otherwise the next tick asks again.
-        let Some(Response::Report(report)) = response else { return Ok(()) };
-        reports.insert(member, report);
+        let Some((member, response)) = done else { return Ok(()) };
+        if let Phase::Checking { asked, .. } | Phase::Running { asked, .. } = &mut self.phase {
+            asked.remove(&member);
+        }
+        match (response, &mut self.phase) {
+            (Some(Response::Report(report)), Phase::Checking { reports, .. }) => reports.insert(member, report),
+            (Some(Response::Report(report)), Phase::Running { instance, .. }) => instance.renew_report(member, report),
+            // The next tick asks again.
+            _ => return Ok(()),
+        }
         self.continue_check().await
+    }
+
+    fn request_reports(&mut self, members: impl Iterator<Item = u32>) {
+        let (Phase::Checking { asked, .. } | Phase::Running { asked, .. }) = &mut self.phase else { return };
+        for member in members.filter(|member| asked.insert(*member)) {
+            let network = self.network.clone();
+            self.tasks.push(async move { Some((member, network.call(member, Request::Report).await)) }.boxed());
+        }
     }
 
     /// Requests the missing reports, or starts Raft if there are none.
     async fn continue_check(&mut self) -> Result<(), String> {
-        let Phase::Checking { reports, asked } = &mut self.phase else { return Ok(()) };
+        let Phase::Checking { reports, .. } = &mut self.phase else { return Ok(()) };
         let awaited = reports.awaited(&self.group);
-        for member in awaited.iter().copied().filter(|member| asked.insert(*member)) {
-            let network = self.network.clone();
-            self.tasks.push(async move { Some((member, network.call(member, Request::Report).await)) }.boxed());
-        }
         if !awaited.is_empty() {
+            self.request_reports(awaited.iter().copied());
             let mut status = VoterStatus::default();
             (status.role, status.awaited) = (VoterRole::Checking, awaited.into_iter().collect());
             self.set_status(status);
@@ -277,7 +285,7 @@ impl<H: Host> Voter<H> {
             None
         };
         self.tasks.push(leading.boxed());
-        self.phase = Phase::Running { instance: Box::new(instance), commands };
+        self.phase = Phase::Running { instance: Box::new(instance), commands, asked: BTreeSet::new() };
         Ok(())
     }
 
@@ -333,6 +341,7 @@ impl<H: Host> Voter<H> {
             }
             Phase::Running { instance, .. } => {
                 let status = instance.tick(&self.group).await?;
+                self.request_reports(status.awaited.iter().copied());
                 self.set_status(status);
             }
             Phase::Failed { since, .. } if since.elapsed() >= RESTART_AFTER => {
