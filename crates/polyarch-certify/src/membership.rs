@@ -42,12 +42,25 @@ impl Reconfiguration {
     pub(crate) async fn change(self, VoterChange { voters, timeout_ms }: VoterChange) {
         if let Err(reason) = self.try_change(&voters, Instant::now() + Duration::from_millis(timeout_ms)).await {
             (self.outbox)(FromVoter::ChangeFailed(reason));
+            // If this fails too, the next change removes them.
+            let _ = timeout(CLEANUP_TIMEOUT, self.remove_learners_except(&BTreeSet::new())).await;
         }
-        // A restarted voter waits for learners too, so none may be left. Otherwise the next change removes them.
-        let learners: BTreeSet<u64> = self.present().learners.into_iter().map(u64::from).collect();
-        if !learners.is_empty() {
-            let _ = timeout(CLEANUP_TIMEOUT, self.apply(ChangeMembers::RemoveNodes(learners))).await;
-        }
+    }
+
+    /// A restarted voter waits for learners too, so none may be left.
+    async fn remove_learners_except(&self, kept: &BTreeSet<u32>) -> Result<(), String> {
+        let membership = self.raft.metrics().borrow_watched().membership_config.clone();
+        let learners = membership.membership().learner_ids();
+        let removed: BTreeSet<u64> = learners.filter(|id| !kept.contains(&server_id(*id))).collect();
+        if removed.is_empty() { Ok(()) } else { self.apply(ChangeMembers::RemoveNodes(removed)).await }
+    }
+
+    /// A leader that has removed itself leads a little longer, and must change nothing more.
+    async fn check_is_voter(&self) -> Result<(), String> {
+        let own = *self.raft.node_id();
+        let is_voter =
+            self.raft.with_raft_state(move |state| state.membership_state.effective().voter_ids().any(|id| id == own));
+        if is_voter.await == Ok(true) { Ok(()) } else { Err("the leader is no longer a voter".to_owned()) }
     }
 
     fn present(&self) -> VoterSet {
@@ -56,14 +69,13 @@ impl Reconfiguration {
 
     async fn try_change(&self, voters: &BTreeSet<u32>, deadline: Instant) -> Result<(), String> {
         let late = |_| "a majority of the old or of the new voters did not respond in time".to_owned();
+        timeout_at(deadline, self.remove_learners_except(voters)).await.map_err(late)??;
+        self.check_is_voter().await?;
         let present = self.present();
         if present.voters == *voters
             && self.raft.metrics().borrow_watched().membership_config.get_joint_config().len() == 1
         {
             return Ok(());
-        }
-        if !present.nodes().contains(&server_id(*self.raft.node_id())) {
-            return Err("the leader is no longer a voter".to_owned());
         }
         let new = voters - &present.nodes();
         for member in new.iter().copied() {
@@ -80,6 +92,7 @@ impl Reconfiguration {
     }
 
     async fn apply(&self, change: ChangeMembers<u64, EmptyNode>) -> Result<(), String> {
+        self.check_is_voter().await?;
         let changed = self.raft.change_membership(change, false).await;
         changed.map(drop).map_err(|error| match error.forward_to_leader() {
             Some(_) => deposed(),
