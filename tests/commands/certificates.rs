@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use futures_util::StreamExt;
 use polyarch_client::{Client, KeyspaceKind, Profile};
 use polyarch_transport::certs::{CertificateOptions, create_ca, issue};
 use polyarch_transport::{describe, describe_all};
@@ -80,6 +81,9 @@ async fn a_revoked_client_is_cut_off_on_every_node_and_a_new_certificate_of_its_
         client.keyspaces().await.expect("it has a role");
     }
 
+    cluster.polyarch(["keyspace", "create", "notes", "--kind", "lww", "--write-concern", "all"]).ok();
+    let mut watch = app.watch("notes", "").await.unwrap();
+
     let began = Instant::now();
     cluster.polyarch(["certs", "revoke", &certificate]).ok().says("revoked on every member");
     for client in &connected {
@@ -92,6 +96,8 @@ async fn a_revoked_client_is_cut_off_on_every_node_and_a_new_certificate_of_its_
         assert!(error.to_string().contains("the certificate is revoked"), "{error}");
     }
     println!("cut off on all nodes after {:?}", began.elapsed());
+    let ended = async { while watch.next().await.is_some() {} };
+    tokio::time::timeout(EQUAL_MAX, ended).await.expect("the watch ends instead of retrying");
     let key = cluster.polyarch(["certs", "show", &certificate, "--json"]).ok().json()["key_sha256"].clone();
     let key = key.as_str().unwrap();
     assert_eq!(cluster.polyarch(["certs", "revoked"]).ok().text(), format!("{key}\tpolyarch://dev/client/app\n"));

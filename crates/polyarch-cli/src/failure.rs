@@ -214,7 +214,7 @@ impl From<polyarch_client::Error> for Failure {
                     "`ca` of the profile must be the CA of these nodes; `polyarch certs show FILE` prints a certificate's identity",
                 ),
                 Some(Obstacle::Refused) => Self::refused(&error)
-                    .hint("the node's log has the reason; compare the clocks, and run `polyarch certs show FILE` on both sides"),
+                    .hint("the node's log has the reason; check that its `ca` file has the CA of this certificate (`polyarch certs show FILE`), and compare the clocks"),
                 _ => Self::unreachable(&error)
                     .hint("check that the nodes are running; `polyarch serve` starts a node, and `polyarch dev` a local cluster"),
             },

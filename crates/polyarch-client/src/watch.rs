@@ -94,7 +94,9 @@ impl Watch {
 
     /// Whether a watch continues after this error, because a node may become available again.
     pub fn is_transient(error: &Error) -> bool {
-        error.is_unreachable() || matches!(error.refusal(), Some(Refusal::Behind { .. } | Refusal::Stopping))
+        // A rejected certificate, such as a revoked one, stays rejected.
+        (error.is_unreachable() && error.obstacle() != Some(crate::Obstacle::Refused))
+            || matches!(error.refusal(), Some(Refusal::Behind { .. } | Refusal::Stopping))
     }
 }
 

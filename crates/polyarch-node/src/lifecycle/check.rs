@@ -1,5 +1,7 @@
 //! The checks that a start makes before it opens the data, without starting a node.
 
+use polyarch_store::OpenError;
+use polyarch_store::state::{StateBackend, StateError};
 use polyarch_transport::Credentials;
 
 use super::init::{NodeIdentity, check_vacant, credentials, identified};
@@ -34,6 +36,12 @@ pub fn check(settings: &NodeSettings) -> Result<Checked, StartError> {
         }
         Err(error) => return Err(error),
     };
+    let wanted = config.storage.state_backend;
+    if let Ok(Some(found)) = StateBackend::of_directory(&config.data_dir)
+        && found != wanted
+    {
+        return Err(OpenError::State(StateError::OtherBackend { found, wanted }).into());
+    }
     let alarms = expiry_alarms(&credentials, settings.certificates.expiry_warning_days);
     let warnings = alarms.map(|alarm| alarm.to_string()).collect();
     Ok(Checked { credentials, identity, warnings })

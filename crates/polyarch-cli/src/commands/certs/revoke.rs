@@ -29,7 +29,7 @@ pub(crate) struct Revoke {
     /// Certificate file (PEM)
     #[arg(required_unless_present = "key_sha256")]
     file: Option<PathBuf>,
-    /// Instead of a file, the key's hash, as `polyarch certs show` prints it
+    /// Instead of a file, the `key sha256` that `polyarch certs show` prints
     #[arg(long, value_name = "HEX", conflicts_with = "file")]
     key_sha256: Option<KeyFingerprint>,
     /// Print one JSON object
@@ -63,9 +63,18 @@ impl Revoke {
                 return Err(Failure::usage("this is the certificate of the profile in use; nothing was revoked")
                     .hint("issue another administrator certificate, and run the command with that one"));
             }
-            let key = revocation.key_hex();
+            let (key, is_node) = (revocation.key_hex(), revocation.holder.contains("/node/"));
             let written = session.revoke(revocation).await?;
-            announce(&session, &written, self.json).await?;
+            announce(&session, &written, self.json).await.map_err(|failure| match is_node {
+                true => failure.hint(
+                    "a member that still uses this key is now cut off, with any writes that only it has, until it gets \
+                     a new certificate. Other members receive the revocation when they reconnect",
+                ),
+                false => failure,
+            })?;
+            if self.file.is_none() {
+                note("a hash is not checked against any certificate; it must be the `key sha256` of `polyarch certs show`");
+            }
             if !self.json {
                 let state = if written.dot.is_some() { "is" } else { "was already" };
                 note(&format!("key {key} {state} revoked on every member"));

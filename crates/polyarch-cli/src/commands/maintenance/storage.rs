@@ -122,7 +122,7 @@ fn summary(converted: &Converted, to: StateBackend) -> String {
         None => format!("there was no state store yet; created one in {to}"),
         Some(from) if from == to => format!("the state store already uses {to}"),
         Some(from) => format!(
-            "converted {} from {from} ({}) to {to} ({})",
+            "converted {} from {from} ({}) to {to} ({}); writes since the last checkpoint stay in the log",
             counted(converted.records, "record"),
             HumanBytes(converted.bytes_before),
             HumanBytes(converted.bytes_after)
