@@ -18,9 +18,11 @@ const LAYERS: &[(&str, u8)] = &[
     ("polyarch-node", 4),
     ("polyarch-sim", 4),
     ("polyarch-gateway", 5),
-    ("polyarch-cli", 6),
-    ("polyarch", 7),
-    ("polyarch-fuzz", 7),
+    ("polyarch-http", 6),
+    ("polyarch-resp", 6),
+    ("polyarch-cli", 7),
+    ("polyarch", 8),
+    ("polyarch-fuzz", 8),
 ];
 
 /// An outside world and the crates that may name it.
@@ -37,8 +39,10 @@ const WORLDS: &[(&str, &[&str])] = &[
     ("rustls", &["polyarch-transport", "polyarch-rogue"]),
     ("rcgen", &["polyarch-transport", "polyarch-rogue"]),
     ("socket2", &["polyarch-transport"]),
-    ("hyper", &["polyarch-node"]),
-    ("hyper-util", &["polyarch-node"]),
+    ("tokio-rustls", &["polyarch-transport"]),
+    ("axum", &["polyarch-http"]),
+    ("hyper", &["polyarch-http", "polyarch-node"]),
+    ("hyper-util", &["polyarch-http", "polyarch-node"]),
     ("x509-parser", &["polyarch-transport"]),
     // The simulator and the fuzzer are programs of their own.
     ("clap", &["polyarch-cli", "polyarch-fuzz", "polyarch-sim"]),

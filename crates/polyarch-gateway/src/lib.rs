@@ -1,0 +1,1 @@
+//! The TCP listener that Polyarch's gateways share.

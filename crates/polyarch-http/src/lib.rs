@@ -1,0 +1,1 @@
+//! Polyarch's HTTP API and console.

@@ -1,0 +1,1 @@
+//! Polyarch's Redis gateway.
