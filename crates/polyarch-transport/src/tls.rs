@@ -21,7 +21,6 @@ use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVeri
 use rustls::sign::SingleCertAndKey;
 use rustls::{
     CertificateError as TlsCertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme,
-    SupportedCipherSuite,
 };
 
 use crate::certificate::{self, CertificateNameError};
@@ -139,7 +138,7 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 
 pub(crate) fn sha256(bytes: &[u8]) -> Vec<u8> {
     // The suite's hash is SHA-256 by its name; this saves a dependency on a crate of hashes.
-    let SupportedCipherSuite::Tls13(suite) = rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
+    let suite = rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().expect("it is a TLS 1.3 suite");
     suite.common.hash_provider.hash(bytes).as_ref().to_vec()
 }
 
