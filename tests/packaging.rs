@@ -63,7 +63,10 @@ fn sources_include_only_files_of_their_own_package() {
             Path::new(package["manifest_path"].as_str().unwrap()).with_file_name("src").canonicalize().unwrap();
         // Cargo always packages the README that is beside the manifest.
         let readme = sources.with_file_name("README.md");
-        let is_packaged = |path: PathBuf| path.starts_with(&sources) || path == readme;
+        let manifest = std::fs::read_to_string(sources.with_file_name("Cargo.toml")).unwrap();
+        let is_console =
+            |path: &Path| manifest.contains("\"/console\"") && path.starts_with(sources.with_file_name("console"));
+        let is_packaged = |path: PathBuf| path.starts_with(&sources) || path == readme || is_console(&path);
         for file in files_under(&sources).iter().filter(|file| file.extension().is_some_and(|it| it == "rs")) {
             let text = std::fs::read_to_string(file).unwrap();
             for marker in ["include_str!(", "include_bytes!(", "#[path = "] {

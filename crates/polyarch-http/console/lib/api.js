@@ -1,0 +1,117 @@
+// Requests to the node that served the page.
+
+/** @import { Key, Keyspace } from '../types.js' */
+/** @typedef {Record<string, string | null | undefined>} Query */
+
+const TIMEOUT_MS = 30_000;
+/** A poll pauses for at least this multiple of its last duration, which bounds its load on a busy node. */
+const PAUSE_FACTOR = 3;
+const PAUSE_MS_MAX = 15_000;
+
+/** A failed request. `status` is 0 if there was no response. */
+export class ApiError extends Error {
+    /**
+     * @param {number} status
+     * @param {string} message
+     */
+    constructor(status, message) {
+        super(message.charAt(0).toUpperCase() + message.slice(1) + (message.endsWith('.') ? '' : '.'));
+        this.status = status;
+    }
+}
+
+/**
+ * Sends a request and returns the parsed response.
+ * @template [Result=unknown]
+ * @param {string} method
+ * @param {string} path The part after `/v1`.
+ * @param {object} [body]
+ * @returns {Promise<Result>}
+ */
+export async function send(method, path, body) {
+    let response, text;
+    try {
+        response = await fetch(`/v1${path}`, {
+            method,
+            headers: { Accept: 'application/json', ...(body && { 'Content-Type': 'application/json' }) },
+            body: body && JSON.stringify(body),
+            signal: AbortSignal.timeout(TIMEOUT_MS),
+        });
+        text = await response.text();
+    } catch {
+        const effect = method === 'GET' ? '' : ', so the outcome is unknown';
+        throw new ApiError(0, `The node did not respond${effect}. Check that it is running and reachable.`);
+    }
+    const json = response.headers.get('Content-Type')?.includes('json') ? JSON.parse(text) : undefined;
+    if (response.ok) return json;
+    throw new ApiError(response.status, json?.detail ?? `The request failed with status ${response.status}.`);
+}
+
+/** @type {<Result>(path: string, query?: Query) => Promise<Result>} */
+export function get(path, query = {}) {
+    return send('GET', withQuery(path, query));
+}
+
+/**
+ * The items of a list, or null if the user may not read it.
+ * @template Item
+ * @param {string} path
+ * @returns {Promise<Item[] | null>}
+ */
+export async function itemsIfPermitted(path) {
+    try {
+        return /** @type {{ items: Item[] }} */ (await get(path)).items;
+    } catch (error) {
+        if (hasStatus(error, 403)) return null;
+        throw error;
+    }
+}
+
+/** The keyspaces that the user can access, in order. A keyspace whose name is taken is named by its id. */
+export async function listKeyspaces() {
+    /** @type {Keyspace[]} */
+    const items = (await itemsIfPermitted('/keyspaces')) ?? [];
+    const named = items.map((keyspace) => (keyspace.by_name ? keyspace : { ...keyspace, name: keyspace.id }));
+    return named.sort((a, b) => a.name.localeCompare(b.name));
+}
+
+/** @type {(error: unknown, status: number) => boolean} */
+export function hasStatus(error, status) {
+    return error instanceof ApiError && error.status === status;
+}
+
+/** @type {(path: string, query: Query) => string} */
+export function withQuery(path, query) {
+    const pairs = Object.entries(query).flatMap(([name, value]) => (typeof value === 'string' ? [[name, value]] : []));
+    return pairs.length > 0 ? `${path}?${new URLSearchParams(pairs)}` : path;
+}
+
+/** @type {(keyspace: string, key: Key) => string} */
+export function keyLink(keyspace, { key, key_base64 }) {
+    return withQuery('#/data', { keyspace, key, key_base64 });
+}
+
+/**
+ * Calls `load` now, and then repeatedly while the page is visible, until `signal` aborts. Calls never overlap.
+ * @param {AbortSignal} signal
+ * @param {number} intervalMs
+ * @param {() => Promise<void>} load
+ * @param {(error: unknown) => void} report Receives each call's error, or null after a success.
+ * @returns {() => Promise<void>} A function that polls without waiting for the interval.
+ */
+export function poll(signal, intervalMs, load, report) {
+    let queue = Promise.resolve();
+    let timer = 0;
+    const refresh = () => (queue = queue.then(run));
+    async function run() {
+        clearTimeout(timer);
+        if (signal.aborted) return;
+        const started = performance.now();
+        await load().then(() => report(null), report);
+        const pauseMs = Math.min(PAUSE_FACTOR * (performance.now() - started), PAUSE_MS_MAX);
+        if (!document.hidden) timer = setTimeout(refresh, Math.max(intervalMs, pauseMs));
+    }
+    document.addEventListener('visibilitychange', refresh, { signal });
+    refresh();
+    return refresh;
+}

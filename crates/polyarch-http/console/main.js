@@ -1,0 +1,125 @@
+// The frame of the console: login, navigation and the connection to the node.
+
+/** @import { User } from './types.js' */
+/** @import { OpenView, View } from './lib/session.js' */
+import { get, hasStatus, poll, send } from './lib/api.js';
+import { focus, h, show, update } from './lib/dom.js';
+import { errorText, visible } from './lib/format.js';
+import { Session } from './lib/session.js';
+import { clusterView } from './views/cluster.js';
+import { conflictsView } from './views/conflicts.js';
+import { dataView } from './views/data.js';
+import { loginView } from './views/login.js';
+import { reviewView } from './views/review.js';
+import { button, toasts } from './widgets/controls.js';
+import { badge, failure, loading, notice } from './widgets/layout.js';
+
+const POLL_MS = 1000;
+const SECTIONS = ['Cluster', 'Data', 'Conflicts'];
+
+/** @type {{ path: string, section: string, open: OpenView }[]} */
+const ROUTES = [
+    { path: '#/cluster', section: 'Cluster', open: clusterView },
+    { path: '#/data', section: 'Data', open: dataView },
+    { path: '#/conflicts', section: 'Conflicts', open: conflictsView },
+    { path: '#/conflicts/review', section: 'Conflicts', open: reviewView },
+];
+
+/** Ends all polling of the current user. */
+let running = new AbortController();
+
+start();
+
+async function start() {
+    running.abort();
+    running = new AbortController();
+    const { signal } = running;
+    try {
+        const session = new Session(await get('/me'), await get('/status'));
+        if (!signal.aborted) showConsole(session, signal);
+    } catch (error) {
+        if (signal.aborted) return;
+        if (hasStatus(error, 401)) showLogin(false);
+        else document.body.replaceChildren(h('main', {}, failure(error, start)));
+    }
+}
+
+/** @param {boolean} isOptional */
+function showLogin(isOptional) {
+    running.abort();
+    document.title = 'Log in · Polyarch';
+    document.body.replaceChildren(loginView(start, isOptional));
+    document.querySelector('input')?.focus();
+}
+
+/** @type {(session: Session, signal: AbortSignal) => void} */
+function showConsole(session, signal) {
+    const nav = h('nav', { 'aria-label': 'Views' });
+    const connection = h('div', { class: 'connection' });
+    const main = h('main');
+    const brand = h('span', { class: 'brand' }, h('img', { src: '/console/icon.svg', alt: '' }), 'Polyarch');
+    show(toasts);
+    const header = h('header', { class: 'top' }, brand, nav, account(session));
+    document.body.replaceChildren(header, connection, main, toasts);
+    followLinks(session, nav, main, signal);
+
+    async function load() {
+        // A login can expire, be revoked or change in another tab.
+        /** @type {User} */
+        const { name, role } = await get('/me');
+        if (signal.aborted) return;
+        await (name === session.user.name && role === session.user.role ? session.load() : start());
+    }
+    poll(signal, POLL_MS, load, (error) => {
+        if (hasStatus(error, 401) && !signal.aborted) start();
+        main.classList.toggle('stale', error !== null);
+        update(connection, error !== null && notice('bad', `${errorText(error)} This page may be outdated. Retrying…`));
+    });
+}
+
+/** @param {Session} session */
+function account({ user }) {
+    return h('div', { class: 'row account' },
+        h('span', { class: 'user' }, visible(user.name)),
+        user.role !== 'none' && badge(user.role),
+        user.anonymous
+            ? button('Log in', () => showLogin(true))
+            : button('Log out', () => send('DELETE', '/login').then(start)));
+}
+
+/**
+ * Shows the view that the URL's fragment names, now and after each change.
+ * @type {(session: Session, nav: HTMLElement, main: HTMLElement, signal: AbortSignal) => void}
+ */
+function followLinks(session, nav, main, signal) {
+    /** @type {{ path: string, view: View } | undefined} */
+    let current;
+    let viewing = new AbortController();
+    /** @param {Event} [event] */
+    async function route(event) {
+        const [fragment] = location.hash.split('?');
+        const params = new URLSearchParams(location.hash.slice(fragment.length));
+        const { path, section, open } = ROUTES.find(({ path }) => path === fragment) ?? ROUTES[0];
+        document.querySelector('dialog')?.close();
+        if (current?.path === path && current.view.navigate?.(params)) return;
+        current = undefined;
+        viewing.abort();
+        const own = (viewing = new AbortController());
+        document.title = `${section} · ${session.nameOf(session.status.server_id)} · Polyarch`;
+        update(nav, SECTIONS.map((name) =>
+            h('a', { href: `#/${name.toLowerCase()}`, 'aria-current': name === section && 'page' }, name)));
+        show(main, loading());
+        if (event) focus(main);
+        try {
+            const view = await open(session, params, own.signal);
+            if (own.signal.aborted) return;
+            current = { path, view };
+            show(main, view.element);
+        } catch (error) {
+            if (!own.signal.aborted) show(main, failure(error, route));
+        }
+    }
+    signal.addEventListener('abort', () => viewing.abort());
+    window.addEventListener('hashchange', route, { signal });
+    route();
+}

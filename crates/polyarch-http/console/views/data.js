@@ -1,0 +1,135 @@
+// The keyspaces and their keys.
+
+/** @import { Key, Keyspace } from '../types.js' */
+/** @import { OpenView, Session } from '../lib/session.js' */
+import { get, keyLink, listKeyspaces, send, withQuery } from '../lib/api.js';
+import { focus, h, show, update } from '../lib/dom.js';
+import { keyText, visible } from '../lib/format.js';
+import { button, dialog, input, labelled, select } from '../widgets/controls.js';
+import { badge, card, empty, failure, hint, loading, pageHeader } from '../widgets/layout.js';
+import { entryView } from './entry.js';
+
+const PAGE_KEYS = 100;
+const TYPING_PAUSE_MS = 200;
+const KINDS = [
+    ['lww', 'lww: the last writer wins'],
+    ['mv', 'mv: concurrent values are all kept'],
+    ['doc', 'doc: JSON, merged field by field'],
+    ['set', 'set: added elements are all kept'],
+    ['counter', 'counter: increments are summed'],
+];
+
+/** @type {OpenView} */
+export async function dataView(session, params, signal) {
+    const keyspaces = await listKeyspaces();
+    const name = params.get('keyspace') ?? keyspaces.at(0)?.name;
+    const keyspace = keyspaces.find((keyspace) => keyspace.name === name);
+    const isAdmin = session.user.role === 'admin';
+    const header = pageHeader('Data', `Reads and writes go to ${session.nameOf(session.status.server_id)}`,
+        isAdmin && button('New keyspace', newKeyspace));
+    const element = h('div', { class: 'stack' }, header);
+    if (keyspaces.length === 0) {
+        const advice = isAdmin ? 'Select “New keyspace” to create one.' : 'Ask an administrator for access to one.';
+        element.append(h('div', { class: 'card' }, empty('No keyspaces', advice)));
+        return { element };
+    }
+
+    const detail = h('div', { class: 'detail' });
+    const keys = keyspace && keyList(session, keyspace, signal);
+    const missing = card('Keys', null, empty('Keyspace not found', 'Select one from the list.'));
+    const browser = h('div', { class: 'browser' }, keyspaceList(keyspaces, keyspace), keys?.element ?? missing, detail);
+    element.append(browser);
+    /** @param {URLSearchParams} params */
+    function navigate(params) {
+        if (!keyspace || !keys || (params.get('keyspace') ?? keyspaces[0].name) !== name) return false;
+        const key = { key: params.get('key') ?? undefined, key_base64: params.get('key_base64') ?? undefined };
+        const hasKey = params.has('key') || params.has('key_base64');
+        browser.classList.toggle('has-key', hasKey);
+        keys.mark(keyLink(keyspace.name, key));
+        const none = h('div', { class: 'card' }, empty('No key selected', 'Select a key to see its value.'));
+        show(detail, hasKey ? entryView(session, keyspace, key, keys.reload) : none);
+        focus(hasKey ? detail : keys.element);
+        return true;
+    }
+    navigate(params);
+    return { element, navigate };
+}
+
+/** @type {(keyspaces: Keyspace[], current?: Keyspace) => HTMLElement} */
+function keyspaceList(keyspaces, current) {
+    return card('Keyspaces', null, h('div', { class: 'menu' }, keyspaces.map(({ name, kind }) =>
+        h('a', { href: withQuery('#/data', { keyspace: name }), 'aria-current': name === current?.name && 'true' },
+            h('span', {}, visible(name)), badge(kind)))));
+}
+
+/**
+ * @param {Session} session
+ * @param {Keyspace} keyspace
+ * @param {AbortSignal} signal
+ */
+function keyList(session, { name }, signal) {
+    const list = h('div', { class: 'menu' }, loading());
+    const prefix = input({ type: 'search', placeholder: 'Filter by prefix', 'aria-label': 'Key prefix' });
+    /** @type {{ items: Key[], next: string | null } | undefined} */
+    let loaded;
+    let [selected, generation, timer] = ['', 0, 0];
+    prefix.oninput = () => {
+        clearTimeout(timer);
+        timer = setTimeout(reload, TYPING_PAUSE_MS);
+    };
+    const reload = () => load([], null);
+
+    /** @type {(earlier: Key[], after: string | null) => Promise<void>} */
+    async function load(earlier, after) {
+        const own = ++generation;
+        try {
+            const query = { prefix: prefix.value, after, limit: String(PAGE_KEYS) };
+            /** @type {NonNullable<typeof loaded>} */
+            const page = await get(`/keyspaces/${encodeURIComponent(name)}/keys`, query);
+            if (own !== generation || signal.aborted) return;
+            // A scan over expired or inaccessible keys returns empty pages.
+            if (page.items.length === 0 && page.next) return load(earlier, page.next);
+            loaded = { items: [...earlier, ...page.items], next: page.next };
+            render();
+        } catch (error) {
+            if (own === generation) update(list, failure(error, reload));
+        }
+    }
+    function render() {
+        if (!loaded) return;
+        const { items, next } = loaded;
+        const links = items.map((key) => {
+            const href = keyLink(name, key);
+            return h('a', { href, 'aria-current': href === selected && 'true' }, h('code', {}, keyText(key)));
+        });
+        const none = prefix.value
+            ? empty('No matching keys', 'Try a shorter prefix.')
+            : empty('No keys yet', 'Add a key, or load a file with ', h('code', {}, 'polyarch import'), '.');
+        update(list, links.length > 0 ? links : none, next && button('Load more', () => load(items, next)));
+    }
+    /** @param {string} href */
+    function mark(href) {
+        selected = href;
+        render();
+    }
+    reload();
+    const element = card('Keys', session.mayWrite && button('New key', () => newKey(name)), prefix, list);
+    return { element, reload, mark };
+}
+
+/** @param {string} keyspace */
+function newKey(keyspace) {
+    const key = input({ required: true });
+    dialog('New key', 'Continue', () => location.assign(keyLink(keyspace, { key: key.value })), labelled('Key', key));
+}
+
+function newKeyspace() {
+    const name = input({ required: true });
+    const kind = select(KINDS, 'lww');
+    async function create() {
+        await send('PUT', `/keyspaces/${encodeURIComponent(name.value)}`, { kind: kind.value });
+        location.assign(withQuery('#/data', { keyspace: name.value }));
+    }
+    dialog('New keyspace', 'Create', create, labelled('Name', name), labelled('Kind', kind),
+        hint('The kind determines how concurrent writes merge. It cannot be changed later.'));
+}

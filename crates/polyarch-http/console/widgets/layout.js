@@ -1,0 +1,61 @@
+// Cards, tables, badges and messages.
+
+/** @import { Child, Children } from '../lib/dom.js' */
+/** @typedef {'good' | 'warn' | 'bad' | 'info' | 'plain'} Tone */
+import { h } from '../lib/dom.js';
+import { errorText } from '../lib/format.js';
+
+/** @type {(title: string, subtitle: Child, ...actions: Children) => HTMLElement} */
+export function pageHeader(title, subtitle, ...actions) {
+    return h('div', { class: 'page-header' },
+        h('div', {}, h('h1', {}, title), h('p', { class: 'muted' }, subtitle)),
+        h('div', { class: 'row' }, ...actions));
+}
+
+/** @type {(title: string, aside: Child | Child[], ...content: Children) => HTMLElement} */
+export function card(title, aside, ...content) {
+    return h('section', { class: 'card', 'aria-label': title },
+        h('header', {}, h('h2', {}, title), h('div', { class: 'row' }, aside)),
+        ...content);
+}
+
+/**
+ * A table whose rows become labelled blocks on a narrow screen.
+ * @param {string[]} columns
+ * @param {{ key: string, cells: Children }[]} rows
+ */
+export function table(columns, rows) {
+    return h('table', {},
+        h('thead', {}, h('tr', {}, columns.map((column) => h('th', { scope: 'col' }, column)))),
+        h('tbody', {}, rows.map(({ key, cells }) => h('tr', { 'data-key': key },
+            cells.map((cell, index) => h('td', { 'data-label': columns[index] }, h('div', {}, cell)))))));
+}
+
+/** @type {(text: string, tone?: Tone) => HTMLElement} */
+export function badge(text, tone = 'plain') {
+    return h('span', { class: `badge ${tone}` }, text);
+}
+
+/** @param {Children} content */
+export function hint(...content) {
+    return h('p', { class: 'hint' }, ...content);
+}
+
+/** @type {(title: string, ...advice: Children) => HTMLElement} */
+export function empty(title, ...advice) {
+    return h('div', { class: 'empty' }, h('strong', {}, title), h('p', {}, ...advice));
+}
+
+export function loading() {
+    return h('p', { class: 'empty loading' }, 'Loading…');
+}
+
+/** @type {(tone: Tone, text: string, ...actions: Children) => HTMLElement} */
+export function notice(tone, text, ...actions) {
+    return h('div', { class: `notice ${tone}`, role: tone === 'bad' && 'alert' }, h('p', {}, text), ...actions);
+}
+
+/** @type {(error: unknown, retry?: () => unknown) => HTMLElement} */
+export function failure(error, retry) {
+    return notice('bad', errorText(error), retry && h('button', { type: 'button', onclick: retry }, 'Try again'));
+}
