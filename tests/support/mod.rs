@@ -18,6 +18,7 @@
 
 pub(crate) mod clock;
 pub(crate) mod disk;
+pub(crate) mod gateways;
 mod image;
 pub(crate) mod ledger;
 pub(crate) mod watcher;

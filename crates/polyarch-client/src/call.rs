@@ -370,6 +370,7 @@ fn is_write(request: &Request) -> bool {
         | Request::CreateKeyspace { .. }
         | Request::SetTopology(_)
         | Request::ChangeMember { .. }
+        | Request::ChangeUser { .. }
         | Request::Review(_) => true,
         Request::Commit(commit) => !commit.edits.is_empty() || !commit.expiries.is_empty(),
         Request::Administer { command, .. } => !command.is_idempotent(),
@@ -391,6 +392,7 @@ fn is_write(request: &Request) -> bool {
         | Request::Certificates
         | Request::Coordination
         | Request::Disk
+        | Request::Users
         | Request::Ranges { .. }
         // Ids whose response is lost are a gap.
         | Request::NextIds(_)

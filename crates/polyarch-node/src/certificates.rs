@@ -78,9 +78,10 @@ impl Certificates {
 
     /// Enforces each revocation when it is published, until the task is aborted.
     pub(crate) async fn watch_revocations(self: Arc<Self>, view: Arc<View>) {
-        loop {
+        let mut catalog = view.catalog();
+        catalog.mark_changed();
+        while catalog.changed().await.is_ok() {
             self.enforce_revocations(&view.published().catalog);
-            view.catalog_changed().await;
         }
     }
 

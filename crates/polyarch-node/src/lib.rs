@@ -2,6 +2,7 @@
 //!
 //! - `driver`: the one thread that owns the replica and the log; group commit happens here.
 //! - `service`: client requests, from QUIC or from this process.
+//! - `connector`: authentication and connections for gateways.
 //! - `peers`: the links to other members, with their feeds and snapshots.
 //! - `channels`: the messages between the driver and those tasks.
 //! - `view`: the published state that reads see.
@@ -28,6 +29,7 @@ mod buckets;
 mod certificates;
 mod channels;
 mod config;
+mod connector;
 mod driver;
 mod error;
 mod events;
@@ -42,11 +44,13 @@ mod service;
 mod view;
 
 pub use backup_reader::{BackupReadError, BackupReader};
+pub use config::gateway::{Gateway, GatewayConfig};
 pub use config::settings::{CertificatesConfig, ClusterConfig, NetworkConfig, NodeSettings, RestartCheck, WatchConfig};
 pub use config::{
     CompressionConfig, ConfigError, ConflictsConfig, DurabilityConfig, GossipConfig, LimitsConfig, LogRetention,
     MetricsConfig, NodeConfig, Roles, RuntimeConfig, StorageConfig,
 };
+pub use connector::{Connector, Login};
 pub use error::StartError;
 pub use lifecycle::check::{Checked, check};
 pub use lifecycle::convert::{ConvertDataError, convert};
@@ -57,7 +61,11 @@ pub use node::{Node, NodeBuilder};
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, RegisterError};
 pub use polyarch_store::state::StateBackend;
 pub use polyarch_transport::CongestionControl;
+pub use polyarch_transport::tcp::ClientCertificate;
 pub use reload::{ReloadError, Reloader};
+pub use service::access::passwords::AuthError;
+pub use service::access::permissions::Permissions;
+pub use service::access::principal::Principal;
 pub use service::authorize::Verb;
 pub use service::local::{LocalConnection, PendingResponse};
 
@@ -77,6 +85,7 @@ pub mod api {
     pub use polyarch_protocol::commit::{Check, Commit, Condition, Idempotency, KeyExpiry, Lifetime, WriteConcern};
     pub use polyarch_protocol::edit::{Action, Edit, EditRequest};
     pub use polyarch_protocol::ranges::IdRequest;
+    pub use polyarch_protocol::users::{Access, Grant, Role, UserChange};
 }
 
 /// Whether this build has the cargo feature `seeded-bugs`, with which an environment variable can switch off durability.
@@ -88,14 +97,18 @@ pub(crate) type Reader = polyarch_store::StateReader<polyarch_store::state::Disk
 /// Reads the log on any thread.
 pub(crate) type LogReader = polyarch_store::log::LogReader<polyarch_store::files::Directory>;
 
-/// 64 random bits from the system.
+/// Random bytes from the system.
 ///
 /// # Panics
 /// When the system has no random numbers to give: epochs would then not be unique.
-pub(crate) fn random_u64() -> u64 {
-    let mut bytes = [0; 8];
+pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
     getrandom::fill(&mut bytes).expect("the system gives random numbers");
-    u64::from_le_bytes(bytes)
+    bytes
+}
+
+pub(crate) fn random_u64() -> u64 {
+    u64::from_le_bytes(random_bytes())
 }
 
 pub(crate) fn random_u128() -> u128 {

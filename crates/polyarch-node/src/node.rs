@@ -20,6 +20,7 @@ use crate::channels::{ToDriver, ToDriverSender};
 use crate::config::NodeConfig;
 use crate::config::derived::{now, replica_config, store_config, transport_config};
 use crate::config::settings::NodeSettings;
+use crate::connector::Connector;
 use crate::driver::{Committer, Driver};
 use crate::error::StartError;
 use crate::events::EventLog;
@@ -32,6 +33,8 @@ use crate::peers::links::{DialConfig, Links};
 use crate::peers::snapshots::Donor;
 use crate::reload::Reloader;
 use crate::service::Service;
+use crate::service::access::passwords::Passwords;
+use crate::service::access::principal::Principal;
 use crate::service::admission::{Client, Clients};
 use crate::service::local::LocalConnection;
 use crate::service::merge::Merging;
@@ -228,7 +231,9 @@ impl Node {
             server_id,
             requests_max: config.limits.requests_max,
             stall_max: Duration::from_millis(config.limits.client_stall_ms),
-            clients: Clients::new(config.roles.clone()),
+            clients: Arc::new(Clients::new(config.roles.clone())),
+            passwords: Arc::new(Passwords::new()),
+            cursor_key: crate::random_bytes(),
             certificates: certificates.clone(),
             next_stream: AtomicU64::new(1),
             open_streams: watch::Sender::new(0),
@@ -262,15 +267,22 @@ impl Node {
         })
     }
 
-    /// Opens a connection from within this process, as the client of this name. `[roles]` decides what the client may do,
-    /// and the client shares its limits with QUIC connections of the same name. It needs no certificate. A name that
+    /// Opens a connection from within this process, as the client of this name. `[roles]` and the user of that name decide
+    /// what the client may do.
+    ///
+    /// The client shares its limits with QUIC connections of the same name. It needs no certificate. A name that
     /// no certificate could have (1 to 63 characters of `a-z0-9._-`) has no role.
     pub fn connect(&self, client_name: &str) -> LocalConnection {
         let client = match client_name.parse::<ClientName>() {
             Ok(_) => self.service.clients.of(client_name),
             Err(_) => Arc::new(Client::new(&client_name.escape_debug().to_string(), None)),
         };
-        LocalConnection::open(self.service.clone(), client, &self.runtime)
+        LocalConnection::open(self.service.clone(), Principal::trusted(client, &self.service), &self.runtime)
+    }
+
+    /// A handle with which a gateway authenticates users and connects them to this node.
+    pub fn connector(&self) -> Connector {
+        Connector::new(&self.service, self.settings.clone(), self.running.clone(), self.runtime.clone())
     }
 
     /// A handle that reloads the node's certificates and roles on request. Changed certificate files are also reloaded

@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 use polyarch_crdt::{AppliedSet, Record, SessionToken, expiry};
 use polyarch_protocol::LogPosition;
 use polyarch_protocol::catalog::Catalog;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::Reader;
 
@@ -42,7 +42,7 @@ pub(crate) struct View {
     pub(crate) records: Reader,
     published: RwLock<Published>,
     advanced: watch::Sender<u64>,
-    catalog_changed: Notify,
+    catalog: watch::Sender<Arc<Catalog>>,
     scans: Arc<Semaphore>,
     /// The last result of [`View::expiry_clock`].
     expiry_clock_ms: AtomicU64,
@@ -56,10 +56,10 @@ impl View {
         let scans = Arc::new(Semaphore::new(available_parallelism().map_or(1, usize::from).max(2)));
         Self {
             routes_writes: AtomicBool::new(published.catalog.routes_writes()),
+            catalog: watch::Sender::new(published.catalog.clone()),
             records,
             published: RwLock::new(published),
             advanced: watch::Sender::new(0),
-            catalog_changed: Notify::new(),
             scans,
             expiry_clock_ms: AtomicU64::new(0),
         }
@@ -102,9 +102,9 @@ impl View {
         self.advanced.subscribe()
     }
 
-    /// Completes if a new catalog was published since the last call. Only one task may wait here.
-    pub(crate) async fn catalog_changed(&self) {
-        self.catalog_changed.notified().await;
+    /// Follows the published catalog.
+    pub(crate) fn catalog(&self) -> watch::Receiver<Arc<Catalog>> {
+        self.catalog.subscribe()
     }
 
     /// Publishes records by `publish`, together with how far they are.
@@ -112,7 +112,7 @@ impl View {
         let mut published = self.published.write();
         let before = std::mem::replace(&mut *published, publish());
         if !Arc::ptr_eq(&before.catalog, &published.catalog) {
-            self.catalog_changed.notify_one();
+            self.catalog.send_replace(published.catalog.clone());
         }
         self.routes_writes.store(published.catalog.routes_writes(), Ordering::Relaxed);
         drop(published);

@@ -111,13 +111,7 @@ impl Credentials {
 
         let private_key = load_key(key)?;
         let reset_key = ResetKey::derive(private_key.secret_der());
-        let signing_key = tls::provider().key_provider.load_private_key(private_key);
-        let signing_key = signing_key.map_err(|_| CredentialsError::NotAKey { path: key.path.to_owned() })?;
-        let certified_key = CertifiedKey::new(chain.iter().map(|(_, der)| der.clone()).collect(), signing_key);
-        certified_key.keys_match().map_err(|_| CredentialsError::KeyMismatch {
-            key: key.path.to_owned(),
-            certificate: certificate.path.to_owned(),
-        })?;
+        let certified_key = certified_key(&chain, private_key, certificate.path, key.path)?;
         let shared = Shared {
             identity,
             certificate: chain[0].0.clone(),
@@ -358,6 +352,22 @@ impl CredentialsError {
             _ => Self::Unreadable { path: path.to_owned(), cause },
         }
     }
+}
+
+/// Pairs a chain with its private key. The paths are for errors.
+pub(crate) fn certified_key(
+    chain: &[Parsed],
+    private_key: PrivateKeyDer<'static>,
+    certificate: &Path,
+    key: &Path,
+) -> Result<CertifiedKey, CredentialsError> {
+    let signing_key = tls::provider().key_provider.load_private_key(private_key);
+    let signing_key = signing_key.map_err(|_| CredentialsError::NotAKey { path: key.to_owned() })?;
+    let certified_key = CertifiedKey::new(chain.iter().map(|(_, der)| der.clone()).collect(), signing_key);
+    certified_key
+        .keys_match()
+        .map_err(|_| CredentialsError::KeyMismatch { key: key.to_owned(), certificate: certificate.to_owned() })?;
+    Ok(certified_key)
 }
 
 pub(crate) fn load_key(source: PemSource<'_>) -> Result<PrivateKeyDer<'static>, CredentialsError> {

@@ -11,6 +11,8 @@
 //! - **How do many small messages travel cheaply?** In long-lived streams of length-prefixed frames, many per write and
 //!   many per read ([`FrameWriter`], [`FrameReader`]).
 //!
+//! Gateways use [`tcp`] instead, where TLS and client certificates are optional.
+//!
 //! ```no_run
 //! use polyarch_transport::{Alpn, Credentials, Endpoint, Expect, TransportConfig};
 //!
@@ -47,6 +49,7 @@ mod reloadable;
 mod reset_key;
 mod revocation;
 mod stream;
+pub mod tcp;
 mod tls;
 mod trust;
 mod window_cap;

@@ -100,7 +100,7 @@ pub struct CredentialFiles {
 
 /// A value that changes when one of the [`CredentialFiles`] is written, replaced, removed or given another mode.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FilesVersion([Option<FileVersion>; 3]);
+pub struct FilesVersion(pub(crate) [Option<FileVersion>; 3]);
 
 /// Inode, size, and the time of the last status change, which `cp -p` cannot preserve.
 type FileVersion = (u64, u64, i64, i64);
@@ -123,7 +123,7 @@ impl CredentialFiles {
 }
 
 /// A pipe has no version, because it can be read only once.
-fn file_version(path: &Path) -> Option<FileVersion> {
+pub(crate) fn file_version(path: &Path) -> Option<FileVersion> {
     let file = fs::metadata(path).ok().filter(fs::Metadata::is_file)?;
     Some((file.ino(), file.size(), file.ctime(), file.ctime_nsec()))
 }

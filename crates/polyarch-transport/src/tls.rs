@@ -1,11 +1,11 @@
-//! TLS 1.3 with mutual authentication, and nothing else.
+//! The TLS configurations. QUIC uses TLS 1.3 with mutual authentication, and nothing else.
 //!
 //! A host name says where a server was reached, not who it is; addresses of nodes change, and certificates would have to
 //! follow. So both sides verify the same things of each other: that a trusted CA issued the certificate,
 //! that it is valid now, that it was issued for this side of a connection, and that its one name is an identity of the
 //! same cluster. Whoever dials also says whom it expects, and refuses anyone else before it shows its own certificate.
 //!
-//! Not offered and not accepted: TLS 1.2, session tickets and resumption (a resumed session takes over the certificate of
+//! QUIC excludes TLS 1.2, session tickets and resumption (a resumed session takes over the certificate of
 //! the first one without verifying it again) and early data (it can be replayed).
 
 use std::fmt;
@@ -18,7 +18,7 @@ use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_sig
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
-use rustls::sign::SingleCertAndKey;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
     CertificateError as TlsCertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme,
 };
@@ -150,6 +150,7 @@ pub(crate) fn server_config(
     refusal: Arc<OnceLock<PeerRefusal>>,
 ) -> Result<QuicServerConfig, rustls::Error> {
     let verifier = MemberVerifier {
+        is_mandatory: true,
         chain: chain_verifier(credentials.roots())?,
         cluster: credentials.identity().cluster().clone(),
         revoked,
@@ -164,6 +165,23 @@ pub(crate) fn server_config(
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;
     QuicServerConfig::try_from(config).map_err(|cause| rustls::Error::General(cause.to_string()))
+}
+
+/// The configuration of a gateway, whose clients may use TLS 1.2 and need no certificate.
+pub(crate) fn gateway_config(
+    credentials: &Credentials,
+    revoked: RevokedKeys,
+    own: Arc<CertifiedKey>,
+) -> Result<rustls::ServerConfig, rustls::Error> {
+    let (chain, cluster) = (chain_verifier(credentials.roots())?, credentials.identity().cluster().clone());
+    let verifier = MemberVerifier { is_mandatory: false, chain, cluster, revoked, refusal: Arc::default() };
+    let mut config = rustls::ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
+        .with_client_cert_verifier(Arc::new(verifier))
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(config)
 }
 
 /// What a dialler presents and demands. If it refuses the peer, the reason is in `refusal`: the handshake's own error
@@ -228,6 +246,7 @@ fn check_not_revoked(certificate: &[u8], revoked: &RevokedKeys) -> Result<(), Pe
 /// The accepting side's demand: a member of the cluster, node or client.
 #[derive(Debug)]
 struct MemberVerifier {
+    is_mandatory: bool,
     chain: Arc<dyn ClientCertVerifier>,
     cluster: ClusterName,
     revoked: RevokedKeys,
@@ -235,6 +254,10 @@ struct MemberVerifier {
 }
 
 impl ClientCertVerifier for MemberVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.is_mandatory
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.chain.root_hint_subjects()
     }

@@ -6,6 +6,7 @@ pub(crate) mod config;
 pub(crate) mod conflicts;
 pub(crate) mod data;
 pub(crate) mod dev;
+mod gateways;
 pub(crate) mod maintenance;
 mod man_page;
 pub(crate) mod serve;

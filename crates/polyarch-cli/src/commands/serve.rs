@@ -16,6 +16,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use crate::commands::gateways;
 use crate::failure::Failure;
 use crate::json::IdentityObject;
 use crate::log_queue;
@@ -163,23 +164,34 @@ async fn serve(node: NodeBuilder, settings: NodeSettings, options: &Serve) -> Re
         _ = stop_signals.next() => return Ok(()),
         () = &mut supervisor_ended => return Ok(()),
     };
+    let mut gateways = match gateways::start(&node.connector()) {
+        Ok(gateways) => gateways,
+        Err(failure) => {
+            node.stop().await;
+            return Err(failure);
+        }
+    };
+    let mut stop = async |node: Node| {
+        node.stop().await;
+        while gateways.join_next().await.is_some() {}
+    };
     tokio::spawn(reload(hang_up, node.reloader(), options.config.clone()));
     let address = node.address();
     // Standard output may be blocked too.
     spawn_blocking(move || announce(address));
     tokio::select! {
         () = node.ended() => {
-            node.stop().await;
+            stop(node).await;
             Err(Failure::refused("the node stopped unexpectedly; acknowledged writes are in the write-ahead log")
                 .hint("the last log lines have the cause; restart the node, and report this as a bug"))
         }
         signal = stop_signals.next() => {
             info!(signal = signal.name(), "stopping");
-            stop_unless_hurried(node.stop(), &mut stop_signals).await
+            stop_unless_hurried(stop(node), &mut stop_signals).await
         }
         () = supervisor_ended => {
             info!("stopping: standard input was closed");
-            let stopped = timeout(ORPHAN_STOP_MAX, node.stop()).await;
+            let stopped = timeout(ORPHAN_STOP_MAX, stop(node)).await;
             stopped.map_err(|_| Failure::refused(format_args!("the node did not stop within {ORPHAN_STOP_MAX:?}")))
         }
     }

@@ -4,6 +4,7 @@
 
 pub(crate) mod derived;
 mod error;
+pub(crate) mod gateway;
 mod keys;
 pub(crate) mod settings;
 mod tables;
@@ -93,6 +94,8 @@ const TOP_LEVEL: &[&str] = &[
     "network",
     "cluster",
     "watch",
+    "redis",
+    "http",
 ];
 
 const SECTIONS: &[(&str, &[&str])] = &[
@@ -117,6 +120,8 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("roles", &["admin", "write", "read"]),
     ("cluster", &["restart_check", "expiry_grace_hours", "voter_heartbeat_ms"]),
     ("watch", &["log_mib_min"]),
+    ("redis", &["listen", "anonymous_role", "tls", "cert", "key", "plaintext", "connections_max"]),
+    ("http", &["listen", "anonymous_role", "tls", "cert", "key", "plaintext", "connections_max", "allowed_hosts"]),
     (
         "limits",
         &[

@@ -7,6 +7,7 @@ use polyarch_transport::CongestionControl;
 use serde::Deserialize;
 use toml::de::{DeTable, Deserializer, ValueDeserializer};
 
+use crate::config::gateway::{self, GatewayConfig};
 use crate::config::{ConfigError, NodeConfig};
 
 /// The maximum size of a configuration file.
@@ -34,6 +35,10 @@ pub struct NodeSettings {
     pub watch: WatchConfig,
     /// `[certificates]`
     pub certificates: CertificatesConfig,
+    /// `[redis]`. `polyarch serve` runs the gateways; a [`Node`](crate::Node) alone does not.
+    pub redis: GatewayConfig,
+    /// `[http]`
+    pub http: GatewayConfig,
 }
 
 /// `[certificates]`
@@ -116,7 +121,17 @@ impl NodeSettings {
         let mut settings = Self::parse(&text, path)?;
         let (directory, config) = (path.parent().unwrap_or(Path::new("")), &mut settings.config);
         let NodeConfig { data_dir, ca, cert, key, .. } = config;
-        for (key, file) in [("data_dir", data_dir), ("ca", ca), ("cert", cert), ("key", key)] {
+        let (redis, http) = (&mut settings.redis, &mut settings.http);
+        let optional = [
+            ("redis.cert", &mut redis.cert),
+            ("redis.key", &mut redis.key),
+            ("http.cert", &mut http.cert),
+            ("http.key", &mut http.key),
+        ];
+        let optional = optional.into_iter().filter_map(|(key, file)| Some((key, file.as_mut()?)));
+        for (key, file) in
+            [("data_dir", data_dir), ("ca", ca), ("cert", cert), ("key", key)].into_iter().chain(optional)
+        {
             *file = directory.join(&*file);
             if let Some(problem) = polyarch_toml::path_problem(file) {
                 return Err(ConfigError::OutOfRange { path: path.to_owned(), key, problem: problem.to_owned() });
@@ -142,11 +157,14 @@ impl NodeSettings {
         let cluster = take_table(table.get_mut(), "cluster").map_err(malformed)?;
         let watch = take_table(table.get_mut(), "watch").map_err(malformed)?;
         let certificates = take_table(table.get_mut(), "certificates").map_err(malformed)?;
+        let redis = take_table(table.get_mut(), "redis").map_err(malformed)?;
+        let http = take_table(table.get_mut(), "http").map_err(malformed)?;
         let config = NodeConfig::deserialize(Deserializer::from(table)).map_err(malformed)?;
         config.warn_of_unusable_addresses();
-        match config.problem() {
+        let settings = Self { config, network, cluster, watch, certificates, redis, http };
+        match settings.config.problem().or_else(|| gateway::problem(&settings)) {
             Some((key, problem)) => Err(ConfigError::OutOfRange { path: path.to_owned(), key, problem }),
-            None => Ok(Self { config, network, cluster, watch, certificates }),
+            None => Ok(settings),
         }
     }
 }
@@ -160,6 +178,8 @@ impl From<NodeConfig> for NodeSettings {
             cluster: Default::default(),
             watch: Default::default(),
             certificates: Default::default(),
+            redis: Default::default(),
+            http: Default::default(),
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::error::StartError;
 /// The lowest limit that a node works with. sled keeps about 85 files open, and twice as many while a state store is
 /// replaced.
 const LIMIT_MIN: usize = 256;
-/// Descriptors that connections to the metrics port never get.
+/// Descriptors that connections to the metrics port and the gateways never get.
 const RESERVED: usize = LIMIT_MIN - 32;
 
 /// Raises the process's soft limit, and fails if it is still too low.
@@ -21,4 +21,10 @@ pub(crate) fn ensure_enough() -> Result<(), StartError> {
 /// How many descriptors unauthenticated connections may use. fjall's share also grows with the limit.
 pub(crate) fn for_metrics() -> usize {
     (descriptor_limit().saturating_sub(RESERVED) / 3).max(1)
+}
+
+/// How many descriptors all gateways together may use: what the metrics port and fjall's quarter leave.
+pub(crate) fn for_gateways() -> usize {
+    let limit = descriptor_limit();
+    limit.saturating_sub(RESERVED + limit / 4 + for_metrics())
 }

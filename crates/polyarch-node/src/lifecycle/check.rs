@@ -6,6 +6,7 @@ use polyarch_transport::Credentials;
 
 use super::init::{NodeIdentity, check_vacant, credentials, identified};
 use crate::certificates::expiry_alarms;
+use crate::config::gateway::Gateway;
 use crate::config::settings::NodeSettings;
 use crate::error::StartError;
 
@@ -36,6 +37,7 @@ pub fn check(settings: &NodeSettings) -> Result<Checked, StartError> {
         }
         Err(error) => return Err(error),
     };
+    Gateway::ALL.iter().try_for_each(|gateway| gateway.config(settings).certificate().map(drop))?;
     let wanted = config.storage.state_backend;
     if let Ok(Some(found)) = StateBackend::of_directory(&config.data_dir)
         && found != wanted

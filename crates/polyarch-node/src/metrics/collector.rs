@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use super::families::Measured;
 use crate::service::Service;
+use crate::service::access::principal::Principal;
 use crate::service::admission::Client;
 use crate::service::authorize::Verb;
 use crate::service::local::LocalConnection;
@@ -56,7 +57,7 @@ struct Latest {
 impl Collector {
     pub(crate) fn new(service: Arc<Service>, cluster: String, alarms: Arc<AtomicU64>) -> Self {
         // The collector is no client of `[roles]`, and shares no limit with one.
-        let client = Arc::new(Client::new("metrics", Some(Verb::Read)));
+        let client = Principal::trusted(Arc::new(Client::new("metrics", Some(Verb::Read))), &service);
         let connections = [(); 6].map(|()| LocalConnection::open(service.clone(), client.clone(), &Handle::current()));
         Self { service, connections, cluster, alarms, latest: Mutex::default() }
     }

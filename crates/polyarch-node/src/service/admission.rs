@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
+use polyarch_protocol::users::Access;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::authorize::Verb;
@@ -31,11 +32,15 @@ pub(crate) struct Clients {
     /// Locked before `by_name`.
     roles: RwLock<Roles>,
     by_name: Mutex<HashMap<String, Arc<Client>>>,
+    /// Clients without a certificate, to which `[roles]` does not apply.
+    unlisted: Mutex<HashMap<NameAndRole, Arc<Client>>>,
 }
+
+type NameAndRole = (String, Option<Access>);
 
 impl Clients {
     pub(crate) fn new(roles: Roles) -> Self {
-        Self { roles: RwLock::new(roles), by_name: Mutex::default() }
+        Self { roles: RwLock::new(roles), by_name: Mutex::default(), unlisted: Mutex::default() }
     }
 
     pub(crate) fn of(&self, name: &str) -> Arc<Client> {
@@ -47,6 +52,12 @@ impl Clients {
             .clone()
     }
 
+    /// A user that logged in with a token or password, or with `role` the anonymous client.
+    pub(crate) fn unlisted(&self, name: &str, role: Option<Access>) -> Arc<Client> {
+        let new = || Arc::new(Client::new(name, role.map(Verb::from)));
+        self.unlisted.lock().entry((name.to_owned(), role)).or_insert_with(new).clone()
+    }
+
     /// Replaces the roles, also for open connections.
     pub(crate) fn set_roles(&self, new: Roles) {
         let mut roles = self.roles.write();
@@ -56,8 +67,9 @@ impl Clients {
 
     /// The bytes of all requests that are not yet answered, in whole units of room.
     pub(crate) fn request_bytes(&self) -> usize {
-        let clients = self.by_name.lock();
-        clients.values().map(|client| CLIENT_BYTES_MAX - client.room.available_permits() * ROOM_UNIT_BYTES).sum()
+        let (listed, unlisted) = (self.by_name.lock(), self.unlisted.lock());
+        let clients = listed.values().chain(unlisted.values());
+        clients.map(|client| CLIENT_BYTES_MAX - client.room.available_permits() * ROOM_UNIT_BYTES).sum()
     }
 }
 

@@ -58,6 +58,8 @@ impl Verb {
             Request::CreateKeyspace { .. }
             | Request::SetFieldRules { .. }
             | Request::Administer { .. }
+            | Request::Users
+            | Request::ChangeUser { .. }
             // It takes a second of the node's time.
             | Request::CheckMergeRule { .. }
             | Request::CutLink { .. }
@@ -93,7 +95,7 @@ impl Roles {
 }
 
 /// Whether a client with this role may do `verb`.
-pub(super) fn check_role(client_name: &str, role: Option<Verb>, verb: Verb) -> Result<(), Refusal> {
+fn check_role(client_name: &str, role: Option<Verb>, verb: Verb) -> Result<(), Refusal> {
     match role {
         Some(role) if verb <= role => Ok(()),
         _ => Err(Refusal::Forbidden { name: client_name.to_owned(), verb: verb.to_string() }),

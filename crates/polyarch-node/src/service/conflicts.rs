@@ -17,12 +17,14 @@ use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::conflict::{
     ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValue, ConflictValueQuery, ConflictView, Settler,
 };
+use polyarch_protocol::users::Access;
 use polyarch_protocol::{Change, KeyspaceId, LedgerScope, LogSource, RecordKey, Review, Settled, WriteSet};
 use polyarch_store::state::{ScanBudget, ScanRange, paged};
 
 use crate::Reader;
 use crate::config::derived::now;
 use crate::service::Service;
+use crate::service::access::permissions::Permissions;
 use crate::service::reads::RECORD_BYTES_MAX;
 
 /// Entries that are read at once at most, and about how many bytes of them.
@@ -45,7 +47,7 @@ const LOOKUPS_MAX: usize = 256;
 const LOG_BYTES: usize = 1 << 20;
 
 impl Service {
-    pub(crate) fn conflicts(&self, query: &ConflictQuery) -> Result<Response, Refusal> {
+    pub(crate) fn conflicts(&self, query: &ConflictQuery, permissions: &Permissions) -> Result<Response, Refusal> {
         let scope = match (&query.keyspace, &query.key) {
             (None, None) => LedgerScope::Everything,
             (None, Some(_)) => return Err(Refusal::Malformed("a key filter requires a keyspace".to_owned())),
@@ -54,7 +56,8 @@ impl Service {
         };
         let catalog = self.view.published().catalog;
         let (told, passed) = (Told::new(query), Vec::new());
-        let mut telling = Telling { service: self, catalog, query, told, passed, examined: 0, examined_bytes: 0 };
+        let mut telling =
+            Telling { service: self, catalog, permissions, query, told, passed, examined: 0, examined_bytes: 0 };
         let next = telling.go_through(&scope)?;
         let token = self.view.published().token;
         let Telling { told, passed, .. } = telling;
@@ -252,6 +255,7 @@ struct Telling<'a> {
     service: &'a Service,
     catalog: Arc<Catalog>,
     query: &'a ConflictQuery,
+    permissions: &'a Permissions,
     told: Told,
     /// The first settled entries that were gone through.
     passed: Vec<Settled>,
@@ -399,7 +403,8 @@ impl Telling<'_> {
     /// Adds a conflict, if it is one that is asked for.
     fn tell(&mut self, conflict: ConflictView) {
         let stamp = conflict.latest();
-        if self.query.may_be_for(&conflict) && stamp.millis() >= self.query.since_ms {
+        let is_granted = self.permissions.allows(&conflict.keyspace, &conflict.key, Access::Read);
+        if is_granted && self.query.may_be_for(&conflict) && stamp.millis() >= self.query.since_ms {
             let place = if self.query.order == ConflictOrder::Newest { stamp } else { Hlc::default() };
             self.told.add(place, conflict);
         }

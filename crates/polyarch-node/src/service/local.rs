@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Service;
+use super::access::principal::Principal;
 use super::admission::Client;
 use super::pipeline::{Pipeline, Received, Transport};
 
@@ -48,13 +49,19 @@ pub struct LocalConnection {
 pub struct PendingResponse(oneshot::Receiver<Result<Response, Refusal>>);
 
 impl LocalConnection {
-    pub(crate) fn open(service: Arc<Service>, client: Arc<Client>, runtime: &Handle) -> Self {
+    pub(crate) fn open(service: Arc<Service>, principal: Principal, runtime: &Handle) -> Self {
         let (requests, receiver) = mpsc::channel(service.requests_max);
         let channel = Channel { requests: receiver, callers: VecDeque::new() };
-        let pipeline = Pipeline::new(service, client.clone(), channel);
+        let client = principal.client.clone();
+        let pipeline = Pipeline::new(service, principal, channel);
         // The callers learn of the node's stop from their responses.
         runtime.spawn(async move { drop(pipeline.run().await) });
         Self { client, requests }
+    }
+
+    /// A connection to a node that has stopped.
+    pub(crate) fn closed(client: Arc<Client>) -> Self {
+        Self { client, requests: mpsc::channel(1).0 }
     }
 
     /// Sends a request and waits for its response.

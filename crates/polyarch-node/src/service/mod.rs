@@ -2,6 +2,7 @@
 //!
 //! All requests pass through a [`pipeline`], whether they come over [`quic`] or from this process ([`local`]).
 
+pub(crate) mod access;
 pub(crate) mod admission;
 pub(crate) mod authorize;
 mod conflicts;
@@ -46,7 +47,10 @@ pub(crate) struct Service {
     pub(crate) requests_max: usize,
     /// How long a client may take no answer, or leave a request unfinished.
     pub(crate) stall_max: Duration,
-    pub(crate) clients: Clients,
+    pub(crate) clients: Arc<Clients>,
+    pub(crate) passwords: Arc<access::passwords::Passwords>,
+    /// Encrypts the ledger positions that users receive.
+    pub(crate) cursor_key: [u8; 32],
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) next_stream: AtomicU64,
     pub(crate) open_streams: tokio::sync::watch::Sender<usize>,

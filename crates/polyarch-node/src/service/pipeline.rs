@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use polyarch_crdt::{AppliedSet, SessionToken};
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response, WatchRequest};
+use polyarch_protocol::users::NewToken;
 use polyarch_protocol::{Input, RequestTag, Watcher};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use super::access::principal::{CachedPermissions, Principal};
 use super::admission::{Client, Room};
-use super::authorize::{Verb, check_role};
 use super::pending_reads::{PendingReads, ReadScope};
 use super::reads::Read;
 use super::submission::{self, is_immediate, is_routed, named_write_sets};
@@ -77,6 +78,7 @@ impl From<String> for End {
 pub(super) struct Pipeline<T> {
     service: Arc<Service>,
     client: Arc<Client>,
+    permissions: CachedPermissions,
     transport: T,
     /// This pipeline's number towards the driver.
     number: u64,
@@ -117,7 +119,7 @@ struct Held {
 }
 
 impl<T: Transport> Pipeline<T> {
-    pub(super) fn new(service: Arc<Service>, client: Arc<Client>, transport: T) -> Self {
+    pub(super) fn new(service: Arc<Service>, principal: Principal, transport: T) -> Self {
         let number = service.next_stream.fetch_add(1, Ordering::Relaxed);
         let (sender, answers) = mpsc::unbounded_channel();
         // A driver that has stopped answers nothing, which the pipeline then finds out.
@@ -126,7 +128,8 @@ impl<T: Transport> Pipeline<T> {
         let (unsent, pending, reads) = Default::default();
         Self {
             service,
-            client,
+            client: principal.client.clone(),
+            permissions: CachedPermissions::new(principal),
             transport,
             number,
             answers,
@@ -206,7 +209,7 @@ impl<T: Transport> Pipeline<T> {
             Received::Request(request, room) => (request, room),
             Received::Rejected(id, refusal) => return self.reject(id, refusal),
         };
-        if let Err(refusal) = check_role(&self.client.name, self.client.role(), Verb::of(&request.request)) {
+        if let Err(refusal) = self.permissions.current().check(&request.request) {
             return self.reject(request.id, refusal);
         }
         match request.token.as_deref().map(SessionToken::from_bytes).transpose() {
@@ -231,6 +234,9 @@ impl<T: Transport> Pipeline<T> {
     fn release_held(&mut self) -> bool {
         let Some(mut held) = self.held.take() else { return false };
         match &held.token {
+            _ if let Err(refusal) = self.permissions.current().check(&held.request.request) => {
+                self.reject(held.request.id, refusal);
+            }
             Some((token, until)) if !self.has_reached(token) => {
                 if Instant::now() < *until {
                     self.held = Some(held);
@@ -346,6 +352,7 @@ impl<T: Transport> Pipeline<T> {
                             request => self.evaluate(request, since).await?,
                         };
                         self.reads.remove(scope);
+                        let result = result.map(|response| self.permissions.current().filter_listing(response));
                         self.transport.queue(ClientResponse { id, result });
                         drop(room);
                     }
@@ -405,7 +412,7 @@ impl<T: Transport> Pipeline<T> {
             biased;
             // No request is with the driver, so this returns only when the driver has ended.
             _ = self.answers.recv() => Err(Refusal::Stopping),
-            result = self.service.watch(request, &mut self.watcher) => result,
+            result = self.service.watch(request, &mut self.watcher, &mut self.permissions) => result,
         }
     }
 
@@ -415,6 +422,10 @@ impl<T: Transport> Pipeline<T> {
             // Queued scans must not keep a stopping node's store open.
             return Ok(Err(Refusal::Stopping));
         }
+        // Access may have been revoked while the request waited.
+        if let Err(refusal) = self.permissions.current().check(&request) {
+            return Ok(Err(refusal));
+        }
         if !is_record_read(&request) {
             self.transport.flush().await?;
             return Ok(self.report(request).await);
@@ -423,7 +434,7 @@ impl<T: Transport> Pipeline<T> {
             Ok(Read::Done(response)) => Ok(response),
             Ok(Read::Range(read)) => {
                 self.transport.flush().await?;
-                self.service.clone().read_range(read).await
+                self.service.clone().read_range(read, self.permissions.current().clone()).await
             }
             Err(refusal) => Err(refusal),
         };
@@ -435,7 +446,22 @@ impl<T: Transport> Pipeline<T> {
     async fn report(&mut self, request: Request) -> Result<Response, Refusal> {
         let (service, tag) = (self.service.clone(), self.take_tag());
         let message = match request {
-            Request::Conflicts(query) => return blocking(move || service.conflicts(&query)).await,
+            Request::Conflicts(query) => {
+                let permissions = self.permissions.current().clone();
+                return blocking(move || service.granted_conflicts(query, &permissions)).await;
+            }
+            Request::Users => return Ok(Response::Users(service.view.published().catalog.users().views())),
+            Request::ChangeUser { name, change } => {
+                let (update, token) = service.user_update(*change).await?;
+                return Ok(
+                    match (self.call_driver(Input::UpdateUser(tag, name, update.into()).into()).await?, token) {
+                        (Response::Written(written), Some((id, secret))) => {
+                            Response::Token(NewToken::new(id, secret, written).into())
+                        }
+                        (response, _) => response,
+                    },
+                );
+            }
             Request::ConflictValue(query) => return blocking(move || service.conflict_value(&query)).await,
             Request::CheckMergeRule { rule, keyspace } => {
                 let check = move || service.check_merge_rule(&rule, keyspace.as_deref());
@@ -462,6 +488,10 @@ impl<T: Transport> Pipeline<T> {
             }
             _ => return Err(Refusal::Malformed("this node does not support the request".to_owned())),
         };
+        self.call_driver(message).await
+    }
+
+    async fn call_driver(&mut self, message: ToDriver) -> Result<Response, Refusal> {
         self.service.driver.send(message).map_err(|_| Refusal::Stopping)?;
         // All earlier requests are answered and all later writes wait, so the next answer is to this request.
         let answer = self.answers.recv().await.and_then(|mut answers| answers.pop());

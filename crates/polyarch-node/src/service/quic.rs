@@ -11,8 +11,9 @@ use polyarch_transport::{CloseCode, Connection, FrameReader, FrameWriter, Stream
 use tracing::warn;
 
 use super::Service;
+use super::access::principal::Principal;
 use super::admission::{Client, Room};
-use super::authorize::{Verb, check_role};
+use super::authorize::Verb;
 use super::pipeline::{End, Pipeline, Received, Transport};
 use crate::peers::snapshots::give_up;
 
@@ -46,6 +47,7 @@ impl Service {
         writer: FrameWriter,
         mut requests: RequestReader,
     ) -> Result<(), End> {
+        let client = Principal::trusted(client, &self);
         match requests.next().await? {
             None => Ok(()),
             Some((frame, _)) if SnapshotRequest::is_kind(&frame) => {
@@ -57,9 +59,9 @@ impl Service {
     }
 
     /// Sends a snapshot of this node to an administrator.
-    async fn back_up(&self, client: &Client, frame: &[u8], mut writer: FrameWriter) {
-        match check_role(&client.name, client.role(), Verb::Administer) {
-            Ok(()) => self.donor.clone().serve(frame, writer, format!("client {}", client.name)).await,
+    async fn back_up(&self, client: &Principal, frame: &[u8], mut writer: FrameWriter) {
+        match client.permissions().require_role(Verb::Administer) {
+            Ok(()) => self.donor.clone().serve(frame, writer, format!("client {}", client.name())).await,
             Err(refusal) => give_up(&mut writer, refusal.to_string()).await,
         }
     }

@@ -19,6 +19,7 @@ use polyarch_protocol::{KeyspaceId, RecordKey, elements_prefix, sets_prefix, spl
 use polyarch_store::state::{ScanBudget, ScanRange};
 
 use crate::buckets;
+use crate::service::access::permissions::Permissions;
 use crate::service::render::{self, Renderer, VIEW_BYTES};
 use crate::service::{Service, blocking};
 use crate::view::Published;
@@ -77,12 +78,16 @@ impl Service {
     }
 
     /// Executes a range read on a blocking thread.
-    pub(crate) async fn read_range(self: Arc<Self>, read: RangeRead) -> Result<Response, Refusal> {
+    pub(crate) async fn read_range(
+        self: Arc<Self>,
+        read: RangeRead,
+        permissions: Permissions,
+    ) -> Result<Response, Refusal> {
         let permit = self.view.scan_permit().await;
         let reading = blocking(move || {
             let _permit = permit;
             match read {
-                RangeRead::Scan(scan) => self.scan(&scan),
+                RangeRead::Scan(scan) => self.granted_scan(&scan, &permissions),
                 RangeRead::Buckets(scan) => buckets::page(&self.view, &scan).map(Response::Buckets),
                 RangeRead::Stats(keyspace, after) => self.keyspace_stats(&keyspace, after.as_deref()),
                 RangeRead::GetSet(keyspace, key) => self.get_set(keyspace, &key),
@@ -170,7 +175,7 @@ impl Service {
         Ok(Response::FieldRules(Box::new(view)))
     }
 
-    fn scan(&self, scan: &ScanRequest) -> Result<Response, Refusal> {
+    pub(super) fn scan(&self, scan: &ScanRequest) -> Result<Response, Refusal> {
         let found = self.resolve(&scan.keyspace)?;
         let limit = (scan.limit as usize).min(PAGE_RECORDS_MAX);
         if limit == 0 {

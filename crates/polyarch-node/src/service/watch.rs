@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use polyarch_protocol::client::{Refusal, Response, WatchRequest};
 use polyarch_protocol::{WatchStep, Watcher};
+use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
 use super::Service;
+use super::access::principal::CachedPermissions;
 
 /// The longest that a request may wait for a change.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -18,7 +20,12 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 impl Service {
     /// Responds with the next changes, or without any when the wait ends. `kept` is the watcher of the connection's last
     /// request, which saves a seek in the log.
-    pub(super) async fn watch(&self, request: &WatchRequest, kept: &mut Option<Watcher>) -> Result<Response, Refusal> {
+    pub(super) async fn watch(
+        &self,
+        request: &WatchRequest,
+        kept: &mut Option<Watcher>,
+        permissions: &mut CachedPermissions,
+    ) -> Result<Response, Refusal> {
         let _counted = Counted::new(&self.waiting_watches);
         let until = Instant::now() + Duration::from_millis(u64::from(request.wait_ms)).min(WAIT_MAX);
         let mut advanced = self.view.advanced();
@@ -35,9 +42,15 @@ impl Service {
                 WatchStep::Again => yield_now().await,
                 WatchStep::Idle => _ = timeout_at(until, advanced.changed()).await,
             }
+            // A change of a user is a write, so it also ends the wait.
+            let permissions = permissions.current();
+            permissions.check_watch(request)?;
+            permissions.filter_events(&mut events);
             if !events.is_empty() || Instant::now() >= until {
                 break;
             }
+            // Other users' changes must not keep the thread busy.
+            consume_budget().await;
         }
         Ok(Response::Changes(Box::new(kept.insert(watcher).page(events))))
     }

@@ -332,6 +332,13 @@ pub enum Event {
         /// The identity in its certificate; empty if it is unknown.
         holder: String,
     },
+    /// A user was added, changed or removed.
+    UserChanged {
+        /// The user's name.
+        name: String,
+        /// What happened.
+        change: String,
+    },
     /// The node has reloaded files.
     Reloaded {
         /// What it has reloaded.
@@ -520,6 +527,7 @@ impl Event {
             Self::CertificateExpired { .. } => "certificate-expired",
             Self::CertificateRevoked => "certificate-revoked",
             Self::KeyRevoked { .. } => "key-revoked",
+            Self::UserChanged { .. } => "user-changed",
             Self::Reloaded { .. } => "reloaded",
             Self::ReloadFailed { .. } => "reload-failed",
             Self::UpgradeFinished => "upgrade-finished",

@@ -45,6 +45,7 @@ impl fmt::Display for Event {
             Self::CertificateRevoked => f.write_str(
                 "this node's certificate is revoked, so other members reject it; install one with a new key",
             ),
+            Self::UserChanged { name, change } => write!(f, "user `{name}`: {change}"),
             Self::KeyRevoked { key_sha256, holder } if holder.is_empty() => write!(f, "key {key_sha256} is revoked"),
             Self::KeyRevoked { key_sha256, holder } => write!(f, "key {key_sha256} of {holder} is revoked"),
             Self::Reloaded { what } => write!(f, "reloaded {what}"),

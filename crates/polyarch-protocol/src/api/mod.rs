@@ -14,6 +14,7 @@ pub mod health;
 pub mod ranges;
 mod refusal;
 mod status;
+pub mod users;
 pub mod voter;
 pub(crate) mod watch;
 
@@ -30,6 +31,7 @@ use crate::api::disk::DiskView;
 use crate::api::edit::{EditRequest, Explanation};
 use crate::api::health::ConditionView;
 use crate::api::ranges::{IdRequest, RangesView};
+use crate::api::users::{NewToken, UserChange, UserView};
 use crate::api::watch::{WatchPage, WatchRequest};
 use crate::cluster::catalog::{FieldRules, KeyspaceKind, MemberChange};
 use crate::cluster::topology::Topology;
@@ -206,6 +208,15 @@ pub enum Request {
     Certificates,
     /// The node's disk use and free space.
     Disk,
+    /// Lists the users.
+    Users,
+    /// Creates, changes or removes a user.
+    ChangeUser {
+        /// The user's name.
+        name: String,
+        /// The change.
+        change: Box<UserChange>,
+    },
 }
 
 /// Changes that are applied atomically.
@@ -368,6 +379,10 @@ pub enum Response {
     Certificates(Box<CertificatesView>),
     /// To [`Request::Disk`].
     Disk(Box<DiskView>),
+    /// To [`Request::Users`], in order of names.
+    Users(Vec<UserView>),
+    /// To [`UserChange::CreateToken`].
+    Token(Box<NewToken>),
 }
 
 /// The merge rules of a keyspace, as a node sees them.
@@ -487,6 +502,8 @@ impl Request {
             | Self::Certificates
             | Self::Coordination
             | Self::Disk
+            | Self::Users
+            | Self::ChangeUser { .. }
             | Self::KeyspaceStats { .. }
             | Self::Lifetime { .. }
             | Self::Watch(_)

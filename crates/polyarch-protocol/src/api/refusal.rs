@@ -100,8 +100,8 @@ pub enum Refusal {
     /// The session token is invalid.
     #[error("invalid session token; start a new session")]
     Token,
-    /// The client's name does not have the required role.
-    #[error("`{name}` is not permitted to {verb}; list it under [roles] in the node's configuration")]
+    /// The client does not have the required role or grant.
+    #[error("`{name}` is not permitted to {verb}; see `polyarch user grant`, or [roles] in the node's configuration")]
     Forbidden {
         /// The client's name.
         name: String,
@@ -485,6 +485,21 @@ pub enum Refusal {
     /// A change of the voters did not finish. **A part of it may have taken effect.**
     #[error("the change of voters failed: {0}. Check `polyarch certify status`, and repeat the command")]
     VoterChange(String),
+    /// The connection's token, password or certificate is no longer valid.
+    #[error("the credentials of this connection were revoked or changed; authenticate again")]
+    Unauthenticated,
+    /// No user has this name.
+    #[error("user `{}` does not exist on this node", echoed(.0))]
+    NoSuchUser(String),
+    /// A user with this name already exists.
+    #[error("user `{0}` already exists")]
+    UserExists(String),
+    /// The user has no token with this id.
+    #[error("the user has no token with the id `{}` on this node", echoed(.0))]
+    NoSuchToken(String),
+    /// A name, grant, label or password is invalid, or a limit is reached.
+    #[error("{0}; nothing was changed")]
+    InvalidUserChange(String),
 }
 
 impl Refusal {

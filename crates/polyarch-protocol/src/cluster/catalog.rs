@@ -18,6 +18,7 @@ use crate::cluster::ownership::{Boundary, Ownership};
 use crate::cluster::revocation::Revocation;
 use crate::cluster::schema::{Quiesce, Schema, level_key};
 use crate::cluster::topology::Topology;
+use crate::cluster::users::{UserRecord, Users};
 use crate::codec::{self, CodecError, Kind};
 use crate::model::chain::ChainHead;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
@@ -105,6 +106,8 @@ pub enum SystemRecord {
     CertifiedKeyspace(KeyspaceDefinition),
     /// A revoked key.
     Revocation(Revocation),
+    /// A user's permissions, password or token.
+    User(UserRecord),
 }
 
 /// The merge rules of a document keyspace.
@@ -333,6 +336,7 @@ pub struct Catalog {
     topology_losers: Vec<(Dot, Topology)>,
     bases: Bases,
     schema: Schema,
+    users: Users,
     certification: Certification,
     ownerships: BTreeMap<KeyspaceId, Ownership>,
     sequences: BTreeMap<KeyspaceId, Sequence>,
@@ -406,6 +410,7 @@ impl Catalog {
                 Ok(SystemRecord::Revocation(revocation)) if key.key() == revocation.record_key() => {
                     catalog.schema.revoked.insert(revocation.key_sha256, revocation);
                 }
+                Ok(SystemRecord::User(_)) if catalog.users.read(key.key(), siblings).is_some() => {}
                 Ok(SystemRecord::Quiesce(quiesce)) if let Some(gtid) = named_by(key, "quiesce/") => {
                     catalog.schema.quiesces.insert(gtid, quiesce);
                 }
@@ -472,6 +477,11 @@ impl Catalog {
     /// The feature level, dropped and expiring keyspaces, and quiesces.
     pub fn schema(&self) -> &Schema {
         &self.schema
+    }
+
+    /// The users.
+    pub fn users(&self) -> &Users {
+        &self.users
     }
 
     /// Whether any keyspace has ever had an owner or a routing policy.

@@ -10,3 +10,4 @@ pub(crate) mod progress;
 pub(crate) mod revocation;
 pub mod schema;
 pub(crate) mod topology;
+pub(crate) mod users;

@@ -2,6 +2,7 @@
 
 pub(crate) mod chain;
 pub(crate) mod digest;
+pub(crate) mod grant;
 pub(crate) mod keyspace;
 pub mod range;
 pub mod sequence;

@@ -9,6 +9,7 @@ use crate::api::conflict::ReviewRequest;
 use crate::api::edit::EditRequest;
 use crate::api::event::Event;
 use crate::api::forward::Submission;
+use crate::api::users::UserUpdate;
 use crate::api::voter::{FromVoter, ToVoter};
 use crate::api::{Refusal, Response, WriteRequest};
 use crate::background_scan::{BackgroundScan, Scanned};
@@ -56,6 +57,8 @@ pub enum Input {
     Ranges(RequestTag, String),
     /// An administrator's command, and how many milliseconds it may wait for other members.
     Administer(RequestTag, Command, u32),
+    /// A change of the user with this name.
+    UpdateUser(RequestTag, String, Box<UserUpdate>),
     /// A request for the upgrade state, confirmation and quiesces.
     Coordination(RequestTag),
     /// The result of an [`Output::Scan`].

@@ -136,6 +136,10 @@ impl<S: Storage> Replica<S> {
                 self.answer(tag, result.map(|view| Response::Ranges(Box::new(view))));
             }
             Input::Administer(tag, command, timeout_ms) => self.administer(tag, command, timeout_ms, now),
+            Input::UpdateUser(tag, name, update) => {
+                let result = self.update_user(&name, *update, now);
+                self.answer_when_durable(tag, result.map(Response::Written));
+            }
             Input::Coordination(tag) => {
                 let view = self.coordination_view();
                 self.answer(tag, Ok(Response::Coordination(Box::new(view))));

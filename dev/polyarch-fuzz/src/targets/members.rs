@@ -17,6 +17,7 @@ use polyarch_protocol::range::{KeyRange, Owner, RoutingPolicy};
 use polyarch_protocol::ranges::IdRequest;
 use polyarch_protocol::schema::{dropped_key, expiring_key, level_key, quiesce_key};
 use polyarch_protocol::sequence::Sequence;
+use polyarch_protocol::users::UserUpdate;
 use polyarch_protocol::{
     BucketReader, Change, Dependencies, Durability, Effect, Feed, FeedStep, Input, KeyspaceId, Limits, LinkId, Now,
     Output, Replica, ReplicaConfig, RequestTag, SnapshotRequest, Storage, Timings, Work, WriteSet,
@@ -321,6 +322,7 @@ impl Node {
             Ok(SystemRecord::Quiesce(_)) => quiesce_key(write_set.dot),
             Ok(SystemRecord::Boundary(boundary)) => boundary.key(),
             Ok(SystemRecord::Revocation(revocation)) => revocation.record_key(),
+            Ok(SystemRecord::User(record)) => record.part.key("app"),
             Ok(SystemRecord::RangeOrder(_)) => order_key(write_set.changes[0].keyspace),
             Ok(SystemRecord::Routing(_)) => routing_key(write_set.changes[0].keyspace),
             Ok(SystemRecord::Sequence(_)) => sequence_key(write_set.changes[0].keyspace),
@@ -352,6 +354,7 @@ impl Node {
             Request::Edit(edit) => Input::Edit(tag, edit),
             Request::Commit(commit) => Input::Commit(tag, commit),
             Request::Administer { command, timeout_ms } => Input::Administer(tag, command, timeout_ms),
+            Request::ChangeUser { name, change } => Input::UpdateUser(tag, name, UserUpdate::Change(*change).into()),
             Request::Coordination => Input::Coordination(tag),
             Request::Ranges { keyspace } => Input::Ranges(tag, keyspace),
             Request::NextIds(request) => Input::Submit(tag, Box::new(Work::Ids(*request).into())),

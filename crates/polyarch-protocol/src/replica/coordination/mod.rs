@@ -18,6 +18,7 @@ mod routing;
 mod streams;
 mod sweeper;
 mod upgrade;
+mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -167,6 +168,7 @@ impl<S: Storage> Replica<S> {
         self.log_leader_changes(before, after);
         self.follow_group();
         self.follow_revocations(before, after);
+        self.log_user_changes(before, after);
         self.coordination.sweeper.follow_drops(before, after);
         self.coordination.concerns.note_change();
     }

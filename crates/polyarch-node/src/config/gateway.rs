@@ -1,0 +1,127 @@
+//! The settings of the gateways: `[redis]` and `[http]`.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+
+use polyarch_protocol::users::Access;
+use polyarch_transport::CredentialsError;
+use polyarch_transport::tcp::ServerCertificate;
+use serde::Deserialize;
+
+use super::settings::NodeSettings;
+
+/// A protocol that a node can serve over TCP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Gateway {
+    /// The Redis protocol.
+    Redis,
+    /// The HTTP API and the console.
+    Http,
+}
+
+impl Gateway {
+    /// All gateways.
+    pub const ALL: &[Self] = &[Self::Redis, Self::Http];
+
+    /// The name of its table in the configuration file.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Redis => "redis",
+            Self::Http => "http",
+        }
+    }
+
+    /// Its settings.
+    pub fn config(self, settings: &NodeSettings) -> &GatewayConfig {
+        match self {
+            Self::Redis => &settings.redis,
+            Self::Http => &settings.http,
+        }
+    }
+}
+
+/// `[redis]` or `[http]`
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct GatewayConfig {
+    /// The TCP address. By default the gateway is disabled.
+    pub listen: Option<SocketAddr>,
+    /// The access of clients without credentials, to all keyspaces. Default: none.
+    pub anonymous_role: Option<Access>,
+    /// Whether connections use TLS. Default `false`.
+    pub tls: bool,
+    /// The server's certificate chain (PEM). Default: the node's certificate.
+    pub cert: Option<PathBuf>,
+    /// The private key of `cert` (PEM).
+    pub key: Option<PathBuf>,
+    /// Allows an address other than loopback without TLS. Default `false`.
+    pub plaintext: bool,
+    /// The maximum number of connections. Default 4,096.
+    pub connections_max: usize,
+    /// `[http]` only: additional host names, without ports, that requests may be addressed to.
+    pub allowed_hosts: Vec<String>,
+}
+
+impl Default for GatewayConfig {
+    fn default() -> Self {
+        let (listen, anonymous_role, cert, key, allowed_hosts) = Default::default();
+        Self { listen, anonymous_role, tls: false, cert, key, plaintext: false, connections_max: 4_096, allowed_hosts }
+    }
+}
+
+impl GatewayConfig {
+    /// Loads `cert` and `key`, if the gateway is enabled and has them.
+    ///
+    /// # Errors
+    /// If the files are not a valid certificate and its key.
+    pub fn certificate(&self) -> Result<Option<ServerCertificate>, CredentialsError> {
+        let files = self.listen.and(self.cert.as_ref()).zip(self.key.as_ref());
+        files.map(|(cert, key)| ServerCertificate::load(cert, key)).transpose()
+    }
+
+    /// Whether the gateway listens on an address other than loopback.
+    pub fn is_exposed(&self) -> bool {
+        self.listen.is_some_and(|address| !address.ip().to_canonical().is_loopback())
+    }
+
+    /// Why the settings are invalid, if they are. The text follows the name of the table.
+    pub fn problem(&self) -> Option<String> {
+        if let Some(host) = self.allowed_hosts.iter().find(|host| !is_host(host)) {
+            return Some(format!(
+                "has {host:?} in `allowed_hosts`; write a host name without a scheme, port or wildcard"
+            ));
+        }
+        let problem = match self {
+            Self { tls: true, plaintext: true, .. } => "sets both `tls` and `plaintext`; remove one of them",
+            Self { cert, key, .. } if cert.is_some() != key.is_some() => "needs both `cert` and `key`, or neither",
+            Self { tls: false, cert: Some(_), .. } => "has a certificate but does not use TLS; set `tls = true`",
+            Self { tls: false, plaintext: false, .. } if self.is_exposed() => {
+                "listens beyond loopback without TLS, which exposes credentials and data; set `tls = true`, or \
+                 `plaintext = true` on a trusted network"
+            }
+            Self { connections_max: 0 | 1_000_001.., .. } => "needs a `connections_max` from 1 to 1000000",
+            _ => return None,
+        };
+        Some(problem.to_owned())
+    }
+}
+
+/// The first gateway with invalid settings, and the reason.
+pub(super) fn problem(settings: &NodeSettings) -> Option<(&'static str, String)> {
+    let mut taken = vec![("metrics", settings.config.metrics.listen)];
+    Gateway::ALL.iter().find_map(|gateway| {
+        let config = gateway.config(settings);
+        let fixed = config.listen.filter(|address| address.port() != 0);
+        let other = taken.iter().find(|(_, address)| fixed.is_some() && *address == fixed);
+        let clash = other.map(|(other, _)| format!("has the same `listen` address as `{other}`; choose another port"));
+        taken.push((gateway.as_str(), fixed));
+        Some((gateway.as_str(), config.problem().or(clash)?))
+    })
+}
+
+fn is_host(text: &str) -> bool {
+    let is_name = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
+    is_name || text.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+}

@@ -1,0 +1,193 @@
+//! The authorization of every request, by `[roles]` and by the role and grants of a user.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use polyarch_protocol::catalog::Catalog;
+use polyarch_protocol::client::{Refusal, Request, WatchRequest};
+use polyarch_protocol::users::{Access, Account, Grant, Role};
+
+use crate::service::admission::Client;
+use crate::service::authorize::Verb;
+
+/// What a [`Principal`](crate::Principal) may do at one moment. Cheap to clone.
+///
+/// A keyspace is given by its name, which need not exist, or by its id as text.
+#[derive(Clone)]
+pub struct Permissions {
+    client: Arc<Client>,
+    is_valid: bool,
+    /// The role from the configuration file.
+    pub(super) listed: Option<Verb>,
+    account: Option<Arc<Account>>,
+    catalog: Arc<Catalog>,
+}
+
+impl Permissions {
+    pub(super) fn new(client: &Arc<Client>, is_valid: bool, catalog: Arc<Catalog>) -> Self {
+        let account = catalog.users().get(&client.name).filter(|_| is_valid).map(|user| Arc::new(user.account.clone()));
+        Self { client: client.clone(), is_valid, listed: client.role().filter(|_| is_valid), account, catalog }
+    }
+
+    /// The cluster-wide role.
+    pub fn role(&self) -> Option<Role> {
+        match self.listed {
+            Some(Verb::Administer) => Some(Role::Admin),
+            _ => self.account.as_ref()?.role,
+        }
+    }
+
+    /// The grants. Access that comes from a role appears as a grant on `*`.
+    pub fn grants(&self) -> Vec<Grant> {
+        let of_role = [Access::Write, Access::Read].into_iter().find(|access| self.has((*access).into()));
+        of_role.map(|access| Grant::new(access, "*", "")).into_iter().chain(self.own_grants().cloned()).collect()
+    }
+
+    /// Whether the client may read events, alarms, digests and other reports that cover all keyspaces.
+    pub fn may_inspect(&self) -> bool {
+        self.listed.is_some() || self.role().is_some()
+    }
+
+    /// Whether the client has `access` to a key, and therefore to all keys that start with it.
+    pub fn allows(&self, keyspace: &str, key: &[u8], access: Access) -> bool {
+        self.has(access.into()) || self.granted(keyspace, access).any(|prefix| key.starts_with(prefix))
+    }
+
+    /// The key prefixes to which the client has `access`, in order and without overlaps. The empty prefix means all keys.
+    pub fn prefixes(&self, keyspace: &str, access: Access) -> Vec<Bytes> {
+        if self.has(access.into()) {
+            return vec![Bytes::new()];
+        }
+        let mut prefixes: Vec<Bytes> = self.granted(keyspace, access).cloned().collect();
+        prefixes.sort();
+        prefixes.dedup_by(|later, earlier| later.starts_with(earlier));
+        prefixes
+    }
+
+    /// Authorizes a request. The responses of listings, scans and watches are also filtered.
+    pub(crate) fn check(&self, request: &Request) -> Result<(), Refusal> {
+        let verb = Verb::of(request);
+        if self.has(verb) || self.account.is_none() {
+            return self.require_role(verb);
+        }
+        let write = |keyspace: &str, key: &[u8]| self.require(keyspace, key, Access::Write);
+        match request {
+            Request::Get { keyspace, key }
+            | Request::StaleGet { keyspace, key }
+            | Request::Explain { keyspace, key }
+            | Request::Lifetime { keyspace, key } => self.require(keyspace, key, Access::Read),
+            Request::ConflictValue(query) => self.require(&query.keyspace, &query.key, Access::Read),
+            Request::Write(request) => {
+                request.changes.iter().try_for_each(|change| write(&change.keyspace, &change.key))
+            }
+            Request::Edit(request) => request.edits.iter().try_for_each(|edit| write(&edit.keyspace, &edit.key)),
+            Request::Review(review) => write(&review.keyspace, &review.key),
+            Request::Commit(commit) => {
+                // Even without edits, a commit can write a receipt.
+                self.demand(self.own_grants().any(|grant| grant.access == Access::Write), || verb.to_string())?;
+                commit.edits.iter().try_for_each(|edit| write(&edit.keyspace, &edit.key))?;
+                commit.expiries.iter().try_for_each(|expiry| write(&expiry.keyspace, &expiry.key))?;
+                commit.conditions.iter().try_for_each(|read| self.require(&read.keyspace, &read.key, Access::Read))
+            }
+            Request::NextIds(ids) => self.require_some(&ids.keyspace, Access::Write),
+            Request::Scan(scan) | Request::StaleScan(scan) => self.require_some(&scan.keyspace, Access::Read),
+            Request::GetFieldRules { keyspace } | Request::Ranges { keyspace } => {
+                self.require_some(keyspace, Access::Read)
+            }
+            Request::KeyspaceStats { keyspace, .. } => self.require(keyspace, b"", Access::Read),
+            Request::Watch(watch) => self.check_watch(watch),
+            Request::Conflicts(query) => match (&query.keyspace, &query.key) {
+                (Some(keyspace), Some(key)) => self.require(keyspace, key, Access::Read),
+                (Some(keyspace), None) => self.require_some(keyspace, Access::Read),
+                (None, _) => Ok(()),
+            },
+            Request::Status | Request::ListKeyspaces | Request::ConflictRates => Ok(()),
+            request if is_operation(request) => self.demand(self.role().is_some(), || "operate the cluster".to_owned()),
+            _ => self.require_role(verb),
+        }
+    }
+
+    /// A watch follows the keyspace of its cursor, whatever name the request gives.
+    pub(crate) fn check_watch(&self, watch: &WatchRequest) -> Result<(), Refusal> {
+        let followed = watch.after.as_ref().and_then(|cursor| self.catalog.called(cursor.keyspace()));
+        self.require_some(followed.map_or(&watch.keyspace, |(_, definition)| &definition.name), Access::Read)
+    }
+
+    /// Whether a role allows `verb` in all keyspaces.
+    pub(crate) fn has(&self, verb: Verb) -> bool {
+        self.listed >= Some(verb) || self.role() == Some(Role::Admin)
+    }
+
+    pub(crate) fn allows_some(&self, keyspace: &str, access: Access) -> bool {
+        self.has(access.into()) || self.granted(keyspace, access).next().is_some()
+    }
+
+    pub(crate) fn require_role(&self, verb: Verb) -> Result<(), Refusal> {
+        self.demand(self.has(verb), || verb.to_string())
+    }
+
+    pub(crate) fn require(&self, keyspace: &str, key: &[u8], access: Access) -> Result<(), Refusal> {
+        self.demand(self.allows(keyspace, key, access), || {
+            let keys = if key.is_empty() { "all keys".to_owned() } else { format!("key {}", quoted(key)) };
+            format!("{} {keys} of keyspace {}", access.as_str(), quoted(keyspace.as_bytes()))
+        })
+    }
+
+    pub(crate) fn require_some(&self, keyspace: &str, access: Access) -> Result<(), Refusal> {
+        let action = || format!("{} keyspace {}", access.as_str(), quoted(keyspace.as_bytes()));
+        self.demand(self.allows_some(keyspace, access), action)
+    }
+
+    fn demand(&self, is_allowed: bool, action: impl FnOnce() -> String) -> Result<(), Refusal> {
+        match is_allowed {
+            true => Ok(()),
+            false if self.is_valid => Err(Refusal::Forbidden { name: self.client.name.clone(), verb: action() }),
+            false => Err(Refusal::Unauthenticated),
+        }
+    }
+
+    fn own_grants(&self) -> impl Iterator<Item = &Grant> {
+        self.account.iter().flat_map(|account| &account.grants)
+    }
+
+    /// An unknown id matches only `*`, because ids start with a digit and other patterns with a letter.
+    fn granted<'a>(&'a self, keyspace: &'a str, access: Access) -> impl Iterator<Item = &'a Bytes> {
+        let name = self.catalog.keyspace(keyspace).map_or(keyspace, |(_, definition)| &definition.name);
+        self.own_grants().filter(move |grant| grant.applies(name, access)).map(|grant| &grant.prefix)
+    }
+}
+
+impl From<Access> for Verb {
+    fn from(access: Access) -> Self {
+        match access {
+            Access::Read => Self::Read,
+            Access::Write => Self::Write,
+        }
+    }
+}
+
+/// Whether the role `operate` allows a request.
+fn is_operation(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::Condition
+            | Request::Alarms
+            | Request::Events { .. }
+            | Request::Digest
+            | Request::ScanBuckets(_)
+            | Request::ChainHash { .. }
+            | Request::Certificates
+            | Request::Coordination
+            | Request::Disk
+            | Request::CutLink { .. }
+            | Request::HealLink { .. }
+            | Request::SetTopology(_)
+            | Request::RetryOrigin { .. }
+    )
+}
+
+/// The start of a client's bytes, for a message.
+fn quoted(bytes: &[u8]) -> String {
+    let start = &bytes[..bytes.len().min(128)];
+    format!("`{}{}`", String::from_utf8_lossy(start).escape_debug(), if start == bytes { "" } else { "…" })
+}

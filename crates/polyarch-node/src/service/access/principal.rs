@@ -1,0 +1,116 @@
+//! An authenticated client.
+
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use polyarch_protocol::catalog::Catalog;
+use polyarch_protocol::users::{Access, PasswordHash};
+use tokio::sync::watch;
+
+use super::permissions::Permissions;
+use crate::service::Service;
+use crate::service::admission::Client;
+
+/// An authenticated client, from a [`Connector`](crate::Connector). Its permissions follow changes of users and roles.
+///
+/// Principals are equal if they have the same name and logged in with the same credential.
+#[derive(Clone)]
+pub struct Principal {
+    pub(crate) client: Arc<Client>,
+    pub(crate) credential: Credential,
+    pub(crate) catalog: watch::Receiver<Arc<Catalog>>,
+}
+
+/// The proof of a principal's name.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Credential {
+    /// A name from this process, or from the QUIC transport, which enforces revocations itself.
+    Trusted,
+    /// The key of a client certificate.
+    Certificate([u8; 32]),
+    /// The hash of a token.
+    Token([u8; 32]),
+    Password(PasswordHash),
+    Anonymous(Access),
+}
+
+impl Principal {
+    pub(crate) fn trusted(client: Arc<Client>, service: &Service) -> Self {
+        Self { client, credential: Credential::Trusted, catalog: service.view.catalog() }
+    }
+
+    /// The name of the user or client, or `anonymous`.
+    pub fn name(&self) -> &str {
+        &self.client.name
+    }
+
+    /// Whether the client presented no credential.
+    pub fn is_anonymous(&self) -> bool {
+        matches!(self.credential, Credential::Anonymous(_))
+    }
+
+    /// Whether the credential is still valid. If not, all requests fail with `Refusal::Unauthenticated`.
+    pub fn is_valid(&self) -> bool {
+        self.is_valid_in(&self.catalog.borrow())
+    }
+
+    /// What the client may do now.
+    pub fn permissions(&self) -> Permissions {
+        let catalog = self.catalog.borrow().clone();
+        Permissions::new(&self.client, self.is_valid_in(&catalog), catalog)
+    }
+
+    fn is_valid_in(&self, catalog: &Catalog) -> bool {
+        match &self.credential {
+            Credential::Trusted | Credential::Anonymous(_) => true,
+            Credential::Certificate(key) => !catalog.schema().revoked().contains_key(key),
+            Credential::Token(hash) => catalog.users().token_holder(hash) == Some(self.name()),
+            Credential::Password(hash) => {
+                catalog.users().get(self.name()).is_some_and(|user| user.password == Some(*hash))
+            }
+        }
+    }
+}
+
+impl PartialEq for Principal {
+    fn eq(&self, other: &Self) -> bool {
+        (self.name(), self.credential) == (other.name(), other.credential)
+    }
+}
+
+impl Eq for Principal {}
+
+impl Hash for Principal {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.name(), self.credential).hash(state);
+    }
+}
+
+impl fmt::Debug for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Principal").field("name", &self.name()).finish_non_exhaustive()
+    }
+}
+
+/// A connection's permissions, which are computed again only when the catalog or `[roles]` has changed.
+pub(crate) struct CachedPermissions {
+    principal: Principal,
+    cached: Option<Permissions>,
+}
+
+impl CachedPermissions {
+    pub(crate) fn new(principal: Principal) -> Self {
+        Self { principal, cached: None }
+    }
+
+    pub(crate) fn current(&mut self) -> &Permissions {
+        let Self { principal, cached } = self;
+        let has_changed = principal.catalog.has_changed().unwrap_or(true);
+        cached.take_if(|cached| has_changed || cached.listed != principal.client.role());
+        cached.get_or_insert_with(|| {
+            principal.catalog.mark_unchanged();
+            principal.permissions()
+        })
+    }
+}

@@ -1,0 +1,196 @@
+//! The users in the system keyspace, and the merge of concurrent changes to them.
+//!
+//! The account, the password and each token are separate records, so changes to different ones do not conflict. All carry
+//! the user's *generation*, which increases when a removed name is added again. A credential that was created concurrently
+//! with a removal therefore never becomes valid again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use polyarch_crdt::Sibling;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::catalog::SystemRecord;
+use crate::codec;
+use crate::model::grant::{Grant, Role};
+
+/// The name of clients without credentials. No user can have it.
+pub const ANONYMOUS: &str = "anonymous";
+
+/// A record of a user in the system keyspace.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserRecord {
+    /// How often a user of this name was removed before this one was added.
+    pub generation: u32,
+    /// The contents.
+    pub part: UserPart,
+}
+
+/// The contents of a [`UserRecord`]. Variants are appended only.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UserPart {
+    /// The user's permissions; `None` after its removal.
+    Account(Option<Account>),
+    /// The password; `None` after its removal.
+    Password(Option<PasswordHash>),
+    /// A token. Revoking it deletes the record, which no other write creates again.
+    Token(Token),
+}
+
+/// A user's permissions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Account {
+    /// The cluster-wide role.
+    pub role: Option<Role>,
+    /// The grants, in order.
+    #[serde(deserialize_with = "codec::changes")]
+    pub grants: Vec<Grant>,
+}
+
+/// An Argon2id hash (version 19, 19 MiB, two passes, one lane). Other parameters need a new [`UserPart`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PasswordHash {
+    /// The random salt.
+    pub salt: [u8; 16],
+    /// The hash.
+    pub hash: [u8; 32],
+}
+
+/// A stored token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Token {
+    /// The BLAKE3 hash of the token's text.
+    pub hash: [u8; 32],
+    /// The administrator's description.
+    pub label: String,
+    /// The time of creation, in Unix milliseconds.
+    pub created_ms: u64,
+}
+
+/// A user, merged from its records.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct User {
+    /// Its permissions.
+    pub account: Account,
+    /// Its password.
+    pub password: Option<PasswordHash>,
+    /// Its tokens.
+    pub tokens: Vec<Token>,
+}
+
+/// All users of a cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Users {
+    by_name: BTreeMap<String, User>,
+    /// The generation of each user, and for a removed name that of its next user.
+    generations: BTreeMap<String, u32>,
+    token_holders: BTreeMap<[u8; 32], String>,
+}
+
+impl Users {
+    /// The user of this name.
+    pub fn get(&self, name: &str) -> Option<&User> {
+        self.by_name.get(name)
+    }
+
+    /// All users, in order of names.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &User)> {
+        self.by_name.iter().map(|(name, user)| (name.as_str(), user))
+    }
+
+    /// The name of the user that has the token with this hash.
+    pub fn token_holder(&self, hash: &[u8; 32]) -> Option<&str> {
+        self.token_holders.get(hash).map(String::as_str)
+    }
+
+    pub(crate) fn generation(&self, name: &str) -> u32 {
+        self.generations.get(name).copied().unwrap_or(0)
+    }
+
+    /// Reads one record; an account sorts before its credentials. Returns `None`, and grants nothing, if any sibling is
+    /// unreadable.
+    pub(super) fn read(&mut self, key: &[u8], siblings: &[Sibling]) -> Option<()> {
+        let name = str::from_utf8(key).ok()?.split('/').nth(1).filter(|name| is_user_name(name))?;
+        let decode = |sibling: &Sibling| match SystemRecord::decode(&sibling.value) {
+            Ok(SystemRecord::User(record)) if record.part.key(name) == key => {
+                Some(((sibling.hlc, sibling.dot), record))
+            }
+            _ => None,
+        };
+        let by_time: BTreeMap<_, _> = siblings.iter().map(decode).collect::<Option<_>>()?;
+        let generation = by_time.values().map(|record| record.generation).max()?;
+        let current = by_time.into_values().filter(|record| record.generation == generation);
+        self.insert(name, generation, current.map(|record| record.part).reduce(UserPart::merge)?);
+        Some(())
+    }
+
+    fn insert(&mut self, name: &str, generation: u32, part: UserPart) {
+        let is_current = self.generation(name) == generation;
+        match (part, self.by_name.get_mut(name).filter(|_| is_current)) {
+            (UserPart::Account(account), _) => {
+                self.generations.insert(name.to_owned(), generation.saturating_add(account.is_none().into()));
+                let user = account.map(|account| User { account, password: None, tokens: Vec::new() });
+                self.by_name.extend(user.map(|user| (name.to_owned(), user)));
+            }
+            (UserPart::Password(password), Some(user)) => user.password = password,
+            (UserPart::Token(token), Some(user)) => {
+                self.token_holders.insert(token.hash, name.to_owned());
+                user.tokens.push(token);
+            }
+            (_, None) => {}
+        }
+    }
+}
+
+impl UserPart {
+    /// The key of the record in the system keyspace.
+    pub fn key(&self, name: &str) -> Bytes {
+        match self {
+            Self::Account(_) => format!("user/{name}").into(),
+            Self::Password(_) => format!("user/{name}/password").into(),
+            Self::Token(token) => token.key(name),
+        }
+    }
+
+    /// Merges concurrent values: a removal wins, accounts intersect, and the later of two passwords wins.
+    fn merge(self, later: Self) -> Self {
+        match (self, later) {
+            (Self::Account(one), Self::Account(other)) => {
+                Self::Account(one.zip(other).map(|(one, other)| one.intersection(&other)))
+            }
+            (Self::Password(None), _) => Self::Password(None),
+            (_, later) => later,
+        }
+    }
+}
+
+impl Account {
+    /// The lower role, and the grants of either account that both cover.
+    fn intersection(&self, other: &Self) -> Self {
+        let all = self.grants.iter().chain(&other.grants);
+        let common: BTreeSet<&Grant> = all.filter(|grant| self.covers(grant) && other.covers(grant)).collect();
+        Self { role: self.role.min(other.role), grants: common.into_iter().cloned().collect() }
+    }
+
+    fn covers(&self, grant: &Grant) -> bool {
+        self.grants.iter().any(|own| own.covers(grant))
+    }
+}
+
+impl Token {
+    /// The public identifier: the first 12 hexadecimal digits of the hash.
+    pub fn id(&self) -> String {
+        self.hash[..6].iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    pub(crate) fn key(&self, name: &str) -> Bytes {
+        format!("user/{name}/token/{}", self.id()).into()
+    }
+}
+
+/// Whether a user can have this name. The rule is that of client certificates.
+pub(crate) fn is_user_name(name: &str) -> bool {
+    let is_alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let is_allowed = |c: char| is_alphanumeric(c) || matches!(c, '.' | '_' | '-');
+    name.len() <= 63 && name.starts_with(is_alphanumeric) && name.chars().all(is_allowed) && name != ANONYMOUS
+}

@@ -1,0 +1,121 @@
+//! TCP connections of gateways, with optional TLS.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use rustls::sign::CertifiedKey;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+
+use crate::credentials::{CredentialsError, certified_key, check_validity, load_key, read_certificates};
+use crate::identity::ClientName;
+use crate::reloadable::{FilesVersion, ReloadableCredentials, file_version};
+use crate::revocation::KeyFingerprint;
+use crate::{certificate, tls};
+
+/// The idle time after which the kernel probes a connection, so that those of lost hosts are closed.
+const KEEPALIVE: Duration = Duration::from_secs(60);
+
+/// A bidirectional byte stream.
+pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Duplex for T {}
+
+/// A TCP connection, with or without TLS. Written bytes may be buffered until a flush.
+pub type Stream = Box<dyn Duplex>;
+
+/// A client certificate that a TLS handshake has verified.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ClientCertificate {
+    /// The client's name.
+    pub name: ClientName,
+    /// The key, which may be revoked later.
+    pub key: KeyFingerprint,
+}
+
+/// The server side of TLS over TCP. Client certificates are optional, and are verified as over QUIC.
+#[derive(Debug)]
+pub struct TlsAcceptor {
+    /// The trusted CAs, the revoked keys and the default server certificate.
+    pub credentials: ReloadableCredentials,
+    /// A server certificate that replaces the default.
+    pub certificate: Option<ServerCertificate>,
+}
+
+/// A reloadable server certificate of any CA. Clones share it.
+#[derive(Debug, Clone)]
+pub struct ServerCertificate {
+    certificate: PathBuf,
+    key: PathBuf,
+    current: watch::Sender<(FilesVersion, Arc<CertifiedKey>)>,
+}
+
+/// Disables Nagle's algorithm and enables keepalive probes.
+///
+/// # Errors
+/// If the connection has already failed.
+pub fn configure(socket: &TcpStream) -> io::Result<()> {
+    socket.set_nodelay(true)?;
+    SockRef::from(socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))
+}
+
+impl TlsAcceptor {
+    /// Performs a handshake with the current certificates. The caller limits its duration.
+    ///
+    /// # Errors
+    /// If the handshake fails, or the peer presents anything but a valid client certificate of this cluster.
+    pub async fn accept(&self, socket: TcpStream) -> io::Result<(Stream, Option<ClientCertificate>)> {
+        let credentials = self.credentials.current();
+        let own = self.certificate.as_ref().map(|own| own.current.borrow().1.clone());
+        let own = own.unwrap_or_else(|| credentials.certified_key());
+        let config = tls::gateway_config(&credentials, self.credentials.revoked(), own).map_err(io::Error::other)?;
+        let stream = tokio_rustls::TlsAcceptor::from(Arc::new(config)).accept(socket).await?;
+        let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let client = presented.map(|der| client_of(der).ok_or_else(|| io::Error::other("not a client certificate")));
+        Ok((Box::new(stream), client.transpose()?))
+    }
+}
+
+impl ServerCertificate {
+    /// Loads a PEM certificate chain and its private key.
+    ///
+    /// # Errors
+    /// If a file is invalid, the certificate is not valid now, or the key does not match it.
+    pub fn load(certificate: &Path, key: &Path) -> Result<Self, CredentialsError> {
+        let current = watch::Sender::new((version(certificate, key), read(certificate, key)?));
+        Ok(Self { certificate: certificate.to_owned(), key: key.to_owned(), current })
+    }
+
+    /// Loads the files again if they have changed, and returns whether it did. Blocks while it reads.
+    ///
+    /// # Errors
+    /// As [`ServerCertificate::load`]. The previous certificate stays in use.
+    pub fn reload_if_changed(&self) -> Result<bool, CredentialsError> {
+        let version = version(&self.certificate, &self.key);
+        let has_changed = self.current.borrow().0 != version;
+        if has_changed {
+            self.current.send_replace((version, read(&self.certificate, &self.key)?));
+        }
+        Ok(has_changed)
+    }
+}
+
+fn version(certificate: &Path, key: &Path) -> FilesVersion {
+    FilesVersion([None, file_version(certificate), file_version(key)])
+}
+
+fn read(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, CredentialsError> {
+    let chain = read_certificates(certificate.into())?;
+    check_validity(certificate, &chain[0].0, SystemTime::now())?;
+    certified_key(&chain, load_key(key.into())?, certificate, key).map(Arc::new)
+}
+
+fn client_of(der: &[u8]) -> Option<ClientCertificate> {
+    let name = certificate::identity_of(der).ok()?.client_name()?.clone();
+    Some(ClientCertificate { name, key: KeyFingerprint::of_certificate(der).ok()? })
+}
