@@ -17,7 +17,7 @@ use crate::leader::leading_term;
 use crate::machine::Machine;
 use crate::network::{Network, Request, Response};
 use crate::restart::{Report, Reports};
-use crate::types::{Raft, Types, server_id, voter_set};
+use crate::types::{LogId, Raft, Types, server_id, voter_set};
 
 /// A follower takes no more entries while its log has this many bytes, which happens if its replica stores nothing.
 const LOG_BYTES_MAX: usize = 128 << 20;
@@ -74,13 +74,12 @@ impl Instance {
 
     /// Handles a request of another voter's `openraft`. The future yields `None` if it is not served.
     pub(crate) fn serve(&mut self, request: Request, group: &Group) -> BoxFuture<'static, Option<Response>> {
-        let floor = self.reports.as_ref().and_then(|reports| reports.floor(group));
         let is_served = match &request {
             Request::Append(append) => {
                 self.contact = Some(Instant::now());
                 append.entries.is_empty() || self.journal.contents().bytes < LOG_BYTES_MAX
             }
-            Request::Vote(vote) | Request::PreVote(vote) => vote.last_log_id >= floor,
+            Request::Vote(vote) | Request::PreVote(vote) => vote.last_log_id >= self.floor(group),
             Request::Snapshot(_, summary) => self.machine.has_data_of(summary),
             Request::Transfer(transfer) => transfer.to_node_id() != self.raft.node_id() || self.may_campaign(group),
             Request::Report | Request::Invite { .. } => false,
@@ -110,8 +109,15 @@ impl Instance {
         }
     }
 
+    /// The least last entry that a candidate must have.
+    fn floor(&self, group: &Group) -> Option<LogId> {
+        let reported = self.reports.as_ref().and_then(|reports| reports.floor(group));
+        reported.max(self.journal.contents().header.floor)
+    }
+
     fn may_campaign(&self, group: &Group) -> bool {
-        self.reports.is_none() && group.can_lead
+        let last = self.journal.contents().last_log_id();
+        self.reports.is_none() && last >= self.floor(group) && group.can_lead
     }
 
     fn metrics(&self) -> RaftMetrics<Types> {

@@ -33,6 +33,9 @@ pub(crate) struct Header {
     pub(crate) snapshot: Option<Summary>,
     /// Whether the log has every entry that this server has ever acknowledged, unless the disk was restored.
     pub(crate) is_verified: bool,
+    /// A committed entry that follows all committed entries which the last invitation removed from this log. A candidate
+    /// must have it to get this voter's support.
+    pub(crate) floor: Option<LogId>,
 }
 
 /// Variants are appended only.

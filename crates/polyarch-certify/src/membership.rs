@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use openraft::{ChangeMembers, EmptyNode, ReadPolicy, ServerState};
+use openraft::{ChangeMembers, EmptyNode, ServerState};
 use polyarch_protocol::certification::VoterSet;
 use polyarch_protocol::voter::{FromVoter, VoterChange};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -100,13 +100,13 @@ impl Reconfiguration {
         })
     }
 
-    /// An invitation empties the member's log, so the leadership is confirmed between its report and the invitation.
+    /// An invitation empties the member's log, so a commit confirms the leadership between its report and the invitation.
     async fn invite(&self, member: u32) -> Result<(), String> {
         loop {
             if let Some(Response::Report(report)) = self.network.call(member, Request::Report).await {
-                self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.map_err(|_| deposed())?;
+                let floor = self.raft.write_blank().await.map_err(|_| deposed())?.log_id;
                 let present = self.present();
-                let invitation = Request::Invite { nonce: report.nonce, version: present.version };
+                let invitation = Request::Invite { nonce: report.nonce, version: present.version, floor };
                 if present.nodes().contains(&member)
                     || matches!(self.network.call(member, invitation).await, Some(Response::Invited))
                 {

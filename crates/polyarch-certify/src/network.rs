@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 use crate::journal::entry_bytes;
 use crate::machine::Snapshot;
 use crate::restart::Report;
-use crate::types::{Outbox, Summary, Types, Vote, decode, encode, server_id};
+use crate::types::{LogId, Outbox, Summary, Types, Vote, decode, encode, server_id};
 
 /// The transfer rate that a first attempt allows for: 8 Mbit/s. It halves with each timeout, down to 1/32.
 const BYTES_PER_MS: u64 = 1_000;
@@ -49,6 +49,8 @@ pub(crate) enum Request {
         nonce: u64,
         /// The version of the configuration that does not have the recipient yet.
         version: Option<(u64, u64)>,
+        /// An entry that the sender has committed since that report.
+        floor: LogId,
     },
 }
 

@@ -20,7 +20,7 @@ use crate::machine::Machine;
 use crate::membership::Reconfiguration;
 use crate::network::{Network, Request, Response};
 use crate::restart::{Report, Reports};
-use crate::types::{Outbox, Vote};
+use crate::types::{LogId, Outbox, Vote};
 use crate::{Host, VoterConfig};
 
 const TICK: Duration = Duration::from_millis(100);
@@ -308,8 +308,8 @@ impl<H: Host> Voter<H> {
                 }
                 .boxed()
             }
-            (Request::Invite { nonce, version }, _) if nonce == self.nonce => {
-                self.accept_invitation(version).await?;
+            (Request::Invite { nonce, version, floor }, _) if nonce == self.nonce => {
+                self.accept_invitation(from, version, floor).await?;
                 std::future::ready(Some(Response::Invited)).boxed()
             }
             (request, Phase::Running { instance, .. }) => instance.serve(request, &self.group),
@@ -322,12 +322,21 @@ impl<H: Host> Voter<H> {
         Ok(())
     }
 
-    /// No leader counts on a member that is not in the group, so it needs no restart check.
-    async fn accept_invitation(&mut self, version: Option<(u64, u64)>) -> Result<(), String> {
+    /// Starts with an empty log. Voters that missed this member's removal still count on its old votes and entries, so
+    /// the leader's term and `floor` replace the results of a restart check.
+    async fn accept_invitation(
+        &mut self,
+        leader: u32,
+        version: Option<(u64, u64)>,
+        floor: LogId,
+    ) -> Result<(), String> {
         self.nonce = self.nonce.wrapping_add(1);
         self.stop().await;
         let vote = self.journal.as_ref().and_then(|journal| journal.contents().header.vote);
-        let journal = self.reset(Header { vote, is_verified: true, ..Header::default() }).await?;
+        let term = floor.leader_id.term;
+        let vote = vote.filter(|vote| vote.leader_id.term >= term).or(Some(Vote::new(term, leader.into())));
+        let floor = Some(floor).filter(|_| !seeded_bug("invited-voter-votes-for-anyone"));
+        let journal = self.reset(Header { vote, floor, is_verified: true, ..Header::default() }).await?;
         self.start(journal, None, version, None).await
     }
 

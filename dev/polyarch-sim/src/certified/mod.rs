@@ -29,7 +29,7 @@ use clients::KEYSPACE;
 use cluster::Cluster;
 
 /// The seeded bugs that these scenarios detect.
-pub const BUGS: [Bug; 7] = [
+pub const BUGS: [Bug; 8] = [
     Bug { name: "conditions-ignored", what: "the leader commits a transaction whose reads have changed" },
     Bug { name: "read-barrier-skipped", what: "a read does not ask the leader" },
     Bug { name: "acknowledged-before-commit", what: "the leader responds before a majority has the write set" },
@@ -37,6 +37,7 @@ pub const BUGS: [Bug; 7] = [
     Bug { name: "voter-restart-unchecked", what: "a restarted voter trusts its disk" },
     Bug { name: "restored-voter-keeps-its-term", what: "a restarted voter does not move to an unused term" },
     Bug { name: "restored-voter-votes-for-anyone", what: "a restarted voter supports a candidate that lacks entries" },
+    Bug { name: "invited-voter-votes-for-anyone", what: "a voter that is added again supports an outdated candidate" },
 ];
 
 const FAULTS: usize = 8;
