@@ -69,7 +69,7 @@ impl Trial {
         std::thread::sleep(Duration::from_millis(500 + self.rng.below(2_500)));
     }
 
-    fn isolate(&self, server_id: u32) {
+    pub(super) fn isolate(&self, server_id: u32) {
         self.relay.rule_where(|from, to| from == server_id || to == server_id, |rules| rules.is_blocked = true);
     }
 

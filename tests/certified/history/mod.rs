@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use adya::Valid;
 
+use crate::group::FAST_ELECTIONS;
 use crate::ring::ALL;
 use crate::support::writers::size;
 use faults::Fault;
@@ -35,7 +36,8 @@ fn histories_in_a_ring_are_strictly_serializable() {
 
 fn run(topology: &str) {
     let has_disks = size("POLYARCH_CERTIFIED_DISKS", 0) > 0;
-    let mut trial = Trial::start(topology, has_disks, &[]);
+    let mut trial = Trial::start(topology, has_disks, FAST_ELECTIONS, &[]);
+    trial.start_load();
     let until = Instant::now() + Duration::from_secs(size("POLYARCH_CERTIFIED_SECONDS", 20));
     let kinds = Fault::ALL.into_iter().filter(|fault| has_disks || !fault.needs_disks()).collect::<Vec<_>>();
     let (mut round, mut counts) = (Vec::new(), BTreeMap::<Fault, u32>::new());

@@ -8,7 +8,7 @@ use polyarch_client::{Client, VoterRole};
 use tokio::runtime::Runtime;
 
 use super::workload::{History, Workload};
-use crate::group::{FAST_ELECTIONS, VOTERS};
+use crate::group::VOTERS;
 use crate::relay::{Place, Relay};
 use crate::ring::{ALL, WITHIN};
 use crate::support::disk::Disk;
@@ -33,7 +33,7 @@ pub(super) struct Trial {
 
 impl Trial {
     /// The nodes serve under `wrapper`, as in `ClusterNode::run_under`.
-    pub(super) fn start(topology: &str, has_disks: bool, wrapper: &[String]) -> Self {
+    pub(super) fn start(topology: &str, has_disks: bool, settings: &str, wrapper: &[String]) -> Self {
         let ((seed, mut rng), mut cluster) = (Rng::from_environment(), Cluster::prepare(4));
         let places = ALL.map(|id| place(&cluster, id));
         let relay = Relay::start(&places, seed, &Arc::default());
@@ -41,7 +41,7 @@ impl Trial {
         for own in places {
             let others = places.iter().filter(|other| other.server_id != own.server_id);
             let node = cluster.node(own.server_id);
-            node.configure(&format!("{STORAGE}{FAST_ELECTIONS}"));
+            node.configure(&format!("{STORAGE}{settings}"));
             // `join` uses a port that the relay does not know.
             node.place(own.node, own.door, &others.clone().map(|other| other.node).collect::<Vec<_>>());
             node.found();
@@ -56,12 +56,32 @@ impl Trial {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let entered = runtime.enter();
         let clients = ALL.map(|id| cluster.client_of(id));
-        let workload = Workload::start(&clients, &mut rng);
         drop(entered);
         let restored = VOTERS[rng.below(3) as usize];
-        let trial = Self { cluster, relay, disks, rng, restored, clients, workload, runtime };
-        trial.wait_for_appends(20);
-        trial
+        Self { cluster, relay, disks, rng, restored, clients, workload: Workload::default(), runtime }
+    }
+
+    /// Starts random transactions at all nodes.
+    pub(super) fn start_load(&mut self) {
+        let _entered = self.runtime.enter();
+        self.workload = Workload::start(&self.clients, &mut self.rng);
+        self.wait_for_appends(20);
+    }
+
+    /// Appends to the first list at this node.
+    pub(super) fn append(&self, server_id: u32) {
+        self.runtime.block_on(self.workload.append(&self.clients[server_id as usize - 1]));
+    }
+
+    /// Reads the first list at this node.
+    pub(super) fn read(&self, server_id: u32) {
+        self.runtime.block_on(self.workload.read(&self.clients[server_id as usize - 1], 0));
+    }
+
+    /// Appends to the first list at two nodes. Both transactions read the list before either commits.
+    pub(super) fn append_concurrently(&self) {
+        let ([one, other, ..], workload) = (&self.clients, &self.workload);
+        self.runtime.block_on(workload.append_around(one, async || workload.append(other).await));
     }
 
     /// Waits until this many more appends are acknowledged.

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::group::despite_elections;
+use crate::ring::WITHIN;
 use crate::support::writers::Rng;
 
 const KEYSPACE: &str = "accounts";
@@ -65,20 +66,42 @@ impl Workload {
         self.shared.history.lock().unwrap().acknowledged.len()
     }
 
+    /// Appends to the first list.
+    pub(super) async fn append(&self, client: &Client) {
+        self.append_around(client, async || {}).await;
+    }
+
+    /// Appends to the first list, and runs `between` after the transaction's read and before its commit.
+    pub(super) async fn append_around(&self, client: &Client, between: impl AsyncFn()) {
+        let process = self.shared.new_process();
+        let steps = [Step { key: 0, append: Some(self.shared.new_element()) }];
+        self.shared.record("invoke", process, &steps, &[]);
+        let body = |tx| async {
+            let reads = execute(tx, &steps).await;
+            between().await;
+            reads
+        };
+        let reads = client.with_timeout(WITHIN).transaction(body).await.expect("the append is acknowledged");
+        self.shared.record("ok", process, &steps, &reads);
+    }
+
+    pub(super) async fn read(&self, client: &Client, key: u64) -> Vec<u64> {
+        let (process, steps) = (self.shared.new_process(), [Step { key, append: None }]);
+        self.shared.record("invoke", process, &steps, &[]);
+        let read = despite_elections(async || get(client, key).await).await.expect("the node serves reads");
+        self.shared.record("ok", process, &steps, &read);
+        read.concat()
+    }
+
     /// Stops the clients, and reads every list once more.
-    pub(super) async fn finish(self, client: &Client) -> History {
-        let Self { shared, workers } = self;
-        shared.is_stopped.store(true, Ordering::Relaxed);
-        workers.join_all().await;
-        let (process, mut lists) = (shared.new_process(), BTreeMap::new());
-        for key in 0..shared.first_key() + WINDOW {
-            let steps = [Step { key, append: None }];
-            shared.record("invoke", process, &steps, &[]);
-            let read = despite_elections(async || get(client, key).await).await.expect("the cluster has recovered");
-            shared.record("ok", process, &steps, &read);
-            lists.insert(key, read.concat());
+    pub(super) async fn finish(mut self, client: &Client) -> History {
+        self.shared.is_stopped.store(true, Ordering::Relaxed);
+        std::mem::take(&mut self.workers).join_all().await;
+        let mut lists = BTreeMap::new();
+        for key in 0..self.shared.first_key() + WINDOW {
+            lists.insert(key, self.read(client, key).await);
         }
-        History { lists, ..std::mem::take(&mut *shared.history.lock().unwrap()) }
+        History { lists, ..std::mem::take(&mut *self.shared.history.lock().unwrap()) }
     }
 }
 
@@ -87,13 +110,17 @@ impl Shared {
         self.next_process.fetch_add(1, Ordering::Relaxed)
     }
 
+    fn new_element(&self) -> u64 {
+        self.next_element.fetch_add(1, Ordering::Relaxed)
+    }
+
     fn first_key(&self) -> u64 {
         self.next_element.load(Ordering::Relaxed) / APPENDS_PER_KEY
     }
 
     fn step(&self, appends: bool, rng: &mut Rng) -> Step {
         let key = self.first_key() + rng.below(WINDOW);
-        Step { key, append: appends.then(|| self.next_element.fetch_add(1, Ordering::Relaxed)) }
+        Step { key, append: appends.then(|| self.new_element()) }
     }
 
     /// `reads` has the list that each step read, or is empty.
