@@ -10,8 +10,9 @@ use crate::support::writers::{Rng, Writers};
 use crate::watch::{Statuses, Watch, has_planned_links, skipped, surplus};
 use crate::{EQUAL_WITHIN, assert_nothing_lost, cluster_with_keyspace, set_topology, turn, window};
 
-/// How long the others may take to be linked as planned and fed again.
-const BYPASS_MAX: Duration = Duration::from_secs(3);
+/// The deadline for the others to be linked as planned and fed again. Most of that time is the idle timeout, and the rest
+/// depends on the machine's load. The tests of the link plan bound the rest in virtual time.
+const BYPASSED_WITHIN: Duration = Duration::from_secs(15);
 /// How long links that are not needed any more may stay besides.
 const SHAPED_WITHIN: Duration = Duration::from_secs(15);
 
@@ -58,10 +59,11 @@ async fn kill_and_return(case: &Case) {
     let writers = Writers::start(&clients, 2, "k", seed);
     of_all.until_written(100).await;
     let bypass = kill(&mut cluster, case, &of_live).await;
+    let fed_once = fed_once(case, &of_live).await;
+    // The victim has a place in the plan until its last link has timed out, which can be after the bypass.
     let shown = cluster.polyarch(["topology", "show", "--json", "--node", &cluster.address(live[0])]).ok().json();
     let is_up = |link: &Value| link["planned"] != true || link["up"] == true;
     assert!(shown["links"].as_array().is_some_and(|links| links.iter().all(is_up)), "{shown:#}");
-    let fed_once = fed_once(case, &of_live).await;
 
     cluster.node(case.victim).serve();
     of_all.until_shaped(case.topology, SHAPED_WITHIN).await;
@@ -96,10 +98,8 @@ async fn kill(cluster: &mut Cluster, case: &Case, of_live: &Watch) -> Duration {
     let is_bypassed = |statuses: &Statuses| {
         has_planned_links(statuses, &topology) && statuses.values().all(|status| is_fed(status, case.victim, &markers))
     };
-    of_live.until("the bypass", Duration::from_secs(30), is_bypassed).await;
-    let bypass = killed.elapsed();
-    assert!(bypass <= BYPASS_MAX, "the bypass took {bypass:?}");
-    bypass
+    of_live.until("the bypass", BYPASSED_WITHIN, is_bypassed).await;
+    killed.elapsed()
 }
 
 /// Whether a node has these writes, and takes nothing from the victim any more.
