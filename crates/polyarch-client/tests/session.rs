@@ -48,8 +48,10 @@ async fn every_request_carries_what_the_answers_before_it_imply() {
         for answer in answers {
             let request = stream.next().await;
             carried.push(request.token.as_ref().map(|token| seen(token)));
-            let is_plain_read = request.token.is_none() && matches!(request.request, Request::Get { .. });
-            assert_eq!(is_plain_read, request.wait_ms == 0);
+            assert!(
+                request.wait_ms > 0,
+                "even a read without a token can wait, for the leader of a certified keyspace"
+            );
             stream.answer(&request, answer).await;
         }
         let expected = [

@@ -112,7 +112,7 @@ fn a_write_set_beyond_a_rule_of_the_format_is_refused() {
     type Break = fn(&mut WriteSet);
     let breaks: [(&str, Break); 9] = [
         ("seq 0", |w| w.dot.seq = 0),
-        ("server id 0", |w| w.dot.origin.server_id = 0),
+        ("the reserved origin", |w| w.dot.origin = Origin::RESERVED),
         ("only the first is whole", |w| w.dot.seq = 1),
         ("it depends on itself", |w| {
             let own: AppliedSet = [Dot::new(w.dot.origin, 1)].into_iter().collect();

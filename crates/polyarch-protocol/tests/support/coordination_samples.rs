@@ -70,7 +70,7 @@ fn encoded(value: &impl serde::Serialize) -> Bytes {
 
 /// A group of requests of one client, encoded as the wire format specifies it.
 pub(crate) fn forward(after: AppliedSet, client: &str, requests: &[Work]) -> CallBody {
-    let requests: Vec<Bytes> = requests.iter().map(|work| encoded(&(client, 4_000_u32, work))).collect();
+    let requests: Vec<Bytes> = requests.iter().map(|work| encoded(&(client, 4_000_u32, 100_u32, work))).collect();
     CallBody::Forward(encoded(&(after, requests)))
 }
 

@@ -553,7 +553,8 @@ fn work(script: &mut Script<'_>) -> Work {
 
 fn forwarded_group(script: &mut Script<'_>) -> Bytes {
     let after = if script.coin() { script.applied() } else { AppliedSet::new() };
-    let requests: Vec<Bytes> = (0..=script.below(3)).map(|_| encoded!(("client", TIMEOUT_MS, work(script)))).collect();
+    let requests: Vec<Bytes> =
+        (0..=script.below(3)).map(|_| encoded!(("client", TIMEOUT_MS, TIMEOUT_MS / 2, work(script)))).collect();
     encoded!((after, requests))
 }
 

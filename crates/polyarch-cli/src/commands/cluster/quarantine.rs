@@ -160,7 +160,8 @@ mod tests {
     #[test]
     fn an_origin_is_read_as_it_is_printed() {
         assert_eq!(parse_origin(&O.to_string()), Ok(O));
-        for text in ["3", "3-", "3-9f2c01ab:1", "0-9f2c01ab", "3-9F2C01AB", "03-9f2c01ab"] {
+        assert_eq!(parse_origin("0-9f2c01ab"), Ok(Origin::new(0, 0x9f2c_01ab)), "an origin of certified write sets");
+        for text in ["3", "3-", "3-9f2c01ab:1", "0-00000000", "3-9F2C01AB", "03-9f2c01ab"] {
             assert!(parse_origin(text).is_err(), "{text}");
         }
     }
