@@ -58,7 +58,7 @@ pub struct GatewayConfig {
     pub key: Option<PathBuf>,
     /// Allows an address other than loopback without TLS. Default `false`.
     pub plaintext: bool,
-    /// The maximum number of connections. Default 4,096.
+    /// The maximum number of connections. Default 3,000.
     pub connections_max: usize,
     /// `[http]` only: additional host names, without ports, that requests may be addressed to.
     pub allowed_hosts: Vec<String>,
@@ -67,7 +67,7 @@ pub struct GatewayConfig {
 impl Default for GatewayConfig {
     fn default() -> Self {
         let (listen, anonymous_role, cert, key, allowed_hosts) = Default::default();
-        Self { listen, anonymous_role, tls: false, cert, key, plaintext: false, connections_max: 4_096, allowed_hosts }
+        Self { listen, anonymous_role, tls: false, cert, key, plaintext: false, connections_max: 3_000, allowed_hosts }
     }
 }
 

@@ -9,6 +9,8 @@ use crate::error::StartError;
 const LIMIT_MIN: usize = 256;
 /// Descriptors that connections to the metrics port and the gateways never get.
 const RESERVED: usize = LIMIT_MIN - 32;
+/// The most connections to the metrics port.
+const METRICS_MAX: usize = 256;
 
 /// Raises the process's soft limit, and fails if it is still too low.
 pub(crate) fn ensure_enough() -> Result<(), StartError> {
@@ -20,7 +22,7 @@ pub(crate) fn ensure_enough() -> Result<(), StartError> {
 
 /// How many descriptors unauthenticated connections may use. fjall's share also grows with the limit.
 pub(crate) fn for_metrics() -> usize {
-    (descriptor_limit().saturating_sub(RESERVED) / 3).max(1)
+    (descriptor_limit().saturating_sub(RESERVED) / 3).clamp(1, METRICS_MAX)
 }
 
 /// How many descriptors all gateways together may use: what the metrics port and fjall's quarter leave.

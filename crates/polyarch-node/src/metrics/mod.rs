@@ -37,9 +37,6 @@ use crate::host::descriptors;
 
 pub(crate) use collector::Collector;
 
-/// Connections at a time, unless file descriptors are scarce. One more ends the oldest that has not asked for anything: else they would hold up a health
-/// check, for which a node is killed.
-const CONNECTIONS_MAX: usize = 256;
 /// Bytes of a request up to its body, of which nothing is read.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 /// How long a connection may take, from its first byte to the last of the answer.
@@ -64,8 +61,10 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Answers whoever connects, until its task is aborted, which ends all connections too.
+///
+/// A connection over the limit ends the oldest one without a request, so that idle connections cannot block a health check.
 pub(crate) async fn serve(listener: TcpListener, collector: Collector) {
-    let (collector, connections_max) = (Arc::new(collector), CONNECTIONS_MAX.min(descriptors::for_metrics()));
+    let (collector, connections_max) = (Arc::new(collector), descriptors::for_metrics());
     let (mut connections, mut silent) = (JoinSet::new(), VecDeque::<(AbortHandle, Arc<AtomicBool>)>::new());
     loop {
         tokio::select! {
