@@ -26,6 +26,8 @@ const PASSWORD_BYTES: RangeInclusive<usize> = 8..=1_024;
 const FAILURES_MAX: u32 = 10;
 /// After those, one attempt is allowed in this time.
 const FAILURE_INTERVAL: Duration = Duration::from_secs(6);
+/// The most pairs of user and address whose failures are counted.
+const SOURCES_MAX: usize = 65_536;
 /// How long an attempt waits for the hashes of other attempts.
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -55,8 +57,8 @@ pub(crate) struct Passwords {
 struct State {
     /// For each user, the stored hash that was last verified, and the keyed hash of its password.
     verified: HashMap<String, (PasswordHash, blake3::Hash)>,
-    /// When the failures of a user and address have expired. The key is a short hash of both, which bounds the table.
-    failures: HashMap<u16, Instant>,
+    /// When the failures of a user and address have expired. The key is a hash of both.
+    failures: HashMap<u64, Instant>,
 }
 
 struct Attempt {
@@ -65,7 +67,7 @@ struct Attempt {
     /// The keyed hash of the offered password; `None` if no password has its length.
     offered: Option<blake3::Hash>,
     from: IpAddr,
-    slot: u16,
+    slot: u64,
 }
 
 impl Passwords {
@@ -91,7 +93,7 @@ impl Passwords {
         password: &[u8],
         from: IpAddr,
     ) -> Result<PasswordHash, AuthError> {
-        let slot = self.hasher.hash_one((network(from), user.as_ref().map(|(name, _)| name))) as u16;
+        let slot = self.hasher.hash_one((network(from), user.as_ref().map(|(name, _)| name)));
         let offered = PASSWORD_BYTES.contains(&password.len()).then(|| blake3::keyed_hash(&self.key, password));
         let attempt = Attempt { user, offered, from, slot };
         if let Some(result) = self.state.lock().decide(&attempt, Instant::now()) {
@@ -141,13 +143,19 @@ impl State {
         Some(Err(self.fail(attempt, now)))
     }
 
-    fn pause(&self, slot: u16, now: Instant) -> Option<Duration> {
+    fn pause(&self, slot: u64, now: Instant) -> Option<Duration> {
         let backlog = self.failures.get(&slot)?.saturating_duration_since(now);
         let pause = backlog.saturating_sub(FAILURE_INTERVAL * (FAILURES_MAX - 1));
         (!pause.is_zero()).then(|| Duration::from_secs(pause.as_secs() + 1))
     }
 
     fn fail(&mut self, attempt: &Attempt, now: Instant) -> AuthError {
+        if self.failures.len() >= SOURCES_MAX {
+            // Keeps the half with the most recent failures.
+            let mut expiries: Vec<Instant> = self.failures.values().copied().collect();
+            let median = *expiries.select_nth_unstable(SOURCES_MAX / 2).1;
+            self.failures.retain(|_, expiry| *expiry > median);
+        }
         let expiry = self.failures.entry(attempt.slot).or_insert(now);
         *expiry = now.max(*expiry) + FAILURE_INTERVAL;
         if self.pause(attempt.slot, now).is_some() {
