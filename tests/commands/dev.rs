@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::Read;
-use std::net::UdpSocket;
+use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -127,8 +127,9 @@ fn dev_and_one_put_make_a_first_write_and_a_second_run_keeps_it() {
     let text = dev.text();
     let suggested: Vec<&str> =
         text.lines().filter_map(|line| line.split_once("/polyarch ")).map(|(_, rest)| rest).collect();
-    assert_eq!(suggested.len(), 3, "{text}");
-    let results: Vec<String> = suggested.iter().map(|line| project.run(line).ok().keeps_silent().text()).collect();
+    assert_eq!(suggested.len(), 5, "{text}");
+    let results: Vec<String> =
+        suggested.iter().map(|line| finish(project.command(line), b"a password").ok().keeps_silent().text()).collect();
     assert_eq!(results[1], "world");
     assert_eq!(project.keyspaces(), KEYSPACES);
     for server_id in 1..=3 {
@@ -184,6 +185,22 @@ fn the_cluster_survives_a_node_and_no_node_survives_sigkill() {
     (1..=3).for_each(|server_id| send("KILL", dev.node_pid(server_id)));
     assert_eq!(dev.exit_code(), Some(3));
     assert!(dev.text().contains("all nodes have stopped"), "{}", dev.text());
+}
+
+#[test]
+fn a_directory_without_gateways_gets_those_whose_ports_are_free() {
+    let project = Project::new();
+    let (redis, http) = (project.ports.address(2), project.ports.address(3));
+    let taken = TcpListener::bind(http).unwrap();
+    let mut dev = project.start("dev --nodes 1 --base-port PORT");
+    assert!(dev.text().contains("node 1 runs without [http]") && !dev.text().contains("curl"), "{}", dev.text());
+    assert_eq!(dev.interrupt(), Some(0));
+    drop(taken);
+    let dev = project.start("dev");
+    for (command, address) in [("redis-cli -u redis", redis), ("curl http", http)] {
+        assert!(dev.text().contains(&format!("{command}://{address}")), "{}", dev.text());
+        TcpStream::connect(address).unwrap();
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use polyarch_client::ClientName;
-use polyarch_node::{Checked, NodeConfig, NodeSettings, Roles};
+use polyarch_node::{Checked, Gateway, NodeSettings, Roles};
 
 use crate::failure::Failure;
 use crate::json::certificates::CheckedObject;
@@ -33,7 +33,8 @@ impl Check {
     pub(super) fn run(&self) -> Result<(), Failure> {
         let settings = NodeSettings::load(&self.file)?;
         let Checked { credentials, identity, mut warnings, .. } = polyarch_node::check(&settings)?;
-        warnings.extend(address_warnings(&settings.config));
+        warnings.extend(address_warnings(&settings));
+        warnings.extend(anonymous_warnings(&settings));
         warnings.extend(role_warnings(&settings.config.roles));
         let (holder, initialized, mut output) = (credentials.identity(), identity.is_some(), Output::stdout());
         if self.json {
@@ -50,9 +51,14 @@ impl Check {
 }
 
 /// These are not errors, because an address or a name may exist by the time that the node starts.
-fn address_warnings(config: &NodeConfig) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for (key, address) in [("listen", Some(config.listen)), ("metrics.listen", config.metrics.listen)] {
+fn address_warnings(settings: &NodeSettings) -> Vec<String> {
+    let (config, mut warnings) = (&settings.config, Vec::new());
+    for (key, address) in [
+        ("listen", Some(config.listen)),
+        ("metrics.listen", config.metrics.listen),
+        ("redis.listen", settings.redis.listen),
+        ("http.listen", settings.http.listen),
+    ] {
         let Some(mut address) = address else { continue };
         // The running node may have the port.
         address.set_port(0);
@@ -65,6 +71,14 @@ fn address_warnings(config: &NodeConfig) -> Vec<String> {
         warnings.extend(unresolved.map(|(address, error)| format!("`{key}`: cannot resolve {address:?}: {error}")));
     }
     warnings
+}
+
+fn anonymous_warnings(settings: &NodeSettings) -> impl Iterator<Item = String> {
+    Gateway::ALL.iter().filter_map(|gateway| {
+        let (name, config) = (gateway.as_str(), gateway.config(settings));
+        let role = config.anonymous_role.filter(|_| config.is_exposed())?.as_str();
+        Some(format!("`{name}.anonymous_role`: every host that can reach the gateway may {role} all keyspaces"))
+    })
 }
 
 fn role_warnings(roles: &Roles) -> Vec<String> {

@@ -1,6 +1,7 @@
 //! `polyarch dev`: a persistent cluster on this machine, for development.
 
 mod directory;
+mod gateways;
 mod setup;
 
 use std::ops::RangeInclusive;
@@ -17,6 +18,7 @@ use crate::local_cluster::files::{ClusterFiles, DEV_DIRECTORY};
 use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::{Output, counted, note, shell_word};
 use directory::{DevDirectory, Manifest, Stage};
+use gateways::Urls;
 
 const NODES: RangeInclusive<i64> = 1..=99;
 const NODES_DEFAULT: u32 = 3;
@@ -29,6 +31,8 @@ const BASE_PORT_DEFAULT: u16 = 7401;
 Starts one process per node on 127.0.0.1. The first run creates the directory with certificates, node configurations \
 and the client profile client.toml. It also creates one keyspace of each kind: lww, mv, doc, set and counter. \
 The first three nodes become voters, so that `polyarch keyspace create --certified` works.
+
+Each node also serves Redis and HTTP on loopback, where any local process can read and write without credentials.
 
 Later runs continue with the same data, nodes and ports. To start over, delete the directory.
 
@@ -44,7 +48,8 @@ pub(crate) struct Dev {
     /// Directory for data, certificates, configuration and logs
     #[arg(long, default_value = DEV_DIRECTORY)]
     dir: PathBuf,
-    /// UDP port of node 1; the other nodes use the following ports [default: 7401, or as in the first run]
+    /// UDP port of node 1; the other nodes use the following UDP ports, and the gateways the following TCP ports
+    /// [default: 7401, or as in the first run]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(BASE_PORTS))]
     base_port: Option<u16>,
 }
@@ -133,11 +138,13 @@ impl Dev {
         let mut keyspaces: Vec<String> = client.keyspaces().await?.into_iter().map(|keyspace| keyspace.name).collect();
         keyspaces.sort_unstable();
         output.line(format_args!("  keyspaces  {}", keyspaces.join(", ")))?;
-        output.line(self.next_steps(&cluster.profile_path(), program))?;
+        let urls = Urls::of(files)?;
+        urls.summary().try_for_each(|line| output.line(line))?;
+        output.line(self.next_steps(&cluster.profile_path(), program, &urls.examples(program)))?;
         output.flush()
     }
 
-    fn next_steps(&self, profile: &Path, program: &str) -> String {
+    fn next_steps(&self, profile: &Path, program: &str, gateway_examples: &str) -> String {
         let profile = std::path::absolute(profile).unwrap_or_else(|_| profile.to_owned());
         let export = format!("export {PROFILE_ENV}={}", shell_word(&profile));
         let is_found = self.dir == Path::new(DEV_DIRECTORY) && std::env::var_os(PROFILE_ENV).is_none();
@@ -152,7 +159,7 @@ Try it in another terminal, in this directory:
 {before}  {program} put lww hello world
   {program} get lww hello
   {program} status --all
-
+{gateway_examples}
 {after}The cluster is ready. Press Ctrl-C to stop it."
         )
     }

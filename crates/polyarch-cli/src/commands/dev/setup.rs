@@ -11,6 +11,7 @@ use polyarch_node::NodeIdentity;
 use polyarch_transport::certs::CertificateOptions;
 
 use super::directory::{DevDirectory, Stage};
+use super::gateways;
 use crate::failure::Failure;
 use crate::local_cluster::LocalCluster;
 use crate::local_cluster::files::ClusterFiles;
@@ -60,6 +61,7 @@ pub(super) async fn start(
         files.write(&CertificateOptions { overwrite: true, ..CertificateOptions::default() })?;
         directory.record(Stage::Configured)?;
     }
+    gateways::enable(files)?;
     start_nodes(directory, files, cluster).await?;
     let client = cluster.client()?;
     if directory.manifest().stage == Stage::Configured {

@@ -1,0 +1,84 @@
+//! The Redis and HTTP gateways of a `polyarch dev` cluster.
+
+use std::fs;
+use std::net::{SocketAddr, TcpListener};
+
+use polyarch_node::{Gateway, NodeSettings};
+
+use crate::failure::Failure;
+use crate::local_cluster::files::ClusterFiles;
+use crate::terminal::note;
+
+/// Adds the gateways to each node configuration that has no table for them, including those of older releases.
+///
+/// The TCP ports follow the base port: one for each node for Redis, then one for each node for HTTP.
+pub(super) fn enable(files: &ClusterFiles) -> Result<(), Failure> {
+    for server_id in 1..=files.nodes {
+        let path = files.config(server_id);
+        let old = fs::read_to_string(&path).unwrap_or_default();
+        // The node reports a missing or invalid file when it starts.
+        let Some(tables) = old.parse::<toml::Table>().ok().filter(|tables| !tables.is_empty()) else { continue };
+        let mut new = old.clone();
+        for (index, name) in (0..).zip(Gateway::ALL.iter().map(|gateway| gateway.as_str())) {
+            let address = files.address(1 + index * files.nodes + server_id);
+            if !tables.contains_key(name) && is_free(address, name, server_id) {
+                new += &format!("\n[{name}]\nlisten = \"{address}\"\nanonymous_role = \"write\"\n");
+            }
+        }
+        if new != old {
+            let temporary = path.with_extension("toml.new");
+            let replaced = fs::write(&temporary, new).and_then(|()| fs::rename(&temporary, &path));
+            replaced.map_err(|error| Failure::file(&path, &error))?;
+        }
+    }
+    Ok(())
+}
+
+fn is_free(address: SocketAddr, gateway: &str, server_id: u32) -> bool {
+    let skipped =
+        |error: &_| note(&format!("node {server_id} runs without [{gateway}]: cannot listen on {address}: {error}"));
+    TcpListener::bind(address).inspect_err(skipped).is_ok()
+}
+
+/// The URLs of the nodes' gateways, as configured.
+pub(super) struct Urls {
+    redis: Vec<String>,
+    http: Vec<String>,
+}
+
+impl Urls {
+    pub(super) fn of(files: &ClusterFiles) -> Result<Self, Failure> {
+        let nodes: Vec<_> =
+            (1..=files.nodes).map(|id| NodeSettings::load(&files.config(id))).collect::<Result<_, _>>()?;
+        let urls = |gateway: Gateway| {
+            let configs = nodes.iter().map(|node| gateway.config(node));
+            let scheme = |tls| format!("{}{}", gateway.as_str(), if tls { "s" } else { "" });
+            configs.filter_map(|config| Some(format!("{}://{}", scheme(config.tls), config.listen?))).collect()
+        };
+        Ok(Self { redis: urls(Gateway::Redis), http: urls(Gateway::Http) })
+    }
+
+    /// One line for each gateway.
+    pub(super) fn summary(&self) -> impl Iterator<Item = String> {
+        let enabled =
+            [("redis", &self.redis), ("console", &self.http)].into_iter().filter(|(_, urls)| !urls.is_empty());
+        enabled.map(|(name, urls)| format!("  {name:9}  {}", urls.join("  ")))
+    }
+
+    /// Commands to try, and how to log in to the console.
+    pub(super) fn examples(&self, program: &str) -> String {
+        let redis = self.redis.first().map(|url| format!("  redis-cli -u {url} incr visits\n"));
+        let http = self.http.first().map(|url| {
+            format!(
+                "  curl {url}/v1/keyspaces/lww/keys/hello
+
+The console is at {url}. To log in as an administrator, create a user:
+
+  {program} user add me --role admin
+  {program} user password me
+"
+            )
+        });
+        redis.into_iter().chain(http).collect()
+    }
+}
