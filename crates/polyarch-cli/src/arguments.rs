@@ -45,6 +45,7 @@ use crate::commands::maintenance::storage::Storage;
 use crate::commands::maintenance::verify::Verify;
 use crate::commands::serve::{Initialize, Serve};
 use crate::commands::shell::{Completions, Man};
+use crate::commands::user::User;
 use crate::connection::ConnectionArguments;
 use crate::demo::Demo;
 use crate::failure::Failure;
@@ -88,6 +89,7 @@ enum Command {
     /// Create, inspect and revoke certificates
     #[command(subcommand)]
     Certs(Certs),
+    User(User),
     /// Write and check a node's configuration file
     #[command(subcommand)]
     Config(Config),
@@ -193,6 +195,7 @@ impl Arguments {
             Command::Dev(dev) => dev.run(program),
             Command::Demo(demo) => demo.run(program),
             Command::Certs(certs) => certs.run(program, connection),
+            Command::User(user) => user.run(connection),
             Command::Config(config) => config.run(),
             Command::Init(initialize) => initialize.init(),
             Command::Join(initialize) => initialize.join(),

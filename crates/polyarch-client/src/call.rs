@@ -168,6 +168,7 @@ impl Client {
             }
             Response::Written(written) => Some(written.token.clone()),
             Response::Lifetime { token, .. } | Response::Ids { token, .. } => Some(token.clone()),
+            Response::Token(new) => Some(new.written.token.clone()),
             Response::Barrier(barrier) => Some(barrier.token.clone()),
             Response::Buckets(page) => Some(page.token.clone()),
             Response::Explained(explanation) => Some(explanation.token.clone()),

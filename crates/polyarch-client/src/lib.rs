@@ -97,6 +97,7 @@ mod session;
 mod snapshot;
 mod transaction;
 mod typed;
+mod users;
 mod value_search;
 mod watch;
 
@@ -152,6 +153,7 @@ pub use polyarch_protocol::edit::{Action, Edit, ExplainedField, Explanation, Fie
 pub use polyarch_protocol::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPolicy};
 pub use polyarch_protocol::ranges::{RangesView, RoutingCounts};
 pub use polyarch_protocol::sequence::Sequence;
+pub use polyarch_protocol::users::{Access, Grant, NewToken, Role, Secret, TokenView, UserChange, UserView};
 pub use polyarch_protocol::voter::{CertificationView, VoterLag, VoterRole, VoterStatus};
 pub use polyarch_protocol::{
     ChainHash, DIGEST_BUCKETS, Digest, Edge, KeysHeld, KeyspaceId, ParseTopologyError, PeerDigest, RecordKey, Resume,

@@ -11,6 +11,7 @@ pub(crate) mod maintenance;
 mod man_page;
 pub(crate) mod serve;
 pub(crate) mod shell;
+pub(crate) mod user;
 
 use std::io::{self, IsTerminal};
 use std::pin::pin;

@@ -18,6 +18,7 @@ mod maintenance;
 pub(crate) mod ranges;
 mod record;
 pub(crate) mod scanner;
+pub(crate) mod users;
 pub(crate) mod watch;
 
 use polyarch_client::Dot;

@@ -1,0 +1,208 @@
+//! `polyarch user`: manage users, their permissions and their credentials.
+
+mod password;
+mod permissions;
+
+use clap::{ArgGroup, Args, Subcommand};
+use polyarch_client::{Error, Refusal, Session, UserChange, UserView};
+
+use crate::commands::announce;
+use crate::connection::ConnectionArguments;
+use crate::failure::Failure;
+use crate::json::users::{NewTokenObject, UserObject};
+use crate::signals::StopSignals;
+use crate::terminal::{Output, moment, note, printable_line};
+use permissions::Permissions;
+
+/// Manage users, their permissions, tokens and passwords
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Users are replicated to all members, and have no access until it is granted. A user logs in to the Redis and HTTP gateways \
+with a token or password, or connects with a client certificate of its name.
+
+A change waits until every member has it, and also applies to open connections. If a member is unreachable, the command \
+exits with status 5, and that member receives the change when it reconnects.
+
+With --json, a change prints {\"gtid\", \"hlc\", \"token\"}, where \"token\" is a session token.
+
+Example:
+  polyarch user add shop --write carts --read products
+  polyarch user token shop")]
+pub(crate) struct User {
+    #[command(subcommand)]
+    action: Action,
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Create a user
+    #[command(
+        after_help = "Examples:\n  polyarch user add cache --write 'redis-*'\n  polyarch user add ops --role admin"
+    )]
+    Add {
+        /// 1 to 63 lower-case letters, digits, `.`, `_` and `-`
+        name: String,
+        #[command(flatten)]
+        permissions: Permissions,
+    },
+    /// List users with their permissions and credentials
+    #[command(after_help = "\
+With --json, one line per user: {\"name\", \"role\", \"grants\": [{\"access\", \"keyspace\", \"prefix\"}], \
+\"has_password\", \"tokens\": [{\"id\", \"label\", \"created_ms\"}]}
+
+Example:
+  polyarch user list")]
+    List,
+    /// Add grants to a user, or set its role
+    #[command(group = any_permission(), after_help = "Example:\n  polyarch user grant shop --read orders:eu/")]
+    Grant {
+        /// The user
+        name: String,
+        #[command(flatten)]
+        permissions: Permissions,
+    },
+    /// Remove grants or the role from a user
+    #[command(group = any_permission(), after_help = "\
+Name each grant exactly as it was granted. To revoke a token, use `polyarch user token --revoke`.
+
+Example:
+  polyarch user revoke shop --read orders:eu/")]
+    Revoke {
+        /// The user
+        name: String,
+        #[command(flatten)]
+        permissions: Permissions,
+    },
+    /// Create or revoke a token
+    #[command(after_help = "\
+Prints the new token, which cannot be retrieved later. With --json: {\"user\", \"id\", \"secret\"}
+
+Examples:
+  polyarch user token shop --label web
+  polyarch user token shop --revoke 5c1f09a2b7e4")]
+    Token {
+        /// The user
+        name: String,
+        /// Description of the new token
+        #[arg(long, value_name = "TEXT")]
+        label: Option<String>,
+        /// Revoke the token with this id, from `polyarch user list`
+        #[arg(long, value_name = "ID", conflicts_with = "label")]
+        revoke: Option<String>,
+    },
+    /// Set or remove a password
+    #[command(after_help = "\
+Prompts for the password on a terminal, and otherwise reads the first line of standard input. A password has 8 to 1024 bytes.
+
+Example:
+  polyarch user password ops")]
+    Password {
+        /// The user
+        name: String,
+        /// Remove the password instead
+        #[arg(long)]
+        remove: bool,
+    },
+    /// Remove a user with its tokens and password
+    #[command(after_help = "A role that [roles] gives to a certificate of the same name is not affected.\n\n\
+        Example:\n  polyarch user remove shop")]
+    Remove {
+        /// The user
+        name: String,
+    },
+}
+
+impl User {
+    pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        connection.run(async |connection| {
+// Without a handler, Ctrl-C at a password prompt would leave the terminal's echo off.
+let (mut signals, session) = (StopSignals::listen()?, connection.client.session());
+tokio::select! {
+                result = self.action.run(&session, self.json) => result,
+                signal = signals.next() => Err(Failure::stopped(signal, format_args!("interrupted by {}", signal.name()))),
+            }
+})
+    }
+}
+
+impl Action {
+    async fn run(self, session: &Session, json: bool) -> Result<(), Failure> {
+        let (name, change) = match self {
+            Self::List => return print_users(&session.users().await?, json),
+            Self::Token { name, label, revoke: None } => {
+                return create_token(session, &name, &label.unwrap_or_default(), json).await;
+            }
+            Self::Token { name, revoke: Some(id), .. } => (name, UserChange::RevokeToken { id }),
+            Self::Add { name, permissions: it } => (name, UserChange::Add { role: it.role, grants: it.grants() }),
+            Self::Grant { name, permissions: it } => (name, UserChange::Grant { role: it.role, grants: it.grants() }),
+            Self::Revoke { name, permissions: it } => (name, UserChange::Revoke { role: it.role, grants: it.grants() }),
+            Self::Password { name, remove: true } => (name, UserChange::SetPassword(None)),
+            Self::Password { name, .. } => (name, UserChange::SetPassword(Some(password::read().await?))),
+            Self::Remove { name } => (name, UserChange::Remove),
+        };
+        let written = session.change_user(&name, change).await.map_err(with_hint)?;
+        announce(session, &written, json).await?;
+        if json {
+            return Ok(());
+        }
+        // The result shows, for example, that a broader grant remains after a revocation.
+        let mut users = session.users().await.map_err(|error| Failure::from(error).after("the change succeeded"))?;
+        users.retain(|user| user.name == name);
+        print_users(&users, false)
+    }
+}
+
+/// Prints the token before it waits for the members, so that a failed wait does not lose it.
+async fn create_token(session: &Session, user: &str, label: &str, json: bool) -> Result<(), Failure> {
+    let (token, mut output) = (session.create_token(user, label).await.map_err(with_hint)?, Output::stdout());
+    match json {
+        true => output.json(&NewTokenObject { user, id: &token.id, secret: token.secret.expose() })?,
+        false => output.line(token.secret.expose())?,
+    }
+    output.flush()?;
+    if !json {
+        note(&format!("store this token now, because it cannot be shown again; its id is {}", token.id));
+    }
+    announce(session, &token.written, false).await
+}
+
+fn print_users(users: &[UserView], json: bool) -> Result<(), Failure> {
+    let mut output = Output::stdout();
+    for user in users {
+        match json {
+            true => output.json(&UserObject::from(user))?,
+            false => lines(user).iter().try_for_each(|line| output.line(printable_line(line.trim_end())))?,
+        }
+    }
+    output.flush()
+}
+
+fn lines(user: &UserView) -> Vec<String> {
+    let mut lines = vec![user.name.clone()];
+    lines.extend(user.role.map(|role| format!("  role      {}", role.as_str())));
+    lines.extend(user.grants.iter().map(|grant| format!("  grant     {}", permissions::describe(grant))));
+    if lines.len() == 1 {
+        lines.push("  no access".to_owned());
+    }
+    lines.extend(user.has_password.then(|| "  password  set".to_owned()));
+    lines
+        .extend(user.tokens.iter().map(|it| format!("  token     {}  {}  {}", it.id, moment(it.created_ms), it.label)));
+    lines
+}
+
+fn any_permission() -> ArgGroup {
+    ArgGroup::new("any").args(["role", "read", "write"]).multiple(true).required(true)
+}
+
+fn with_hint(error: Error) -> Failure {
+    let hint = match error.refusal() {
+        Some(Refusal::NoSuchUser(_)) => "`polyarch user list` shows the users, and `polyarch user add` creates one",
+        Some(Refusal::NoSuchToken(_)) => "`polyarch user list` shows the ids of tokens",
+        Some(Refusal::UserExists(_)) => "`polyarch user grant` adds permissions to an existing user",
+        _ => return error.into(),
+    };
+    Failure::from(error).hint(hint)
+}
