@@ -41,5 +41,6 @@ mod snapshot_source;
 mod snapshots;
 mod topology;
 mod twins;
+mod users;
 mod watch;
 mod wired;

@@ -21,6 +21,9 @@ use polyarch_protocol::peer::PeerMessage;
 use polyarch_protocol::range::{KeyOrder, KeyRange, Owner, RoutingPolicy};
 use polyarch_protocol::schema::Quiesce;
 use polyarch_protocol::sequence::Sequence;
+use polyarch_protocol::users::{
+    Access, Account, Grant, NewToken, PasswordHash, Role, Token, UserChange, UserPart, UserRecord,
+};
 use polyarch_protocol::{BasedSet, KeyspaceId, Work};
 use serde_json::json;
 
@@ -108,6 +111,7 @@ pub(crate) fn system_records() -> Vec<(&'static str, SystemRecord)> {
         SystemRecord::Boundary(Boundary { keyspace: ID, order, start: Bytes::from_static(start), owner })
     };
     let voters = VoterSet { version: Some((5, 300)), voters: [1, 2, 3].into(), learners: [4].into() };
+    let user = |part| SystemRecord::User(UserRecord { generation: 2, part });
     vec![
         ("level", SystemRecord::Level(3)),
         ("redefined", SystemRecord::Redefined(definition.clone())),
@@ -123,6 +127,9 @@ pub(crate) fn system_records() -> Vec<(&'static str, SystemRecord)> {
         ("routing-prefer", SystemRecord::Routing(RoutingPolicy::Prefer)),
         ("sequence", SystemRecord::Sequence(SEQUENCE)),
         ("revocation", SystemRecord::Revocation(revocation())),
+        ("user", user(UserPart::Account(Some(Account { role: Some(Role::Admin), grants: grants() })))),
+        ("user-password", user(UserPart::Password(Some(PasswordHash { salt: [1; 16], hash: [2; 32] })))),
+        ("user-token", user(UserPart::Token(Token { hash: [3; 32], label: "l".into(), created_ms: 300 }))),
         ("certifier", SystemRecord::Certifier),
         ("leader", SystemRecord::Leader(Leader { group: DOT, server_id: 2, term: 6, voters })),
         (
@@ -130,6 +137,10 @@ pub(crate) fn system_records() -> Vec<(&'static str, SystemRecord)> {
             SystemRecord::CertifiedKeyspace(KeyspaceDefinition { kind: KeyspaceKind::Lww, ..definition }),
         ),
     ]
+}
+
+fn grants() -> Vec<Grant> {
+    vec![Grant::new(Access::Read, "*", ""), Grant::new(Access::Write, "k", "p")]
 }
 
 fn revocation() -> Revocation {
@@ -152,6 +163,7 @@ fn full_commit(concern: WriteConcern) -> Commit {
 pub(crate) fn requests() -> Vec<(&'static str, ClientRequest)> {
     let administer = |command| Request::Administer { command, timeout_ms: 5_000 };
     let commit = |concern| Request::Commit(Box::new(full_commit(concern)));
+    let user = |change| Request::ChangeUser { name: "u".into(), change: Box::new(change) };
     let open_range = KeyRange::bytes("m", "").expect("the last bound is open");
     let ids = build!("keyspace": name(), "is_snowflake": true, "count": 300, "concern": "All", "timeout_ms": 5_000);
     let requests = [
@@ -182,6 +194,15 @@ pub(crate) fn requests() -> Vec<(&'static str, ClientRequest)> {
         ("ranges", Request::Ranges { keyspace: name() }),
         ("next-ids", Request::NextIds(ids)),
         ("revoke", administer(Command::Revoke(revocation()))),
+        ("users", Request::Users),
+        ("user-add", user(UserChange::Add { role: Some(Role::Operate), grants: grants() })),
+        ("user-set", user(UserChange::Set { role: None, grants: grants() })),
+        ("user-grant", user(UserChange::Grant { role: None, grants: grants() })),
+        ("user-revoke", user(UserChange::Revoke { role: None, grants: grants() })),
+        ("user-create-token", user(UserChange::CreateToken { label: "l".into() })),
+        ("user-revoke-token", user(UserChange::RevokeToken { id: "i".into() })),
+        ("user-password", user(UserChange::SetPassword(Some("s".into())))),
+        ("user-remove", user(UserChange::Remove)),
         ("certificates", Request::Certificates),
         ("disk", Request::Disk),
         (
@@ -232,6 +253,11 @@ pub(crate) fn refusals() -> Vec<(&'static str, Refusal)> {
         ("idempotency-unavailable", Refusal::IdempotencyUnavailable("clock".into())),
         ("idempotency-mismatch", Refusal::IdempotencyMismatch),
         ("retry-too-late", Refusal::RetryTooLate),
+        ("unauthenticated", Refusal::Unauthenticated),
+        ("no-such-user", Refusal::NoSuchUser("u".into())),
+        ("user-exists", Refusal::UserExists("u".into())),
+        ("no-such-token", Refusal::NoSuchToken("i".into())),
+        ("invalid-user-change", Refusal::InvalidUserChange("l".into())),
         ("no-quorum", Refusal::NoQuorum { voters: vec![1, 2, 3] }),
         ("leader-changed", Refusal::LeaderChanged),
         ("undecided", Refusal::Undecided),
@@ -274,6 +300,9 @@ pub(crate) fn responses() -> Vec<(&'static str, ClientResponse)> {
         "key_sha256": vec![9; 32], "not_after_ms": 1, "authority_sha256": "ab", "authority_not_after_ms": 2,
         "trusted_sha256": ["ab", "cd"], "revoked": [revocation()]
     );
+    let tokens = [json!({ "id": "i", "label": "l", "created_ms": 300 })];
+    let user = build!("name": "u", "role": "admin", "grants": grants(), "has_password": true, "tokens": tokens);
+    let token = NewToken::new("i".into(), "s".into(), Written { dot: Some(DOT), hlc: None, token: "t".into() });
     let disk = build!("backend": "sled", "used_bytes": 4, "state_bytes": 1, "log_bytes": 2, "free_bytes": 9);
     let responses = [
         ("barrier", Response::Barrier(build!("reached": applied(), "members": [report()], "token": "t"))),
@@ -285,6 +314,8 @@ pub(crate) fn responses() -> Vec<(&'static str, ClientResponse)> {
         ("changes", Response::Changes(build!("events": [event], "cursor": cursor()))),
         ("ranges", Response::Ranges(ranges)),
         ("ids", Response::Ids { ids: vec![1, 1 << 60], token: "t".into() }),
+        ("users", Response::Users(vec![user])),
+        ("token", Response::Token(token.into())),
         ("certificates", Response::Certificates(certificates)),
         ("disk", Response::Disk(disk)),
     ];

@@ -1,0 +1,85 @@
+//! `polyarch user` on node processes.
+
+use std::fs;
+
+use polyarch_client::{Client, Profile, Refusal, StreamExt};
+use serde_json::json;
+use tokio::time::timeout;
+
+use crate::support::{Cluster, EQUAL_MAX, Finished};
+
+fn run(cluster: &Cluster, line: &str) -> Finished {
+    cluster.polyarch(line.split(' '))
+}
+
+/// A client of node 2 with the certificate `shop`, which `[roles]` does not list.
+fn shop(cluster: &Cluster) -> Client {
+    cluster.polyarch(["certs", "client", "--name", "shop", "--dir", cluster.directory().to_str().unwrap()]).ok();
+    let path = cluster.directory().join("shop.toml");
+    fs::write(&path, fs::read_to_string(cluster.profile()).unwrap().replace("admin", "shop")).unwrap();
+    Client::connect(Profile::load(path).unwrap()).unwrap().only(&cluster.address(2).parse().unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn grants_reach_a_certificate_at_another_node_and_a_revocation_outlasts_a_partition() {
+    let mut cluster = Cluster::start(2);
+    let (shop, [one, two]) = (shop(&cluster), [1, 2].map(|id| cluster.address(id)));
+    let is_forbidden = |error: polyarch_client::Error| matches!(error.refusal(), Some(Refusal::Forbidden { .. }));
+    run(&cluster, &format!("keyspace create carts --kind lww --node {one}")).ok();
+    assert!(shop.keyspaces().await.is_err_and(is_forbidden));
+    run(&cluster, &format!("user add shop --write carts:eu/ --node {one}")).ok();
+    shop.put("carts", "eu/1", "v").await.unwrap();
+    assert!(shop.put("carts", "us/1", "v").await.is_err_and(is_forbidden));
+    let mut watch = shop.watch("carts", "").await.unwrap();
+
+    cluster.cut(1, 2);
+    run(&cluster, &format!("user revoke shop --write carts:eu/ --timeout 2s --node {one}")).exits(5);
+    run(&cluster, &format!("user grant shop --write carts --timeout 2s --node {two}")).exits(5);
+    cluster.mend(1, 2);
+    assert!(timeout(EQUAL_MAX, watch.next()).await.unwrap().unwrap().is_err_and(is_forbidden));
+    assert!(shop.get("carts", "eu/1").await.is_err_and(is_forbidden));
+
+    cluster.node(2).kill();
+    cluster.node(2).serve();
+    assert_eq!(run(&cluster, &format!("user list --node {two}")).ok().text(), "shop\n  no access\n");
+}
+
+#[test]
+fn users_are_managed_from_the_command_line_and_no_secret_is_stored() {
+    let mut cluster = Cluster::start(1);
+    let added = run(&cluster, r"user add ops --role operate --read redis-*:a:\xff").ok();
+    assert_eq!(added.text(), "ops\n  role      operate\n  grant     read redis-*:a:\\xff\n");
+    let token = run(&cluster, "user token ops --label web --json").ok().json();
+    cluster.polyarch_with_input(["user", "password", "ops"], b"short\n").exits(3).says("8 to 1024 bytes");
+    cluster.polyarch_with_input(["user", "password", "ops"], b"long enough\r\n").ok();
+    let listed = run(&cluster, "user list --json").ok().json();
+    assert_eq!(listed["grants"], json!([{ "access": "read", "keyspace": "redis-*", "prefix_base64": "YTr/" }]));
+    assert_eq!((&listed["has_password"], &listed["tokens"][0]["id"]), (&json!(true), &token["id"]));
+    for (line, status, cause) in [
+        ("user add ops", 3, "already exists"),
+        ("user add Ops", 3, "lower-case"),
+        ("user token nobody", 3, "does not exist"),
+        ("user token ops --revoke 00", 3, "no token"),
+        ("user revoke ops --read redis-0", 3, "does not have the grant `read redis-0`"),
+        ("user grant ops", 2, "--role"),
+        ("user grant ops --read k:", 2, "the prefix is empty"),
+        ("user grant ops --read k:a*", 2, "not a pattern"),
+        ("user password ops", 2, "has no password"),
+    ] {
+        run(&cluster, line).exits(status).says(cause);
+    }
+    run(&cluster, &format!("user token ops --revoke {}", token["id"].as_str().unwrap())).ok();
+    assert_eq!(run(&cluster, "user password ops --remove").ok().text(), added.text());
+    run(&cluster, "user remove ops").ok();
+    assert_eq!(run(&cluster, "user list").ok().text(), "");
+    assert!(run(&cluster, "events").ok().text().contains("user `ops`: removed"));
+
+    cluster.stop();
+    let is_stored = |text: &str| {
+        std::process::Command::new("grep").args(["-rqF", text]).arg(cluster.directory()).status().unwrap().success()
+    };
+    assert_eq!(
+        ["user/ops/password", "long enough", token["secret"].as_str().unwrap()].map(is_stored),
+        [true, false, false]
+    );
+}
