@@ -26,6 +26,7 @@ mod hlc;
 pub mod merge;
 mod number;
 mod record;
+pub mod redis;
 mod seeded;
 mod token;
 mod view;

@@ -1,0 +1,134 @@
+//! A record with the changes that a transaction has made to it.
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use smallvec::SmallVec;
+
+use crate::document::FieldWrite;
+use crate::{Dot, FieldPath, Hlc, Record, Sibling, append_encoded};
+
+/// The timestamp of values that are not committed yet. They are later than all others.
+const UNCOMMITTED: Hlc = Hlc::new(u64::MAX, u16::MAX);
+/// The first byte of totals, marks and deadlines.
+const VERSION: u8 = 1;
+/// Upper bounds of what a change and a superseded dot add to a write set.
+const CHANGE_BYTES: usize = 50;
+const DOT_BYTES: usize = 20;
+
+/// A field of the records of a `redis` keyspace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    /// A string, or the empty value of a set member.
+    Value,
+    /// The marker of a hash.
+    Hash,
+    /// The marker of a set.
+    Set,
+    /// Deadlines.
+    Ttl,
+    /// The deadline under which the total or marker with the same dot was written.
+    Kept,
+    /// The totals that a `SET` or `DEL` has reset.
+    Marks,
+    /// The sum of each origin's increments.
+    Totals,
+}
+
+impl Part {
+    const ALL: [Self; 7] = [Self::Value, Self::Hash, Self::Set, Self::Ttl, Self::Kept, Self::Marks, Self::Totals];
+
+    /// The field's path. Those of the three types contain each other, so the ledger records concurrent types as it
+    /// records concurrent shapes of a document.
+    pub fn path(self) -> &'static str {
+        match self {
+            Self::Value => "",
+            Self::Hash => "/type",
+            Self::Set => "/type/set",
+            Self::Ttl => "ttl",
+            Self::Kept => "kept",
+            Self::Marks => "marks",
+            Self::Totals => "totals",
+        }
+    }
+
+    /// The part with this path.
+    pub fn of(path: &FieldPath) -> Option<Self> {
+        Self::ALL.into_iter().find(|part| part.path() == path.as_str())
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Draft {
+    pub(super) record: Record,
+    /// The dot of the transaction's own values.
+    pub(super) own: Dot,
+    superseded: SmallVec<[(Part, Dot); 2]>,
+    /// Whether the change is a delete that may be committed ahead of the rest of its command.
+    pub(super) is_separable: bool,
+}
+
+impl Draft {
+    pub(super) fn new(record: Record, own: Dot) -> Self {
+        Self { record, own, superseded: SmallVec::new(), is_separable: false }
+    }
+
+    pub(super) fn get(&self, part: Part) -> &[Sibling] {
+        let field = self.record.fields().iter().find(|field| field.path().as_str() == part.path());
+        field.map_or(&[], |field| field.siblings())
+    }
+
+    pub(super) fn has(&self, part: Part) -> bool {
+        !self.get(part).is_empty()
+    }
+
+    /// The readable values of a part that holds structured data.
+    pub(super) fn decoded<T: DeserializeOwned>(&self, part: Part) -> impl Iterator<Item = (&Sibling, T)> {
+        self.get(part).iter().filter_map(|sibling| Some((sibling, decode(sibling)?)))
+    }
+
+    pub(super) fn remove_if(&mut self, part: Part, is_removed: impl Fn(&Sibling) -> bool) {
+        let dots: SmallVec<[Dot; 2]> = self.get(part).iter().filter(|one| is_removed(one)).map(|one| one.dot).collect();
+        if !dots.is_empty() {
+            self.record.retain_siblings(|path, one| path.as_str() != part.path() || !dots.contains(&one.dot));
+            self.superseded.extend(dots.into_iter().filter(|dot| *dot != self.own).map(|dot| (part, dot)));
+        }
+    }
+
+    pub(super) fn remove(&mut self, part: Part) {
+        self.remove_if(part, |_| true);
+    }
+
+    /// Adds a value, which replaces only an earlier one of this transaction.
+    pub(super) fn put(&mut self, part: Part, value: Bytes) {
+        let dot = self.own;
+        self.remove_if(part, |one| one.dot == dot);
+        self.record.add_siblings(&part.path().into(), [Sibling { dot, hlc: UNCOMMITTED, value }]);
+    }
+
+    pub(super) fn put_encoded(&mut self, part: Part, value: &impl Serialize) {
+        let mut bytes = vec![VERSION];
+        append_encoded(value, &mut bytes);
+        self.put(part, bytes.into());
+    }
+
+    pub(super) fn writes(&self) -> impl Iterator<Item = FieldWrite> {
+        Part::ALL.into_iter().filter_map(|part| {
+            let put = self.get(part).iter().find(|one| one.dot == self.own).map(|one| one.value.clone());
+            let mut supersedes: Vec<Dot> =
+                self.superseded.iter().filter(|(of, _)| *of == part).map(|(_, dot)| *dot).collect();
+            supersedes.sort_unstable();
+            (put.is_some() || !supersedes.is_empty()).then(|| FieldWrite { path: part.path().into(), supersedes, put })
+        })
+    }
+
+    /// An upper bound of the size of the changes in a write set.
+    pub(super) fn write_bytes(&self, record_key: &[u8]) -> usize {
+        let bytes = |write: FieldWrite| write.supersedes.len() * DOT_BYTES + write.put.map_or(0, |value| value.len());
+        self.writes().map(|write| CHANGE_BYTES + record_key.len() + bytes(write)).sum()
+    }
+}
+
+pub(super) fn decode<T: DeserializeOwned>(sibling: &Sibling) -> Option<T> {
+    postcard::from_bytes(sibling.value.strip_prefix(&[VERSION])?).ok()
+}

@@ -1,0 +1,145 @@
+//! Views of a key for clients that do not use Redis commands.
+
+use std::ops::ControlFlow::{Break, Continue};
+
+use bytes::Bytes;
+use serde_json::{Map, Value, json};
+
+use super::database::{Database, PAGE_RECORDS, Source};
+use super::draft::{Draft, Part};
+use super::{Type, path_of_field};
+use crate::expiry::NEVER;
+use crate::{FieldPath, Record, Sibling, lww};
+
+/// A view of a collection ends after this many elements or bytes.
+const ELEMENTS_MAX: usize = 1_000;
+const ELEMENT_BYTES_MAX: usize = 256 << 10;
+
+/// A key as one value.
+#[derive(Debug, Clone)]
+pub struct Summary {
+    /// The type, or `None` if the key is absent.
+    pub of: Option<Type>,
+    /// A record as an `lww` keyspace would have it. The value of a collection is JSON with the keys `type`, `fields` or
+    /// `members`, and `truncated`.
+    pub record: Record,
+    /// Whether the head has concurrent values that differ.
+    pub is_conflicting: bool,
+}
+
+/// Stored values that contribute to a key.
+#[derive(Debug, Clone)]
+pub struct Component {
+    /// Empty for the string, a [hash field](path_of_field), `type` or `deadline`.
+    pub path: FieldPath,
+    /// How the values combine: `lww`, `sum` or `max`.
+    pub rule: &'static str,
+    /// The values, as text.
+    pub siblings: Vec<Sibling>,
+    /// The result, or `None` if another type hides it.
+    pub result: Option<Bytes>,
+}
+
+impl Component {
+    /// The path under which clients see the type markers of a key.
+    pub const TYPE_PATH: &str = "type";
+}
+
+impl<S: Source> Database<'_, S> {
+    /// The deadline of a key, which may be [`NEVER`]. `None` if the key is absent.
+    ///
+    /// # Errors
+    /// If the source fails.
+    pub fn deadline(&mut self, key: &[u8]) -> Result<Option<u64>, S::Error> {
+        self.head(key).map(|head| head.of.map(|_| head.deadline_ms))
+    }
+
+    /// Reads a key of any type as one value.
+    ///
+    /// # Errors
+    /// If the source fails.
+    pub fn summary(&mut self, key: &[u8]) -> Result<Summary, S::Error> {
+        let (head, mut record) = (self.head(key)?, Record::default());
+        if let Some(of) = head.of {
+            let value = head.string().map_or_else(|| self.json(key, of), Ok)?;
+            let writes = head.draft.get(of.part()).iter().chain(head.draft.get(Part::Totals));
+            record.add_siblings(&FieldPath::opaque(), writes.map(|one| with_value(one, value.clone())));
+        }
+        let is_conflicting = head.draft.record.contested().next().is_some();
+        Ok(Summary { of: head.of, record, is_conflicting })
+    }
+
+    /// Lists what is stored of a key, including hidden values. Of a hash, it lists the first fields.
+    ///
+    /// # Errors
+    /// If the source fails.
+    pub fn explain(&mut self, key: &[u8]) -> Result<Vec<Component>, S::Error> {
+        let head = self.head(key)?;
+        let Some(of) = head.of else { return Ok(Vec::new()) };
+        let mut components = cell(&FieldPath::opaque(), &head.draft, of == Type::String).to_vec();
+        let siblings = [head.draft.get(Part::Hash), head.draft.get(Part::Set)].concat();
+        let result = (of != Type::String).then(|| of.as_str().into());
+        components.push(Component { path: Component::TYPE_PATH.into(), rule: "lww", siblings, result });
+        let time = |ms: u64| Bytes::from(if ms == NEVER { "never".to_owned() } else { ms.to_string() });
+        let siblings = head.deadlines().map(|(one, ms)| with_value(one, time(ms))).collect();
+        components.push(Component {
+            path: "deadline".into(),
+            rule: "max",
+            siblings,
+            result: Some(time(head.deadline_ms)),
+        });
+        if head.draft.has(Part::Hash) {
+            let (fields, _) = self.first_elements(key, Type::Hash)?;
+            components
+                .extend(fields.iter().flat_map(|(field, draft)| cell(&path_of_field(field), draft, of == Type::Hash)));
+        }
+        components.retain(|component| !component.siblings.is_empty());
+        Ok(components)
+    }
+
+    fn json(&mut self, key: &[u8], of: Type) -> Result<Bytes, S::Error> {
+        let (elements, is_truncated) = self.first_elements(key, of)?;
+        let text =
+            |bytes: &[u8]| str::from_utf8(bytes).map_or_else(|_| bytes.escape_ascii().to_string(), str::to_owned);
+        let field = |(field, draft): &(Bytes, Draft)| (text(field), text(&draft.value().unwrap_or_default()).into());
+        let (name, content) = match of {
+            Type::Hash => ("fields", Value::Object(elements.iter().map(field).collect::<Map<_, _>>())),
+            _ => ("members", elements.iter().map(|(member, _)| text(member)).collect()),
+        };
+        Ok(json!({ "type": of.as_str(), name: content, "truncated": is_truncated }).to_string().into())
+    }
+
+    /// The first elements, and whether more follow.
+    fn first_elements(&mut self, key: &[u8], of: Type) -> Result<(Vec<Element>, bool), S::Error> {
+        let (mut elements, mut bytes, mut is_truncated) = (Vec::new(), 0, false);
+        self.visit_elements(key, of, None, PAGE_RECORDS, |_, element, draft| {
+            is_truncated = elements.len() >= ELEMENTS_MAX || bytes >= ELEMENT_BYTES_MAX;
+            if is_truncated {
+                return Ok(Break(()));
+            }
+            bytes += element.len() + draft.record.encoded_bytes();
+            elements.push((element, draft.clone()));
+            Ok(Continue(()))
+        })?;
+        Ok((elements, is_truncated))
+    }
+}
+
+type Element = (Bytes, Draft);
+
+/// The strings and the increments of a cell.
+fn cell(path: &FieldPath, draft: &Draft, is_visible: bool) -> [Component; 2] {
+    let strings = draft.get(Part::Value);
+    let increments = draft.increments().map(|(one, added)| with_value(one, format!("{added:+}").into())).collect();
+    [("lww", strings.to_vec(), lww(strings).map(|latest| latest.value.clone())), ("sum", increments, draft.value())]
+        .map(|(rule, siblings, result)| Component {
+            path: path.clone(),
+            rule,
+            siblings,
+            result: result.filter(|_| is_visible),
+        })
+}
+
+fn with_value(sibling: &Sibling, value: Bytes) -> Sibling {
+    Sibling { dot: sibling.dot, hlc: sibling.hlc, value }
+}

@@ -1,0 +1,31 @@
+//! The keyspace kind `redis`: strings, counters, hashes, sets and deadlines in one namespace.
+//!
+//! Each key has a *head* record, and each hash field and set member has a record of its own ([`Place`]). A [`Database`]
+//! runs [`Command`]s on a private copy of the records that they touch, and the difference becomes one write set. The
+//! kind only chooses what a write supersedes and what a read returns: records merge as in every other keyspace.
+//!
+//! **Architecture Invariant:** a live hash field or set member has a live type marker in its head. Every write of an
+//! element writes a marker, and a head is deleted only with or after its elements.
+
+mod cell;
+mod collections;
+mod command;
+mod database;
+mod draft;
+mod glob;
+mod head;
+mod inspect;
+mod keys;
+mod place;
+mod reply;
+mod strings;
+mod sweep;
+
+pub use cell::parse_integer;
+pub use command::{Command, ExpireIf, Expiry, KeyFilter, Operation, Page, SetOperator};
+pub use database::{Database, Source, SourcePage, Transaction};
+pub use draft::Part;
+pub use glob::matches;
+pub use inspect::{Component, Summary};
+pub use place::{Place, Type, field_of_path, path_of_field};
+pub use reply::{CommandError, Reply};
