@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use polyarch_crdt::redis::{Source, SourcePage, Transaction};
 use polyarch_crdt::{Record, expiry};
 
 use crate::model::digest::record_hash;
@@ -57,6 +58,8 @@ impl BackgroundScan {
         let mut page = |after: Option<RecordKey>| self.page(after.as_ref(), &mut read);
         let found = match self.goal {
             Goal::Live => page(self.after.clone()).map(|page| keys(page, |record| !record.is_deleted())),
+            Goal::Expired(now_ms) if self.keyspace.is_redis() => page(self.after.clone())
+                .and_then(|page| redis_garbage(page, Elements(self.keyspace, &mut read), now_ms)),
             Goal::Expired(now_ms) => {
                 page(self.after.clone()).map(|page| keys(page, |record| !expiry::garbage(record, now_ms).is_empty()))
             }
@@ -90,6 +93,40 @@ type Page = (Vec<(RecordKey, Arc<Record>)>, Option<RecordKey>);
 
 fn keys((records, next): Page, matches: impl Fn(&Record) -> bool) -> Found {
     Found::Keys(records.into_iter().filter(|(_, record)| matches(record)).map(|(key, _)| key).collect(), next)
+}
+
+fn redis_garbage((records, next): Page, elements: impl Source, now_ms: u64) -> Option<Found> {
+    let (mut transaction, mut keys) = (Transaction::read_only(now_ms), Vec::new());
+    let mut database = transaction.on(elements);
+    for (key, record) in records {
+        keys.extend(database.has_garbage(key.key(), &record).ok()?.then_some(key));
+    }
+    Some(Found::Keys(keys, next))
+}
+
+/// The hash fields and set members of a `redis` keyspace, for finding empty collections.
+struct Elements<F>(KeyspaceId, F);
+
+impl<F: FnMut(&RecordKey, ScanBudget) -> Option<ScanPage<Arc<Record>>>> Source for Elements<F> {
+    type Error = ();
+
+    /// The search for garbage has its heads already, and reads no single record.
+    fn get(&mut self, _: &[u8]) -> Result<Record, ()> {
+        Err(())
+    }
+
+    fn scan(&mut self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<SourcePage, ()> {
+        // The prefix is itself the key of the empty element. Without its last byte, it precedes that key directly.
+        let after = after.unwrap_or(&prefix[..prefix.len().saturating_sub(1)]);
+        let mut page = self.1(&RecordKey::new(self.0, after), ScanBudget::new(limit, 1 << 20)).ok_or(())?;
+        let read = page.records.len();
+        page.records.retain(|(key, _)| key.keyspace() == self.0 && key.key().starts_with(prefix));
+        Ok(SourcePage { has_more: page.is_full() && page.records.len() == read, ..page.into() })
+    }
+
+    fn reserve(&mut self, _: usize) -> Result<(), ()> {
+        Ok(())
+    }
 }
 
 fn digest(mut page: impl FnMut(Option<RecordKey>) -> Option<Page>) -> Option<u128> {

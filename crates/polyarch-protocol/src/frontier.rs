@@ -4,7 +4,7 @@ use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use crate::ledger::{self, Noted, is_element};
+use crate::ledger::{self, Noted, can_differ, is_element};
 use crate::limits::SIBLINGS_TOLD;
 use crate::model::chain::ChainHeads;
 use crate::model::digest::Digest;
@@ -80,7 +80,7 @@ pub struct ContestedField {
 impl ContestedField {
     /// `siblings`: what the field has now. `None` of a set's elements, which have no values, and of parts of a counter.
     fn of(key: &RecordKey, change: &Change, siblings: &[Sibling]) -> Option<Self> {
-        let value = change.effect.value().filter(|_| change.field.is_of_the_application())?;
+        let value = change.effect.value().filter(|_| can_differ(change))?;
         let others = siblings.iter().filter(|sibling| sibling.value != *value);
         let others: Vec<(Hlc, Dot)> = others.map(|sibling| (sibling.hlc, sibling.dot)).collect();
         (!others.is_empty() || !is_element(key, value)).then(|| Self {
@@ -127,11 +127,11 @@ impl Frontier {
             let field_change =
                 FieldChange { path: &change.field, supersedes: &change.supersedes, put: change.effect.value() };
             let outcome = record.apply(write_set.dot, write_set.hlc, &field_change, self.heads.applied());
-            summary.conflicts += usize::from(outcome.is_conflict() && change.field.is_of_the_application());
+            summary.conflicts += usize::from(outcome.is_conflict() && can_differ(change));
             if outcome.is_conflict() && change.keyspace.is_of_clients() {
                 summary.contested.extend(ContestedField::of(&key, change, record.siblings(&change.field)));
             }
-            if outcome.added && outcome.siblings == SIBLINGS_TOLD && change.field.is_of_the_application() {
+            if outcome.added && outcome.siblings == SIBLINGS_TOLD && can_differ(change) {
                 summary.crowded = Some(key.clone());
             }
             let meets_shape = record.has_another_shape(&change.field);

@@ -36,6 +36,7 @@ pub use api::event::{Event, LostEpoch};
 pub use api::forward::{Submission, Work};
 pub use api::health as condition;
 pub use api::ranges;
+pub use api::redis;
 pub use api::users;
 pub use api::voter;
 pub use background_scan::{BackgroundScan, Scanned};

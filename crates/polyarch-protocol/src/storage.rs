@@ -16,6 +16,7 @@ use crate::ledger::pending::LedgerNotes;
 use crate::ledger::{open_entry, open_key};
 use crate::model::chain::ChainHeads;
 use crate::model::keyspace::RecordKey;
+use crate::scan::{ScanBudget, ScanPage};
 
 /// A place between two frames of a node's log. Segment numbers rise and are never used again.
 /// Displayed as `SEGMENT:OFFSET`.
@@ -131,6 +132,22 @@ pub trait Storage: Records {
         prefix: &[u8],
         limit: usize,
     ) -> Result<Vec<(RecordKey, Record)>, StorageError>;
+
+    /// A page of the staged records with a prefix, starting after the key `after`. The default reads the whole prefix.
+    ///
+    /// # Errors
+    /// If the records cannot be read.
+    fn page(
+        &mut self,
+        keyspace: crate::KeyspaceId,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        budget: ScanBudget,
+    ) -> Result<ScanPage<Arc<Record>>, StorageError> {
+        let records = self.records(keyspace, prefix, usize::MAX)?.into_iter();
+        let records = records.filter(|(key, _)| Some(key.key()) > after);
+        Ok(ScanPage::of(records.map(|(key, record)| (key, Arc::new(record))), budget))
+    }
 
     /// Says which bases there are, once what was recovered is known: what chain heads the storage
     /// keeps in memory may be expressed by them from now on, to take less room. Does nothing unless

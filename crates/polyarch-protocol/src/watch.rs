@@ -5,6 +5,7 @@
 //! therefore returned once, after its dependencies.
 
 use bytes::Bytes;
+use polyarch_crdt::redis::{Part, Place, Type, path_of_field};
 use polyarch_crdt::{AppliedSet, expiry, seeded_bug};
 
 use crate::api::Refusal;
@@ -173,7 +174,24 @@ fn kind_of(keyspace: KeyspaceId, catalog: &Catalog) -> Result<KeyspaceKind, Refu
     }
 }
 
+/// A collection appears as changes of its elements. Type markers and deadlines do not appear.
+fn redis_change(Change { key, field, supersedes, effect, .. }: Change) -> Option<KeyChange> {
+    let place = Place::parse(&key)?;
+    let operation = match (Part::of(&field)?, place.element, effect.value()) {
+        (Part::Value, Some((Type::Set, member)), Some(_)) => Operation::Add(key.slice_ref(member)),
+        (Part::Value, Some((Type::Set, member)), None) => Operation::Remove(key.slice_ref(member)),
+        (Part::Value, _, value) => value.cloned().map_or(Operation::Delete, Operation::Put),
+        (Part::Totals, ..) => Operation::Count,
+        _ => return None,
+    };
+    let field = place.element.filter(|(of, _)| *of == Type::Hash).map(|(_, field)| path_of_field(field));
+    Some(KeyChange { key: place.key.into_owned().into(), field: field.unwrap_or_default(), operation, supersedes })
+}
+
 fn key_change(change: Change, kind: KeyspaceKind) -> Option<KeyChange> {
+    if change.keyspace.is_redis() {
+        return redis_change(change);
+    }
     let Change { key, field, supersedes, effect, .. } = change;
     let value = effect.value().cloned();
     match kind {

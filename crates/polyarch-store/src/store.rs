@@ -42,7 +42,9 @@ use crate::pins::{Pin, Pins};
 #[cfg(feature = "seeded-bugs")]
 use crate::seeded::SeededBugs;
 use crate::snapshot::merge::{JoinConfig, RetiredState};
-use crate::state::{DiskState, StateDirectory, StateError, StateOpener, StateStore, Succession};
+use crate::state::{
+    DiskState, ScanBudget, ScanPage, ScanRange, StateDirectory, StateError, StateOpener, StateStore, Succession,
+};
 pub use compaction::{Compacted, CompactionError, CompactionJob, CompactionLimits};
 pub use snapshots::AdoptError;
 
@@ -460,6 +462,16 @@ impl<F: Files, S: StateStore> Storage for Store<F, S> {
 
     fn share_bases(&mut self, bases: &Bases) {
         self.log.share_bases(bases);
+    }
+
+    fn page(
+        &mut self,
+        keyspace: KeyspaceId,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        budget: ScanBudget,
+    ) -> Result<ScanPage<Arc<Record>>, StorageError> {
+        self.staged_records.page(&ScanRange::prefix_after(keyspace, prefix, after), budget).map_err(storage_error)
     }
 
     fn records(

@@ -5,6 +5,7 @@ use polyarch_crdt::{AppliedSet, Dot};
 use serde::{Deserialize, Serialize};
 
 use crate::api::certificates::Revocation;
+use crate::api::redis::DatabaseId;
 use crate::api::voter::CertificationView;
 use crate::cluster::catalog::KeyspaceKind;
 use crate::codec;
@@ -133,6 +134,8 @@ pub enum Command {
     },
     /// Makes every member reject the certificates of a key, and close their connections.
     Revoke(Revocation),
+    /// Creates the keyspace of a Redis database ahead of its first write.
+    CreateDatabase(DatabaseId),
 }
 
 impl Command {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::AppliedSet;
+use polyarch_crdt::redis::Reply;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +10,7 @@ use crate::api::admin::Command;
 use crate::api::commit::{Commit, WriteConcern};
 use crate::api::conflict::ReviewRequest;
 use crate::api::ranges::IdRequest;
+use crate::api::redis::Commands;
 use crate::api::{Refusal, Written};
 use crate::codec;
 use crate::model::range::KeyRange;
@@ -64,6 +66,8 @@ pub enum Work {
         /// How long the node may wait for the leader, in milliseconds.
         timeout_ms: u32,
     },
+    /// Redis commands.
+    Commands(Commands),
 }
 
 impl Work {
@@ -71,7 +75,11 @@ impl Work {
         match self {
             Self::Commit(commit) => commit.concern,
             Self::Ids(request) => request.concern,
-            Self::Review(_) | Self::Move { .. } | Self::ReadBarrier { .. } | Self::Certified { .. } => None,
+            Self::Review(_)
+            | Self::Move { .. }
+            | Self::ReadBarrier { .. }
+            | Self::Certified { .. }
+            | Self::Commands(_) => None,
         }
     }
 
@@ -81,8 +89,13 @@ impl Work {
             Self::Move { timeout_ms, .. } | Self::ReadBarrier { timeout_ms } | Self::Certified { timeout_ms, .. } => {
                 *timeout_ms
             }
-            Self::Review(_) => 0,
+            Self::Review(_) | Self::Commands(_) => 0,
         }
+    }
+
+    /// Whether the result can fill a frame.
+    pub(crate) fn has_large_result(&self) -> bool {
+        matches!(self, Self::Commands(request) if request.any(|command| command.returned_values_max() > 0))
     }
 
     /// Whether the leader can run the request twice without harm.
@@ -113,6 +126,15 @@ pub(crate) struct ForwardedResults {
     pub(crate) results: Vec<Result<Written, Refusal>>,
     /// With [`Refusal::NotOwner`]: the recipient's applied-set, which includes its newer boundaries.
     pub(crate) applied: Option<AppliedSet>,
+    /// One list for each [`Work::Commands`] that succeeded, in order.
+    #[serde(deserialize_with = "codec::link_states")]
+    pub(crate) replies: Vec<ForwardedReplies>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct ForwardedReplies {
+    #[serde(deserialize_with = "codec::changes")]
+    pub(crate) replies: Vec<Reply>,
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {

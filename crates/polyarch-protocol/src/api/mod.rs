@@ -12,6 +12,7 @@ mod event_text;
 pub(crate) mod forward;
 pub mod health;
 pub mod ranges;
+pub mod redis;
 mod refusal;
 mod status;
 pub mod users;
@@ -31,6 +32,7 @@ use crate::api::disk::DiskView;
 use crate::api::edit::{EditRequest, Explanation};
 use crate::api::health::ConditionView;
 use crate::api::ranges::{IdRequest, RangesView};
+use crate::api::redis::{Commands, Replies};
 use crate::api::users::{NewToken, UserChange, UserView};
 use crate::api::watch::{WatchPage, WatchRequest};
 use crate::cluster::catalog::{FieldRules, KeyspaceKind, MemberChange};
@@ -217,6 +219,8 @@ pub enum Request {
         /// The change.
         change: Box<UserChange>,
     },
+    /// Redis commands.
+    Commands(Commands),
 }
 
 /// Changes that are applied atomically.
@@ -383,6 +387,8 @@ pub enum Response {
     Users(Vec<UserView>),
     /// To [`UserChange::CreateToken`].
     Token(Box<NewToken>),
+    /// To [`Request::Commands`].
+    Replies(Replies),
 }
 
 /// The merge rules of a keyspace, as a node sees them.
@@ -476,11 +482,18 @@ pub struct KeyspaceView {
     pub id: KeyspaceId,
     /// The name that the keyspace was created under.
     pub name: String,
-    /// The keyspace's kind.
+    /// The keyspace's kind. A [`redis`](KeyspaceId::is_redis) keyspace has [`KeyspaceKind::Lww`].
     pub kind: KeyspaceKind,
     /// Whether the name refers to this keyspace. If not, an older keyspace has the name, and this one is addressed by
     /// its id.
     pub by_name: bool,
+}
+
+impl KeyspaceView {
+    /// The name of the kind on the command line, including `redis`.
+    pub fn kind_name(&self) -> &'static str {
+        if self.id.is_redis() { "redis" } else { self.kind.as_str() }
+    }
 }
 
 impl Request {
@@ -508,6 +521,7 @@ impl Request {
             | Self::Lifetime { .. }
             | Self::Watch(_)
             | Self::Ranges { .. }
+            | Self::Commands(_)
             | Self::NextIds(_)
             | Self::StaleGet { .. }
             | Self::StaleScan(_) => 2,

@@ -1,6 +1,7 @@
 //! The errors with which a node rejects a request.
 
 use bytes::Bytes;
+use polyarch_crdt::redis::CommandError;
 use polyarch_crdt::{ContextError, Dot, Origin};
 use serde::{Deserialize, Serialize};
 
@@ -207,7 +208,7 @@ pub enum Refusal {
     #[error("{0}")]
     Document(String),
     /// A set element is too long.
-    #[error("the element and its set's key total {len} bytes, the limit is {max}")]
+    #[error("the element and its key total {len} bytes, the limit is {max}")]
     ElementTooLong {
         /// The combined length of the element and the set's key, in bytes.
         len: u64,
@@ -500,6 +501,39 @@ pub enum Refusal {
     /// A name, grant, label or password is invalid, or a limit is reached.
     #[error("{0}; nothing was changed")]
     InvalidUserChange(String),
+    /// The request is not supported in a `redis` keyspace.
+    #[error("{feature} is not available in the `redis` keyspace `{keyspace}`; nothing was changed")]
+    NotForRedis {
+        /// The keyspace.
+        keyspace: String,
+        /// What was requested.
+        feature: String,
+    },
+    /// A native edit of a `redis` keyspace failed.
+    #[error("{0}; nothing was written")]
+    Command(CommandError),
+    /// Redis commands return or copy too much data.
+    #[error(
+        "the request returns or copies more than {max} bytes; nothing was written. Split it, or use SCAN, HSCAN or SSCAN"
+    )]
+    ReplyTooLong {
+        /// The limit, in bytes.
+        max: u64,
+    },
+    /// A Redis transaction reads too many records.
+    #[error(
+        "the transaction reads more than {records_max} records; nothing was written. Send large reads outside MULTI"
+    )]
+    TransactionTooLarge {
+        /// The limit.
+        records_max: u64,
+    },
+    /// An atomic write deletes a large collection or database.
+    #[error("the delete does not fit in one atomic write; nothing was written. Send DEL or FLUSHDB outside MULTI")]
+    DeleteTooLarge,
+    /// A Redis watch is not possible.
+    #[error("cannot use WATCH: {0}")]
+    Watch(String),
 }
 
 impl Refusal {

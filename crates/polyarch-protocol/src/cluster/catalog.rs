@@ -664,6 +664,7 @@ impl Catalog {
         if older {
             self.names.insert(definition.name.clone(), id);
         }
+        self.schema.expiring.extend(id.is_redis().then_some(id));
         self.keyspaces.insert(id, definition);
     }
 }

@@ -60,7 +60,7 @@ impl Schema {
         &self.renamed_creations
     }
 
-    /// The keyspaces in which a key was ever given a deadline.
+    /// The keyspaces in which a key was ever given a deadline, and all `redis` keyspaces.
     pub fn expiring(&self) -> &BTreeSet<KeyspaceId> {
         &self.expiring
     }

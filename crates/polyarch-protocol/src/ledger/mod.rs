@@ -31,6 +31,7 @@ pub(crate) mod review;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use polyarch_crdt::redis::Place;
 use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Origin, Outcome, Record, Sibling, SiblingRef, seeded_bug};
 
 use crate::ledger::pending::{LedgerNotes, SettledField, Values};
@@ -238,7 +239,19 @@ impl OpenEntry {
 /// Elements of sets have no values, and are in no conflict. They are known by their form: a change is applied also where the
 /// definition of its keyspace has not come.
 pub(crate) fn is_element(key: &RecordKey, value: &[u8]) -> bool {
-    value.is_empty() && elements_prefix_len(key.key()).is_some()
+    let has_the_form = || match key.keyspace().is_redis() {
+        true => Place::is_member(key.key()),
+        false => elements_prefix_len(key.key()).is_some(),
+    };
+    value.is_empty() && has_the_form()
+}
+
+/// Whether concurrent values of a changed field can differ. Those of Redis type markers and set members cannot.
+pub(crate) fn can_differ(change: &Change) -> bool {
+    match change.keyspace.is_redis() {
+        true => change.field.as_str().is_empty() && !Place::is_member(&change.key),
+        false => change.field.is_of_the_application(),
+    }
 }
 
 /// What a change did to a record, as far as the ledger asks.
@@ -280,7 +293,7 @@ impl Noted<'_> {
     fn is_of_a_conflict(&self) -> bool {
         let settles_several = self.change.supersedes.len() > 1 && !seeded_bug("early-settlement-unnoted");
         let has_several = settles_several || self.outcome.siblings > 1 || self.siblings_before() > 1;
-        has_several || self.outcome.absorbed || self.meets_shape || self.settles_shape
+        ((has_several || self.outcome.absorbed) && can_differ(self.change)) || self.meets_shape || self.settles_shape
     }
 
     fn siblings_before(&self) -> usize {
@@ -288,7 +301,7 @@ impl Noted<'_> {
     }
 
     fn settles(&self) -> bool {
-        self.change.supersedes.len() > 1 || self.settles_shape
+        (self.change.supersedes.len() > 1 && can_differ(self.change)) || self.settles_shape
     }
 
     fn note_settled(&self, LedgerNotes { settled, replaced }: &mut LedgerNotes) {

@@ -1,5 +1,6 @@
 //! Keyspace ids and record keys.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -7,6 +8,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use polyarch_crdt::redis::Place;
 use polyarch_crdt::{Dot, Origin};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -19,7 +21,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub struct KeyspaceId {
     /// The write set that created it, or a hash under server id 0.
     pub dot: Dot,
-    /// The index of the defining change within that write set.
+    /// The index of the defining change within that write set. In a derived id, 1 marks the kind `redis`.
     pub index: u16,
 }
 
@@ -48,6 +50,16 @@ impl KeyspaceId {
         let hash = blake3::hash(format!("{name}/{settings}/{generation}").as_bytes());
         let seq = u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a BLAKE3 hash has 32 bytes"));
         Self { dot: Dot::new(Self::SYSTEM.dot.origin, seq.max(1)), index: 0 }
+    }
+
+    pub(crate) fn derived_redis(name: &str, generation: u64) -> Self {
+        Self { index: 1, ..Self::derived(name, "redis", generation) }
+    }
+
+    /// Whether the keyspace is of the kind `redis`. That kind is part of the id, because the ledger is written without
+    /// the catalog.
+    pub fn is_redis(self) -> bool {
+        self.index == 1 && self.is_derived()
     }
 
     pub(crate) fn is_derived(self) -> bool {
@@ -189,6 +201,12 @@ impl RecordKey {
     /// The key within the keyspace.
     pub fn key(&self) -> &[u8] {
         &self.as_bytes()[KeyspaceId::BYTES..]
+    }
+
+    /// The key that clients use. It differs from [`RecordKey::key`] in a `redis` keyspace.
+    pub fn logical_key(&self) -> Cow<'_, [u8]> {
+        let place = self.keyspace().is_redis().then(|| Place::parse(self.key())).flatten();
+        place.map_or(self.key().into(), |place| place.key)
     }
 
     /// A copy of the key within the keyspace.

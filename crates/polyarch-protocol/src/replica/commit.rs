@@ -48,14 +48,19 @@ impl<S: Storage> Replica<S> {
         if let Some(key) = summary.crowded.clone() {
             let name = self.catalog.keyspaces().find(|(id, ..)| *id == key.keyspace());
             let name = name.map_or_else(|| key.keyspace().to_string(), |(_, definition, _)| definition.name.clone());
-            self.event(Event::ManySiblings { keyspace: name, key: String::from_utf8_lossy(key.key()).into_owned() });
+            self.event(Event::ManySiblings {
+                keyspace: name,
+                key: String::from_utf8_lossy(&key.logical_key()).into_owned(),
+            });
         }
         if summary.system_changed {
             let before = self.catalog.clone();
-            self.membership.note_catalog_change(before);
+            self.membership.note_catalog_change(before.clone());
             self.catalog = Arc::new(self.catalog.reloaded(&self.storage.keyspace_records(KeyspaceId::SYSTEM)?));
             self.note_quiesces();
+            self.watches.note_catalog(&before, &self.catalog);
         }
+        self.watches.note_changes(&write_set.changes, &self.catalog);
         Ok(summary)
     }
 

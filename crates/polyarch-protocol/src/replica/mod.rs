@@ -19,6 +19,7 @@ mod io;
 mod members;
 mod outputs;
 mod peers;
+mod redis;
 mod status;
 mod ticks;
 mod write;
@@ -48,6 +49,7 @@ pub use members::REMOVED_DIAL_INTERVAL_MS;
 use outputs::OutputQueue;
 use peers::Peers;
 use peers::sessions::PeerSession;
+use redis::Watches;
 use ticks::Ticks;
 use write::WritePath;
 pub use write::coordinator::context_scope;
@@ -71,6 +73,7 @@ pub struct Replica<S> {
     counters: CountersView,
     conflicts: Conflicts,
     coordination: Coordination,
+    watches: Watches,
     outputs: OutputQueue,
 }
 
@@ -105,6 +108,7 @@ impl<S: Storage> Replica<S> {
             faults: Faults::default(),
             counters: CountersView::default(),
             conflicts: Conflicts::new(now),
+            watches: Watches::default(),
             outputs: OutputQueue::default(),
         };
         replica.note_drain();

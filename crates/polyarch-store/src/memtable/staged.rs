@@ -12,7 +12,7 @@ use polyarch_protocol::{KeyspaceId, LedgerNotes, RecordKey, Records, StorageErro
 use crate::memtable::hashing::BuildKeyHasher;
 use crate::memtable::published::Published;
 use crate::memtable::{Changed, Entry, newest_first};
-use crate::state::{ScanBudget, ScanRange, StateError, StateStore, record_footprint};
+use crate::state::{ScanBudget, ScanPage, ScanRange, StateError, StateStore, paged, record_footprint};
 
 /// Records changed since the last publication, over those that are published.
 pub(crate) struct StagedRecords<S> {
@@ -142,18 +142,26 @@ impl<S: StateStore> StagedRecords<S> {
         if keyspace == KeyspaceId::OPEN {
             self.stage_open_entries();
         }
-        let range = ScanRange::prefix(keyspace, prefix);
-        // What is staged may take records away, or come before them.
-        let enough = ScanBudget::records(limit).plus_records(self.staged);
-        let published = match &self.adopted {
-            Some(state) => state.scan(&range, enough)?.records.into_iter().map(|(key, r)| (key, Arc::new(r))).collect(),
-            None => self.published.scan(&range, enough)?.records,
-        };
+        Ok(self.page(&ScanRange::prefix(keyspace, prefix), ScanBudget::records(limit))?.records)
+    }
+
+    /// The first staged records of a range, without empty ones.
+    pub(crate) fn page(&mut self, range: &ScanRange, budget: ScanBudget) -> Result<ScanPage<Arc<Record>>, StateError> {
+        // Staged deletes hide published records, so each further page is larger.
+        let (mut hidden, mut failed) = (0_usize, None);
+        let published = paged(range.clone(), |rest| {
+            let budget = budget.plus_records(hidden);
+            hidden = hidden.saturating_mul(2).max(16);
+            let Some(state) = &self.adopted else { return self.published.scan(rest, budget) };
+            let page = state.scan(rest, budget)?;
+            Ok(ScanPage::of(page.records.into_iter().map(|(key, record)| (key, Arc::new(record))), budget))
+        });
+        let published = published.map_while(|entry| entry.map_err(|error| failed = Some(error)).ok());
         let staged = self.records.iter().filter(|(_, held)| held.is_staged);
         let order = self.order.get_or_insert_with(|| staged.map(|(key, _)| key.clone()).collect());
         let staged = range.of(order).map(|key| (key.clone(), Arc::clone(&self.records[key].record)));
-        let merged = newest_first(staged, published.into_iter());
-        Ok(merged.filter(|(_, record)| !record.is_empty()).take(limit).collect())
+        let page = ScanPage::of(newest_first(staged, published).filter(|(_, record)| !record.is_empty()), budget);
+        failed.map_or(Ok(page), Err)
     }
 
     /// Does the part of a publication that readers need not wait for.

@@ -346,6 +346,15 @@ impl ScanRange {
         Self { prefix: Bytes::copy_from_slice(first.as_bytes()), start: Bound::Included(first), end: None }
     }
 
+    /// Like [`ScanRange::prefix`], but only the keys after `after`.
+    pub fn prefix_after(keyspace: KeyspaceId, prefix: &[u8], after: Option<&[u8]>) -> Self {
+        let range = Self::prefix(keyspace, prefix);
+        match after {
+            Some(after) => range.after(RecordKey::new(keyspace, after)),
+            None => range,
+        }
+    }
+
     /// The ledger's entries of settled conflicts, which lie behind all else; in a state, the runs that have them.
     pub fn settled() -> Self {
         Self::prefix(KeyspaceId::SETTLED, b"")

@@ -63,7 +63,7 @@ pub(super) struct Evidence {
 impl Evidence {
     pub(super) fn note(&mut self, clues: Clues<'_>) {
         self.conflicts += 1;
-        self.keys.note(clues.field.key.key_bytes());
+        self.keys.note(clues.field.key.logical_key().into_owned().into());
         self.missing_contexts += u64::from(clues.fault == Some(ContextFault::Missing));
         self.stale_contexts += u64::from(clues.fault == Some(ContextFault::Stale));
         self.faulty_contexts += u64::from(clues.fault.is_some());

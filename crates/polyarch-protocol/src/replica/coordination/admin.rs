@@ -59,6 +59,7 @@ impl<S: Storage> Replica<S> {
             }
             Command::Quiesce { keyspace, for_ms } => self.quiesce(keyspace.as_deref(), for_ms, now).map(Some),
             Command::Create { name, kind, sequence } => self.create_keyspace(name, kind, sequence, now).map(Some),
+            Command::CreateDatabase(database) => self.create_database(database, now).map(Some),
             Command::SetRanges { keyspace, ranges } => self.set_ranges(&keyspace, ranges, now).map(Some),
             Command::MoveRange { keyspace, range, to, force } if force || seeded_bug("move-without-owner") => {
                 self.move_range(&keyspace, range, to, now).map(Some)

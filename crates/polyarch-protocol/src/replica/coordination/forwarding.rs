@@ -12,8 +12,9 @@ use polyarch_crdt::{AppliedSet, seeded_bug};
 use super::calls::Caller;
 use super::routing::{Route, Target};
 use super::streams::{Queued, Stream};
-use crate::api::forward::{self, ForwardedGroup, ForwardedResults, Submission, Work};
-use crate::api::{Refusal, Response, Written};
+use crate::api::forward::{self, ForwardedGroup, ForwardedReplies, ForwardedResults, Submission, Work};
+use crate::api::redis::Replies;
+use crate::api::{Refusal, Response};
 use crate::limits::wire;
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::LinkId;
@@ -71,7 +72,7 @@ struct ServedGroup {
     caller: Caller,
     bytes: usize,
     len: usize,
-    results: BTreeMap<u64, Result<Written, Refusal>>,
+    results: BTreeMap<u64, Result<Response, Refusal>>,
 }
 
 impl<S: Storage> Replica<S> {
@@ -99,9 +100,10 @@ impl<S: Storage> Replica<S> {
             target.keyspace.into_iter().for_each(|keyspace| self.routing_counts(keyspace).forwarded += 1);
             bytes += encoded.len();
             group.requests.push(encoded);
+            let is_last = queued.submission.work.has_large_result();
             requests.push(queued);
 
-            let has_room = requests.len() < GROUP_REQUESTS_MAX && bytes < GROUP_BYTES;
+            let has_room = !is_last && requests.len() < GROUP_REQUESTS_MAX && bytes < GROUP_BYTES;
             let Some(next) = stream.queue.pop_front_if(|next| has_room && next.submission.work.concern() == concern)
             else {
                 break;
@@ -163,7 +165,7 @@ impl<S: Storage> Replica<S> {
         let Some((&connection, stream)) = streams.find(|(_, stream)| stream.flight.as_ref().is_some_and(is_it)) else {
             return;
         };
-        let Some(ForwardedResults { results, applied }) = forward::decode(body) else { return };
+        let Some(ForwardedResults { results, applied, replies }) = forward::decode(body) else { return };
         let Some(mut flight) = stream.flight.take_if(|flight| flight.requests.len() == results.len()) else { return };
         let not_run = results.iter().position(|result| matches!(result, Err(Refusal::NotOwner { .. })));
         let mut late = Vec::new();
@@ -180,8 +182,15 @@ impl<S: Storage> Replica<S> {
             late.into_iter().for_each(|tag| self.answer(tag, Err(Refusal::LeaderChanged)));
             return self.advance_stream(connection, now);
         }
+        let mut replies = replies.into_iter();
         for (queued, result) in flight.requests.into_iter().zip(results) {
-            self.answer(queued.tag, result.map(Response::Written).map_err(|refusal| of_owner(from, refusal)));
+            let response = |written| match queued.submission.work {
+                Work::Commands(_) => {
+                    Response::Replies(Replies::new(replies.next().unwrap_or_default().replies, written))
+                }
+                _ => Response::Written(written),
+            };
+            self.answer(queued.tag, result.map(response).map_err(|refusal| of_owner(from, refusal)));
         }
         let moving = || Refusal::OwnerUnavailable { owner: from, reason: "the range has moved".to_owned() };
         late.into_iter().for_each(|tag| self.answer(tag, Err(moving())));
@@ -219,18 +228,25 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn collect_result(&mut self, tag: RequestTag, result: Result<Response, Refusal>) {
         let served = &mut self.coordination.served;
         let Some(group) = served.groups.get_mut(&tag.connection) else { return };
-        let written =
-            |response| if let Response::Written(written) = response { Ok(written) } else { Err(Refusal::Busy) };
-        group.results.insert(tag.request, result.and_then(written));
+        group.results.insert(tag.request, result);
         if group.results.len() < group.len {
             return;
         }
         let Some(ServedGroup { caller, bytes, results, .. }) = served.groups.remove(&tag.connection) else { return };
         served.bytes -= bytes;
-        let results: Vec<_> = results.into_values().collect();
+        let mut replies = Vec::new();
+        let written = |result| match result? {
+            Response::Written(written) => Ok(written),
+            Response::Replies(result) => {
+                replies.push(ForwardedReplies { replies: result.replies });
+                Ok(result.written)
+            }
+            _ => Err(Refusal::Busy),
+        };
+        let results: Vec<_> = results.into_values().map(written).collect();
         let has_moved = results.iter().any(|result| matches!(result, Err(Refusal::NotOwner { .. })));
         let applied = has_moved.then(|| self.frontier.heads.applied().beyond_base());
-        self.reply(caller, CallBody::Forwarded(forward::encode(&ForwardedResults { results, applied })));
+        self.reply(caller, CallBody::Forwarded(forward::encode(&ForwardedResults { results, applied, replies })));
     }
 }
 
@@ -249,7 +265,8 @@ fn encode_request(queued: &Queued, now: Now) -> Bytes {
 
 fn decode_request(tag: RequestTag, encoded: &[u8], now: Now) -> Option<Queued> {
     let (client, timeout_ms, wait_ms, work): (String, u32, u32, Work) = forward::decode(encoded)?;
-    let is_valid = client.len() <= CLIENT_BYTES_MAX && !matches!(work, Work::Ids(_));
+    let is_local = matches!(work, Work::Ids(_)) || matches!(&work, Work::Commands(request) if request.uses_watch());
+    let is_valid = client.len() <= CLIENT_BYTES_MAX && !is_local;
     let submission = Submission { work, client, seen: Some(AppliedSet::new()), wait_ms };
     is_valid
         .then(|| Queued::new(tag, submission, now.mono_ms + u64::from(wait_ms), now.mono_ms + u64::from(timeout_ms)))

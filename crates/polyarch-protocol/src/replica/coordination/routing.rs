@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use polyarch_crdt::redis::Command;
 use polyarch_crdt::{AppliedSet, seeded_bug};
 
 use super::streams::Queued;
@@ -11,7 +12,8 @@ use crate::api::commit::{Commit, Idempotency};
 use crate::api::conflict::{ReviewAction, ReviewRequest};
 use crate::api::forward::Work;
 use crate::api::ranges::RoutingCounts;
-use crate::cluster::ownership::Tenure;
+use crate::api::redis::{Commands, Mode};
+use crate::cluster::ownership::{Ownership, Tenure};
 use crate::frontier::ContestedField;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::range::{Owner, RoutingPolicy};
@@ -95,6 +97,10 @@ impl<S: Storage> Replica<S> {
                 tenures.into_iter().for_each(|(tenure, owner)| owners.add(tenure, owner));
                 (owners, Needs { owner: true, ..Needs::default() })
             }
+            Work::Commands(request) if !request.writes() && !matches!(request.mode, Mode::Watch | Mode::WatchMore) => {
+                return Ok(Route::Here);
+            }
+            Work::Commands(request) => self.commands_needs(request)?,
             Work::Ids(request) => {
                 self.check_id_request(request)?;
                 (Owners::default(), Needs { confirmation: !request.is_snowflake, ..Needs::default() })
@@ -119,18 +125,34 @@ impl<S: Storage> Replica<S> {
         Ok((owners, Needs { owner: is_conditional, confirmation, idempotency: commit.idempotency }))
     }
 
+    fn commands_needs(&self, request: &Commands) -> Result<(Owners, Needs), Refusal> {
+        if request.writes() {
+            self.check_writable()?;
+        }
+        let (own, mut owners) = (self.config.server_id, Owners::default());
+        for (database, command) in &request.commands {
+            let Some(ownership) = database.resolve(&self.catalog)?.and_then(|id| self.catalog.ownership(id)) else {
+                continue;
+            };
+            command.keys().try_for_each(|key| owners.add_key(own, ownership, database.keyspace(), key))?;
+            if matches!(command, Command::Flush { .. }) {
+                ownership.tenures().for_each(|(tenure, owner)| owners.add_written(own, ownership, tenure, owner));
+            }
+        }
+        if let Some(owner) = owners.servers.keys().find(|owner| **owner != own).filter(|_| request.uses_watch()) {
+            return Err(Refusal::Watch(format!("member {owner} owns one of the keys. Connect to that member")));
+        }
+        let is_conditional =
+            !owners.servers.is_empty() && (request.uses_watch() || request.any(Command::is_conditional));
+        Ok((owners, Needs { owner: is_conditional, confirmation: is_conditional, idempotency: None }))
+    }
+
     fn owners_of<'a>(&self, keys: impl IntoIterator<Item = (&'a str, &'a Bytes)>) -> Result<Owners, Refusal> {
         let mut owners = Owners::default();
         for (name, key) in keys {
             self.check_key(key)?;
             let Some(ownership) = self.catalog.ownership(self.keyspace_id(name)?) else { continue };
-            let Some((tenure, owner)) = ownership.tenure_of(key) else { continue };
-            match owner {
-                Owner::Nobody => return Err(Refusal::NoOwner { keyspace: name.to_owned(), key: key.clone() }),
-                Owner::Server(other) if other != self.config.server_id => owners.policies.push(ownership.policy()),
-                _ => {}
-            }
-            owners.add(tenure, owner);
+            owners.add_key(self.config.server_id, ownership, name, key)?;
         }
         Ok(owners)
     }
@@ -224,7 +246,8 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn count_misrouted_conflicts(&mut self, writer: u32, contested: &[ContestedField]) {
         for ContestedField { key, others, .. } in contested.iter().filter(|field| !field.others.is_empty()) {
             let mut writers = others.iter().map(|(_, dot)| dot.origin.server_id).chain([writer]);
-            if let Some(Owner::Server(owner)) = self.catalog.ownership(key.keyspace()).map(|held| held.owner(key.key()))
+            if let Some(Owner::Server(owner)) =
+                self.catalog.ownership(key.keyspace()).map(|held| held.owner(&key.logical_key()))
                 && writers.any(|server_id| server_id != owner)
             {
                 self.routing_counts(key.keyspace()).misrouted_conflicts += 1;
@@ -234,6 +257,25 @@ impl<S: Storage> Replica<S> {
 }
 
 impl Owners {
+    /// Adds the owner of a key that the member `own` was asked to write.
+    fn add_key(&mut self, own: u32, ownership: &Ownership, keyspace: &str, key: &Bytes) -> Result<(), Refusal> {
+        match ownership.tenure_of(key) {
+            Some((_, Owner::Nobody)) => {
+                return Err(Refusal::NoOwner { keyspace: keyspace.to_owned(), key: key.clone() });
+            }
+            Some((tenure, owner)) => self.add_written(own, ownership, tenure, owner),
+            None => {}
+        }
+        Ok(())
+    }
+
+    fn add_written(&mut self, own: u32, ownership: &Ownership, tenure: Tenure, owner: Owner) {
+        if matches!(owner, Owner::Server(other) if other != own) {
+            self.policies.push(ownership.policy());
+        }
+        self.add(tenure, owner);
+    }
+
     fn add(&mut self, tenure: Tenure, owner: Owner) {
         if let Owner::Server(server_id) = owner {
             self.servers.entry(server_id).or_insert(tenure.keyspace);

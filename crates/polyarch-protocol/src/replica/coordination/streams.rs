@@ -79,7 +79,13 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Runs a request now if it can, and otherwise queues it.
-    pub(in crate::replica) fn submit(&mut self, tag: RequestTag, submission: Submission, now: Now) {
+    pub(in crate::replica) fn submit(&mut self, tag: RequestTag, mut submission: Submission, now: Now) {
+        if let Work::Commands(request) = &mut submission.work
+            && !self.routes_writes()
+            && self.answer_commands(tag, request, now)
+        {
+            return;
+        }
         let timeout_ms = match submission.work.timeout_ms() {
             0 if submission.work.concern().is_none() => submission.wait_ms.max(DEFAULT_TIMEOUT_MS),
             timeout_ms => timeout_ms,
@@ -135,14 +141,15 @@ impl<S: Storage> Replica<S> {
             None => self.route(&first, now),
         };
         let waits = matches!(route, Route::Wait | Route::Forward(_));
+        let mut unfinished = None;
         match route {
             _ if waits && !self.coordination.streams.admit(&mut first) => self.answer(first.tag, Err(Refusal::Busy)),
-            Route::Here => self.run(first, now),
+            Route::Here => unfinished = self.run(first, now),
             Route::Certify => self.certify(first, now),
             Route::Misrouted(keyspace) => {
                 self.routing_counts(keyspace).misrouted += 1;
                 self.coordination.counters.misrouted_writes += 1;
-                self.run(first, now);
+                unfinished = self.run(first, now);
             }
             Route::Forward(target) => self.forward(stream, first, target, now),
             Route::Wait => {
@@ -156,10 +163,17 @@ impl<S: Storage> Replica<S> {
             }
             Route::Reject(refusal) => self.answer(first.tag, Err(refusal)),
         }
-        true
+        let Some(unfinished) = unfinished else { return true };
+        stream.queue.push_front(unfinished);
+        false
     }
 
-    fn run(&mut self, Queued { tag, submission, deadline_ms, .. }: Queued, now: Now) {
+    /// Returns the request if it is a large delete that needs another batch.
+    fn run(&mut self, mut queued: Queued, now: Now) -> Option<Queued> {
+        if let Work::Commands(request) = &mut queued.submission.work {
+            return (!self.answer_commands(queued.tag, request, now)).then_some(queued);
+        }
+        let Queued { tag, submission, deadline_ms, .. } = queued;
         let Submission { work, client, .. } = submission;
         match work {
             Work::Commit(commit) => self.answer_commit(tag, commit, &client, deadline_ms, now),
@@ -175,7 +189,9 @@ impl<S: Storage> Replica<S> {
             Work::ReadBarrier { .. } | Work::Certified { .. } => {
                 self.answer(tag, Ok(Response::Written(self.nothing_written())));
             }
+            Work::Commands(_) => unreachable!("commands have returned above"),
         }
+        None
     }
 
     /// Responds to every waiting request. `refusal` is for those that certainly had no effect.

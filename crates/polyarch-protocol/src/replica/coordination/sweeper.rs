@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
-use polyarch_crdt::{Dot, Field, Record, expiry, seeded_bug};
+use polyarch_crdt::{AppliedSet, Dot, Field, Record, expiry, seeded_bug};
 
 use super::barrier::Purpose;
 use crate::api::event::Event;
@@ -46,6 +46,8 @@ pub(super) struct Sweeper {
     has_receipts: bool,
     /// The result of the current pass's barrier.
     horizon: Option<Horizon>,
+    /// What this node had applied when that barrier started.
+    reached: AppliedSet,
     job: Option<Job>,
     /// The last write set of deletes, and until when the next step waits for linked members to apply it.
     last_write: Option<(Dot, u64)>,
@@ -225,6 +227,7 @@ impl<S: Storage> Replica<S> {
         if is_timed && !keys.is_empty() && sweeper.horizon.is_none() {
             // The page is scanned again afterwards.
             self.coordination.sweeper.job = Some(Job { wait: Some(Wait::Barrier), ..job });
+            self.coordination.sweeper.reached = self.frontier.heads.applied().clone();
             return self.start_barrier(Purpose::Sweep, Report::Node, now.mono_ms + WAIT_MS_MAX, now);
         }
         let is_swept = !self.is_sweep_paused(&job) && self.delete_records(&keys, job.range, now);
@@ -260,9 +263,20 @@ impl<S: Storage> Replica<S> {
         sweeper.job.iter_mut().for_each(|job| job.wait = None);
     }
 
-    /// Deletes the garbage of these records. Returns false if the node could not write.
+    /// Deletes the garbage of these records. Returns false if the node could not write, or has more to delete.
     fn delete_records(&mut self, keys: &[RecordKey], range: Range, now: Now) -> bool {
         let horizon_ms = self.coordination.sweeper.horizon.map_or(0, |horizon| horizon.expired_by_ms);
+        if let Some(keyspace) =
+            keys.first().map(RecordKey::keyspace).filter(|id| id.is_redis() && range == Range::Expiring)
+        {
+            let reached = self.coordination.sweeper.reached.clone();
+            // After an error, the next pass tries again.
+            let Ok((written, is_complete)) = self.sweep_redis(keyspace, keys, horizon_ms, &reached, now) else {
+                return true;
+            };
+            self.coordination.sweeper.last_write = written.dot.map(|dot| (dot, now.mono_ms + WAIT_MS_MAX));
+            return is_complete;
+        }
         let bytes_max = WRITE_SET_BYTES.min(self.config.limits.write_set_bytes_max / 2);
         let (mut changes, mut bytes) = (Vec::new(), 0);
         if let Some(newest_ms) = keys.last().filter(|_| range == Range::Receipts).and_then(receipt_ms) {

@@ -220,6 +220,8 @@ impl<S: Storage> Replica<S> {
         self.take_waiting(now);
         self.replan(now);
         self.note_snapshot_for_sweeper();
+        // Any key may have changed.
+        self.watches = Default::default();
         self.advance_coordination(now);
         self.follow_catalog();
         self.plan_links(now);

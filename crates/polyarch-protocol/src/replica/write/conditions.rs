@@ -24,6 +24,7 @@ impl<S: Storage> Replica<S> {
             let record_key = RecordKey::new(keyspace, &condition.key);
             let record = match kind {
                 KeyspaceKind::Set => self.any_element(keyspace, &condition.key)?,
+                _ if keyspace.is_redis() => self.redis_record(keyspace, condition)?,
                 _ => self.visible_record(&record_key)?,
             };
             if !self.holds(condition, kind, &record_key, &record)? && !seeded_bug("conditions-ignored") {

@@ -104,7 +104,7 @@ impl<S: Storage> Replica<S> {
     /// What a client's changes become; nothing where they change nothing.
     pub(super) fn changes_of(
         &mut self,
-        request: EditRequest,
+        mut request: EditRequest,
         expiries: &[KeyExpiry],
         writer: Writer,
     ) -> Result<Vec<Change>, Refusal> {
@@ -112,8 +112,13 @@ impl<S: Storage> Replica<S> {
         self.check_size(&request)?;
         let gives_context = |edit: &Edit| matches!(edit.supersede, Supersede::Shown(_));
         self.conflicts.set_gives_context(request.edits.iter().any(gives_context));
-        let updates = self.deadline_updates(&request.edits, expiries, writer)?;
         let mut changes = Vec::with_capacity(request.edits.len());
+        // Every `redis` keyspace is expiring.
+        if !self.catalog.schema().expiring().is_empty() {
+            self.resolve_redis_edits(&mut request.edits, expiries, writer == Writer::Reviewer, &mut changes)?;
+            check_wire_count(&changes)?;
+        }
+        let updates = self.deadline_updates(&request.edits, expiries, writer)?;
         let (mut puts, mut documents) = (0, BTreeSet::new());
         for edit in request.edits {
             let before = changes.len();
@@ -201,7 +206,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    pub(super) fn check_count(&self, changes: usize) -> Result<(), Refusal> {
+    pub(in crate::replica) fn check_count(&self, changes: usize) -> Result<(), Refusal> {
         match changes > self.config.limits.changes_max {
             true => Err(Refusal::TooManyChanges { len: changes as u64, max: self.config.limits.changes_max as u64 }),
             false => Ok(()),
@@ -358,7 +363,7 @@ fn context_as_condition(edit: &mut Edit) -> Option<Condition> {
     Some(Condition { keyspace: edit.keyspace.clone(), key: edit.key.clone(), check })
 }
 
-fn check_wire_count(changes: &[Change]) -> Result<(), Refusal> {
+pub(in crate::replica) fn check_wire_count(changes: &[Change]) -> Result<(), Refusal> {
     match changes.len() > wire::CHANGES_MAX {
         true => Err(Refusal::TooManyChanges { len: changes.len() as u64, max: wire::CHANGES_MAX as u64 }),
         false => Ok(()),

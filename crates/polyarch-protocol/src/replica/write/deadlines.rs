@@ -54,7 +54,9 @@ impl<S: Storage> Replica<S> {
             }
         }
         self.check_count(expiries.len())?;
-        for KeyExpiry { keyspace: name, key, ttl_ms } in expiries {
+        for KeyExpiry { keyspace: name, key, ttl_ms } in
+            expiries.iter().filter(|expiry| !self.is_redis(&expiry.keyspace))
+        {
             self.check_upgraded("expiry")?;
             self.check_key(key)?;
             let (keyspace, definition) = self.definition(name)?;

@@ -5,6 +5,7 @@ use polyarch_crdt::{FieldPath, Hlc, seeded_bug};
 
 use super::coordinator::system_change;
 use crate::api::event::Event;
+use crate::api::redis::DatabaseId;
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{
     self, Catalog, FieldRules, KeyspaceDefinition, KeyspaceKind, MemberStatus, SystemRecord,
@@ -59,6 +60,14 @@ impl<S: Storage> Replica<S> {
         })
     }
 
+    pub(in crate::replica) fn create_database(&mut self, database: DatabaseId, now: Now) -> Result<Written, Refusal> {
+        self.check_upgraded("a `redis` keyspace")?;
+        self.check_writable()?;
+        self.check_name_is_free(database.keyspace())?;
+        let id = self.derive_redis_id(database.keyspace())?;
+        self.write_changes(now, |_, created| redis_creation(id, database, created))
+    }
+
     fn check_name_is_free(&self, name: &str) -> Result<(), Refusal> {
         match self.catalog.keyspace(name) {
             _ if !catalog::is_keyspace_name(name) => Err(Refusal::KeyspaceName(name.to_owned())),
@@ -76,17 +85,25 @@ impl<S: Storage> Replica<S> {
         sequence: Sequence,
         is_certified: bool,
     ) -> Result<KeyspaceId, Refusal> {
-        // A member that has not caught up may not know of earlier generations.
-        if !self.own_record_is(MemberStatus::Active) {
-            return Err(Refusal::Joining);
-        }
-        let is_dropped = |id| self.catalog.schema().dropped_name(id).is_some() && !seeded_bug("dropped-id-reused");
         let settings = match sequence == Sequence::default() {
             true => kind.as_str().to_owned(),
             false => format!("{},{},{}", kind.as_str(), sequence.increment, sequence.span),
         };
         let settings = if is_certified { format!("certified,{settings}") } else { settings };
-        let mut ids = (0..=u64::MAX).map(|generation| KeyspaceId::derived(name, &settings, generation));
+        self.first_unused_id(|generation| KeyspaceId::derived(name, &settings, generation))
+    }
+
+    pub(in crate::replica) fn derive_redis_id(&self, name: &str) -> Result<KeyspaceId, Refusal> {
+        self.first_unused_id(|generation| KeyspaceId::derived_redis(name, generation))
+    }
+
+    fn first_unused_id(&self, of_generation: impl Fn(u64) -> KeyspaceId) -> Result<KeyspaceId, Refusal> {
+        // A member that has not caught up may not know of earlier generations.
+        if !self.own_record_is(MemberStatus::Active) {
+            return Err(Refusal::Joining);
+        }
+        let is_dropped = |id| self.catalog.schema().dropped_name(id).is_some() && !seeded_bug("dropped-id-reused");
+        let mut ids = (0..=u64::MAX).map(of_generation);
         Ok(ids.find(|id| self.catalog.kind(*id).is_none() && !is_dropped(*id)).expect("the catalog is finite"))
     }
 
@@ -115,7 +132,10 @@ impl<S: Storage> Replica<S> {
         let (definition, sequence) = (definition.clone(), self.catalog.sequence(old));
         self.check_not_quiesced(old)?;
         let is_certified = self.is_certified(name);
-        let new = self.derive_id(&definition.name, definition.kind, sequence, is_certified)?;
+        let new = match old.is_redis() {
+            true => self.derive_redis_id(&definition.name)?,
+            false => self.derive_id(&definition.name, definition.kind, sequence, is_certified)?,
+        };
         let mut changes = self.drop_changes(name)?;
         // With the old timestamp it keeps its rank among keyspaces of the same name.
         changes.extend(creation(new, definition, sequence, is_certified));
@@ -156,6 +176,7 @@ impl<S: Storage> Replica<S> {
         let (id, definition) = self.definition(name)?;
         let (definition, keyspace) = (definition.clone(), name.to_owned());
         match (definition.kind, kind) {
+            _ if id.is_redis() => Err(Refusal::NotForRedis { keyspace, feature: "a change of kind".to_owned() }),
             (from, to) if from == to => Ok(self.nothing_written()),
             (KeyspaceKind::Lww, KeyspaceKind::Mv) | (KeyspaceKind::Mv, KeyspaceKind::Lww) if is_dry_run => {
                 Ok(self.nothing_written())
@@ -244,6 +265,11 @@ pub(in crate::replica) fn check_creation(
     } else {
         Ok(())
     }
+}
+
+pub(in crate::replica) fn redis_creation(id: KeyspaceId, database: DatabaseId, created: Hlc) -> Vec<Change> {
+    let definition = KeyspaceDefinition { name: database.keyspace().to_owned(), kind: KeyspaceKind::Lww, created };
+    creation(id, definition, Sequence::default(), false)
 }
 
 fn creation(id: KeyspaceId, definition: KeyspaceDefinition, sequence: Sequence, is_certified: bool) -> Vec<Change> {

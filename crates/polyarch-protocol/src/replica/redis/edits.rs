@@ -1,0 +1,117 @@
+//! Native edits and conditions in a `redis` keyspace. They name logical keys, and run as Redis commands.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use polyarch_crdt::Record;
+use polyarch_crdt::document::FieldEdit;
+use polyarch_crdt::redis::{Command, ExpireIf, Expiry, Operation, Reply, Summary, Transaction, Type, field_of_path};
+
+use super::source::{Staged, Usage};
+use crate::api::Refusal;
+use crate::api::commit::{Check, Condition, KeyExpiry};
+use crate::api::edit::{Action, Edit};
+use crate::model::keyspace::KeyspaceId;
+use crate::model::write_set::Change;
+use crate::replica::Replica;
+use crate::storage::Storage;
+
+impl<S: Storage> Replica<S> {
+    pub(in crate::replica) fn is_redis(&self, name: &str) -> bool {
+        self.catalog.keyspace(name).is_some_and(|(id, _)| id.is_redis())
+    }
+
+    /// Removes the edits of `redis` keyspaces, and appends their changes and those of these keyspaces' expiries. A
+    /// resolution keeps the deadline of its key.
+    pub(in crate::replica) fn resolve_redis_edits(
+        &mut self,
+        edits: &mut Vec<Edit>,
+        expiries: &[KeyExpiry],
+        is_resolution: bool,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), Refusal> {
+        let mut commands = Vec::new();
+        for edit in edits.extract_if(.., |edit| self.is_redis(&edit.keyspace)).collect::<Vec<_>>() {
+            let keyspace = self.keyspace_id(&edit.keyspace)?;
+            commands.extend(
+                self.commands_of(keyspace, edit, is_resolution)?.into_iter().map(|command| (keyspace, command)),
+            );
+        }
+        for KeyExpiry { keyspace, key, ttl_ms } in expiries.iter().filter(|expiry| self.is_redis(&expiry.keyspace)) {
+            let expiry = ttl_ms.map_or(Expiry::Never, |ms| Expiry::In(ms.try_into().unwrap_or(i64::MAX)));
+            commands.push((
+                self.keyspace_id(keyspace)?,
+                Command::Key(key.clone(), Operation::Expire(expiry, ExpireIf::default())),
+            ));
+        }
+        let (mut transactions, mut usage) = (BTreeMap::new(), Usage::default());
+        for (keyspace, mut command) in commands {
+            let transaction =
+                transactions.entry(keyspace).or_insert_with(|| self.redis_transaction(self.delete_bytes(false)));
+            match transaction.on(Staged::new(&mut self.storage, Some(keyspace), &mut usage)).execute(&mut command)? {
+                _ if transaction.is_incomplete() => return Err(Refusal::DeleteTooLarge),
+                Reply::Error(error) => return Err(Refusal::Command(error)),
+                _ => {}
+            }
+        }
+        transactions.iter().try_for_each(|(keyspace, transaction)| self.append_changes(*keyspace, transaction, changes))
+    }
+
+    fn commands_of(&mut self, keyspace: KeyspaceId, edit: Edit, is_resolution: bool) -> Result<Vec<Command>, Refusal> {
+        let Edit { keyspace: name, key, action, .. } = edit;
+        let operations = match action {
+            Action::Delete => return Ok(vec![Command::Delete(vec![key])]),
+            Action::Put(value) => {
+                // A read returns a collection as JSON. Writing that text back must not replace the collection.
+                if let Summary { of: Some(Type::Hash | Type::Set), is_conflicting: false, .. } =
+                    self.summary(keyspace, &key)?
+                {
+                    return Err(unsupported(&name, "a put over a hash or a set (delete the key first)"));
+                }
+                let expiry = (!is_resolution).then_some(Expiry::Never);
+                vec![Operation::Set { value, expiry, if_exists: None, returns_old: false }]
+            }
+            Action::SetFields(fields) => {
+                let operations = fields.into_iter().map(field_operation).collect::<Option<_>>();
+                operations.ok_or_else(|| unsupported(&name, "a field path other than /FIELD"))?
+            }
+            Action::Add(members) => vec![Operation::AddMembers(members)],
+            Action::Remove(members) => vec![Operation::RemoveMembers(members)],
+            Action::Increment(amount) => vec![Operation::Increment(amount)],
+            Action::Patch(_) => return Err(unsupported(&name, "a patch")),
+        };
+        Ok(operations.into_iter().map(|operation| Command::Key(key.clone(), operation)).collect())
+    }
+
+    /// The record that a condition is checked against.
+    pub(in crate::replica) fn redis_record(
+        &mut self,
+        keyspace: KeyspaceId,
+        condition: &Condition,
+    ) -> Result<Record, Refusal> {
+        match self.summary(keyspace, &condition.key)? {
+            Summary { of: Some(Type::Hash | Type::Set), .. } if condition.check != Check::Absent => {
+                Err(unsupported(&condition.keyspace, "this condition on a hash or a set"))
+            }
+            summary => Ok(summary.record),
+        }
+    }
+
+    fn summary(&mut self, keyspace: KeyspaceId, key: &Bytes) -> Result<Summary, Refusal> {
+        let mut transaction = Transaction::read_only(self.writes.wall_ms());
+        transaction.on(Staged::new(&mut self.storage, Some(keyspace), &mut Usage::default())).summary(key)
+    }
+}
+
+/// The value is the field's raw bytes, not JSON.
+fn field_operation(FieldEdit { path, put }: FieldEdit) -> Option<Operation> {
+    let field = field_of_path(&path)?;
+    Some(match put {
+        Some(value) => Operation::SetFields(vec![(field, value)]),
+        None => Operation::RemoveFields(vec![field]),
+    })
+}
+
+fn unsupported(keyspace: &str, feature: &str) -> Refusal {
+    Refusal::NotForRedis { keyspace: keyspace.to_owned(), feature: feature.to_owned() }
+}

@@ -1,0 +1,187 @@
+//! Redis commands on the staged state. They run in the replica because their replies depend on that state.
+
+mod edits;
+mod source;
+mod sweep;
+mod watches;
+
+use polyarch_crdt::redis::{Command, Part, Place, Transaction};
+use polyarch_crdt::{Dot, Origin};
+use smallvec::SmallVec;
+
+use super::write::coordinator::check_wire_count;
+use super::write::schema::redis_creation;
+use super::{Now, Replica, RequestTag};
+use crate::api::redis::{Commands, DatabaseId, Mode, Replies};
+use crate::api::{Refusal, Response, Written};
+use crate::limits::wire;
+use crate::model::keyspace::KeyspaceId;
+use crate::model::write_set::Change;
+use crate::storage::Storage;
+use source::{Staged, Usage};
+pub(super) use watches::Watches;
+
+/// The size of one batch of a large delete.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// The part of a request in one database.
+struct Open {
+    database: DatabaseId,
+    /// `None` until the database's first write.
+    keyspace: Option<KeyspaceId>,
+    transaction: Transaction,
+}
+
+impl<S: Storage> Replica<S> {
+    /// Runs commands that were routed to this node, and responds. Returns false instead if it only wrote one batch of a
+    /// large delete: the request must then run again, before any later request of its connection.
+    pub(super) fn answer_commands(&mut self, tag: RequestTag, request: &mut Commands, now: Now) -> bool {
+        let result = match request.mode {
+            Mode::Watch | Mode::WatchMore => self.watch_keys(tag.connection, request).map(|()| Some(self.no_replies())),
+            Mode::Watched if !self.watches.end(tag.connection, self.writes.wall_ms()) => {
+                Ok(Some(Replies { is_aborted: true, ..self.no_replies() }))
+            }
+            Mode::Single | Mode::Transaction | Mode::Watched => self.run_commands(request, now),
+        };
+        let Some(result) = result.transpose() else { return false };
+        // An owner's decision must not be undone by a power failure.
+        match self.catalog.has_ranges() && (request.mode == Mode::Watched || request.any(Command::is_conditional)) {
+            true => self.answer_when_durable(tag, result.map(Response::Replies)),
+            false => self.answer(tag, result.map(Response::Replies)),
+        }
+        true
+    }
+
+    fn no_replies(&self) -> Replies {
+        Replies::new(Vec::new(), self.nothing_written())
+    }
+
+    fn run_commands(&mut self, request: &mut Commands, now: Now) -> Result<Option<Replies>, Refusal> {
+        if request.writes() {
+            self.check_upgraded("a Redis write")?;
+            self.check_writable()?;
+        }
+        let (is_batched, mut usage) = (is_batched(request), Usage::default());
+        let (mut opened, mut replies) = (SmallVec::<[Open; 1]>::new(), Vec::with_capacity(request.commands.len()));
+        let delete_bytes =
+            self.delete_bytes(is_batched) / if is_batched { request.commands.len().clamp(1, 16) } else { 1 };
+        for (database, command) in &mut request.commands {
+            let at = opened.iter().position(|open| open.database == *database).unwrap_or(opened.len());
+            if at == opened.len() {
+                let (keyspace, transaction) = (database.resolve(&self.catalog)?, self.redis_transaction(delete_bytes));
+                opened.push(Open { database: *database, keyspace, transaction });
+            }
+            let Open { keyspace, transaction, .. } = &mut opened[at];
+            usage.limits_reads = !is_batched || command.reads_range();
+            replies.push(transaction.on(Staged::new(&mut self.storage, *keyspace, &mut usage)).execute(command)?);
+        }
+        let is_complete = !opened.iter().any(|open| open.transaction.is_incomplete());
+        // Also checks an incomplete command, which must not delete anything if it would be rejected in the end.
+        let mut changes = self.redis_changes(&opened, now)?;
+        if !is_complete {
+            if !is_batched {
+                return Err(Refusal::DeleteTooLarge);
+            }
+            opened.iter_mut().for_each(|open| open.transaction.keep_separable_deletes());
+            changes = self.redis_changes(&opened, now)?;
+        }
+        let written = self.write_unwatched(changes, now)?;
+        opened.iter().for_each(|open| self.watches.note_modified(open.database, open.transaction.modified()));
+        Ok(is_complete.then(|| Replies::new(replies, written)))
+    }
+
+    fn delete_bytes(&self, is_batched: bool) -> usize {
+        let max = self.config.limits.write_set_bytes_max;
+        if is_batched { BATCH_BYTES.min(max / 4) } else { max / 2 }
+    }
+
+    fn redis_transaction(&self, delete_bytes: usize) -> Transaction {
+        Transaction::new(self.next_dot(), self.writes.wall_ms(), delete_bytes.max(1))
+    }
+
+    /// The dot of this process's next write set, with a placeholder for an origin that is not drawn yet.
+    fn next_dot(&self) -> Dot {
+        let origin = self.writes.open_origin().unwrap_or(Origin::RESERVED);
+        Dot::new(origin, self.frontier.heads.applied().seq(origin) + 1)
+    }
+
+    /// The changes of a request, including the creation of its databases.
+    fn redis_changes(&mut self, opened: &[Open], now: Now) -> Result<Vec<Change>, Refusal> {
+        let mut changes = Vec::new();
+        for Open { database, keyspace, transaction } in opened {
+            let keyspace = match keyspace {
+                Some(keyspace) => *keyspace,
+                None if transaction.writes().next().is_none() => continue,
+                None => {
+                    let keyspace = self.derive_redis_id(database.keyspace())?;
+                    changes.extend(redis_creation(keyspace, *database, self.writes.next_timestamp(now)));
+                    keyspace
+                }
+            };
+            self.append_changes(keyspace, transaction, &mut changes)?;
+        }
+        check_wire_count(&changes)?;
+        self.check_length(&changes)?;
+        Ok(changes)
+    }
+
+    /// Appends the changes of a transaction, if its keys and values are within the limits.
+    fn append_changes(
+        &self,
+        keyspace: KeyspaceId,
+        transaction: &Transaction,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), Refusal> {
+        let (before, mut puts) = (changes.len(), 0);
+        for (key, write) in transaction.writes() {
+            if let (Some(value), Some(Part::Value | Part::Totals)) = (&write.put, Part::of(&write.path)) {
+                self.check_redis_put(key, value)?;
+                puts += 1;
+            }
+            changes.push(Change::of_field(keyspace, key.clone(), write));
+        }
+        self.check_count(puts)?;
+        if changes.len() > before { self.check_not_quiesced(keyspace) } else { Ok(()) }
+    }
+
+    fn check_redis_put(&self, record_key: &[u8], value: &[u8]) -> Result<(), Refusal> {
+        let limits = &self.config.limits;
+        // Escaping can double a key.
+        let max = limits.key_bytes_max.min(wire::KEY_BYTES_MAX / 2 - 2);
+        if let Some(Place { key, element }) = Some(record_key).filter(|key| key.len() > max).and_then(Place::parse) {
+            let len = key.len() + element.map_or(0, |(_, element)| element.len());
+            match (len as u64, max as u64) {
+                (len, max) if len <= max => {}
+                (len, max) if element.is_some() => return Err(Refusal::ElementTooLong { len, max }),
+                (len, max) => return Err(Refusal::KeyTooLong { len, max }),
+            }
+        }
+        match value.len() > limits.value_bytes_max {
+            true => Err(Refusal::ValueTooLong { len: value.len() as u64, max: limits.value_bytes_max as u64 }),
+            false => Ok(()),
+        }
+    }
+
+    /// Commits changes that abort no watch by themselves. For example, `SADD` of an existing member writes but modifies
+    /// nothing.
+    fn write_unwatched(&mut self, changes: Vec<Change>, now: Now) -> Result<Written, Refusal> {
+        if changes.is_empty() {
+            return Ok(self.nothing_written());
+        }
+        let watches = std::mem::take(&mut self.watches);
+        let written = self.write_changes(now, |_, _| changes);
+        self.watches = watches;
+        written
+    }
+}
+
+/// Whether a request gets the same replies if its deletes are committed ahead of it.
+fn is_batched(request: &Commands) -> bool {
+    match &request.commands[..] {
+        _ if request.mode != Mode::Single => false,
+        [(_, command)] => !matches!(command, Command::Rename { .. }),
+        all => {
+            all.len() <= DatabaseId::all().count() && !request.any(|command| !matches!(command, Command::Flush { .. }))
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! The sweeper's deletes in a `redis` keyspace.
+
+use polyarch_crdt::AppliedSet;
+use polyarch_crdt::redis::Transaction;
+
+use super::source::{Staged, Usage};
+use crate::api::{Refusal, Written};
+use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::model::write_set::Change;
+use crate::replica::{Now, Replica};
+use crate::storage::Storage;
+
+impl<S: Storage> Replica<S> {
+    /// Deletes one batch of the garbage of these records, and returns whether that was all of it. `horizon_ms` is the
+    /// result of a barrier, at whose start this node had applied `reached`.
+    pub(in crate::replica) fn sweep_redis(
+        &mut self,
+        keyspace: KeyspaceId,
+        keys: &[RecordKey],
+        horizon_ms: u64,
+        reached: &AppliedSet,
+        now: Now,
+    ) -> Result<(Written, bool), Refusal> {
+        let mut transaction = Transaction::new(self.next_dot(), horizon_ms, self.delete_bytes(true));
+        for key in keys {
+            let mut usage = Usage::default();
+            let mut database = transaction.on(Staged::new(&mut self.storage, Some(keyspace), &mut usage));
+            database.sweep(key.key_bytes(), |one| reached.includes(one.dot) && one.hlc.millis() <= horizon_ms)?;
+        }
+        let changes: Vec<Change> =
+            transaction.writes().map(|(key, write)| Change::of_field(keyspace, key.clone(), write)).collect();
+        self.coordination.counters.swept_expired += changes.chunk_by(|one, next| one.key == next.key).count() as u64;
+        Ok((self.write_unwatched(changes, now)?, !transaction.is_incomplete()))
+    }
+}

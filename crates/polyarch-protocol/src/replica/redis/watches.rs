@@ -1,0 +1,142 @@
+//! The keys that connections watch with `WATCH`.
+//!
+//! A change removes the whole watch of a connection, and a transaction runs only if its watch still exists. (Rejected:
+//! comparing dots. A key that was created and deleted again leaves no trace.)
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use polyarch_crdt::expiry::NEVER;
+use polyarch_crdt::redis::{Part, Place, Transaction};
+
+use super::source::{Staged, Usage};
+use crate::api::Refusal;
+use crate::api::redis::{Commands, DatabaseId, Mode};
+use crate::cluster::catalog::Catalog;
+use crate::model::write_set::Change;
+use crate::replica::Replica;
+use crate::storage::Storage;
+
+/// The memory of one connection's watch. A larger watch is rejected.
+const WATCH_BYTES_MAX: usize = 4 << 20;
+/// The memory of all watches. Beyond it, those of the oldest connections are aborted.
+const BYTES_MAX: usize = 64 << 20;
+/// What a key uses in addition to its length.
+const KEY_BYTES: usize = 160;
+
+#[derive(Debug, Default)]
+pub(in crate::replica) struct Watches {
+    by_connection: BTreeMap<u64, Watch>,
+    /// Whether the key existed when the connection began to watch it.
+    by_key: BTreeMap<(DatabaseId, Bytes, u64), bool>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Watch {
+    keys: Vec<(DatabaseId, Bytes)>,
+    /// When the first of the keys expires.
+    deadline_ms: u64,
+    bytes: usize,
+}
+
+impl Watches {
+    /// Ends a connection's watch. Returns whether none of its keys has changed or expired.
+    pub(super) fn end(&mut self, connection: u64, now_ms: u64) -> bool {
+        self.remove(connection).is_some_and(|deadline_ms| deadline_ms > now_ms)
+    }
+
+    pub(super) fn note_modified(&mut self, database: DatabaseId, keys: &[Bytes]) {
+        if !self.by_key.is_empty() {
+            keys.iter().for_each(|key| self.abort(database, key, true));
+        }
+    }
+
+    /// Aborts the watches of the keys that a write set changes.
+    #[inline]
+    pub(in crate::replica) fn note_changes(&mut self, changes: &[Change], catalog: &Catalog) {
+        if self.by_key.is_empty() {
+            return;
+        }
+        for change in changes.iter().filter(|change| change.keyspace.is_redis()) {
+            if let Some(database) = DatabaseId::named(&catalog.name_of(change.keyspace))
+                && let Some(place) = Place::parse(&change.key)
+            {
+                let puts = change.effect.value().is_some() && Part::of(&change.field) != Some(Part::Marks);
+                self.abort(database, &place.key.into_owned().into(), puts);
+            }
+        }
+    }
+
+    /// Aborts all watches if a database was dropped or renamed, or if owners have changed.
+    pub(in crate::replica) fn note_catalog(&mut self, before: &Catalog, after: &Catalog) {
+        let is_replaced = |database: DatabaseId| match (database.resolve(before), database.resolve(after)) {
+            (Ok(None), Ok(Some(id))) => before.kind(id).is_some(),
+            (before, after) => before != after,
+        };
+        if !self.by_key.is_empty() && (DatabaseId::all().any(is_replaced) || before.ownerships().ne(after.ownerships()))
+        {
+            *self = Self::default();
+        }
+    }
+
+    /// Without `can_create`, a key that was absent stays absent: another node's sweeper removes what has expired.
+    fn abort(&mut self, database: DatabaseId, key: &Bytes, can_create: bool) {
+        let watchers = self.by_key.range((database, key.clone(), 0)..=(database, key.clone(), u64::MAX));
+        let aborted: Vec<u64> =
+            watchers.filter(|(_, existed)| can_create || **existed).map(|((.., id), _)| *id).collect();
+        aborted.into_iter().for_each(|connection| _ = self.remove(connection));
+    }
+
+    /// Returns the deadline of the watch.
+    fn remove(&mut self, connection: u64) -> Option<u64> {
+        let Watch { keys, deadline_ms, bytes } = self.by_connection.remove(&connection)?;
+        keys.into_iter().for_each(|(database, key)| _ = self.by_key.remove(&(database, key, connection)));
+        self.bytes -= bytes;
+        Some(deadline_ms)
+    }
+
+    /// A watch that was aborted stays so. `deadline_ms` is `None` for an absent key.
+    fn add(
+        &mut self,
+        connection: u64,
+        database: DatabaseId,
+        key: &Bytes,
+        deadline_ms: Option<u64>,
+    ) -> Result<(), Refusal> {
+        let Some(watch) = self.by_connection.get_mut(&connection) else { return Ok(()) };
+        if watch.bytes + key.len() > WATCH_BYTES_MAX {
+            self.remove(connection);
+            return Err(Refusal::Watch(format!("a connection can watch at most {WATCH_BYTES_MAX} bytes of keys")));
+        }
+        self.by_key.entry((database, key.clone(), connection)).or_insert_with(|| {
+            watch.keys.push((database, key.clone()));
+            watch.deadline_ms = watch.deadline_ms.min(deadline_ms.unwrap_or(NEVER));
+            watch.bytes += KEY_BYTES + key.len();
+            self.bytes += KEY_BYTES + key.len();
+            deadline_ms.is_some()
+        });
+        while self.bytes > BYTES_MAX
+            && let Some(oldest) = self.by_connection.keys().next()
+        {
+            self.remove(*oldest);
+        }
+        Ok(())
+    }
+}
+
+impl<S: Storage> Replica<S> {
+    pub(super) fn watch_keys(&mut self, connection: u64, request: &Commands) -> Result<(), Refusal> {
+        if request.mode == Mode::Watch {
+            self.watches.remove(connection);
+            let watch = Watch { keys: Vec::new(), deadline_ms: NEVER, bytes: 0 };
+            self.watches.by_connection.extend(request.keys().next().map(|_| (connection, watch)));
+        }
+        let (mut transaction, mut usage) = (Transaction::read_only(self.writes.wall_ms()), Usage::default());
+        for (database, key) in request.keys() {
+            let source = Staged::new(&mut self.storage, database.resolve(&self.catalog)?, &mut usage);
+            self.watches.add(connection, database, key, transaction.on(source).deadline(key)?)?;
+        }
+        Ok(())
+    }
+}
