@@ -169,6 +169,7 @@ impl Client {
             Response::Written(written) => Some(written.token.clone()),
             Response::Lifetime { token, .. } | Response::Ids { token, .. } => Some(token.clone()),
             Response::Token(new) => Some(new.written.token.clone()),
+            Response::Replies(replies) => Some(replies.written.token.clone()),
             Response::Barrier(barrier) => Some(barrier.token.clone()),
             Response::Buckets(page) => Some(page.token.clone()),
             Response::Explained(explanation) => Some(explanation.token.clone()),
@@ -374,6 +375,7 @@ fn is_write(request: &Request) -> bool {
         | Request::ChangeUser { .. }
         | Request::Review(_) => true,
         Request::Commit(commit) => !commit.edits.is_empty() || !commit.expiries.is_empty(),
+        Request::Commands(commands) => commands.writes(),
         Request::Administer { command, .. } => !command.is_idempotent(),
         // Cutting a link, healing it and retrying a feed are idempotent, and always go to the same node.
         Request::Get { .. }

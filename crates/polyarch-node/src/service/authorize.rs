@@ -31,6 +31,8 @@ impl Verb {
     /// What a request does.
     pub fn of(request: &Request) -> Self {
         match request {
+            Request::Commands(request) if request.writes() => Self::Write,
+            Request::Commands(_) => Self::Read,
             Request::Get { .. }
             | Request::Explain { .. }
             | Request::GetFieldRules { .. }

@@ -3,20 +3,21 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response};
 use polyarch_protocol::limits::wire;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
-use super::Service;
-use super::access::principal::Principal;
+use super::access::principal::{CachedPermissions, Principal};
 use super::admission::Client;
 use super::pipeline::{Pipeline, Received, Transport};
+use super::{Service, redis};
 
 type Caller = oneshot::Sender<Result<Response, Refusal>>;
 
@@ -41,6 +42,8 @@ type Caller = oneshot::Sender<Result<Response, Refusal>>;
 pub struct LocalConnection {
     client: Arc<Client>,
     requests: mpsc::Sender<(Received, Caller)>,
+    /// For [`LocalConnection::try_read`]. A connection must not keep the store of a stopped node open.
+    direct: Option<(Weak<Service>, Arc<Mutex<CachedPermissions>>)>,
 }
 
 /// The future response to a request that was sent. Dropping it does not cancel the request.
@@ -53,15 +56,16 @@ impl LocalConnection {
         let (requests, receiver) = mpsc::channel(service.requests_max);
         let channel = Channel { requests: receiver, callers: VecDeque::new() };
         let client = principal.client.clone();
+        let direct = Some((Arc::downgrade(&service), Arc::new(Mutex::new(CachedPermissions::new(principal.clone())))));
         let pipeline = Pipeline::new(service, principal, channel);
         // The callers learn of the node's stop from their responses.
         runtime.spawn(async move { drop(pipeline.run().await) });
-        Self { client, requests }
+        Self { client, requests, direct }
     }
 
     /// A connection to a node that has stopped.
     pub(crate) fn closed(client: Arc<Client>) -> Self {
-        Self { client, requests: mpsc::channel(1).0 }
+        Self { client, requests: mpsc::channel(1).0, direct: None }
     }
 
     /// Sends a request and waits for its response.
@@ -89,8 +93,29 @@ impl LocalConnection {
         self.submit(ClientRequest { id: 0, wait_ms, token: Some(token), request }).await
     }
 
+    /// Runs a Redis read of a few records on the calling thread, with the same authorization as any request. It does not
+    /// wait for unanswered requests of this connection. Returns `None` if the request must be [sent](Self::send).
+    pub fn try_read(&self, request: &mut Request) -> Option<Result<Response, Refusal>> {
+        let is_read = matches!(request, Request::Commands(commands) if redis::is_read(commands));
+        let (service, permissions) = self.direct.as_ref().filter(|_| is_read && !self.requests.is_closed())?;
+        // Only the pipeline knows which forwarded writes a read must wait for.
+        let service = service.upgrade().filter(|service| !service.view.routes_writes())?;
+        permissions.lock().current().check(request).ok()?;
+        let (Request::Commands(commands), since) = (request, Instant::now()) else { return None };
+        service.read_commands_now(commands).inspect(|_| service.latencies.reads.note(since.elapsed()))
+    }
+
     async fn submit(&self, request: ClientRequest) -> PendingResponse {
-        let received = self.admit(&request.encode()).await;
+        let received = match &request.request {
+            // Within these bounds the decoder accepts all commands, so they need not be encoded.
+            Request::Commands(commands)
+                if let (None, 0..=wire::CHANGES_MAX, bytes @ 0..=wire::WRITE_SET_BYTES_MAX) =
+                    (&request.token, commands.commands.len(), commands.encoded_bytes()) =>
+            {
+                Received::Request(request, self.client.reserve(bytes).await)
+            }
+            _ => self.admit(&request.encode()).await,
+        };
         let (caller, response) = oneshot::channel();
         // If the node has stopped, the dropped sender reports that.
         let _ = self.requests.send((received, caller)).await;

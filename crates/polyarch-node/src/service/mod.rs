@@ -13,6 +13,7 @@ mod pipeline;
 mod quic;
 pub(crate) mod read_barrier;
 mod reads;
+mod redis;
 pub(crate) mod render;
 mod rule_check;
 mod stats;

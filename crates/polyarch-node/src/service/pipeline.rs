@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use polyarch_crdt::redis::Command;
 use polyarch_crdt::{AppliedSet, SessionToken};
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response, WatchRequest};
+use polyarch_protocol::redis::{Commands, Mode};
 use polyarch_protocol::users::NewToken;
-use polyarch_protocol::{Input, RequestTag, Watcher};
+use polyarch_protocol::{Input, RequestTag, Watcher, Work};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
@@ -19,6 +21,7 @@ use super::access::principal::{CachedPermissions, Principal};
 use super::admission::{Client, Room};
 use super::pending_reads::{PendingReads, ReadScope};
 use super::reads::Read;
+use super::redis::{self, Attempt};
 use super::submission::{self, is_immediate, is_routed, named_write_sets};
 use super::{Service, blocking};
 use crate::channels::ToDriver;
@@ -98,6 +101,8 @@ pub(super) struct Pipeline<T> {
     forwarded: AppliedSet,
     /// When a read last waited for a leader in vain.
     no_quorum_at: Option<Instant>,
+    /// Whether the replica may hold a Redis watch of this connection.
+    has_watched_keys: bool,
 }
 
 /// A request that has started.
@@ -142,6 +147,7 @@ impl<T: Transport> Pipeline<T> {
             watcher: None,
             forwarded: AppliedSet::new(),
             no_quorum_at: None,
+            has_watched_keys: false,
         }
     }
 
@@ -149,6 +155,10 @@ impl<T: Transport> Pipeline<T> {
     pub(super) async fn run(mut self) -> Result<(), End> {
         self.service.open_streams.send_modify(|open| *open += 1);
         let result = self.serve().await;
+        if self.has_watched_keys {
+            let unwatch = self.commands_input(Commands::new(Mode::Watch, Vec::new()));
+            self.unsent.push(unwatch);
+        }
         // What came before a bad frame is taken, however the bytes were parted on their way.
         self.send_requests();
         self.service.open_streams.send_modify(|open| *open -= 1);
@@ -261,7 +271,11 @@ impl<T: Transport> Pipeline<T> {
         if self.no_quorum_at.is_some_and(|at| at.elapsed() < BACKLOG_TIME) {
             request.wait_ms = 1;
         }
-        if !is_immediate(&request.request) {
+        if let Request::Commands(commands) = &mut request.request {
+            redis::restrict_listings(commands, self.permissions.current());
+            self.has_watched_keys |= commands.uses_watch();
+        }
+        if !is_immediate(&request.request) && !self.joins_group(&request.request) {
             self.reads.add(&ReadScope::of(&request.request));
             return self.pending.push_back(Pending::Deferred {
                 id,
@@ -284,6 +298,17 @@ impl<T: Transport> Pipeline<T> {
         let input = submission::input(tag, request, &self.client.name, routes_writes);
         self.pending.push_back(Pending::Sent { tag: tag.request, id, written_since, _room: room });
         self.unsent.push(input);
+    }
+
+    /// Whether a Redis read goes to the driver with the writes before it, so that later writes share their sync.
+    fn joins_group(&self, request: &Request) -> bool {
+        matches!(request, Request::Commands(commands) if !commands.any(Command::reads_range))
+            && matches!(self.pending.back(), Some(Pending::Sent { .. }))
+            && !self.service.view.routes_writes()
+    }
+
+    fn commands_input(&mut self, commands: Commands) -> Input {
+        Input::Submit(self.take_tag(), Box::new(Work::Commands(commands).into()))
     }
 
     fn take_tag(&mut self) -> RequestTag {
@@ -430,6 +455,11 @@ impl<T: Transport> Pipeline<T> {
             self.transport.flush().await?;
             return Ok(self.report(request).await);
         }
+        if let Request::Commands(commands) = request {
+            let result = self.read_commands(commands).await;
+            self.service.latencies.reads.note(since.elapsed());
+            return Ok(result);
+        }
         let result = match self.service.read(request) {
             Ok(Read::Done(response)) => Ok(response),
             Ok(Read::Range(read)) => {
@@ -440,6 +470,16 @@ impl<T: Transport> Pipeline<T> {
         };
         self.service.latencies.reads.note(since.elapsed());
         Ok(result)
+    }
+
+    async fn read_commands(&mut self, commands: Commands) -> Result<Response, Refusal> {
+        match self.service.clone().read_commands(commands).await? {
+            Attempt::Done(response) => Ok(response),
+            Attempt::Interrupted(commands) => {
+                let input = self.commands_input(commands);
+                self.call_driver(input.into()).await
+            }
+        }
     }
 
     /// Evaluates a deferred request that needs the driver or a blocking thread.
@@ -530,7 +570,7 @@ impl<T: Transport> Pipeline<T> {
     }
 }
 
-/// Whether [`Service::read`] evaluates a request.
+/// Whether a deferred request reads the published records.
 fn is_record_read(request: &Request) -> bool {
     matches!(
         request,
@@ -542,6 +582,7 @@ fn is_record_read(request: &Request) -> bool {
             | Request::Scan(_)
             | Request::ScanBuckets(_)
             | Request::ListKeyspaces
+            | Request::Commands(_)
             | Request::KeyspaceStats { .. }
             | Request::Lifetime { .. }
     )

@@ -27,7 +27,7 @@ use crate::view::Published;
 /// Records of one page of a scan at most.
 const PAGE_RECORDS_MAX: usize = 1_000;
 /// Bytes of records that are read for one page.
-const PAGE_BYTES: usize = 1 << 20;
+pub(super) const PAGE_BYTES: usize = 1 << 20;
 /// Maximum size of a response with several records. It leaves room for the record that crosses [`PAGE_BYTES`], which would
 /// otherwise be read again for the next page.
 const RESPONSE_BYTES_MAX: usize = 2 * PAGE_BYTES;
@@ -53,6 +53,9 @@ pub(crate) enum RangeRead {
     Stats(String, Option<Bytes>),
     GetSet(KeyspaceId, Bytes),
     ExplainSet(KeyspaceId, Bytes),
+    GetRedis(Found, Bytes),
+    ExplainRedis(Found, Bytes),
+    RedisLifetime(Found, Bytes),
 }
 
 impl Service {
@@ -61,14 +64,19 @@ impl Service {
         Ok(match request {
             Request::Get { keyspace, key } | Request::StaleGet { keyspace, key } => match self.resolve(&keyspace)? {
                 Found { kind: KeyspaceKind::Set, keyspace, .. } => Read::Range(RangeRead::GetSet(keyspace, key)),
+                found if found.keyspace.is_redis() => Read::Range(RangeRead::GetRedis(found, key)),
                 found => Read::Done(self.get(&found, &key)?),
             },
             Request::Explain { keyspace, key } => match self.resolve(&keyspace)? {
                 Found { kind: KeyspaceKind::Set, keyspace, .. } => Read::Range(RangeRead::ExplainSet(keyspace, key)),
+                found if found.keyspace.is_redis() => Read::Range(RangeRead::ExplainRedis(found, key)),
                 found => Read::Done(self.explain(&found, &key)?),
             },
             Request::GetFieldRules { keyspace } => Read::Done(self.field_rules(&keyspace)?),
-            Request::Lifetime { keyspace, key } => Read::Done(self.lifetime(&keyspace, &key)?),
+            Request::Lifetime { keyspace, key } => match self.resolve(&keyspace)? {
+                found if found.keyspace.is_redis() => Read::Range(RangeRead::RedisLifetime(found, key)),
+                found => Read::Done(self.lifetime(&keyspace, &found, &key)?),
+            },
             Request::KeyspaceStats { keyspace, after } => Read::Range(RangeRead::Stats(keyspace, after)),
             Request::Scan(scan) | Request::StaleScan(scan) => Read::Range(RangeRead::Scan(scan)),
             Request::ScanBuckets(scan) => Read::Range(RangeRead::Buckets(scan)),
@@ -92,6 +100,9 @@ impl Service {
                 RangeRead::Stats(keyspace, after) => self.keyspace_stats(&keyspace, after.as_deref()),
                 RangeRead::GetSet(keyspace, key) => self.get_set(keyspace, &key),
                 RangeRead::ExplainSet(keyspace, key) => self.explain_set(keyspace, &key),
+                RangeRead::GetRedis(found, key) => self.get_redis(&found, &key),
+                RangeRead::ExplainRedis(found, key) => self.explain_redis(&found, &key),
+                RangeRead::RedisLifetime(found, key) => self.redis_lifetime(&found, &key),
             }
         });
         reading.await
@@ -147,19 +158,15 @@ impl Service {
         Ok(Response::Explained(Box::new(Explanation { kind: found.kind, fields, token })))
     }
 
-    fn lifetime(&self, name: &str, key: &[u8]) -> Result<Response, Refusal> {
-        let Found { keyspace, kind, .. } = self.resolve(name)?;
+    fn lifetime(&self, name: &str, found: &Found, key: &[u8]) -> Result<Response, Refusal> {
+        let Found { keyspace, kind, .. } = *found;
         if matches!(kind, KeyspaceKind::Set | KeyspaceKind::Counter) {
             return Err(Refusal::WrongKind { keyspace: name.to_owned(), kind, action: "expiry".to_owned() });
         }
         let record = self.view.records.get(&RecordKey::new(keyspace, key));
         let record = record.map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let now_ms = self.view.expiry_clock();
-        let lifetime = match expiry::deadline(&record, now_ms) {
-            None => Lifetime::Absent,
-            Some(expiry::NEVER) => Lifetime::Unlimited,
-            Some(deadline_ms) => Lifetime::Limited { deadline_ms, ttl_ms: deadline_ms - now_ms },
-        };
+        let lifetime = lifetime_at(expiry::deadline(&record, now_ms), now_ms);
         Ok(Response::Lifetime { lifetime, token: self.view.published().token })
     }
 
@@ -180,6 +187,9 @@ impl Service {
         let limit = (scan.limit as usize).min(PAGE_RECORDS_MAX);
         if limit == 0 {
             return Ok(Response::Page { records: Vec::new(), next: None, token: self.view.published().token });
+        }
+        if found.keyspace.is_redis() {
+            return self.scan_redis(&found, scan, limit);
         }
         let is_set = found.kind == KeyspaceKind::Set;
         let range = match is_set {
@@ -230,7 +240,7 @@ impl Service {
         Ok(Found { keyspace, kind, catalog })
     }
 
-    fn renderer<'a>(&'a self, found: &'a Found) -> Renderer<'a> {
+    pub(super) fn renderer<'a>(&'a self, found: &'a Found) -> Renderer<'a> {
         let Found { keyspace, kind, catalog } = found;
         Renderer { catalog, merging: &self.merging, cluster_id: self.cluster_id, keyspace: *keyspace, kind: *kind }
     }
@@ -241,6 +251,14 @@ pub(crate) struct Found {
     pub(crate) keyspace: KeyspaceId,
     pub(crate) kind: KeyspaceKind,
     catalog: Arc<Catalog>,
+}
+
+pub(super) fn lifetime_at(deadline_ms: Option<u64>, now_ms: u64) -> Lifetime {
+    match deadline_ms {
+        None => Lifetime::Absent,
+        Some(expiry::NEVER) => Lifetime::Unlimited,
+        Some(deadline_ms) => Lifetime::Limited { deadline_ms, ttl_ms: deadline_ms.saturating_sub(now_ms) },
+    }
 }
 
 /// An element of a set, of the record that it is.
@@ -259,7 +277,7 @@ fn bytes_of(record: &Record) -> usize {
     record.fields().iter().map(field).sum()
 }
 
-fn check_fits(len: usize) -> Result<(), Refusal> {
+pub(super) fn check_fits(len: usize) -> Result<(), Refusal> {
     match len > RECORD_BYTES_MAX {
         true => Err(Refusal::RecordTooLong { len: len as u64, max: RECORD_BYTES_MAX as u64 }),
         false => Ok(()),

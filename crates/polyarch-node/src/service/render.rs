@@ -138,7 +138,7 @@ fn counted(record: &Record) -> RecordView {
     RecordView { siblings: counter::shown(record).map(view).into_iter().collect(), context: None }
 }
 
-fn view(sibling: Sibling) -> SiblingView {
+pub(super) fn view(sibling: Sibling) -> SiblingView {
     SiblingView { dot: sibling.dot, hlc: sibling.hlc, value: sibling.value }
 }
 

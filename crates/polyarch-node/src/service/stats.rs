@@ -33,6 +33,7 @@ impl Service {
                     stats.bytes += (element.len() + if is_new { set.len() } else { 0 }) as u64;
                     counted_set = Some(set);
                 }
+                None if keyspace.is_redis() => stats += self.redis_stats(key, record)?,
                 None => stats += of_record(key.key(), record, kind, now_ms),
             }
         }

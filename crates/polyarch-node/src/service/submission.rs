@@ -5,6 +5,8 @@ use polyarch_protocol::client::{ClientRequest, Refusal, Request, Response};
 use polyarch_protocol::edit::EditRequest;
 use polyarch_protocol::{Input, RequestTag, Submission, Work};
 
+use super::redis;
+
 /// The longest that a write may wait for an unreachable owner, in milliseconds.
 const WAIT_MS_MAX: u32 = 60_000;
 
@@ -13,7 +15,7 @@ pub(super) fn is_routed(request: &Request) -> bool {
     matches!(
         request,
         Request::Write(_) | Request::Edit(_) | Request::Commit(_) | Request::Review(_) | Request::NextIds(_)
-    )
+    ) || matches!(request, Request::Commands(request) if !redis::is_read(request))
 }
 
 /// Whether a request goes to the driver immediately. The others are evaluated when all earlier ones are answered.
@@ -42,6 +44,11 @@ pub(super) fn input(tag: RequestTag, request: ClientRequest, client: &str, route
         Request::Edit(edit) => Work::Commit(edit.edits.into()),
         Request::Commit(commit) => Work::Commit(*commit),
         Request::Review(review) => Work::Review(review),
+        // Without a token, an owner first applies all that the client can have read at this node.
+        Request::Commands(request) if token.is_none() => {
+            return Input::Submit(tag, Box::new(Work::Commands(request).into()));
+        }
+        Request::Commands(request) => Work::Commands(request),
         Request::NextIds(request) => Work::Ids(*request),
         Request::Administer { command, timeout_ms } => return Input::Administer(tag, command, timeout_ms),
         Request::CreateKeyspace { name, kind } => return Input::CreateKeyspace(tag, name, kind),
@@ -63,6 +70,7 @@ pub(super) fn input(tag: RequestTag, request: ClientRequest, client: &str, route
 pub(super) fn named_write_sets(result: &Result<Response, Refusal>) -> &[Dot] {
     match result {
         Ok(Response::Written(written)) => written.dot.as_slice(),
+        Ok(Response::Replies(replies)) => replies.written.dot.as_slice(),
         Err(Refusal::Unreplicated { gtid, .. }) => gtid.as_slice(),
         Err(Refusal::Changed { dots, .. }) => dots,
         _ => &[],

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use polyarch_crdt::redis::Command;
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::client::{Refusal, Request, WatchRequest};
 use polyarch_protocol::users::{Access, Account, Grant, Role};
@@ -89,6 +90,10 @@ impl Permissions {
                 commit.expiries.iter().try_for_each(|expiry| write(&expiry.keyspace, &expiry.key))?;
                 commit.conditions.iter().try_for_each(|read| self.require(&read.keyspace, &read.key, Access::Read))
             }
+            Request::Commands(request) => request
+                .commands
+                .iter()
+                .try_for_each(|(database, command)| self.check_command(database.keyspace(), command)),
             Request::NextIds(ids) => self.require_some(&ids.keyspace, Access::Write),
             Request::Scan(scan) | Request::StaleScan(scan) => self.require_some(&scan.keyspace, Access::Read),
             Request::GetFieldRules { keyspace } | Request::Ranges { keyspace } => {
@@ -104,6 +109,15 @@ impl Permissions {
             Request::Status | Request::ListKeyspaces | Request::ConflictRates => Ok(()),
             request if is_operation(request) => self.demand(self.role().is_some(), || "operate the cluster".to_owned()),
             _ => self.require_role(verb),
+        }
+    }
+
+    fn check_command(&self, keyspace: &str, command: &Command) -> Result<(), Refusal> {
+        let access = if command.writes() { Access::Write } else { Access::Read };
+        match command {
+            Command::Flush { .. } => self.require(keyspace, b"", access),
+            Command::Keys(_) | Command::Count(_) | Command::Scan(..) => self.require_some(keyspace, access),
+            _ => command.keys().try_for_each(|key| self.require(keyspace, key, access)),
         }
     }
 

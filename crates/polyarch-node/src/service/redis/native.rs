@@ -1,0 +1,108 @@
+//! Native reads of a `redis` keyspace, which present it by logical key like an `lww` keyspace. They may scan.
+
+use bytes::Bytes;
+use polyarch_crdt::expiry::NEVER;
+use polyarch_crdt::redis::{Command, Component, Database, KeyFilter, Page, Place, Reply, Transaction};
+use polyarch_crdt::{FieldPath, Record};
+use polyarch_protocol::admin::KeyspaceStats;
+use polyarch_protocol::client::{RecordView, Refusal, Response, ScanRequest};
+use polyarch_protocol::edit::{ExplainedField, Explanation, FieldOutcome};
+use polyarch_protocol::{KeyspaceId, RecordKey};
+
+use super::source::{PublishedRecords, Usage};
+use crate::service::reads::{Found, PAGE_BYTES, check_fits, lifetime_at};
+use crate::service::{Service, render};
+
+impl Service {
+    pub(in crate::service) fn get_redis(&self, found: &Found, key: &[u8]) -> Result<Response, Refusal> {
+        Ok(Response::Record { record: self.redis_view(found, key)?, token: self.view.published().token })
+    }
+
+    pub(in crate::service) fn explain_redis(&self, found: &Found, key: &[u8]) -> Result<Response, Refusal> {
+        let components = self.with_database(found.keyspace, |database| database.explain(key))?;
+        let values = components.iter().flat_map(|component| &component.siblings);
+        check_fits(values.map(|sibling| 2 * sibling.value.len() + render::VIEW_BYTES).sum())?;
+        let (fields, token) = (components.into_iter().map(explained).collect(), self.view.published().token);
+        Ok(Response::Explained(Box::new(Explanation { kind: found.kind, fields, token })))
+    }
+
+    pub(in crate::service) fn redis_lifetime(&self, found: &Found, key: &[u8]) -> Result<Response, Refusal> {
+        let deadline = self.with_database(found.keyspace, |database| database.deadline(key))?;
+        Ok(Response::Lifetime {
+            lifetime: lifetime_at(deadline, self.view.expiry_clock()),
+            token: self.view.published().token,
+        })
+    }
+
+    pub(in crate::service) fn scan_redis(
+        &self,
+        found: &Found,
+        scan: &ScanRequest,
+        limit: usize,
+    ) -> Result<Response, Refusal> {
+        let filter = KeyFilter { prefixes: Some(vec![scan.prefix.clone()]), ..KeyFilter::default() };
+        let mut command = Command::Scan(Box::new(filter), Page { after: scan.after.clone(), count: limit as u32 });
+        let Reply::Page { items, mut next } =
+            self.with_database(found.keyspace, |database| database.execute(&mut command))?
+        else {
+            unreachable!("a scan of keys returns a page");
+        };
+        let (mut records, mut bytes) = (Vec::<(Bytes, RecordView)>::new(), 0);
+        for key in items {
+            let record = self.redis_view(found, &key)?;
+            bytes += record.siblings.iter().map(|sibling| key.len() + sibling.value.len()).sum::<usize>();
+            if let Some((last, _)) = records.last().filter(|_| bytes > PAGE_BYTES) {
+                next = Some(last.clone());
+                break;
+            }
+            records.extend((!record.siblings.is_empty()).then_some((key, record)));
+        }
+        Ok(Response::Page { records, next, token: self.view.published().token })
+    }
+
+    /// The counts of one stored record. An element counts only its bytes and its conflict.
+    pub(in crate::service) fn redis_stats(&self, key: &RecordKey, record: &Record) -> Result<KeyspaceStats, Refusal> {
+        let mut stats = KeyspaceStats::default();
+        let Some(place) = Place::parse(key.key()) else { return Ok(stats) };
+        if place.element.is_none() {
+            let Some(deadline) = self.with_database(key.keyspace(), |database| database.deadline(&place.key))? else {
+                stats.expired_keys = 1;
+                return Ok(stats);
+            };
+            (stats.keys, stats.expiring_keys) = (1, u64::from(deadline != NEVER));
+        }
+        let values: usize = record.siblings(&FieldPath::opaque()).iter().map(|sibling| sibling.value.len()).sum();
+        stats.bytes = (place.element.map_or(place.key.len(), |(_, element)| element.len()) + values) as u64;
+        stats.conflicting_keys = u64::from(record.contested().next().is_some());
+        Ok(stats)
+    }
+
+    fn redis_view(&self, found: &Found, key: &[u8]) -> Result<RecordView, Refusal> {
+        let summary = self.with_database(found.keyspace, |database| database.summary(key))?;
+        let view = self.renderer(found).record(&RecordKey::new(found.keyspace, key), &summary.record);
+        check_fits(view.siblings.iter().map(|sibling| sibling.value.len()).sum()).map(|()| view)
+    }
+
+    fn with_database<T>(
+        &self,
+        keyspace: KeyspaceId,
+        read: impl FnOnce(&mut Database<'_, PublishedRecords<'_>>) -> T,
+    ) -> T {
+        let (mut transaction, mut usage) = (Transaction::read_only(self.view.expiry_clock()), Usage::default());
+        read(&mut transaction.on(PublishedRecords::new(&self.view, Some(keyspace), &mut usage)))
+    }
+}
+
+fn explained(Component { path, rule, siblings, result }: Component) -> ExplainedField {
+    let outcome = match result {
+        None => FieldOutcome::Hidden,
+        Some(value) if siblings.iter().all(|sibling| sibling.value == value) => FieldOutcome::Agreed(value),
+        Some(value) => FieldOutcome::Merged(value),
+    };
+    ExplainedField {
+        path,
+        siblings: siblings.into_iter().map(render::view).collect(),
+        outcome,
+        rule: Some(rule.to_owned()),
+    }
+}

@@ -1,0 +1,79 @@
+//! The published records as the source of Redis reads.
+
+use std::sync::Arc;
+
+use polyarch_crdt::Record;
+use polyarch_crdt::redis::{Source, SourcePage};
+use polyarch_protocol::client::Refusal;
+use polyarch_protocol::redis::ReplyBytes;
+use polyarch_protocol::{KeyspaceId, RecordKey};
+use polyarch_store::state::{ScanBudget, ScanRange};
+
+use crate::view::View;
+
+/// The most single records that a request reads on a network thread.
+const NONBLOCKING_RECORDS_MAX: usize = 128;
+const PAGE_BYTES: usize = 1 << 20;
+
+/// What one request has read so far.
+#[derive(Debug, Default)]
+pub(super) struct Usage {
+    /// A scan counts as at least one.
+    pub(super) records: usize,
+    /// Whether the read failed because it needs a blocking thread.
+    pub(super) would_block: bool,
+    is_nonblocking: bool,
+    reply_bytes: ReplyBytes,
+}
+
+impl Usage {
+    pub(super) fn without_blocking() -> Self {
+        Self { is_nonblocking: true, ..Self::default() }
+    }
+
+    fn start_read(&mut self, is_scan: bool) -> Result<(), Refusal> {
+        self.records += 1;
+        self.would_block = self.is_nonblocking && (is_scan || self.records > NONBLOCKING_RECORDS_MAX);
+        if self.would_block { Err(Refusal::Busy) } else { Ok(()) }
+    }
+}
+
+pub(super) struct PublishedRecords<'a> {
+    view: &'a View,
+    /// `None` for a database that does not exist yet.
+    keyspace: Option<KeyspaceId>,
+    usage: &'a mut Usage,
+}
+
+impl<'a> PublishedRecords<'a> {
+    pub(super) fn new(view: &'a View, keyspace: Option<KeyspaceId>, usage: &'a mut Usage) -> Self {
+        Self { view, keyspace, usage }
+    }
+}
+
+impl Source for PublishedRecords<'_> {
+    type Error = Refusal;
+
+    fn get(&mut self, key: &[u8]) -> Result<Record, Refusal> {
+        self.usage.start_read(false)?;
+        let Some(keyspace) = self.keyspace else { return Ok(Record::default()) };
+        let record = self.view.records.get(&RecordKey::new(keyspace, key));
+        record.map(Arc::unwrap_or_clone).map_err(|error| Refusal::Unreadable(error.to_string()))
+    }
+
+    fn scan(&mut self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<SourcePage, Refusal> {
+        self.usage.start_read(true)?;
+        let Some(keyspace) = self.keyspace else { return Ok(SourcePage::default()) };
+        let page = self
+            .view
+            .records
+            .scan(&ScanRange::prefix_after(keyspace, prefix, after), ScanBudget::new(limit, PAGE_BYTES));
+        let page = page.map_err(|error| Refusal::Unreadable(error.to_string()))?;
+        self.usage.records += page.records.len();
+        Ok(page.into())
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Result<(), Refusal> {
+        self.usage.reply_bytes.add(bytes)
+    }
+}
