@@ -1,1 +1,48 @@
-//! Polyarch's Redis gateway.
+//! Polyarch's Redis gateway: RESP2 and RESP3 on a node's request pipeline.
+//!
+//! The gateway only translates. Commands run in the node, which also authorizes them; their rules are in
+//! [`polyarch_crdt::redis`].
+
+mod connection;
+mod cursors;
+mod memory;
+mod parser;
+mod session;
+mod table;
+mod translate;
+mod value;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+use std::time::Instant;
+
+pub use parser::{Parser, ProtocolError, RequestLimits};
+use polyarch_gateway::{ConnectionCount, Listener, Shutdown};
+use polyarch_node::Connector;
+
+/// What all connections share.
+struct Gateway {
+    connector: Connector,
+    connections: ConnectionCount,
+    shutdown: Shutdown,
+    cursors: cursors::Cursors,
+    memory: memory::Budget,
+    /// The number of connections so far, which gives each its id.
+    accepted: AtomicI64,
+    started: Instant,
+}
+
+/// Serves Redis clients until the node stops.
+pub async fn serve(listener: Listener) {
+    let gateway = Arc::new(Gateway {
+        connector: listener.connector().clone(),
+        connections: listener.connections(),
+        shutdown: listener.shutdown(),
+        cursors: Default::default(),
+        memory: Default::default(),
+        accepted: AtomicI64::new(0),
+        started: Instant::now(),
+    });
+    let busy = "-ERR max number of clients reached\r\n";
+    listener.serve(busy, move |accepted| connection::serve(gateway.clone(), accepted)).await;
+}

@@ -15,7 +15,7 @@ pub(super) fn start(connector: &Connector) -> Result<JoinSet<()>, Failure> {
     };
     let (redis, http) = (bind(Gateway::Redis)?, bind(Gateway::Http)?);
     let mut tasks = JoinSet::new();
-    tasks.extend(redis.map(|listener| listener.serve("", |_| async {})));
+    tasks.extend(redis.map(polyarch_resp::serve));
 
     tasks.extend(http.map(|listener| listener.serve("", |_| async {})));
     Ok(tasks)

@@ -1,0 +1,182 @@
+//! The input and output of one connection, with its limits on memory and time.
+//!
+//! The connection keeps reading while replies are unsent, because many clients send a whole pipeline before they read.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{BufMut, BytesMut};
+use polyarch_gateway::Stream;
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::timeout;
+
+use crate::Gateway;
+use crate::memory::Reservation;
+use crate::parser::Parser;
+use crate::session::server::Client;
+use crate::session::{Next, Session, Wait};
+use crate::value::Error;
+
+/// The least free space for a read, and the most that is read at a time.
+const READ_BYTES_MIN: usize = 16 << 10;
+const READ_BYTES_MAX: usize = 64 << 10;
+/// No further command runs while this many bytes of replies are unsent.
+const OUTPUT_BYTES_MAX: usize = 32 << 20;
+/// How long a client can stall within a request, with replies unread, or before it authenticates.
+const STALL_MAX: Duration = Duration::from_secs(30);
+/// How long input is discarded before a close. Unread input would reset the connection and lose the last reply.
+const LINGER: Duration = Duration::from_millis(500);
+
+struct Connection<'a> {
+    stream: Stream,
+    input: BytesMut,
+    parser: Parser,
+    session: Session<'a>,
+    memory: Reservation<'a>,
+    /// Whether the client has closed its side.
+    is_input_closed: bool,
+    /// Whether the buffers have grown, and are to be freed when they are empty.
+    has_grown: bool,
+}
+
+pub(crate) async fn serve(gateway: Arc<Gateway>, accepted: polyarch_gateway::Connection) {
+    let client = Client::new(gateway.clone(), accepted.peer, accepted.local);
+    let mut connection = Connection {
+        stream: accepted.stream,
+        input: BytesMut::new(),
+        parser: Parser::default(),
+        session: Session::new(&gateway, client, accepted.principal),
+        memory: gateway.memory.reservation(),
+        is_input_closed: false,
+        has_grown: false,
+    };
+    if let Err(error) = connection.run(&gateway).await {
+        tracing::debug!(peer = %accepted.peer, %error, "closed a Redis connection");
+    }
+}
+
+impl Connection<'_> {
+    async fn run(&mut self, gateway: &Gateway) -> io::Result<()> {
+        let mut shutdown = pin!(gateway.shutdown.wait());
+        loop {
+            let next = self.execute_input().await;
+            self.session.collect_replies().await;
+            match next.and_then(|next| self.account().map(|()| next)) {
+                Ok(Next::Continue) if self.is_input_closed => return self.close().await,
+                Ok(Next::Continue) => tokio::select! {
+                    biased;
+                    result = self.transfer() => result?,
+                    () = &mut shutdown => return self.close().await,
+                },
+                Ok(Next::Wait(wait)) => Box::pin(self.wait(wait)).await?,
+                Ok(Next::Close) => return self.close().await,
+                Err(error) => {
+                    self.session.reply(Err(error));
+                    // A client that does not read must not keep its memory.
+                    return timeout(2 * LINGER, self.close()).await?;
+                }
+            }
+        }
+    }
+
+    /// Starts the commands that have arrived. An error ends the connection.
+    async fn execute_input(&mut self) -> Result<Next, Error> {
+        while !self.is_output_full() {
+            let request = self.parser.parse(&mut self.input, self.session.limits());
+            let code = if self.session.has_logged_in() { "ERR" } else { "NOAUTH Authentication required." };
+            let Some(request) =
+                request.map_err(|error| Error::with_code(code, format_args!("Protocol error: {error}")))?
+            else {
+                break;
+            };
+            match self.session.execute(request).await {
+                Next::Continue => self.account()?,
+                next => return Ok(next),
+            }
+        }
+        Ok(Next::Continue)
+    }
+
+    fn is_output_full(&mut self) -> bool {
+        self.session.output().len() >= if self.session.has_logged_in() { OUTPUT_BYTES_MAX } else { READ_BYTES_MIN }
+    }
+
+    fn account(&mut self) -> Result<(), Error> {
+        let bytes = self.input.len() + self.parser.memory_bytes() + self.session.memory_bytes();
+        self.has_grown |= bytes > READ_BYTES_MAX;
+        match self.memory.resize(bytes) {
+            true => Ok(()),
+            false => {
+                Err(Error::fixed("OOM the buffers of all Redis connections are full, so this connection is closed"))
+            }
+        }
+    }
+
+    /// Sends replies and receives input, until there may be commands to run or memory to release.
+    async fn transfer(&mut self) -> io::Result<()> {
+        let was_full = self.is_output_full();
+        let is_sent = poll_fn(|context| Poll::Ready(self.poll_send(context))).await?.is_ready();
+        if is_sent && self.has_grown && self.input.len() <= READ_BYTES_MIN {
+            (self.input, self.has_grown) = (self.input[..].into(), false);
+            *self.session.output() = BytesMut::new();
+            return Ok(());
+        }
+        if was_full && !self.is_output_full() {
+            return Ok(());
+        }
+        let is_idle =
+            is_sent && self.input.is_empty() && self.parser.memory_bytes() == 0 && self.session.has_logged_in();
+        let unsent = self.session.output().len();
+        let progress = poll_fn(|context| match !is_sent && self.poll_send(context)?.is_ready() {
+            is_done if is_done || self.session.output().len() < unsent => Poll::Ready(Ok(())),
+            _ if was_full => Poll::Pending,
+            _ => self.poll_receive(context),
+        });
+        if is_idle { progress.await } else { timeout(STALL_MAX, progress).await? }
+    }
+
+    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(pin!(self.stream.write_all_buf(self.session.output())).poll(context))?;
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.input.reserve(READ_BYTES_MIN);
+        let mut space = (&mut self.input).limit(READ_BYTES_MAX);
+        self.is_input_closed = ready!(pin!(self.stream.read_buf(&mut space)).poll(context))? == 0;
+        Poll::Ready(Ok(()))
+    }
+
+    async fn wait(&mut self, wait: Wait) -> io::Result<()> {
+        let mut waiting = pin!(wait.run());
+        let result = poll_fn(|context| {
+            let _ = self.poll_send(context)?;
+            while !self.is_input_closed && self.input.len() < READ_BYTES_MAX && self.poll_receive(context)?.is_ready() {
+            }
+            match waiting.as_mut().poll(context) {
+                Poll::Pending if self.is_input_closed => {
+                    Poll::Ready(Err(io::Error::from(io::ErrorKind::UnexpectedEof)))
+                }
+                result => result.map(Ok),
+            }
+        });
+        let result = result.await?;
+        self.session.reply(result);
+        Ok(())
+    }
+
+    async fn close(&mut self) -> io::Result<()> {
+        (self.input, self.parser) = Default::default();
+        self.memory.resize(self.session.memory_bytes());
+        timeout(STALL_MAX, poll_fn(|context| self.poll_send(context))).await??;
+        let linger = async {
+            self.stream.shutdown().await?;
+            tokio::io::copy(&mut self.stream, &mut tokio::io::sink()).await
+        };
+        timeout(LINGER, linger).await?.map(drop)
+    }
+}

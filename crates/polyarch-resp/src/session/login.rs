@@ -1,0 +1,92 @@
+//! `AUTH`, `HELLO` and `RESET`.
+
+use polyarch_node::{AuthError, Login, Principal};
+
+use super::Session;
+use super::server::{REDIS_VERSION, label};
+use crate::table::{Control, Handler, Spec};
+use crate::translate::Arguments;
+use crate::value::{Error, Value, echoed};
+
+impl Session<'_> {
+    pub(super) fn check_login(&self, spec: &Spec) -> Result<(), Error> {
+        match spec.handler {
+            Handler::Control(Control::Auth | Control::Hello | Control::Quit | Control::Reset) => Ok(()),
+            // The node checks the credentials of its requests.
+            Handler::Read(..) | Handler::Write(..) if self.has_logged_in() => Ok(()),
+            _ => self.check_credentials(),
+        }
+    }
+
+    fn check_credentials(&self) -> Result<(), Error> {
+        if self.login.as_ref().is_some_and(|(principal, _)| principal.is_valid()) {
+            Ok(())
+        } else {
+            Err(Error::NO_AUTH)
+        }
+    }
+
+    /// A new identity has a new connection to the node, which aborts a watch.
+    pub(super) fn log_in(&mut self, principal: Option<Principal>) {
+        if self.login.as_ref().map(|(held, _)| held) != principal.as_ref() {
+            self.client.user = principal.as_ref().map_or("", Principal::name).replace(char::is_whitespace, "_");
+            self.login = principal.map(|principal| (principal.clone(), self.gateway.connector.connect(&principal)));
+        }
+    }
+
+    pub(super) async fn auth(&mut self, arguments: &Arguments<'_>) -> Result<Value, Error> {
+        match arguments.all {
+            [_, secret] => self.authenticate(b"default", secret).await?,
+            [_, user, secret] => self.authenticate(user, secret).await?,
+            _ => return Err(Error::SYNTAX),
+        }
+        Ok(Value::OK)
+    }
+
+    async fn authenticate(&mut self, user: &[u8], secret: &[u8]) -> Result<(), Error> {
+        let login = Login::Secret { user: &String::from_utf8_lossy(user), secret };
+        let principal = self.gateway.connector.authenticate(login, self.client.peer.ip()).await;
+        self.log_in(Some(principal.map_err(|error| match error {
+            AuthError::Rejected => Error::fixed("WRONGPASS invalid username-password pair or user is disabled."),
+            error => Error::new(error),
+        })?));
+        Ok(())
+    }
+
+    pub(super) async fn hello(&mut self, arguments: &Arguments<'_>) -> Result<Value, Error> {
+        let is_resp3 = match arguments.all.get(1).map(|_| arguments.integer(1)).transpose()? {
+            None => self.client.is_resp3,
+            Some(version @ (2 | 3)) => version == 3,
+            Some(_) => return Err(Error::fixed("NOPROTO unsupported protocol version")),
+        };
+        let (mut credentials, mut name, mut index) = (None, self.client.name.clone(), 2);
+        while let Some([option, rest @ ..]) = arguments.all.get(index..) {
+            match (arguments.keyword(index).as_str(), rest) {
+                ("auth", [user, secret, ..]) => (credentials, index) = (Some((user, secret)), index + 3),
+                ("setname", [new, ..]) => (name, index) = (label(new)?, index + 2),
+                _ => return Err(Error::new(format_args!("Syntax error in HELLO option '{}'", echoed(option)))),
+            }
+        }
+        match credentials {
+            Some((user, secret)) => self.authenticate(user, secret).await?,
+            None => self.check_credentials()?,
+        }
+        (self.client.is_resp3, self.client.name) = (is_resp3, name);
+        Ok(Value::map([
+            ("server", Value::bulk("redis")),
+            ("version", Value::bulk(REDIS_VERSION)),
+            ("proto", Value::Integer(self.client.protocol())),
+            ("id", Value::Integer(self.client.id)),
+            ("mode", Value::bulk("standalone")),
+            ("role", Value::bulk("master")),
+            ("modules", Value::Array(Vec::new())),
+        ]))
+    }
+
+    pub(super) async fn reset(&mut self) -> Value {
+        self.unwatch().await;
+        (self.queue, self.client.database, self.client.is_resp3, self.client.name) = Default::default();
+        self.log_in(self.initial.clone());
+        Value::Status("RESET")
+    }
+}

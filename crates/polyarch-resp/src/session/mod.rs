@@ -1,0 +1,169 @@
+//! The state of one connection, and the dispatch of its commands.
+
+mod explain;
+mod login;
+mod replication;
+mod replies;
+pub(crate) mod server;
+mod transaction;
+
+use bytes::{Bytes, BytesMut};
+use polyarch_node::{LocalConnection, Principal};
+use polyarch_protocol::client::Request;
+use polyarch_protocol::redis::{Commands, Mode};
+
+use crate::Gateway;
+use crate::parser::RequestLimits;
+use crate::table::{Control, Handler, Spec};
+use crate::translate::Arguments;
+use crate::value::{Error, Value};
+pub(crate) use replication::Wait;
+use replies::{Layout, ReplyQueue};
+use server::Client;
+use transaction::{Queue, Watch};
+
+pub(crate) struct Session<'a> {
+    gateway: &'a Gateway,
+    client: Client,
+    /// The client's identity without `AUTH`: its certificate, or the anonymous role.
+    initial: Option<Principal>,
+    login: Option<(Principal, LocalConnection)>,
+    /// The commands since `MULTI`.
+    queue: Option<Queue>,
+    watch: Watch,
+    replies: ReplyQueue,
+}
+
+/// What the connection does after a command.
+pub(crate) enum Next {
+    Continue,
+    Close,
+    /// Sends the earlier replies, then waits for other members as long as the client stays connected.
+    Wait(Wait),
+}
+
+impl<'a> Session<'a> {
+    pub(crate) fn new(gateway: &'a Gateway, client: Client, initial: Option<Principal>) -> Self {
+        let (login, queue, watch, replies) = Default::default();
+        let mut session = Self { gateway, client, initial: initial.clone(), login, queue, watch, replies };
+        session.log_in(initial);
+        session
+    }
+
+    pub(crate) fn has_logged_in(&self) -> bool {
+        self.login.is_some()
+    }
+
+    pub(crate) fn limits(&self) -> RequestLimits {
+        if self.has_logged_in() { RequestLimits::AUTHENTICATED } else { RequestLimits::UNAUTHENTICATED }
+    }
+
+    /// The encoded replies.
+    pub(crate) fn output(&mut self) -> &mut BytesMut {
+        &mut self.replies.output
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.replies.output.len() + self.queue.as_ref().map_or(0, Queue::memory_bytes)
+    }
+
+    /// Waits until the output has the replies to all commands so far.
+    pub(crate) async fn collect_replies(&mut self) {
+        self.replies.collect(self.client.is_resp3, &self.gateway.cursors).await;
+    }
+
+    pub(crate) fn reply(&mut self, result: Result<Value, Error>) {
+        self.replies.push(result.unwrap_or_else(Value::Error), self.client.is_resp3);
+    }
+
+    /// Starts a command. Writes do not wait for their replies, so that a pipeline shares one sync.
+    pub(crate) async fn execute(&mut self, request: Vec<Bytes>) -> Next {
+        let result = match Spec::of(&request).and_then(|spec| self.check_login(spec).map(|()| spec)) {
+            // A web page can send HTTP to this port, with commands in the body.
+            Err(_) if [&b"post"[..], b"host:"].iter().any(|word| request[0].eq_ignore_ascii_case(word)) => {
+                Ok(Next::Close)
+            }
+            Err(error) => Err(self.fail_transaction(&request, error).await),
+            Ok(spec) if let Some(queue) = self.queue.as_mut().filter(|_| Queue::takes(spec)) => {
+                let result = queue.push(spec, request);
+                self.reply(result);
+                Ok(Next::Continue)
+            }
+            Ok(spec) => self.run(spec, &self.arguments(spec, &request)).await,
+        };
+        if self.replies.is_full() {
+            self.collect_replies().await;
+        }
+        result.unwrap_or_else(|error| {
+            self.reply(Err(error));
+            Next::Continue
+        })
+    }
+
+    fn arguments<'r>(&self, spec: &Spec, request: &'r [Bytes]) -> Arguments<'r>
+    where
+        'a: 'r,
+    {
+        Arguments { name: spec.name, all: request, cursors: &self.gateway.cursors }
+    }
+
+    async fn run(&mut self, spec: &Spec, arguments: &Arguments<'_>) -> Result<Next, Error> {
+        match spec.handler {
+            Handler::Read(_, translate) | Handler::Write(_, translate) => {
+                let mut commands = Vec::with_capacity(1);
+                let shape = translate(arguments)?.append_to(&mut commands, self.client.database);
+                self.send(Commands::new(Mode::Single, commands), Layout::Single(shape)).await?;
+            }
+            Handler::Local(run) => {
+                let result = run(&mut self.client, arguments);
+                self.reply(result);
+            }
+            // Boxed, so that the future of every other command stays small.
+            Handler::Control(control) => return Box::pin(self.control(control, arguments)).await,
+        }
+        Ok(Next::Continue)
+    }
+
+    async fn control(&mut self, control: Control, arguments: &Arguments<'_>) -> Result<Next, Error> {
+        if !matches!(control, Control::Multi | Control::Exec) {
+            self.collect_replies().await;
+        }
+        let result = match control {
+            Control::Exec => return self.exec().await.map(|()| Next::Continue),
+            Control::Wait => return self.wait(arguments).map(Next::Wait),
+            Control::Quit => Ok(Value::OK),
+            Control::Auth => self.auth(arguments).await,
+            Control::Hello => self.hello(arguments).await,
+            Control::Reset => Ok(self.reset().await),
+            Control::Multi => self.multi(),
+            Control::Discard => self.discard().await,
+            Control::Watch => self.watch(arguments).await,
+            Control::Unwatch => Ok(self.unwatch().await),
+            Control::Token => self.token().await,
+            Control::After => self.after(arguments).await,
+            Control::Explain => self.explain(arguments).await,
+        };
+        self.reply(result);
+        Ok(if control == Control::Quit { Next::Close } else { Next::Continue })
+    }
+
+    async fn send(&mut self, request: Commands, layout: Layout) -> Result<(), Error> {
+        let values_max =
+            request.commands.iter().map(|(_, command)| command.returned_values_max()).fold(0, usize::saturating_add);
+        let mut request = Request::Commands(request);
+        if self.replies.is_idle()
+            && let Some(result) = self.node()?.try_read(&mut request)
+        {
+            let value = self.replies.value_of(result, layout, &self.gateway.cursors);
+            self.reply(Ok(value));
+            return Ok(());
+        }
+        let response = self.node()?.send(request).await;
+        self.replies.push_sent(response, layout, values_max);
+        Ok(())
+    }
+
+    fn node(&self) -> Result<&LocalConnection, Error> {
+        self.login.as_ref().map(|(_, node)| node).ok_or(Error::NO_AUTH)
+    }
+}

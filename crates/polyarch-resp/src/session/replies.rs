@@ -1,0 +1,109 @@
+//! The replies of one connection, in the order of its commands.
+
+use std::collections::VecDeque;
+
+use bytes::BytesMut;
+use polyarch_crdt::AppliedSet;
+use polyarch_crdt::redis::Reply;
+use polyarch_node::PendingResponse;
+use polyarch_protocol::client::{Refusal, Response};
+
+use crate::cursors::Cursors;
+use crate::translate::Shape;
+use crate::value::{Error, Value};
+
+/// The gateway collects replies before it sends more when this many commands are with the node, or when those can return
+/// this many stored values.
+const PENDING_MAX: usize = 1_024;
+const PENDING_VALUES_MAX: usize = 32;
+
+/// How the node's response becomes a reply.
+#[derive(Debug)]
+pub(super) enum Layout {
+    Single(Shape),
+    Transaction(Vec<Step>),
+}
+
+/// One command of a transaction.
+#[derive(Debug)]
+pub(super) enum Step {
+    Local(Value),
+    /// With the index of its result in the response.
+    Sent(usize, Shape),
+}
+
+#[derive(Debug)]
+enum Slot {
+    Ready(Value),
+    Sent(PendingResponse, Layout),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ReplyQueue {
+    /// Encoded replies that the client has not received.
+    pub(super) output: BytesMut,
+    /// The write sets of this connection.
+    pub(super) written: AppliedSet,
+    pending: VecDeque<Slot>,
+    pending_values: usize,
+}
+
+impl ReplyQueue {
+    pub(super) fn is_idle(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.pending.len() >= PENDING_MAX || self.pending_values >= PENDING_VALUES_MAX
+    }
+
+    pub(super) fn push(&mut self, value: Value, is_resp3: bool) {
+        if self.is_idle() {
+            value.encode(is_resp3, &mut self.output);
+        } else {
+            self.pending.push_back(Slot::Ready(value));
+        }
+    }
+
+    pub(super) fn push_sent(&mut self, response: PendingResponse, layout: Layout, values_max: usize) {
+        self.pending.push_back(Slot::Sent(response, layout));
+        self.pending_values = self.pending_values.saturating_add(values_max);
+    }
+
+    /// Waits for all responses and encodes them.
+    pub(super) async fn collect(&mut self, is_resp3: bool, cursors: &Cursors) {
+        while let Some(slot) = self.pending.pop_front() {
+            let value = match slot {
+                Slot::Ready(value) => value,
+                Slot::Sent(response, layout) => self.value_of(response.await, layout, cursors),
+            };
+            value.encode(is_resp3, &mut self.output);
+        }
+        self.pending_values = 0;
+    }
+
+    pub(super) fn value_of(&mut self, result: Result<Response, Refusal>, layout: Layout, cursors: &Cursors) -> Value {
+        let mut result = match result {
+            Ok(Response::Replies(result)) => result,
+            Ok(_) => return Value::Error(UNEXPECTED),
+            Err(refusal) => return Value::Error(refusal.into()),
+        };
+        result.written.dot.into_iter().for_each(|dot| self.written.reach(dot));
+        let last = result.replies.len().saturating_sub(1);
+        let mut value = |step| match step {
+            Step::Local(value) => value,
+            Step::Sent(index, shape) => match result.replies.get_mut(index) {
+                Some(reply) => shape.apply(std::mem::replace(reply, Reply::Done), cursors),
+                None => Value::Error(UNEXPECTED),
+            },
+        };
+        match layout {
+            _ if result.is_aborted => Value::NullArray,
+            Layout::Single(shape) => value(Step::Sent(last, shape)),
+            Layout::Transaction(steps) => Value::Array(steps.into_iter().map(value).collect()),
+        }
+    }
+}
+
+pub(super) const UNEXPECTED: Error =
+    Error::fixed("ERR the node sent an unexpected response, so the outcome is unknown");
