@@ -174,6 +174,14 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for AtMost<T> {
             return Err(A::Error::custom("too many items"));
         }
         while let Some(item) = seq.next_element()? {
+            // postcard gives no hint for a length that exceeds the remaining bytes.
+            if items.len() == self.max {
+                return Err(A::Error::custom("too many items"));
+            }
+            // The capacity doubles, but not beyond the announced length.
+            if let Some(remaining) = seq.size_hint().filter(|_| items.len() == items.capacity()) {
+                items.reserve_exact(items.len().max(4).min(remaining + 1));
+            }
             items.push(item);
         }
         Ok(items)

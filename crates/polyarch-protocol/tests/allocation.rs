@@ -259,3 +259,11 @@ fn the_watch_sees_what_an_honest_reader_allocates() {
     let bytes = write_set.encode();
     assert!(peak(|| WriteSet::decode(&bytes)) >= bytes.len() / 2);
 }
+
+#[test]
+fn a_list_that_claims_more_items_than_bytes_ends_at_its_limit() {
+    // `Commands` with 2^28 - 1 commands, and 4 MiB of `TYPE ""`.
+    let frame = [&b"Q\x01\x00\x00\x00\x28\x00\xff\xff\xff\x7f"[..], &vec![0; 4 << 20]].concat();
+    let held = peak(|| assert!(ClientRequest::decode(&frame).is_err()));
+    assert!(held < 16 << 20, "{held} bytes");
+}
