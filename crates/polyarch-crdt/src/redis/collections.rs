@@ -9,7 +9,7 @@ use super::database::{Database, Failure, Outcome, PAGE_RECORDS, Source};
 use super::draft::{Draft, Part};
 use super::head::Head;
 use super::keys::PageBuilder;
-use super::{CommandError, Page, Place, Reply, SetOperator, Type, glob};
+use super::{CommandError, Page, Place, Reply, SetOperator, Type};
 
 /// A collection of up to this many elements is scanned in one page, as in Redis.
 const PAGE_ELEMENTS_MIN: u32 = 128;
@@ -68,7 +68,7 @@ impl<S: Source> Database<'_, S> {
         if self.collection(key, of)?.of.is_some() {
             self.visit_elements(key, of, page.after.as_deref(), builder.expected(), |this, element, draft| {
                 let flow = builder.examine(&element);
-                if flow.is_continue() && pattern.is_none_or(|pattern| glob::matches(pattern, &element)) {
+                if flow.is_continue() && this.is_match(pattern, &element)? {
                     for item in [element].into_iter().chain(draft.value().filter(|_| of == Type::Hash)) {
                         builder.push(this.reserved(item)?);
                     }
@@ -80,7 +80,16 @@ impl<S: Source> Database<'_, S> {
     }
 
     pub(super) fn combine(&mut self, operator: SetOperator, keys: &[Bytes]) -> Outcome<Reply, S> {
-        let heads: Vec<Head> = keys.iter().map(|key| self.collection(key, Type::Set)).collect::<Result<_, _>>()?;
+        let (mut heads, mut distinct) = (Vec::new(), BTreeSet::new());
+        // Repeated and absent keys must not multiply the work. The first key has a role of its own in a difference.
+        for (at, key) in keys.iter().enumerate().filter(|(at, key)| *at == 0 || distinct.insert(*key)) {
+            let mut head = self.collection(key, Type::Set)?;
+            // Frees an expired or hidden string.
+            head.draft.remove(Part::Value);
+            if at == 0 || head.of.is_some() || operator == SetOperator::Intersection {
+                heads.push(head);
+            }
+        }
         let (scanned, probed) =
             heads.split_at(if operator == SetOperator::Union { heads.len() } else { heads.len().min(1) });
         let mut members = BTreeSet::new();

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::draft::{Draft, Part};
 use super::head::Head;
-use super::{Command, CommandError, Operation, Place, Reply, Type};
+use super::{Command, CommandError, Operation, Place, Reply, Type, glob};
 use crate::document::FieldWrite;
 use crate::{Dot, Origin, Record, lww};
 
@@ -36,6 +36,15 @@ pub trait Source {
     /// # Errors
     /// If the transaction would use too much memory.
     fn reserve(&mut self, bytes: usize) -> Result<(), Self::Error>;
+
+    /// Accounts for work that reads no stored record, and takes about as long as reading `bytes` of one. By default it
+    /// is unlimited.
+    ///
+    /// # Errors
+    /// If the transaction would take too long.
+    fn count_work(&mut self, _bytes: usize) -> Result<(), Self::Error> {
+        Ok(())
+    }
 }
 
 /// The result of [`Source::scan`].
@@ -55,7 +64,7 @@ pub struct Transaction {
     drafts: BTreeMap<Bytes, Draft>,
     modified: Vec<Bytes>,
     /// Bytes of write set that remain for deleting collections and databases.
-    delete_bytes: usize,
+    pub(super) delete_bytes: usize,
     is_incomplete: bool,
 }
 
@@ -193,14 +202,18 @@ impl<S: Source> Database<'_, S> {
 
     pub(super) fn draft(&mut self, record_key: &[u8]) -> Result<Draft, S::Error> {
         match self.transaction.drafts.get(record_key) {
-            Some(draft) => Ok(draft.clone()),
+            Some(draft) => self.source.count_work(record_key.len()).map(|()| draft.clone()),
             None => Ok(Draft::new(self.source.get(record_key)?, self.transaction.dot)),
         }
     }
 
     pub(super) fn store(&mut self, record_key: Bytes, mut draft: Draft) {
-        draft.is_separable = false;
-        self.transaction.drafts.insert(record_key, draft);
+        let Transaction { drafts, is_incomplete, .. } = &mut *self.transaction;
+        // A command that refills an expired collection must not undo the deletes of its batch, or it would never end.
+        if !(*is_incomplete && drafts.get(&record_key).is_some_and(|held| held.is_separable)) {
+            draft.is_separable = false;
+            drafts.insert(record_key, draft);
+        }
     }
 
     /// Stores a part of a large delete, unless the limit for those is reached.
@@ -214,6 +227,13 @@ impl<S: Source> Database<'_, S> {
         draft.is_separable = true;
         transaction.drafts.insert(record_key, draft);
         ControlFlow::Continue(())
+    }
+
+    /// Whether a key or an element matches a pattern, if there is one.
+    pub(super) fn is_match(&mut self, pattern: Option<&[u8]>, text: &[u8]) -> Result<bool, S::Error> {
+        let Some(pattern) = pattern else { return Ok(true) };
+        self.source.count_work(pattern.len().saturating_mul(text.len() + 1))?;
+        Ok(glob::matches(pattern, text))
     }
 
     pub(super) fn note_modified(&mut self, head: &Head) {
@@ -323,7 +343,7 @@ impl<S: Source> Database<'_, S> {
                 (Some((key, record)), _) if changed.is_none_or(|(changed, _)| key < *changed) => {
                     (key, Draft::new(record, self.transaction.dot))
                 }
-                (_, Some((key, draft))) => (key.clone(), draft.clone()),
+                (_, Some((key, draft))) => self.source.count_work(key.len()).map(|()| (key.clone(), draft.clone()))?,
                 _ => return Ok(()),
             };
             after = Some(key.clone());

@@ -13,7 +13,7 @@ const UNCOMMITTED: Hlc = Hlc::new(u64::MAX, u16::MAX);
 /// The first byte of totals, marks and deadlines.
 const VERSION: u8 = 1;
 /// Upper bounds of what a change and a superseded dot add to a write set.
-const CHANGE_BYTES: usize = 50;
+pub(super) const CHANGE_BYTES: usize = 50;
 const DOT_BYTES: usize = 20;
 
 /// A field of the records of a `redis` keyspace.

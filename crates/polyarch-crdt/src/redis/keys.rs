@@ -5,6 +5,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use bytes::Bytes;
 
 use super::database::{Database, Failure, Outcome, PAGE_RECORDS, Source};
+use super::draft::CHANGE_BYTES;
 use super::head::Head;
 use super::{CommandError, ExpireIf, Expiry, KeyFilter, Page, Place, Reply, glob};
 use crate::expiry::NEVER;
@@ -42,7 +43,11 @@ impl<S: Source> Database<'_, S> {
             }
             this.clear_keeping(&mut head, 0)?;
             let key = head.key();
-            Ok(this.store_separable(head.record_key, head.draft).map_continue(|()| *after = Some(key)))
+            // A head with only marks needs no delete, but a batch must not read any number of them.
+            let read_bytes = if head.draft.writes().next().is_none() { CHANGE_BYTES + key.len() } else { 0 };
+            let flow = this.store_separable(head.record_key, head.draft);
+            this.transaction.delete_bytes = this.transaction.delete_bytes.saturating_sub(read_bytes);
+            Ok(flow.map_continue(|()| *after = Some(key)))
         })?;
         Ok(Reply::Done)
     }
@@ -149,7 +154,7 @@ impl<S: Source> Database<'_, S> {
             }
             self.scan(&Place::head(prefix), after.map(Place::head), expected, |this, record_key, draft| {
                 let key = record_key.slice(1..);
-                let is_match = filter.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, &key))
+                let is_match = this.is_match(filter.pattern.as_deref(), &key)?
                     && this
                         .interpret(record_key, draft)?
                         .of

@@ -31,6 +31,7 @@ mod progress;
 mod quarantine;
 mod ranges;
 mod receipts;
+mod redis;
 mod reviews;
 mod salvage;
 mod schema;

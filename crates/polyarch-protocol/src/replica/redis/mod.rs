@@ -72,7 +72,7 @@ impl<S: Storage> Replica<S> {
                 opened.push(Open { database: *database, keyspace, transaction });
             }
             let Open { keyspace, transaction, .. } = &mut opened[at];
-            usage.limits_reads = !is_batched || command.reads_range();
+            usage.limits_reads = !is_batched || !command.writes();
             replies.push(transaction.on(Staged::new(&mut self.storage, *keyspace, &mut usage)).execute(command)?);
         }
         let is_complete = !opened.iter().any(|open| open.transaction.is_incomplete());

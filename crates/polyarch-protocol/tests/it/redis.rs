@@ -1,0 +1,261 @@
+//! Redis commands in the replica: batches, limits, watches, forwarding, the sweeper and the ledger.
+
+use bytes::Bytes;
+use polyarch_crdt::redis::Reply::{Done, Integer};
+use polyarch_crdt::redis::{Command, ExpireIf, Expiry, KeyFilter, Operation, Part, Reply, SetOperator};
+use polyarch_protocol::client::{Refusal, Response};
+use polyarch_protocol::redis::{Commands, DatabaseId, Mode, Replies};
+use polyarch_protocol::{Work, admin};
+
+use crate::ledger::settled_in_log_of;
+use crate::support::{Cluster, Node, config, pin};
+
+const FLUSH: Command = Command::Flush { after: None };
+
+fn on(key: &str, operation: Operation) -> Command {
+    Command::Key(key.to_owned().into(), operation)
+}
+
+fn set(key: &str, value: &str) -> Command {
+    Command::SetMany(vec![(key.to_owned().into(), value.to_owned().into())])
+}
+
+fn delete(key: &str) -> Command {
+    Command::Delete(vec![key.to_owned().into()])
+}
+
+fn increment(key: &str) -> Command {
+    on(key, Operation::Increment(1))
+}
+
+fn expire(key: &str, ms: i64) -> Command {
+    on(key, Operation::Expire(Expiry::In(ms), ExpireIf::default()))
+}
+
+fn add(key: &str, members: std::ops::Range<u32>) -> Command {
+    on(key, Operation::AddMembers(members.map(|member| format!("{member:04}").into()).collect()))
+}
+
+fn ask(node: &mut Node, mode: Mode, commands: impl IntoIterator<Item = Command>) -> u64 {
+    let commands = commands.into_iter().map(|command| (DatabaseId::default(), command)).collect();
+    node.submit(Work::Commands(Commands::new(mode, commands)).into())
+}
+
+fn result(node: &mut Node, request: u64) -> Result<Replies, Refusal> {
+    match node.answer(request).expect("it has a response")? {
+        Response::Replies(replies) => Ok(replies),
+        other => panic!("unexpected response {other:?}"),
+    }
+}
+
+fn call(node: &mut Node, mode: Mode, commands: impl IntoIterator<Item = Command>) -> Result<Replies, Refusal> {
+    let request = ask(node, mode, commands);
+    result(node, request)
+}
+
+fn run(node: &mut Node, commands: impl IntoIterator<Item = Command>) -> Vec<Reply> {
+    call(node, Mode::Transaction, commands).expect("it succeeds").replies
+}
+
+/// Sends all commands at once, and expects that the first needs several batches.
+fn run_batched<const N: usize>(node: &mut Node, commands: [Command; N]) -> [Reply; N] {
+    let requests = commands.map(|command| ask(node, Mode::Single, [command]));
+    assert!(requests.iter().all(|request| node.answer(*request).is_none()));
+    node.run_ms(20_000);
+    requests.map(|request| result(node, request).expect("it succeeds").replies.remove(0))
+}
+
+/// A node whose set `big` needs more batches than fit in the timeout of a waiting request.
+fn with_large_set() -> Node {
+    let mut config = config(1, 1);
+    config.limits.write_set_bytes_max = 4_096;
+    let mut node = Node::with(config);
+    node.found();
+    node.command(admin::Command::FinishUpgrade).expect("it is the only member");
+    // The sweeper must not do the work of the commands.
+    node.scans = false;
+    (0..40).for_each(|at| _ = run(&mut node, [add("big", at * 20..at * 20 + 20)]));
+    node
+}
+
+fn records(node: &Node) -> usize {
+    let records = node.replica.storage().all_records().iter();
+    records.filter(|(key, record)| key.keyspace().is_redis() && !record.is_deleted()).count()
+}
+
+#[test]
+fn a_batched_delete_keeps_its_reply_and_its_place_in_the_pipeline() {
+    for (command, reply) in
+        [(delete("big"), Integer(1)), (expire("big", -1), Integer(1)), (set("big", "0"), Done), (FLUSH, Done)]
+    {
+        let mut node = with_large_set();
+        assert_eq!(call(&mut node, Mode::Transaction, [command.clone()]), Err(Refusal::DeleteTooLarge));
+        assert_eq!(records(&node), 801);
+        let replies = run_batched(&mut node, [command, increment("big"), on("big", Operation::Get)]);
+        assert_eq!((replies, records(&node)), ([reply, Integer(1), Reply::Value(Some("1".into()))], 1));
+    }
+}
+
+#[test]
+fn a_large_expired_set_can_be_refilled_with_its_first_members() {
+    let mut node = with_large_set();
+    run(&mut node, [expire("big", 10)]);
+    node.advance(10);
+    let replies = run_batched(&mut node, [add("big", 0..20), on("big", Operation::CountMembers)]);
+    assert_eq!(replies, [Integer(20), Integer(20)]);
+}
+
+#[test]
+fn a_flush_reads_deleted_counters_in_batches() {
+    let mut node = with_large_set();
+    (0..100).for_each(|key| _ = run(&mut node, [increment(&key.to_string())]));
+    node.restart();
+    node.scans = false;
+    for _ in 0..2 {
+        assert_eq!((run_batched(&mut node, [FLUSH]), records(&node)), ([Done], 100));
+    }
+}
+
+#[test]
+fn own_changes_large_values_and_patterns_count_towards_the_limit_of_a_transaction() {
+    let (mut node, long) = (Node::upgraded(), "a".repeat(1 << 20));
+    run(&mut node, [set("k", &long), set(&long[..4_000], "v")]);
+    let own_changes = [vec![add("s", 0..1_000)], vec![on("s", Operation::CountMembers); 300]].concat();
+    let values = vec![Command::Exists(vec!["k".into(); 1_000])];
+    let pattern =
+        vec![Command::Keys(KeyFilter { pattern: Some(format!("*[^{long}]").into()), ..KeyFilter::default() })];
+    for commands in [own_changes, values, pattern] {
+        assert!(matches!(call(&mut node, Mode::Transaction, commands), Err(Refusal::TransactionTooLarge { .. })));
+    }
+}
+
+#[test]
+fn repeated_and_absent_sets_do_not_multiply_the_work() {
+    use SetOperator::{Difference, Intersection, Union};
+    let mut node = Node::upgraded();
+    run(&mut node, [add("s", 0..500)]);
+    for (other, sizes) in [("s", [500, 500, 0]), ("absent", [500, 0, 500])] {
+        let keys = [vec![Bytes::from("s")], vec![other.into(); 1_000]].concat();
+        let replies = run(&mut node, [Union, Intersection, Difference].map(|how| Command::Combine(how, keys.clone())));
+        assert!(replies.iter().zip(sizes).all(|(reply, size)| matches!(reply, Reply::Set(set) if set.len() == size)));
+    }
+}
+
+#[test]
+fn a_watch_is_aborted_by_writes_of_peers_and_by_expiry() {
+    let mut cluster = Cluster::upgraded(2);
+    let mut is_aborted_by = |of_peer: &[Command], wait_ms| {
+        call(&mut cluster.nodes[0], Mode::Watch, [on("k", Operation::Type)]).expect("it has no owner");
+        of_peer.iter().for_each(|command| _ = run(&mut cluster.nodes[1], [command.clone()]));
+        cluster.run_ms(wait_ms);
+        let result = call(&mut cluster.nodes[0], Mode::Watched, [increment("n")]).expect("it is writable");
+        assert_eq!(result.written.dot.is_none(), result.is_aborted);
+        result.is_aborted
+    };
+    assert!(!is_aborted_by(&[set("other", "v")], 1_000));
+    assert!(is_aborted_by(&[set("k", "v"), delete("k")], 1_000));
+    assert!(is_aborted_by(&[add("k", 0..2)], 1_000));
+    assert!(is_aborted_by(&[on("k", Operation::RemoveMembers(vec!["0000".into()]))], 1_000));
+    assert!(is_aborted_by(&[expire("k", 2_500)], 1_000));
+    assert!(!is_aborted_by(&[], 1_000));
+    assert!(is_aborted_by(&[], 500));
+    assert!(!is_aborted_by(&[], 90_000), "the sweep of an expired key changes nothing");
+}
+
+#[test]
+fn forwarded_commands_get_their_own_replies() {
+    let mut cluster = Cluster::upgraded(3);
+    cluster.command(0, admin::Command::CreateDatabase(DatabaseId::default())).expect("the name is free");
+    cluster.command(0, pin("redis-0", 2)).expect("it is a member");
+    let lock = || Command::SetManyIfAbsent(vec![("lock".into(), "v".into())]);
+    let pipeline = [
+        (increment("n"), Some(Integer(1))),
+        (set(&"k".repeat(5_000), "v"), None),
+        (increment("n"), Some(Integer(2))),
+        (on("n", Operation::GetAndDelete), Some(Reply::Value(Some("2".into())))),
+        (lock(), Some(Integer(1))),
+    ];
+    let requests = pipeline.map(|(command, reply)| (ask(&mut cluster.nodes[0], Mode::Single, [command]), reply));
+    cluster.run_ms(2_000);
+    for (request, reply) in requests {
+        let result = result(&mut cluster.nodes[0], request).ok();
+        let result = result.map(|result| (result.replies, result.written.dot.map(|dot| dot.origin.server_id)));
+        assert_eq!(result, reply.map(|reply| (vec![reply], Some(2))));
+    }
+    let second = ask(&mut cluster.nodes[2], Mode::Single, [lock()]);
+    cluster.run_ms(1_000);
+    assert_eq!(result(&mut cluster.nodes[2], second).map(|result| result.replies), Ok(vec![Integer(0)]));
+    assert!(matches!(call(&mut cluster.nodes[0], Mode::Watch, [on("n", Operation::Type)]), Err(Refusal::Watch(_))));
+}
+
+#[test]
+fn only_reads_work_before_the_upgrade_is_finished() {
+    let mut node = Node::founded(1);
+    assert!(matches!(call(&mut node, Mode::Single, [set("k", "v")]), Err(Refusal::UpgradeNotFinished { .. })));
+    let creation = node.command(admin::Command::CreateDatabase(DatabaseId::default()));
+    assert!(matches!(creation, Err(Refusal::UpgradeNotFinished { .. })));
+    assert_eq!(run(&mut node, [on("k", Operation::Get)]), [Reply::Value(None)]);
+}
+
+#[test]
+fn the_sweeper_keeps_what_an_unreachable_member_may_extend_or_increment() {
+    let mut cluster = Cluster::upgraded(2);
+    run(&mut cluster.nodes[1], [add("session", 0..2), expire("session", 5_000), increment("n")]);
+    cluster.run_ms(1_000);
+    cluster.isolate(&[1]);
+    run(&mut cluster.nodes[1], [expire("session", 200_000), increment("n")]);
+    run(&mut cluster.nodes[0], [delete("n")]);
+    cluster.run_ms(150_000);
+    cluster.heal();
+    let replies = run(&mut cluster.nodes[0], [on("session", Operation::CountMembers), increment("n"), delete("n")]);
+    assert_eq!(replies, [Integer(2), Integer(2), Integer(1)]);
+    cluster.run_ms(200_000);
+    assert_eq!(cluster.nodes.iter().map(records).sum::<usize>(), 0);
+}
+
+#[test]
+fn only_different_values_and_types_reach_the_ledger() {
+    let mut cluster = Cluster::upgraded(2);
+    cluster.isolate(&[1]);
+    for (node, (own, mixed)) in cluster.nodes.iter_mut().zip([("a", set("mixed", "v")), ("b", add("mixed", 0..1))]) {
+        let field = on("hash", Operation::SetFields(vec![(own.into(), "v".into())]));
+        run(node, [field, expire("hash", 60_000), add("set", 0..2), increment("n"), set("string", own), mixed]);
+    }
+    cluster.heal();
+    run(&mut cluster.nodes[0], [FLUSH]);
+    let mut keys: Vec<_> =
+        settled_in_log_of(&cluster.nodes[0]).iter().map(|one| one.key.logical_key().to_vec()).collect();
+    keys.sort();
+    assert_eq!(keys, [&b"mixed"[..], b"string"]);
+}
+
+/// One of each kind of stored value, after its record key and its path.
+pub(crate) fn stored_samples() -> Vec<(&'static str, Vec<u8>)> {
+    let mut node = Node::upgraded();
+    let field = || vec![on("h\0", Operation::SetFields(vec![("f".into(), "v".into())]))];
+    let steps = [
+        ("string", Part::Value, vec![set("k", "v")]),
+        ("ttl-of-own-string", Part::Ttl, vec![set("k", "5"), expire("k", 1_000)]),
+        ("ttl-of-string", Part::Ttl, vec![expire("k", 2_000)]),
+        ("total", Part::Totals, vec![increment("k")]),
+        ("kept", Part::Kept, vec![increment("k")]),
+        ("marks", Part::Marks, vec![delete("k")]),
+        ("field", Part::Value, field()),
+        ("hash-marker", Part::Hash, field()),
+        ("member", Part::Value, vec![add("s", 0..1)]),
+        ("set-marker", Part::Set, vec![add("s", 0..1)]),
+        ("ttl-of-key", Part::Ttl, vec![expire("s", 1_000)]),
+    ];
+    let sample = |(name, part, commands): (&'static str, Part, Vec<Command>)| {
+        // Only the totals of another origin are marked.
+        if part == Part::Marks {
+            node.restart();
+        }
+        run(&mut node, commands);
+        let change = node.last_own().changes.into_iter().rfind(|change| Part::of(&change.field) == Some(part));
+        let change = change.expect("the commands write this part");
+        let value = change.effect.value().expect("it is a put");
+        (name, [change.record_key().as_bytes(), part.path().as_bytes(), value].concat())
+    };
+    steps.map(sample).into()
+}
