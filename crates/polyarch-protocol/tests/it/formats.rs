@@ -262,6 +262,13 @@ fn id_marks_and_receipts() {
     });
 }
 
+/// Each line is a record key, a field path and a value.
+#[test]
+fn redis_records() {
+    let fixture = include_str!("../fixtures/redis_record.v1.hex");
+    check(fixture, &crate::redis::stored_samples(), Vec::clone, |bytes| Ok::<_, ()>(bytes.to_vec()));
+}
+
 #[test]
 fn expiries() {
     let (fixture, samples) = (include_str!("../fixtures/expiry.v1.hex"), [("expiry", coordination_samples::expiry())]);

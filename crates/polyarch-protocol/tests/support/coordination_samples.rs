@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::expiry::Expiry;
+use polyarch_crdt::redis::{self, CommandError, ExpireIf, KeyFilter, Page, Reply, SetOperator, Type};
 use polyarch_crdt::{AppliedSet, Dot, Hlc, Origin, SealedContext};
 use polyarch_protocol::admin::{Command, Release};
 use polyarch_protocol::call::{Call, CallBody, MemberReport, Report};
@@ -19,6 +20,7 @@ use polyarch_protocol::edit::{Action, Edit};
 use polyarch_protocol::ownership::Boundary;
 use polyarch_protocol::peer::PeerMessage;
 use polyarch_protocol::range::{KeyOrder, KeyRange, Owner, RoutingPolicy};
+use polyarch_protocol::redis::{Commands, DatabaseId, Mode, Replies};
 use polyarch_protocol::schema::Quiesce;
 use polyarch_protocol::sequence::Sequence;
 use polyarch_protocol::users::{
@@ -96,9 +98,10 @@ pub(crate) fn calls() -> Vec<(&'static str, PeerMessage)> {
         ("reached", CallBody::Reached(None)),
         ("reached-report", CallBody::Reached(Some(report()))),
         ("forward", forward(applied(), "app", &requests)),
-        ("forwarded", CallBody::Forwarded(encoded(&(results, Some(applied()))))),
+        ("forwarded", CallBody::Forwarded(encoded(&(results, Some(applied()), vec![vec![Reply::Integer(2)]])))),
         ("forward-to-leader", forward(applied(), "app", &leader_requests)),
         ("raft", CallBody::Raft { group: DOT, bytes: "r".into() }),
+        ("forward-commands", forward(applied(), "app", &[Work::Commands(flush(Mode::Single))])),
     ];
     let call =
         |body| PeerMessage::Call(Box::new(Call { from: 1, to: 3, caller: 1 << 70, id: 300, hops_left: 6, body }));
@@ -220,6 +223,12 @@ pub(crate) fn requests() -> Vec<(&'static str, ClientRequest)> {
                 limit: 300,
             }),
         ),
+        ("create-database", administer(Command::CreateDatabase(database()))),
+        ("commands", Request::Commands(all_commands())),
+        ("commands-single", Request::Commands(flush(Mode::Single))),
+        ("commands-watched", Request::Commands(flush(Mode::Watched))),
+        ("commands-watch", Request::Commands(Commands::new(Mode::Watch, Vec::new()))),
+        ("commands-watch-more", Request::Commands(Commands::new(Mode::WatchMore, Vec::new()))),
     ];
     requests.map(|(name, request)| (name, ClientRequest { id: 300, wait_ms: 0, token: None, request })).into()
 }
@@ -266,6 +275,12 @@ pub(crate) fn refusals() -> Vec<(&'static str, Refusal)> {
         ("not-for-certified", Refusal::NotForCertified { keyspace: name(), feature: "expiry".into() }),
         ("invalid-voters", Refusal::InvalidVoters("twice".into())),
         ("voter-change", Refusal::VoterChange("late".into())),
+        ("not-for-redis", Refusal::NotForRedis { keyspace: name(), feature: "a patch".into() }),
+        ("command", Refusal::Command(CommandError::NotInteger)),
+        ("reply-too-long", Refusal::ReplyTooLong { max: 300 }),
+        ("transaction-too-large", Refusal::TransactionTooLarge { records_max: 300 }),
+        ("delete-too-large", Refusal::DeleteTooLarge),
+        ("watch-refused", Refusal::Watch("w".into())),
     ]
 }
 
@@ -318,8 +333,93 @@ pub(crate) fn responses() -> Vec<(&'static str, ClientResponse)> {
         ("token", Response::Token(token.into())),
         ("certificates", Response::Certificates(certificates)),
         ("disk", Response::Disk(disk)),
+        ("replies", Response::Replies(all_replies())),
     ];
     let errors = refusals().into_iter().map(|(name, refusal)| (name, Err(refusal)));
     let results = responses.into_iter().map(|(name, response)| (name, Ok(response))).chain(errors);
     results.map(|(name, result)| (name, ClientResponse { id: 300, result })).collect()
+}
+
+fn database() -> DatabaseId {
+    DatabaseId::try_from(15).expect("it is the last one")
+}
+
+fn flush(mode: Mode) -> Commands {
+    Commands::new(mode, vec![(database(), redis::Command::Flush { after: Some("k".into()) })])
+}
+
+fn all_commands() -> Commands {
+    use redis::Command::*;
+    use redis::Expiry::{At, In, Never};
+    use redis::Operation::*;
+    let (key, value) = (|| Bytes::from("k"), || Bytes::from("v"));
+    let (keys, pairs) = (|| vec![key()], || vec![(key(), value())]);
+    let page = || Page { after: Some(key()), count: 10 };
+    let filter = || KeyFilter { pattern: Some("*".into()), of: Some(redis::Type::Set), prefixes: Some(keys()) };
+    let operations = [
+        redis::Operation::Type,
+        TimeToLive,
+        Deadline,
+        Expire(At(300), ExpireIf { has_deadline: Some(true), is_later: Some(false) }),
+        Get,
+        GetAndDelete,
+        GetAndExpire(Never),
+        GetRange(1, -1),
+        Length,
+        Set { value: value(), expiry: Some(In(300)), if_exists: Some(false), returns_old: true },
+        Append(value()),
+        Increment(-2),
+        GetField(key()),
+        GetFields(keys()),
+        FieldLength(key()),
+        GetHash { fields: true, values: false },
+        SetFields(pairs()),
+        SetFieldIfAbsent(key(), value()),
+        IncrementField(key(), 2),
+        RemoveFields(keys()),
+        HasField(key()),
+        CountFields,
+        ScanFields(Some(value()), page()),
+        AddMembers(keys()),
+        RemoveMembers(keys()),
+        HasMember(key()),
+        HasMembers(keys()),
+        CountMembers,
+        ScanMembers(None, page()),
+    ];
+    let others = [
+        GetMany(keys()),
+        SetMany(pairs()),
+        SetManyIfAbsent(pairs()),
+        Delete(keys()),
+        Exists(keys()),
+        Rename { keys: [key(), value()], if_absent: true },
+        Combine(SetOperator::Intersection, keys()),
+        Combine(SetOperator::Union, keys()),
+        Combine(SetOperator::Difference, keys()),
+        Keys(filter()),
+        Count(filter()),
+        Scan(filter().into(), page()),
+    ];
+    let commands = operations.into_iter().map(|operation| Key(key(), operation)).chain(others);
+    Commands::new(Mode::Transaction, commands.map(|command| (database(), command)).collect())
+}
+
+fn all_replies() -> Replies {
+    use CommandError::{FieldNotInteger, NoSuchKey, NotInteger, Overflow, WrongType};
+    let items = || vec![Bytes::from("k"), Bytes::from("v")];
+    let mut replies = vec![
+        Reply::Done,
+        Reply::Integer(-2),
+        Reply::Value(Some("v".into())),
+        Reply::Values(vec![None]),
+        Reply::Flags(vec![true]),
+        Reply::List(items()),
+        Reply::Set(items()),
+        Reply::Map(items()),
+        Reply::Page { items: items(), next: Some("k".into()) },
+    ];
+    replies.extend([Type::String, Type::Hash, Type::Set].map(|of| Reply::Type(Some(of))));
+    replies.extend([WrongType, NotInteger, FieldNotInteger, Overflow, NoSuchKey].map(Reply::Error));
+    Replies::new(replies, Written { dot: Some(DOT), hlc: None, token: "t".into() })
 }
