@@ -9,6 +9,7 @@ use polyarch_store::StoreConfig;
 
 use crate::coordination::{self, invariants};
 use crate::ownership;
+use crate::redis;
 
 /// A bug and the trap it stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,11 +58,21 @@ impl Bug {
         })
     }
 
+    /// The same for a bug that only Redis scenarios expose.
+    pub fn redis_invariant(self) -> Option<&'static str> {
+        match self.name {
+            "reset-without-marks" => Some(redis::invariants::SUMS_ARE_EXACT),
+            "deadline-not-kept" => Some(redis::invariants::NO_DEADLINE_IS_LOST),
+            _ => None,
+        }
+    }
+
     /// The first seed of the scenarios that expose the bug. [`Bug::first_seed`] counts from it.
     pub fn seeds_begin(self) -> u64 {
         match (self.coordination_invariant(), self.ownership_invariant()) {
             (Some(_), _) => coordination::SEEDS.start,
             (_, Some(_)) => ownership::SEEDS.start,
+            _ if self.redis_invariant().is_some() => redis::SEEDS.start,
             _ => 0,
         }
     }
@@ -82,7 +93,7 @@ impl Bug {
 }
 
 /// All bugs there are.
-pub const BUGS: [Bug; 76] = [
+pub const BUGS: [Bug; 78] = [
     Bug { name: "no-sync", what: "the log says that it is synced and is not" },
     Bug { name: "no-sync-at-recovery", what: "what a start finds in the page cache is taken for durable" },
     Bug {
@@ -183,6 +194,8 @@ pub const BUGS: [Bug; 76] = [
     Bug { name: "first-attempt-unconfirmed", what: "a new owner accepts an idempotency key before it is confirmed" },
     Bug { name: "retry-runs-anywhere", what: "a retry runs on the node that receives it instead of its home" },
     Bug { name: "receipt-floor-ignored", what: "a retry runs again after its receipt was deleted" },
+    Bug { name: "reset-without-marks", what: "an increment brings back the total that a concurrent SET or DEL reset" },
+    Bug { name: "deadline-not-kept", what: "a write that is concurrent with a delete leaves a key without a deadline" },
 ];
 
 /// The bug of a name.

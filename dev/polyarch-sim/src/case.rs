@@ -18,6 +18,7 @@ use crate::bugs::{self, Bug};
 use crate::coordination;
 use crate::ownership;
 use crate::quiet::{Quiet, leave_nodes};
+use crate::redis;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 
@@ -78,6 +79,9 @@ impl Case {
         }
         if ownership::SEEDS.contains(&self.seed) {
             scenario.draw_ownership(&mut Rng::stream(self.seed, "ownership", &[]));
+        }
+        if redis::SEEDS.contains(&self.seed) {
+            scenario.draw_redis(&mut Rng::stream(self.seed, "redis", &[]));
         }
         if let Some(nodes) = self.nodes {
             leave_nodes(&mut scenario, nodes);

@@ -10,6 +10,7 @@ use polyarch_protocol::peer::PeerVersion;
 use crate::coordination::{self, Outcome};
 use crate::formation::Formation;
 use crate::ownership;
+use crate::redis;
 use crate::scenario::{ACTS, FAULTS, LogRemoval, SHAPES, Scenario};
 use crate::workloads::WORKLOADS;
 use crate::world::Report;
@@ -111,6 +112,9 @@ pub(crate) fn counted(scenario: &Scenario, report: &Report) -> BTreeMap<Kind, Ti
     for outcome in ownership::Outcome::ALL.iter().filter(|_| scenario.ownership.is_some()) {
         add(Kind::new("outcome", outcome), times(report.ownership_outcomes.get(outcome)));
     }
+    for outcome in redis::Outcome::ALL.iter().filter(|_| scenario.redis.is_some()) {
+        add(Kind::new("outcome", outcome), times(report.redis_outcomes.get(outcome)));
+    }
     add(Kind::new("machines", scenario.formation), 1);
     if scenario.formation == Formation::Drawn {
         add(Kind::new("topology", scenario.shape), 1);
@@ -155,6 +159,7 @@ impl Coverage {
         match seed {
             _ if coordination::SEEDS.contains(&seed) => Self::of_outcomes(&Outcome::ALL),
             _ if ownership::SEEDS.contains(&seed) => Self::of_outcomes(&ownership::Outcome::ALL),
+            _ if redis::SEEDS.contains(&seed) => Self::of_outcomes(&redis::Outcome::ALL),
             _ => Self::default(),
         }
     }

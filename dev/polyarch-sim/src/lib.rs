@@ -11,6 +11,7 @@
 //! - [`judges`]: what clients were promised, judged by what they were told and nothing else
 //! - [`coordination`]: scenarios for barriers, schema changes, quiesce, write concern, expiry and watch
 //! - [`ownership`]: scenarios for key ranges, compare-and-set, ids and idempotency keys
+//! - [`redis`]: scenarios for the counters, collections and deadlines of Redis commands
 //! - [`certified`]: scenarios for certified keyspaces, with their Raft voters
 //! - [`registers`], [`History`]: what should be seen, worked out from the outside
 //! - [`evidence`]: what a damaged disk may cost, worked out from the outside too
@@ -39,6 +40,7 @@ pub mod ledger;
 pub mod node;
 pub mod ownership;
 pub mod quiet;
+pub mod redis;
 pub mod registers;
 pub mod run;
 pub mod scenario;

@@ -11,7 +11,7 @@ use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::peer::PeerVersion;
 use polyarch_protocol::{
     Bases, BucketKeys, BucketReader, BucketsWanted, ChainHeads, Feed, Input, KeyspaceId, LedgerNotes, LinkId,
-    LogPosition, Now, RecordKey, Records, Replica, ReplicaConfig, RequestTag, Storage, StorageError,
+    LogPosition, Now, RecordKey, Records, Replica, ReplicaConfig, RequestTag, ScanPage, Storage, StorageError,
 };
 use polyarch_store::state::{ScanBudget, ScanRange};
 use polyarch_store::{OpenError, StateReport, StoreConfig};
@@ -291,6 +291,16 @@ impl Storage for Observed {
 
     fn share_bases(&mut self, bases: &Bases) {
         self.store.share_bases(bases);
+    }
+
+    fn page(
+        &mut self,
+        keyspace: KeyspaceId,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        budget: ScanBudget,
+    ) -> Result<ScanPage<Arc<Record>>, StorageError> {
+        self.store.page(keyspace, prefix, after, budget)
     }
 
     fn records(

@@ -12,6 +12,7 @@ use crate::coordination;
 use crate::formation::{self, Formation};
 use crate::invariants::links_are_as_planned::Pair;
 use crate::ownership;
+use crate::redis;
 use crate::rng::Rng;
 use crate::slow_links::SlowLinks;
 use crate::workloads::{WORKLOADS, Workload};
@@ -221,6 +222,8 @@ pub struct Scenario {
     pub coordination: Option<coordination::Settings>,
     /// The settings of an ownership scenario.
     pub ownership: Option<ownership::Settings>,
+    /// The settings of a Redis scenario.
+    pub redis: Option<redis::Settings>,
 }
 
 impl Scenario {
@@ -324,6 +327,7 @@ impl Scenario {
             judges_are_alone: false,
             coordination: None,
             ownership: None,
+            redis: None,
         };
         if is_mixed && scenario.reach.is_some() {
             // Over links of version 1 nobody hears that a member which it holds for removed was taken back: where it
@@ -345,9 +349,9 @@ impl Scenario {
         }
     }
 
-    /// Whether it is neither a coordination nor an ownership scenario.
+    /// Whether it is not a coordination, ownership or Redis scenario.
     pub(crate) fn is_replication(&self) -> bool {
-        self.coordination.is_none() && self.ownership.is_none()
+        self.coordination.is_none() && self.ownership.is_none() && self.redis.is_none()
     }
 
     /// Leaves the world to the judges. What a fault may destroy is worked out by those who look into nodes, so nothing
@@ -430,6 +434,7 @@ impl Scenario {
             judges_are_alone: false,
             coordination: None,
             ownership: None,
+            redis: None,
         }
     }
 }

@@ -9,7 +9,7 @@ use clap::Args;
 use polyarch_sim::bugs::Bug;
 use polyarch_sim::ledger::{self, Entry};
 use polyarch_sim::run::{Plan, TWICE_EACH, Totals, take_panics};
-use polyarch_sim::{coordination, ownership};
+use polyarch_sim::{coordination, ownership, redis};
 
 use super::{cases, clear_progress, outside, processors, show_progress};
 
@@ -28,6 +28,9 @@ pub(crate) struct Seeds {
     /// Run ownership scenarios: the seeds count from 8000000000.
     #[arg(long, conflicts_with = "coordination")]
     ownership: bool,
+    /// Run Redis scenarios: the seeds count from 7000000000.
+    #[arg(long, conflicts_with_all = ["coordination", "ownership"])]
+    redis: bool,
     /// Start no new seed after this many minutes.
     #[arg(long)]
     minutes: Option<f64>,
@@ -94,8 +97,9 @@ pub(crate) fn run(asked: &Seeds) -> ExitCode {
 
 fn seeds_of(asked: &Seeds) -> Range<u64> {
     let mut seeds = if asked.fresh { outside::fresh_seed()..u64::MAX } else { asked.seeds.clone() };
-    if asked.coordination || asked.ownership {
-        let Range { start, end } = if asked.ownership { ownership::SEEDS } else { coordination::SEEDS };
+    let families =
+        [(asked.coordination, coordination::SEEDS), (asked.ownership, ownership::SEEDS), (asked.redis, redis::SEEDS)];
+    if let Some((_, Range { start, end })) = families.into_iter().find(|(is_asked, _)| *is_asked) {
         let first = start + seeds.start % (end - start);
         seeds = first..end.min(first.saturating_add(seeds.end.saturating_sub(seeds.start)));
     }

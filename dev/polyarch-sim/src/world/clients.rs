@@ -108,6 +108,9 @@ impl World {
             if self.is_coordinating() {
                 return self.coordination_step(client);
             }
+            if self.scenario.redis.is_some() {
+                return self.redis_step(client);
+            }
             match self.scenario.ownership {
                 Some(_) => self.ownership_step(client),
                 None => self.client_asks(client),

@@ -21,6 +21,7 @@ mod nodes;
 mod operators;
 mod ownership;
 mod queue;
+mod redis;
 mod repairs;
 mod scripted;
 mod snapshots;
@@ -103,6 +104,8 @@ pub struct Report {
     pub outcomes: BTreeMap<Outcome, usize>,
     /// What the mechanisms of an ownership scenario did.
     pub ownership_outcomes: BTreeMap<crate::ownership::Outcome, usize>,
+    /// What the mechanisms of a Redis scenario did.
+    pub redis_outcomes: BTreeMap<crate::redis::Outcome, usize>,
     /// Times that all others knew of a member's removal.
     pub removals: usize,
     /// What kinds of things the world had, and how often they happened.
@@ -230,6 +233,7 @@ pub struct World {
     operators: Operators,
     coordination: coordination::Coordination,
     ownership: ownership::Ownership,
+    redis: crate::redis::model::Model,
     /// What crosses links, while anyone counts.
     meter: Option<Meter>,
     report: Report,
@@ -380,6 +384,7 @@ impl World {
             history: History::new(nodes.len()),
             coordination: coordination::Coordination::new(nodes.len()),
             ownership: ownership::Ownership::default(),
+            redis: Default::default(),
             images: nodes.iter().map(|_| images::Images::default()).collect(),
             evidence: vec![Evidence::default(); nodes.len()],
             ever_durable: vec![Seen::default(); nodes.len()],
@@ -640,9 +645,14 @@ impl World {
             true => self.say_they_are_equal(),
             false => sets.windows(2).all(|pair| pair[0] == pair[1]),
         };
+        if are_equal {
+            self.continue_redis_closing()?;
+        }
         // A tick that waits to be handled disturbs no rest, but only what is handled can be looked at.
         let are_salvaged = (0..self.members()).all(|at| self.check_salvage(at).is_ok());
-        let is_closed = || self.check_closed().is_ok() && self.check_ownership_closed().is_ok();
+        let is_closed = || {
+            self.check_closed().is_ok() && self.check_ownership_closed().is_ok() && self.check_redis_closed().is_ok()
+        };
         let is_rest = are_equal && are_salvaged && self.heed(self.check_order()).is_ok() && is_closed();
         let rest_since_us = is_rest.then(|| rest_since_us.unwrap_or(self.now_us));
         if is_quiet && rest_since_us.is_some_and(|since_us| self.now_us - since_us >= REST_US) {
@@ -668,6 +678,7 @@ impl World {
         self.check_order()?;
         self.check_closed()?;
         self.check_ownership_closed()?;
+        self.check_redis_closed()?;
         Err(Violation::new(converges::NAME, format!("no rest {bound_ms} ms after all faults ended")))
     }
 
@@ -842,6 +853,7 @@ impl World {
             register_shows_unsuperseded::check(server_id, "published", place, &[], &published.live(place))?;
         }
         self.check_beliefs(at)?;
+        self.check_redis(at)?;
         let node = &self.nodes[at];
         let published = self.history.node(at).published();
         let Some(process) = &node.process else { return Ok(()) };

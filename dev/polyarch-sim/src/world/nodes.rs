@@ -133,7 +133,7 @@ impl World {
             coordination: match (&self.scenario.coordination, &self.scenario.ownership) {
                 (Some(settings), _) => settings.config.clone(),
                 (_, Some(settings)) => settings.config.clone(),
-                _ => Default::default(),
+                _ => self.scenario.redis.as_ref().map(|settings| settings.config.clone()).unwrap_or_default(),
             },
         }
     }
@@ -369,6 +369,7 @@ impl World {
         let now = self.nodes[at].now(self.now_us);
         let before = self.observe_input(at, &input, now);
         self.observe_ownership_input(at, Some(&input));
+        let redis_before = self.observe_redis_input(at, &input);
         let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
         if let Input::Write(tag, _) = &input {
             process.unanswered.insert(*tag);
@@ -378,6 +379,7 @@ impl World {
         let begins = process.replica.fetches_snapshot_from().filter(|_| fetched_from.is_none());
         let looked = self.note_appended(at, intent);
         self.observe_ownership_input(at, None);
+        redis_before.into_iter().for_each(|before| self.observe_redis_writes(at, &before));
         let looked = looked.and_then(|()| begins.map_or(Ok(()), |donor| self.check_fetch(at, donor)));
         let looked = looked.and_then(|()| before.map_or(Ok(()), |before| self.observe_effects(at, before)));
         self.heed(looked)
@@ -524,6 +526,8 @@ impl World {
                     let response = ClientResponse { id: tag.request, result };
                     self.check_leaving_answer(at, &response)?;
                     self.observe_answer(at, response.id, &response.result)?;
+                } else if tag.connection == super::redis::CONNECTION {
+                    self.observe_redis_answer(&result);
                 } else if CONNECTIONS.contains(&tag.connection) {
                     self.observe_ownership_answer(at, &ClientResponse { id: tag.request, result })?;
                 } else {

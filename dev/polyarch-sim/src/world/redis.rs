@@ -1,0 +1,150 @@
+//! The part of a run that only [Redis scenarios](crate::redis) have. Requests enter a process's queue directly.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use polyarch_crdt::Record;
+use polyarch_crdt::redis::{Command, Part, Source, SourcePage, Transaction};
+use polyarch_protocol::client::Response;
+use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
+use polyarch_protocol::{Input, KeyspaceId, RecordKey, RequestTag, Work, admin};
+use polyarch_store::state::{ScanBudget, ScanRange, StateError};
+
+use super::{Drawn, Phase, World};
+use crate::coordination::model::Answer;
+use crate::disk::SimStateReader;
+use crate::invariants::Checked;
+use crate::redis::workload::{self, PERMANENT};
+use crate::redis::{Outcome, invariants};
+use crate::registers::FieldKey;
+
+/// The connection of all requests of a Redis scenario.
+pub(super) const CONNECTION: u64 = u64::MAX - 2;
+const UPGRADE_TIMEOUT_MS: u32 = 2_000;
+
+/// The state of a node before its replica handles an input.
+pub(super) struct Before {
+    written: usize,
+    /// The commands of the input.
+    commands: Vec<(DatabaseId, Command)>,
+}
+
+impl World {
+    pub(super) fn redis_step(&mut self, client: usize) -> Checked {
+        if self.rng.chance(self.scenario.switch_permille.max(50)) {
+            self.clients[client].home = self.rng.index(self.members());
+        }
+        let (at, step) = (self.clients[client].home, Drawn::Step(self.step_of(client)));
+        let (Some(process), Some(settings)) = (&self.nodes[at].process, &self.scenario.redis) else { return Ok(()) };
+        if process.catalog.schema().is_upgraded() {
+            let steps = 0..self.rng.weighted(&[(1, 4), (3, 1)]);
+            let commands =
+                steps.flat_map(|_| workload::commands(self.rng.weighted(&settings.steps), self.now_us, &mut self.rng));
+            let commands: Vec<Command> = commands.collect();
+            self.has_happened(step, format!("client {client}, node {}: {commands:?}", at + 1));
+            self.send_commands(at, commands);
+        } else if self.rng.chance(200) {
+            self.has_happened(step, format!("client {client}, node {}: finish the upgrade", at + 1));
+            self.send_redis_input(at, |tag| Input::Administer(tag, admin::Command::FinishUpgrade, UPGRADE_TIMEOUT_MS));
+        }
+        self.check_redis(at)
+    }
+
+    fn send_commands(&mut self, at: usize, commands: Vec<Command>) {
+        self.note(format_args!("request to node {}: {commands:?}", at + 1));
+        let mode = if commands.len() == 1 { Mode::Single } else { Mode::Transaction };
+        let commands = commands.into_iter().map(|command| (DatabaseId::default(), command)).collect();
+        let work = Work::Commands(Commands::new(mode, commands));
+        self.send_redis_input(at, |tag| Input::Submit(tag, Box::new(work.into())));
+    }
+
+    fn send_redis_input(&mut self, at: usize, input: impl FnOnce(RequestTag) -> Input) {
+        self.requests_made += 1;
+        self.report.operations += 1;
+        self.push_input(at, input(RequestTag { connection: CONNECTION, request: self.requests_made }), None);
+    }
+
+    /// Returns `None` in other scenarios.
+    pub(super) fn observe_redis_input(&self, at: usize, input: &Input) -> Option<Before> {
+        self.scenario.redis.as_ref()?;
+        let commands = match input {
+            Input::Submit(_, submission) if let Work::Commands(request) = &submission.work => request.commands.clone(),
+            _ => Vec::new(),
+        };
+        Some(Before { written: self.history.node(at).own().len(), commands })
+    }
+
+    /// No key has an owner and no delete is large, so commands run when they are received. Other writes are the sweeper's.
+    pub(super) fn observe_redis_writes(&mut self, at: usize, before: &Before) {
+        let own = self.history.node(at).own()[before.written..].iter().filter_map(|dot| self.history.written(*dot));
+        for written in own.filter(|one| one.changes.iter().any(|change| change.place.key.keyspace().is_redis())) {
+            before.commands.iter().for_each(|(_, command)| self.redis.note(command, written));
+            for change in written.changes.iter().filter(|_| self.phase == Phase::Safety) {
+                let outcome = match (Part::of(&change.place.field), &change.put) {
+                    (Some(Part::Marks), Some(_)) => Outcome::Marked,
+                    (Some(Part::Marks), None) => Outcome::SweptMark,
+                    (Some(Part::Ttl), None) if before.commands.is_empty() => Outcome::SweptDeadline,
+                    _ => continue,
+                };
+                *self.report.redis_outcomes.entry(outcome).or_default() += 1;
+            }
+        }
+    }
+
+    pub(super) fn observe_redis_answer(&mut self, answer: &Answer) {
+        if let Ok(Response::Replies(result)) = answer {
+            self.note(format_args!("{:?} replies {:?}", result.written.dot, result.replies));
+            result.written.dot.into_iter().for_each(|dot| self.history.acked(dot));
+        }
+    }
+
+    /// Reads all keys from a node's published records.
+    pub(super) fn check_redis(&self, at: usize) -> Checked {
+        let Some(process) = &self.nodes[at].process else { return Ok(()) };
+        let Ok(Some(keyspace)) = DatabaseId::default().resolve(&process.catalog) else { return Ok(()) };
+        // At time 0, expired keys are checked too.
+        let read = |mut command: Command| {
+            let reply = Transaction::read_only(0).on(Published(&process.reader, keyspace)).execute(&mut command);
+            reply.expect("these scenarios do not damage the state store")
+        };
+        let (server_id, published) = (self.nodes[at].server_id, self.history.node(at).published());
+        invariants::check_markers(server_id, published)?;
+        invariants::check_sums(server_id, &self.redis, published.seen(), read)?;
+        invariants::check_deadlines(server_id, read)
+    }
+
+    /// Deletes the permanent keys once the others are swept. All nodes must be equal.
+    pub(super) fn continue_redis_closing(&mut self) -> Checked {
+        let stored = || invariants::stored(self.history.node(0).staged());
+        let is_permanent = |place: &FieldKey| PERMANENT.iter().any(|key| *key.as_bytes() == *place.key.logical_key());
+        if stored().all(is_permanent)
+            && stored().any(|place| matches!(Part::of(&place.field), Some(Part::Value | Part::Totals)))
+        {
+            (0..self.members()).try_for_each(|at| self.check_redis(at))?;
+            self.send_commands(0, vec![Command::Delete(PERMANENT.map(Bytes::from).into())]);
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_redis_closed(&self) -> Checked {
+        (0..self.members()).try_for_each(|at| invariants::check_swept(at as u32 + 1, self.history.node(at).staged()))
+    }
+}
+
+struct Published<'a>(&'a SimStateReader, KeyspaceId);
+
+impl Source for Published<'_> {
+    type Error = StateError;
+
+    fn get(&mut self, key: &[u8]) -> Result<Record, StateError> {
+        self.0.get(&RecordKey::new(self.1, key)).map(Arc::unwrap_or_clone)
+    }
+
+    fn scan(&mut self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<SourcePage, StateError> {
+        self.0.scan(&ScanRange::prefix_after(self.1, prefix, after), ScanBudget::records(limit)).map(SourcePage::from)
+    }
+
+    fn reserve(&mut self, _: usize) -> Result<(), StateError> {
+        Ok(())
+    }
+}
