@@ -1,5 +1,6 @@
 //! Inputs to begin with: the golden bytes of the formats, and texts as the documentation has them.
 
+use polyarch_protocol::client::{ClientRequest, ClientResponse};
 use polyarch_store::files::simulated::SplitMix64;
 
 use crate::corpus::from_hex;
@@ -63,7 +64,28 @@ pub fn frames() -> Vec<Vec<u8>> {
     let framed = frames.iter().flat_map(|frame| [&(frame.len() as u32).to_le_bytes()[..], frame].concat());
     let stream: Vec<u8> = framed.collect();
     frames.extend(stream.chunks(2_000).map(<[u8]>::to_vec));
+    frames.extend(long_lists());
     frames
+}
+
+/// Lists of the items that are shortest on the wire and widest in memory, just after their capacity has doubled.
+fn long_lists() -> [Vec<u8>; 4] {
+    let list = |start: &[u8], len: usize, item: &[u8], end: &[u8]| {
+        [start, &[len as u8 | 0x80, (len >> 7) as u8], &item.repeat(len), end].concat()
+    };
+    let commands = list(b"Q\x01\0\0\0\x28\0", 1_025, &[0, 1, 0], &[]);
+    let grants = list(b"Q\x01\0\0\0\x27\0\0\0", 1_025, &[0; 3], &[]);
+    let replies = list(b"A\x01\0\0\x1d", 2_049, &[0], &[0; 4]);
+    let users = list(b"A\x01\0\0\x1b", 513, &[0; 5], &[]);
+    assert!([&commands, &grants].iter().all(|frame| ClientRequest::decode(frame).is_ok()));
+    assert!([&replies, &users].iter().all(|frame| ClientResponse::decode(frame).is_ok()));
+    [commands, grants, replies, users]
+}
+
+/// The longest pipelines of Redis requests, after the bytes that select the limits and the split.
+pub fn resp_requests() -> Vec<Vec<u8>> {
+    let pipeline = |request: &str| [b"\xff\xff\x03", request.repeat(2_040 / request.len()).as_bytes()].concat();
+    ["a\n", "*1\r\n$0\r\n\r\n", "a b c d e\n"].map(pipeline).into()
 }
 
 /// Groups that are worth compressing, without kind and version.
@@ -84,8 +106,14 @@ pub fn configurations() -> Vec<Vec<u8>> {
                     records = 1\nwrite_sets = 2\nbytes = 3\nblake3 = \"00\"\nbegan_with = []\nholds = [\"1-00000001:1\"]\n";
     let identity = "format = 1\ncluster = \"c\"\ncluster_id = \"000102030405060708090a0b0c0d0e0f\"\nserver_id = 1\n";
     let marks = ["version = 1\nsegment = 0\noffset = 0\n", "version = 1\nbegins = 1\n"];
+    let gateways = format!(
+        "{node}[redis]\nlisten = \"127.0.0.1:6379\"\nanonymous_role = \"write\"\nconnections_max = 9\n[http]\n\
+         listen = \"[::]:80\"\ntls = true\ncert = \"c\"\nkey = \"k\"\nallowed_hosts = [\"db1\"]\n"
+    );
+    let with_line_ends = ["write", "db1\"]", "6379"].map(|text| gateways.replace(text, &format!("\\n{text}")));
+    let nodes = with_line_ends.iter().chain([&gateways]).map(|text| (0, text.as_str()));
     let files = [node, profile, manifest, identity, marks[0], marks[1]];
-    files.iter().enumerate().map(|(kind, text)| [&[kind as u8], text.as_bytes()].concat()).collect()
+    files.into_iter().enumerate().chain(nodes).map(|(kind, text)| [&[kind as u8], text.as_bytes()].concat()).collect()
 }
 
 /// A name of each kind, with the byte that says which.

@@ -59,6 +59,7 @@ replayed! {
     configurations
     names
     command_lines
+    resp_requests
 }
 
 #[test]

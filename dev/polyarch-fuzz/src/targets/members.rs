@@ -358,6 +358,7 @@ impl Node {
             Request::Coordination => Input::Coordination(tag),
             Request::Ranges { keyspace } => Input::Ranges(tag, keyspace),
             Request::NextIds(request) => Input::Submit(tag, Box::new(Work::Ids(*request).into())),
+            Request::Commands(request) => Input::Submit(tag, Box::new(Work::Commands(request).into())),
             Request::Review(review) => Input::Review(tag, "client".to_owned(), review),
             Request::CreateKeyspace { name, kind } => Input::CreateKeyspace(tag, name, kind),
             Request::Status => Input::Status(tag),
@@ -486,7 +487,7 @@ impl Node {
 }
 
 fn keyspace_name(script: &mut Script<'_>) -> String {
-    ["m", "l", "n"][script.below(3)].to_owned()
+    ["m", "l", "n", "redis-0"][script.below(4)].to_owned()
 }
 
 fn command(script: &mut Script<'_>) -> Command {
@@ -537,7 +538,8 @@ fn range(script: &mut Script<'_>) -> KeyRange {
 }
 
 fn work(script: &mut Script<'_>) -> Work {
-    match script.below(4) {
+    match script.below(8) {
+        4.. => Work::Commands(super::redis::commands(script)),
         0 | 1 => Work::Commit(commit(script)),
         2 => {
             let mut request = IdRequest::new(keyspace_name(script), script.below(4) as u32);
