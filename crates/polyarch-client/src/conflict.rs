@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::document::FieldEdit;
+use polyarch_crdt::redis::Component;
 use polyarch_crdt::{Dot, Hlc};
-use polyarch_protocol::client::{Request, Response, Supersede, Written};
+use polyarch_protocol::client::{Refusal, Request, Response, Supersede, Written};
 use polyarch_protocol::conflict::{
     ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictView, ReviewAction, ReviewRequest,
 };
@@ -71,7 +72,7 @@ impl Client {
     /// is the GTID of the original write.
     ///
     /// In a document, only the fields in which that write conflicted are changed. `field`, a JSON Pointer, selects one
-    /// of them.
+    /// of them. The same holds for the fields of a Redis hash. The type of a Redis key cannot be restored.
     ///
     /// # Errors
     /// As [`Client::get`] and [`Client::review`]. [`Error::ValueNotKnown`] if the write is in no conflict of the key,
@@ -88,6 +89,10 @@ impl Client {
             search.complete(&mut conflict).await?;
             let known = conflict.values.into_iter().find_map(|value| value.known);
             values.extend(known.map(|(_, value)| (conflict.field, value)));
+        }
+        if values.remove(Component::TYPE_PATH).is_some() && values.is_empty() {
+            let (keyspace, feature) = (keyspace.to_owned(), "restoring a whole hash or set".to_owned());
+            return Err(Error::Refused(Refusal::NotForRedis { keyspace, feature }));
         }
         if values.is_empty() {
             return Err(Error::ValueNotKnown { dot });

@@ -162,6 +162,8 @@ pub enum LedgerScope {
     Keyspace(KeyspaceId),
     /// Of one record: what is settled comes the newest first.
     Key(RecordKey),
+    /// Of the records whose keys start with this one, such as the fields of a Redis hash.
+    Prefix(RecordKey),
 }
 
 impl LedgerScope {
@@ -171,6 +173,7 @@ impl LedgerScope {
             Self::Everything => true,
             Self::Keyspace(keyspace) => key.keyspace() == *keyspace,
             Self::Key(only) => key == only,
+            Self::Prefix(prefix) => key.as_bytes().starts_with(prefix.as_bytes()),
         }
     }
 
@@ -179,7 +182,7 @@ impl LedgerScope {
         match self {
             Self::Everything => Vec::new(),
             Self::Keyspace(keyspace) => keyspace.to_bytes().to_vec(),
-            Self::Key(key) => key.as_bytes().to_vec(),
+            Self::Key(key) | Self::Prefix(key) => key.as_bytes().to_vec(),
         }
     }
 
@@ -189,6 +192,7 @@ impl LedgerScope {
             Self::Everything => Vec::new(),
             Self::Keyspace(keyspace) => sets_prefix(&keyspace.to_bytes()),
             Self::Key(key) => elements_prefix(key.as_bytes()),
+            Self::Prefix(prefix) => sets_prefix(prefix.as_bytes()),
         }
     }
 }

@@ -1,11 +1,15 @@
 //! Claiming and resolving conflicts. A resolution and its reviewer's name are in the same write set.
 
+use std::collections::BTreeSet;
+
+use polyarch_crdt::redis::Place;
 use polyarch_crdt::{Dot, FieldPath, Sibling};
 
 use super::resolve::Writer;
 use crate::api::conflict::{ReviewAction, ReviewRequest};
 use crate::api::edit::{Edit, EditRequest};
 use crate::api::{Refusal, Written};
+use crate::ledger::can_differ;
 use crate::ledger::review::{Claim, Review};
 use crate::limits::wire;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
@@ -49,12 +53,13 @@ impl<S: Storage> Replica<S> {
             }
             ReviewAction::Release => (Vec::new(), Effect::Delete),
             ReviewAction::Resolve { action, supersede } => {
-                let edits = vec![Edit { keyspace, key, action, supersede }];
+                let edits = vec![Edit { keyspace, key: key.clone(), action, supersede }];
                 let mut changes = self.changes_of(EditRequest { edits }, &[], Writer::Reviewer)?;
                 if changes.is_empty() {
                     return Ok(self.nothing_written());
                 }
-                changes.push(Review::settled_by(reviewer, &review_key));
+                let resolved = resolved_records(id, &key, &changes);
+                changes.extend(resolved.iter().map(|record| Review::settled_by(reviewer, &Review::key(record))));
                 (changes, Effect::Delete)
             }
         };
@@ -75,6 +80,15 @@ impl<S: Storage> Replica<S> {
         self.check_length(&changes)?;
         self.write_changes(now, |_, _| changes)
     }
+}
+
+/// The records whose ledger entries name the reviewer of a key.
+fn resolved_records(keyspace: KeyspaceId, key: &[u8], changes: &[Change]) -> BTreeSet<RecordKey> {
+    if !keyspace.is_redis() {
+        return [RecordKey::new(keyspace, key)].into();
+    }
+    let fields = changes.iter().filter(|change| change.supersedes.len() > 1 && can_differ(change));
+    fields.map(Change::record_key).chain([RecordKey::new(keyspace, &Place::head(key))]).collect()
 }
 
 /// What is said has a longer key than the client's, and is a change or two more than the client makes. A write set beyond

@@ -3,6 +3,8 @@
 //! Open conflicts are read off the records themselves: the ledger only says which. What was settled is in the ledger. A
 //! value that an entry names without having it may be in another entry of its key, or in the log.
 
+mod places;
+
 use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,9 +13,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::merge::Merged;
-use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Record, Sibling};
+use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Record, Sibling, redis};
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
 use polyarch_protocol::client::{Refusal, Response};
+use polyarch_protocol::commit::Lifetime;
 use polyarch_protocol::conflict::{
     ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValue, ConflictValueQuery, ConflictView, Settler,
 };
@@ -21,6 +24,7 @@ use polyarch_protocol::users::Access;
 use polyarch_protocol::{Change, KeyspaceId, LedgerScope, LogSource, RecordKey, Review, Settled, WriteSet};
 use polyarch_store::state::{ScanBudget, ScanRange, paged};
 
+use self::places::{Place, logical_field, scopes_of_key};
 use crate::Reader;
 use crate::config::derived::now;
 use crate::service::Service;
@@ -48,17 +52,17 @@ const LOG_BYTES: usize = 1 << 20;
 
 impl Service {
     pub(crate) fn conflicts(&self, query: &ConflictQuery, permissions: &Permissions) -> Result<Response, Refusal> {
-        let scope = match (&query.keyspace, &query.key) {
-            (None, None) => LedgerScope::Everything,
+        let scopes = match (&query.keyspace, &query.key) {
+            (None, None) => vec![LedgerScope::Everything],
             (None, Some(_)) => return Err(Refusal::Malformed("a key filter requires a keyspace".to_owned())),
-            (Some(name), None) => LedgerScope::Keyspace(self.resolve(name)?.keyspace),
-            (Some(name), Some(key)) => LedgerScope::Key(RecordKey::new(self.resolve(name)?.keyspace, key)),
+            (Some(name), None) => vec![LedgerScope::Keyspace(self.resolve(name)?.keyspace)],
+            (Some(name), Some(key)) => scopes_of_key(self.resolve(name)?.keyspace, key),
         };
         let catalog = self.view.published().catalog;
         let (told, passed) = (Told::new(query), Vec::new());
         let mut telling =
             Telling { service: self, catalog, permissions, query, told, passed, examined: 0, examined_bytes: 0 };
-        let next = telling.go_through(&scope)?;
+        let next = telling.go_through(&scopes)?;
         let token = self.view.published().token;
         let Telling { told, passed, .. } = telling;
         let mut page = ConflictPage { has_more: told.has_more, next, token, conflicts: Vec::new() };
@@ -71,18 +75,21 @@ impl Service {
 
     /// One value of a conflict, wherever this node has it.
     pub(crate) fn conflict_value(&self, query: &ConflictValueQuery) -> Result<Response, Refusal> {
-        let place = self.place(&query.keyspace, &query.key, &query.field)?;
+        let places = self.places(&query.keyspace, &query.key, &query.field)?;
+        let known = places.iter().find_map(|place| self.value_at(place, query.dot).transpose()).transpose()?;
+        Ok(Response::ConflictValue { known, token: self.view.published().token })
+    }
+
+    fn value_at(&self, place: &Place, dot: Dot) -> Result<Option<(Hlc, Bytes)>, Refusal> {
         let record = self.view.records.get(&place.key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let record = self.view.visible(record);
-        let live = record.siblings(&place.field).iter().find(|sibling| sibling.dot == query.dot).map(value);
+        let live = record.siblings(&place.field).iter().find(|sibling| sibling.dot == dot).map(value);
         let found = match live {
-            None => self.value_in_ledger(&place, query.dot, usize::MAX)?,
+            None => self.value_in_ledger(place, dot, usize::MAX)?,
             live => live,
         };
         // The log has more than conflicts, and what was replaced in order is nobody's to read.
-        let known = found.and_then(|found| found.known.or_else(|| value_in_log(&self.donor.log, &place, query.dot)));
-        let token = self.view.published().token;
-        Ok(Response::ConflictValue { known, token })
+        Ok(found.and_then(|found| found.known.or_else(|| value_in_log(&self.donor.log, place, dot))))
     }
 
     /// Looks for some of the values that entries name and do not have. Most are in entries close by, which the answer has
@@ -90,18 +97,20 @@ impl Service {
     fn complete(&self, conflicts: &mut [ConflictView], passed: &[Settled]) -> Result<(), Refusal> {
         let (close_by, mut lookups, mut bytes) = (LazyCell::new(|| known_values(passed)), 0, 0);
         for conflict in conflicts.iter_mut().filter(|conflict| conflict.lacks_values()) {
-            let place = self.place(&conflict.keyspace, &conflict.key, &conflict.field)?;
-            for value in conflict.values.iter_mut().filter(|value| value.known.is_none()) {
-                if bytes >= ANSWER_BYTES {
-                    return Ok(());
+            for place in self.places(&conflict.keyspace, &conflict.key, &conflict.field)? {
+                for value in conflict.values.iter_mut().filter(|value| value.known.is_none()) {
+                    if bytes >= ANSWER_BYTES {
+                        return Ok(());
+                    }
+                    if let Some(found) = close_by.get(&(&place.key, &place.field, value.dot)) {
+                        value.known = Some((found.hlc, found.value.clone()));
+                    } else if lookups < LOOKUPS_MAX {
+                        value.known =
+                            self.value_in_ledger(&place, value.dot, PAGE_RECORDS)?.and_then(|found| found.known);
+                        lookups += 1;
+                    }
+                    bytes += len(value);
                 }
-                if let Some(found) = close_by.get(&(&place.key, &place.field, value.dot)) {
-                    value.known = Some((found.hlc, found.value.clone()));
-                } else if lookups < LOOKUPS_MAX {
-                    value.known = self.value_in_ledger(&place, value.dot, PAGE_RECORDS)?.and_then(|found| found.known);
-                    lookups += 1;
-                }
-                bytes += len(value);
             }
             conflict.state = ConflictState::of_settled(&conflict.values);
         }
@@ -124,8 +133,18 @@ impl Service {
         Ok(found)
     }
 
-    fn place(&self, keyspace: &str, key: &[u8], field: &FieldPath) -> Result<Place, Refusal> {
-        Ok(Place { key: RecordKey::new(self.resolve(keyspace)?.keyspace, key), field: field.clone() })
+    fn places(&self, keyspace: &str, key: &[u8], field: &FieldPath) -> Result<Vec<Place>, Refusal> {
+        Ok(Place::all_of(self.resolve(keyspace)?.keyspace, key, field))
+    }
+
+    /// Whether a record belongs to a Redis key that has expired. The deadline of a hash field is in another record.
+    fn is_of_expired_redis_key(&self, key: &RecordKey) -> Result<bool, Refusal> {
+        let found = key.keyspace().is_redis().then(|| self.resolve(&key.keyspace().to_string()));
+        let Some(Ok(found)) = found else { return Ok(false) };
+        Ok(matches!(
+            self.redis_lifetime(&found, &key.logical_key())?,
+            Response::Lifetime { lifetime: Lifetime::Absent, .. }
+        ))
     }
 }
 
@@ -166,12 +185,6 @@ fn make_fit(conflicts: &mut [ConflictView]) {
 /// The bytes of a value, as far as it is known.
 fn len(value: &ConflictValue) -> usize {
     value.known.as_ref().map_or(0, |(_, value)| value.len())
-}
-
-/// Where a value lies.
-struct Place {
-    key: RecordKey,
-    field: FieldPath,
 }
 
 fn value_in_log(log: &impl LogSource, place: &Place, dot: Dot) -> Option<(Hlc, Bytes)> {
@@ -265,7 +278,7 @@ struct Telling<'a> {
 
 impl Telling<'_> {
     /// Goes through the part of the ledger that is asked for, as far as one answer does. Returns where to go on.
-    fn go_through(&mut self, scope: &LedgerScope) -> Result<Option<Bytes>, Refusal> {
+    fn go_through(&mut self, scopes: &[LedgerScope]) -> Result<Option<Bytes>, Refusal> {
         let after = match &self.query.after {
             Some(after) => {
                 let place = RecordKey::from_bytes(after.clone());
@@ -274,12 +287,14 @@ impl Telling<'_> {
             None => None,
         };
         let mut last: Option<RecordKey> = None;
-        for (part, prefix) in [(KeyspaceId::OPEN, scope.open_prefix()), (KeyspaceId::SETTLED, scope.settled_prefix())] {
+        let open = scopes.iter().map(|scope| (KeyspaceId::OPEN, scope, scope.open_prefix()));
+        let settled = scopes.iter().map(|scope| (KeyspaceId::SETTLED, scope, scope.settled_prefix()));
+        for (part, scope, prefix) in open.chain(settled) {
             if !is_read_for(self.query, part) {
                 continue;
             }
             let mut range = ScanRange::prefix(part, &prefix);
-            if let Some(after) = after.as_ref().filter(|after| after.keyspace() >= part) {
+            if let Some(after) = after.as_ref().filter(|after| **after >= RecordKey::new(part, &prefix)) {
                 range = range.after(after.clone());
             }
             for entry in entries(&self.service.view.records, range) {
@@ -316,13 +331,14 @@ impl Telling<'_> {
         let Some(key) = RecordKey::from_bytes(ledger_key.key()).filter(|key| scope.includes(key)) else {
             return Ok(false);
         };
-        if self.is_too_old(entry) {
+        if self.is_too_old(entry) || self.service.is_of_expired_redis_key(&key)? {
             return Ok(true);
         }
         let unreadable = |error: polyarch_store::state::StateError| Refusal::Unreadable(error.to_string());
         let record = self.service.view.visible(self.service.view.records.get(&key).map_err(unreadable)?);
         self.examined_bytes += record.encoded_bytes();
-        let reviews = self.service.view.records.get(&Review::key(&key)).map_err(unreadable)?;
+        let review_key = Review::key(&RecordKey::new(key.keyspace(), &key.logical_key()));
+        let reviews = self.service.view.records.get(&review_key).map_err(unreadable)?;
         let claims = Review::claims(&reviews, now().wall_ms);
         for field in record.contested() {
             let Some((state, rule)) = self.state_of(key.keyspace(), field) else { continue };
@@ -368,7 +384,8 @@ impl Telling<'_> {
         // What is removed of a set concurrently is no conflict, though its entry may not know that. And nobody could ask
         // for a value in a keyspace whose definition has not come.
         let of_it = self.catalog.called(settled.key.keyspace());
-        if of_it.is_none_or(|(_, definition)| definition.kind == KeyspaceKind::Set) {
+        let is_member = settled.key.keyspace().is_redis() && redis::Place::is_member(settled.key.key());
+        if is_member || of_it.is_none_or(|(_, definition)| definition.kind == KeyspaceKind::Set) {
             return true;
         }
         let reviewer = settled.reviewer();
@@ -387,7 +404,7 @@ impl Telling<'_> {
     fn view(&self, key: &RecordKey, field: &FieldPath, state: ConflictState) -> ConflictView {
         let called = self.catalog.called(key.keyspace());
         let keyspace = called.map_or_else(|| key.keyspace().to_string(), |(name, _)| name);
-        let (key, field) = (key.key_bytes(), field.clone());
+        let (key, field) = (key.logical_key().into_owned().into(), logical_field(key, field));
         ConflictView {
             keyspace,
             key,
