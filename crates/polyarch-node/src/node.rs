@@ -165,7 +165,8 @@ impl Node {
         };
         let replica_config =
             ReplicaConfig { merge_rules: own_rules, coordination, ..replica_config(config, server_id, cluster_id) };
-        let replica = Replica::open(replica_config, store, frontier, now()).map_err(StartError::Storage)?;
+        let mut replica = Replica::open(replica_config, store, frontier, now()).map_err(StartError::Storage)?;
+        replica.set_cache_databases(settings.redis.cache_databases.clone());
         markers.raise_format(&replica);
         let published = Published::new(
             replica.durable_applied().clone(),

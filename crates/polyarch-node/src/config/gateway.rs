@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use polyarch_protocol::redis::DatabaseId;
 use polyarch_protocol::users::Access;
 use polyarch_transport::CredentialsError;
 use polyarch_transport::tcp::ServerCertificate;
@@ -62,12 +63,24 @@ pub struct GatewayConfig {
     pub connections_max: usize,
     /// `[http]` only: additional host names, without ports, that requests may be addressed to.
     pub allowed_hosts: Vec<String>,
+    /// `[redis]` only: databases that never raise the conflict-rate alarm. It applies even without `listen`.
+    pub cache_databases: Vec<DatabaseId>,
 }
 
 impl Default for GatewayConfig {
     fn default() -> Self {
-        let (listen, anonymous_role, cert, key, allowed_hosts) = Default::default();
-        Self { listen, anonymous_role, tls: false, cert, key, plaintext: false, connections_max: 3_000, allowed_hosts }
+        let (listen, anonymous_role, cert, key, allowed_hosts, cache_databases) = Default::default();
+        Self {
+            listen,
+            anonymous_role,
+            tls: false,
+            cert,
+            key,
+            plaintext: false,
+            connections_max: 3_000,
+            allowed_hosts,
+            cache_databases,
+        }
     }
 }
 

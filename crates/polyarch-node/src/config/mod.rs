@@ -120,7 +120,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("roles", &["admin", "write", "read"]),
     ("cluster", &["restart_check", "expiry_grace_hours", "voter_heartbeat_ms"]),
     ("watch", &["log_mib_min"]),
-    ("redis", &["listen", "anonymous_role", "tls", "cert", "key", "plaintext", "connections_max"]),
+    ("redis", &["listen", "anonymous_role", "tls", "cert", "key", "plaintext", "connections_max", "cache_databases"]),
     ("http", &["listen", "anonymous_role", "tls", "cert", "key", "plaintext", "connections_max", "allowed_hosts"]),
     (
         "limits",

@@ -17,6 +17,7 @@ use super::Conflicts;
 use super::cause::{Clues, ContextFault, Evidence, SkewedClocks};
 use crate::api::conflict_rate::{ConflictRateView, WriteCounts};
 use crate::api::event::Event;
+use crate::api::redis::DatabaseId;
 use crate::cluster::catalog::Catalog;
 use crate::frontier::ContestedField;
 use crate::limits::wire::CONFLICT_RATES_MAX;
@@ -32,6 +33,8 @@ const CONFLICTS_MIN: u64 = 10;
 /// The counts of all keyspaces.
 #[derive(Debug)]
 pub(super) struct ConflictRates {
+    /// Databases whose conflicts are counted, but raise no alarm.
+    caches: Vec<DatabaseId>,
     /// In order of ids, at most [`CONFLICT_RATES_MAX`]: another one is counted once one of them has had no write for a
     /// minute.
     keyspaces: Vec<KeyspaceRate>,
@@ -82,6 +85,11 @@ impl<S: Storage> Replica<S> {
                 self.conflicts.rates.note(Clues { field, fault, clocks });
             }
         }
+    }
+
+    /// Turns the conflict-rate alarm off for these Redis databases.
+    pub fn set_cache_databases(&mut self, databases: Vec<DatabaseId>) {
+        self.conflicts.rates.caches = databases;
     }
 
     /// Tells of keyspaces that have too many conflicts, and of those that no longer have.
@@ -148,7 +156,14 @@ impl Conflicts {
 
 impl ConflictRates {
     pub(super) fn new(now: Now) -> Self {
-        Self { keyspaces: Vec::new(), latest: 0, began_ms: now.mono_ms, gives_context: false, writers: BTreeMap::new() }
+        Self {
+            keyspaces: Vec::new(),
+            latest: 0,
+            caches: Vec::new(),
+            began_ms: now.mono_ms,
+            gives_context: false,
+            writers: BTreeMap::new(),
+        }
     }
 
     fn note_dependencies(&mut self, write_set: &WriteSet) {
@@ -212,7 +227,8 @@ impl ConflictRates {
             if !is_whole {
                 counts.writes = counts.writes.max(rate.last.writes);
             }
-            match (&rate.alarm, has_too_many(counts, per_million_max)) {
+            let is_cache = || self.caches.iter().any(|cache| cache.resolve(catalog) == Ok(Some(rate.keyspace)));
+            match (&rate.alarm, has_too_many(counts, per_million_max) && !is_cache()) {
                 (None, true) => {
                     rate.alarm = rate.alarm_now(catalog);
                     events.extend(rate.alarm.clone());
