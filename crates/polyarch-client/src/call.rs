@@ -16,10 +16,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use polyarch_crdt::SessionToken;
+use polyarch_crdt::redis::Command;
 use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
 use polyarch_protocol::client::{BucketPage, ClientRequest, Refusal, Request, Response, Written};
 use polyarch_protocol::edit::Action;
 use polyarch_protocol::limits::wire::{FRAME_BYTES_MAX, KEY_BYTES_MAX, WRITE_SET_BYTES_MAX};
+use polyarch_protocol::redis::Replies;
 use tokio::time::{Instant, sleep_until};
 
 use crate::client::Client;
@@ -117,9 +119,10 @@ impl Client {
                 needs_leader |= matches!(result, Err(Refusal::NoQuorum { .. } | Refusal::LeaderChanged));
             }
             match &answer {
-                Ok(Ok(Response::Written(Written { dot: Some(gtid), .. })))
-                    if gtid.origin.server_id != CERTIFIED_SERVER_ID =>
-                {
+                Ok(Ok(
+                    Response::Written(Written { dot: Some(gtid), .. })
+                    | Response::Replies(Replies { written: Written { dot: Some(gtid), .. }, .. }),
+                )) if gtid.origin.server_id != CERTIFIED_SERVER_ID => {
                     let is_forwarded = Some(gtid.origin.server_id) != link.server_id();
                     if is_forwarded {
                         self.nodes.learn_routes(&request.request, &link);
@@ -349,7 +352,7 @@ fn is_bulk(request: &Request) -> bool {
             | Request::Conflicts(_)
             | Request::Digest
             | Request::Watch(_)
-    )
+    ) || matches!(request, Request::Commands(commands) if commands.any(Command::reads_range))
 }
 
 fn is_record_read(request: &Request) -> bool {
@@ -361,7 +364,7 @@ fn is_record_read(request: &Request) -> bool {
             | Request::Scan(_)
             | Request::Explain { .. }
             | Request::Lifetime { .. }
-    )
+    ) || matches!(request, Request::Commands(commands) if !commands.writes())
 }
 
 fn is_write(request: &Request) -> bool {

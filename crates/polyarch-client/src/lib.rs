@@ -90,6 +90,7 @@ mod profile;
 mod quiesce;
 mod ranges;
 mod record;
+pub mod redis;
 mod routes;
 mod scan;
 mod schema;

@@ -127,6 +127,9 @@ pub(crate) fn keys(request: &Request) -> Box<dyn Iterator<Item = (&str, &Bytes)>
         Request::Write(write) => Box::new(write.changes.iter().map(|change| (&*change.keyspace, &change.key))),
         Request::Edit(edit) => Box::new(edit.edits.iter().map(|edit| (&*edit.keyspace, &edit.key))),
         Request::Commit(commit) => Box::new(commit.keys()),
+        Request::Commands(commands) if commands.writes() => {
+            Box::new(commands.keys().map(|(database, key)| (database.keyspace(), key)))
+        }
         _ => Box::new(std::iter::empty()),
     }
 }
