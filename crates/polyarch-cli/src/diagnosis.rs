@@ -2,10 +2,12 @@
 
 use std::path::Path;
 
+use polyarch_client::redis::DatabaseId;
 use polyarch_client::{
     Client, ConflictCause, ConflictRateView, FieldRule, KeyspaceKind, Owner, RangesView, RoutingPolicy,
 };
 
+use crate::commands::data::text::is_redis;
 use crate::terminal::{counted, escaped, shell_word};
 
 /// What one node reports about the conflicts of one keyspace.
@@ -13,6 +15,7 @@ use crate::terminal::{counted, escaped, shell_word};
 pub(crate) struct Diagnosis {
     pub(crate) server_id: u32,
     pub(crate) rate: ConflictRateView,
+    pub(crate) is_redis: bool,
     pub(crate) routing: Routing,
     /// The current merge rules, if they are known.
     pub(crate) rules: Option<Vec<FieldRule>>,
@@ -41,7 +44,8 @@ impl Diagnosis {
             ConflictCause::MissingRule { .. } => client.field_rules(&rate.keyspace).await.ok(),
             _ => None,
         };
-        Self { server_id, rate, routing, rules: rules.map(|view| view.rules.rules) }
+        let is_redis = is_redis(client, &rate.keyspace).await.unwrap_or_default();
+        Self { server_id, rate, is_redis, routing, rules: rules.map(|view| view.rules.rules) }
     }
 
     /// Whether misrouted writes can explain half of the recent conflicts, or of all if none is recent.
@@ -75,6 +79,9 @@ impl Diagnosis {
         }
         let any_rule = (self.rate.kind == KeyspaceKind::Doc).then(|| self.choose_rule());
         match &self.rate.cause {
+            ConflictCause::HotKey(_) | ConflictCause::Unclear if self.is_redis => {
+                self.declare_cache().into_iter().chain([self.use_owners()]).collect()
+            }
             ConflictCause::HotKey(_) | ConflictCause::Unclear => {
                 [self.use_owners()].into_iter().chain(any_rule).chain(self.certify()).collect()
             }
@@ -121,6 +128,14 @@ impl Diagnosis {
                  that member is unreachable. To divide the keys among members, see `polyarch ranges set --help`."
             ),
         }
+    }
+
+    fn declare_cache(&self) -> Option<String> {
+        let index = DatabaseId::named(&self.rate.keyspace)?.index();
+        Some(format!(
+            "If this database is a cache, its conflicts are harmless. To turn the alarm off, set `cache_databases = \
+             [{index}]` under [redis] on each node."
+        ))
     }
 
     /// For keys that several sites write, and that have no natural owner.

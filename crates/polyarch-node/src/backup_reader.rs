@@ -55,6 +55,9 @@ pub enum BackupReadError {
         /// The names of the backup's keyspaces.
         known: Vec<String>,
     },
+    /// The keyspace has the kind `redis`, whose keys are not single records.
+    #[error("keyspace `{0}` has the kind redis, and an export would lose its types and deadlines")]
+    Redis(String),
     /// The backup's snapshot file cannot be read.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
@@ -124,7 +127,8 @@ impl BackupReader {
     /// and values that have expired by this machine's clock are omitted.
     ///
     /// # Errors
-    /// [`BackupReadError::UnknownKeyspace`], [`BackupReadError::State`], and the first error of `visit`.
+    /// [`BackupReadError::UnknownKeyspace`], [`BackupReadError::Redis`], [`BackupReadError::State`], and the first
+    /// error of `visit`.
     pub fn scan<E: From<BackupReadError>>(
         &self,
         keyspace: &str,
@@ -150,6 +154,9 @@ impl BackupReader {
             known.sort_unstable();
             BackupReadError::UnknownKeyspace { name: name.to_owned(), known }
         })?;
+        if keyspace.is_redis() {
+            return Err(BackupReadError::Redis(name.to_owned()));
+        }
         Ok(Renderer { catalog, merging, cluster_id: *cluster_id, keyspace, kind: definition.kind })
     }
 }

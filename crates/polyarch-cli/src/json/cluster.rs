@@ -15,6 +15,7 @@ use super::disk::DiskObject;
 use super::gtids;
 use super::ranges::OwnedRangeObject;
 use super::record::Key;
+use super::redis::element_path;
 use crate::advice::{quarantine_remedy, section};
 use crate::alarm_guide;
 use crate::diagnosis::Diagnosis;
@@ -347,7 +348,7 @@ impl<'a> ConflictRateObject<'a> {
         Self {
             server_id,
             keyspace: &rate.keyspace,
-            kind: rate.kind.as_str(),
+            kind: if diagnosis.is_redis { "redis" } else { rate.kind.as_str() },
             alarm: rate.is_alarm,
             minute: rate.minute.into(),
             total: rate.total.into(),
@@ -472,6 +473,9 @@ pub(crate) struct DifferenceObject<'a> {
     keyspace_id: String,
     #[serde(flatten)]
     key: Key,
+    /// The hash field or set member of a Redis key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    element: Option<String>,
     here: Vec<OutlineObject<'a>>,
     there: Vec<OutlineObject<'a>>,
 }
@@ -495,7 +499,14 @@ impl<'a> DifferenceObject<'a> {
         there: &'a [SiblingOutline],
     ) -> Self {
         let [here, there] = [here, there].map(|side| side.iter().map(OutlineObject::from).collect());
-        Self { keyspace, keyspace_id: key.keyspace().to_string(), key: Key::of(key.key()), here, there }
+        Self {
+            keyspace,
+            keyspace_id: key.keyspace().to_string(),
+            key: Key::of(&key.logical_key()),
+            element: element_path(key),
+            here,
+            there,
+        }
     }
 }
 

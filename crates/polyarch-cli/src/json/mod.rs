@@ -17,6 +17,7 @@ pub(crate) mod input;
 mod maintenance;
 pub(crate) mod ranges;
 mod record;
+pub(crate) mod redis;
 pub(crate) mod scanner;
 pub(crate) mod users;
 pub(crate) mod watch;

@@ -182,9 +182,10 @@ struct ExplainedFieldObject {
 }
 
 impl ExplanationObject {
-    pub(crate) fn new(explanation: &Explanation, token: &[u8]) -> Self {
+    pub(crate) fn new(explanation: &Explanation, is_redis: bool, token: &[u8]) -> Self {
         let fields = explanation.fields.iter().map(ExplainedFieldObject::from).collect();
-        Self { kind: explanation.kind.as_str(), fields, token: BASE64.encode(token) }
+        let kind = if is_redis { "redis" } else { explanation.kind.as_str() };
+        Self { kind, fields, token: BASE64.encode(token) }
     }
 }
 
@@ -284,7 +285,7 @@ pub(crate) struct KeyspaceObject<'a> {
 
 impl<'a> KeyspaceObject<'a> {
     pub(crate) fn new(view: &'a KeyspaceView, certified: bool) -> Self {
-        Self { name: &view.name, kind: view.kind.as_str(), id: view.id.to_string(), by_name: view.by_name, certified }
+        Self { name: &view.name, kind: view.kind_name(), id: view.id.to_string(), by_name: view.by_name, certified }
     }
 }
 

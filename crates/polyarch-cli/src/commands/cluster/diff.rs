@@ -20,6 +20,7 @@ use polyarch_protocol::plural;
 
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
+use crate::json::redis::element_path;
 use crate::json::{DiffObject, DifferenceObject};
 use crate::terminal::{Output, escaped};
 use crate::waiting::wait_until;
@@ -50,7 +51,8 @@ Prints one line per key: the keyspace, the key, and the GTIDs of the values on e
 [..]}
 The last line is a summary:
   {\"here\": ID, \"there\": ID, \"equal\", \"buckets_equal\", \"keys\", \"more\", \"unsettled\"}
-\"unsettled\" counts the keys that changed too often to be compared. A key that is not UTF-8 is in \"key_base64\".
+\"unsettled\" counts the keys that changed too often to be compared. A key that is not UTF-8 is in \"key_base64\". \
+Each field of a Redis hash and each member of a Redis set has its own line, with \"element\": \"/NAME\".
 
 Exit status: 0 equal, 1 different, 4 if a node is unreachable or the applied-sets were not equal within --wait.
 
@@ -159,7 +161,8 @@ impl Diff {
         match self.json {
             true => output.json(&DifferenceObject::of(&keyspace, key, here, there)),
             false => {
-                let shown = escaped(key.key());
+                let element = element_path(key).map(|path| format!(" {}", escaped(path.as_bytes())));
+                let shown = escaped(&key.logical_key()) + &element.unwrap_or_default();
                 let sides = described([(pair.here.server_id, here), (pair.there.server_id, there)]);
                 output.line(format_args!("{keyspace}\t{shown}\t{sides}"))
             }

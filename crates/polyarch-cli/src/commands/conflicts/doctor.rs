@@ -160,7 +160,7 @@ mod tests {
 
     fn report(server_id: u32, rate: ConflictRateView) -> Diagnosis {
         let rule = FieldRule { pattern: "/tags/*".to_owned(), rule: "union".to_owned(), is_unlawful: false };
-        Diagnosis { server_id, rate, routing: Routing::default(), rules: Some(vec![rule]) }
+        Diagnosis { server_id, rate, is_redis: false, routing: Routing::default(), rules: Some(vec![rule]) }
     }
 
     #[test]

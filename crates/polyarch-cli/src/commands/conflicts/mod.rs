@@ -50,8 +50,8 @@ Example:
     Show(Which),
     /// Restore a value that lost a conflict, replacing the current value
     #[command(after_help = "\
-The value is written again with the context of a fresh read, and replicates like any other write. In a document, \
-only the fields in which that write conflicted are changed, or only the field given by --field.
+The value is written again with the context of a fresh read, and replicates like any other write. In a document or a \
+Redis hash, only the fields in which that write conflicted are changed, or only the field given by --field.
 
 Exit status: 1 if no responding member has the value, 3 if another reviewer has claimed the key.
 
@@ -65,7 +65,7 @@ Example:
         /// The GTID of the value to restore, as `conflicts show` prints it
         #[arg(long, value_name = "GTID")]
         sibling: Dot,
-        /// Restore only this document field, given as a JSON Pointer
+        /// Restore only this field of a document or a Redis hash, given as a JSON Pointer
         #[arg(long, value_name = "POINTER", value_parser = parse_field)]
         field: Option<FieldPath>,
     },

@@ -1,13 +1,15 @@
 use bytes::Bytes;
 use polyarch_client::{
-    Action, Dot, Error, ExplainedField, Explanation, FieldEdit, FieldOutcome, FieldPath, KeyspaceKind, Record,
-    ReviewAction, Session, SiblingView, Supersede, Written,
+    Action, ConflictOrder, ConflictQuery, ConflictState, ConflictValue, ConflictView, Dot, Error, ExplainedField,
+    Explanation, FieldEdit, FieldOutcome, FieldPath, KeyspaceKind, Record, Refusal, ReviewAction, Session, SiblingView,
+    Supersede, Written,
 };
 use polyarch_crdt::document::{self, DocumentError};
+use polyarch_crdt::redis::Component;
 use serde_json::Value;
 
 use super::ConflictId;
-use crate::commands::data::text::parse_document;
+use crate::commands::data::text::{is_redis, parse_document};
 
 /// A key as it was read in order to settle its conflicts. What is written takes the place of what this read has shown:
 /// a value that came since stays beside it, which is a conflict again.
@@ -15,6 +17,7 @@ pub(crate) struct Reading<'a> {
     session: &'a Session,
     id: &'a ConflictId,
     kind: KeyspaceKind,
+    is_redis: bool,
     record: Option<Record>,
     fields: Vec<ExplainedField>,
 }
@@ -24,7 +27,14 @@ impl<'a> Reading<'a> {
         // What comes between the two is then in the second, which people look at, and not in the context of the first.
         let record = session.get(&id.keyspace, &id.key).await?;
         let Explanation { kind, fields, .. } = session.explain(&id.keyspace, &id.key).await?;
-        Ok(Self { session, id, kind, record, fields })
+        let is_redis = kind == KeyspaceKind::Lww && is_redis(session, &id.keyspace).await?;
+        let fields = if is_redis { redis_conflicts(session, id).await? } else { fields };
+        Ok(Self { session, id, kind, is_redis, record, fields })
+    }
+
+    /// Whether all conflicts of the key are in the fields of a Redis hash.
+    pub(crate) fn is_hash(&self) -> bool {
+        self.is_redis && self.fields.iter().all(|field| field.path.is_below(&FieldPath::opaque()))
     }
 
     /// Whether the key holds a document, whose fields are settled one by one.
@@ -41,7 +51,8 @@ impl<'a> Reading<'a> {
             let mut others = self.fields.iter().map(|other| &other.path);
             others.any(|other| other.is_below(&field.path) || field.path.is_below(other))
         };
-        let is_contested = |field: &ExplainedField| !adds_up && (differs(field) || has_another_shape(field));
+        let is_contested =
+            |field: &ExplainedField| !adds_up && (self.is_redis || differs(field) || has_another_shape(field));
         let is_meant = |field: &ExplainedField| only.is_none_or(|only| field.path == *only);
         self.fields.iter().filter(|field| is_meant(field) && is_contested(field)).collect()
     }
@@ -78,7 +89,14 @@ impl<'a> Reading<'a> {
 
     /// Changes fields; a value that is no document is one field.
     pub(crate) async fn change(&self, mut edits: Vec<FieldEdit>) -> Result<Written, Error> {
-        let action = match self.is_document() {
+        if self.is_redis {
+            edits.retain(|edit| edit.path.as_str() != Component::TYPE_PATH);
+            if edits.is_empty() {
+                let (keyspace, feature) = (self.id.keyspace.clone(), "choosing a whole hash or set".to_owned());
+                return Err(Error::Refused(Refusal::NotForRedis { keyspace, feature }));
+            }
+        }
+        let action = match self.is_document() || edits.iter().any(|edit| edit.path != FieldPath::opaque()) {
             true => Action::SetFields(edits),
             false => edits.pop().and_then(|edit| edit.put).map_or(Action::Delete, Action::Put),
         };
@@ -90,6 +108,26 @@ impl<'a> Reading<'a> {
         let supersede = self.record.as_ref().map_or(Supersede::Nothing, Record::shown);
         self.session.review(self.id.review(ReviewAction::Resolve { action, supersede })).await
     }
+}
+
+/// The conflicting parts of a Redis key. An explanation also has sums and deadlines, and only the first fields of a hash.
+async fn redis_conflicts(session: &Session, id: &ConflictId) -> Result<Vec<ExplainedField>, Error> {
+    let query = ConflictQuery {
+        keyspace: Some(id.keyspace.clone()),
+        key: Some(id.key.clone()),
+        states: vec![ConflictState::Merged],
+        since_ms: 0,
+        limit: u32::MAX,
+        order: ConflictOrder::Newest,
+        after: None,
+    };
+    let sibling = |ConflictValue { dot, known }| known.map(|(hlc, value)| SiblingView { dot, hlc, value });
+    let field = |ConflictView { field, values, rule, .. }| {
+        let siblings: Vec<SiblingView> = values.into_iter().filter_map(sibling).collect();
+        let latest = siblings.iter().max_by_key(|sibling| (sibling.hlc, sibling.dot))?.value.clone();
+        Some(ExplainedField { path: field, siblings, outcome: FieldOutcome::Merged(latest), rule })
+    };
+    Ok(session.conflicts(query).await?.conflicts.into_iter().filter_map(field).collect())
 }
 
 /// Gives each of these fields the value that a write gave it, if it gave it one.

@@ -20,7 +20,7 @@ The ledger records who resolved the conflict. The command supersedes only the va
 write is kept and reopens the conflict; in an lww keyspace, reads return the later value and the ledger has the other.
 
 For a document, --value is the whole document, or one field with --field. It is parsed as JSON if possible, and is \
-otherwise a string.
+otherwise a string. For a Redis hash, --value needs --field /NAME, and is stored as it is.
 
 Exit status: 1 if the key has no conflict, 3 if another reviewer has claimed the key.
 
@@ -36,7 +36,7 @@ pub(crate) struct Resolve {
     which: Which,
     #[command(flatten)]
     decision: Decision,
-    /// Resolve only this document field, given as a JSON Pointer
+    /// Resolve only this field of a document or a Redis hash, given as a JSON Pointer
     #[arg(long, value_name = "POINTER", value_parser = parse_field)]
     field: Option<FieldPath>,
 }
@@ -95,7 +95,11 @@ impl Decision {
             Self { patch: Some(patch), .. } => {
                 return Ok(reading.resolve(Action::Patch(text::decoded(value_of(&patch)?)?.into())).await?);
             }
-            Self { value: Some(value), .. } => match field.filter(|_| reading.is_document()) {
+            Self { value: Some(value), .. } => match field {
+                None if reading.is_hash() => {
+                    return Err(Failure::usage("the key is a hash, so --value needs --field /NAME"));
+                }
+                Some(path) if !reading.is_document() => vec![FieldEdit { path, put: Some(value_of(&value)?.into()) }],
                 Some(path) => {
                     let value = text::json_or_string(value_of(&value)?, &path)?;
                     vec![FieldEdit { path, put: Some(document::text(&value)) }]

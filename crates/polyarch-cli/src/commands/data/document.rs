@@ -5,11 +5,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use clap::Args;
-use polyarch_client::{ExplainedField, FieldOutcome, SiblingView};
+use polyarch_client::{ExplainedField, FieldOutcome, KeyspaceKind, SiblingView};
 
 use super::conditions::ConditionArguments;
 use super::idempotency::IdempotencyArguments;
 use super::record::{RecordPlace, value_of};
+use super::text::is_redis;
 use crate::commands::print_written;
 use crate::connection::{ConnectionArguments, SessionArguments, parse_duration};
 use crate::failure::Failure;
@@ -179,10 +180,11 @@ impl Explain {
         connection.run(async |connection| {
             let session = self.session.session(&connection.client)?;
             let explanation = session.explain(&self.place.keyspace, self.place.key()).await?;
+            let is_redis = explanation.kind == KeyspaceKind::Lww && is_redis(&session, &self.place.keyspace).await?;
             let mut output = Output::stdout();
             match self.json {
-                true => output.json(&ExplanationObject::new(&explanation, &session.token()))?,
-                false => explanation.fields.iter().try_for_each(|field| print_field(field, &mut output))?,
+                true => output.json(&ExplanationObject::new(&explanation, is_redis, &session.token()))?,
+                false => explanation.fields.iter().try_for_each(|field| print_field(field, is_redis, &mut output))?,
             }
             output.flush()?;
             if explanation.fields.is_empty() { Err(self.place.not_found()) } else { Ok(()) }
@@ -190,7 +192,7 @@ impl Explain {
     }
 }
 
-fn print_field(field: &ExplainedField, output: &mut Output) -> Result<(), Failure> {
+fn print_field(field: &ExplainedField, is_redis: bool, output: &mut Output) -> Result<(), Failure> {
     let name = match field.path.as_str() {
         "" => "value".to_owned(),
         path => escaped(path.as_bytes()).to_string(),
@@ -207,6 +209,7 @@ fn print_field(field: &ExplainedField, output: &mut Output) -> Result<(), Failur
         FieldOutcome::NotMerged(value, reason) => {
             format!("{name} = {}, the latest; rule `{rule}` is not applied: {reason}", shown(value))
         }
+        FieldOutcome::Hidden if is_redis => format!("{name} is hidden by a concurrent write of another type"),
         FieldOutcome::Hidden => format!("{name} is hidden by a write to a parent or child field"),
     };
     output.line(line)?;

@@ -1,6 +1,7 @@
 //! `polyarch keyspace`: create, list, change and remove keyspaces.
 
 use clap::{Args, Subcommand, ValueEnum};
+use polyarch_client::redis::DatabaseId;
 use polyarch_client::{Client, Error, KeyspaceKind, KeyspaceStats, KeyspaceView, Refusal, Sequence, Written};
 
 use super::text::kind_of;
@@ -220,17 +221,21 @@ pub(crate) enum Kind {
     Set,
     /// Counters
     Counter,
+    /// A Redis database; the name must be redis-0 to redis-15
+    Redis,
 }
 
-impl From<Kind> for KeyspaceKind {
-    fn from(kind: Kind) -> Self {
-        match kind {
-            Kind::Lww => Self::Lww,
-            Kind::Mv => Self::Mv,
-            Kind::Doc => Self::Doc,
-            Kind::Set => Self::Set,
-            Kind::Counter => Self::Counter,
-        }
+impl Kind {
+    /// `None` for `redis`, which has no [`KeyspaceKind`].
+    fn plain(self) -> Option<KeyspaceKind> {
+        Some(match self {
+            Self::Lww => KeyspaceKind::Lww,
+            Self::Mv => KeyspaceKind::Mv,
+            Self::Doc => KeyspaceKind::Doc,
+            Self::Set => KeyspaceKind::Set,
+            Self::Counter => KeyspaceKind::Counter,
+            Self::Redis => return None,
+        })
     }
 }
 
@@ -239,19 +244,18 @@ impl Keyspace {
         match self {
             Self::Create { name, kind, certified, sequence, if_not_exists, json } => {
                 connection.run(async |connection| {
-                    let created = match sequence.sequence() {
-                        ids if certified => {
-                            connection
-                                .client
-                                .create_certified_keyspace_with(&name, kind.into(), ids.unwrap_or_default())
-                                .await
+                    let (client, ids) = (&connection.client, sequence.sequence());
+                    let created = match (kind.plain(), ids) {
+                        (None, _) => client.create_database(database(&name, certified || ids.is_some())?).await,
+                        (Some(kind), _) if certified => {
+                            client.create_certified_keyspace_with(&name, kind, ids.unwrap_or_default()).await
                         }
-                        Some(ids) => connection.client.create_keyspace_with_sequence(&name, kind.into(), ids).await,
-                        None => connection.client.create_keyspace(&name, kind.into()).await,
+                        (Some(kind), Some(ids)) => client.create_keyspace_with_sequence(&name, kind, ids).await,
+                        (Some(kind), None) => client.create_keyspace(&name, kind).await,
                     };
                     let written = match created {
                         Err(Error::Refused(Refusal::KeyspaceExists(_))) if if_not_exists => {
-                            existing(connection, &name, kind.into(), certified).await?
+                            existing(connection, &name, kind, certified).await?
                         }
                         written => written?,
                     };
@@ -282,9 +286,10 @@ impl Keyspace {
             }),
             Self::Rename { old, new, json } => connection
                 .run(async |connection| print_written(&connection.client.rename_keyspace(&old, &new).await?, json)),
-            Self::Alter { name, kind, dry_run, json } => connection.run(async |connection| match dry_run {
-                true => print_alter_plan(&connection.bulk_client().session(), &name, kind.into(), json).await,
-                false => print_written(&connection.client.alter_keyspace(&name, kind.into()).await?, json),
+            Self::Alter { name, kind, dry_run, json } => connection.run(async |connection| match kind.plain() {
+                None => Err(Failure::usage("no keyspace can change to the kind redis")),
+                Some(kind) if dry_run => print_alter_plan(&connection.bulk_client().session(), &name, kind, json).await,
+                Some(kind) => print_written(&connection.client.alter_keyspace(&name, kind).await?, json),
             }),
             Self::Pin { name, server_id, json } => connection.run(async |connection| {
                 let session = connection.client.session();
@@ -299,6 +304,13 @@ impl Keyspace {
             }
         }
     }
+}
+
+fn database(name: &str, has_settings: bool) -> Result<DatabaseId, Failure> {
+    if has_settings {
+        return Err(Failure::usage("--kind redis cannot be combined with --certified, --id-increment or --id-span"));
+    }
+    DatabaseId::named(name).ok_or_else(|| Failure::usage("a keyspace of kind redis must be named redis-0 to redis-15"))
 }
 
 async fn confirm(client: &Client, effect: &str, name: &str, is_confirmed: bool) -> Result<(), Failure> {
@@ -352,21 +364,15 @@ async fn print_alter_plan(client: &Client, name: &str, kind: KeyspaceKind, json:
 }
 
 /// Checks the kind of an existing keyspace, and returns an empty write whose token covers the keyspace's creation.
-async fn existing(
-    connection: &Connection,
-    name: &str,
-    kind: KeyspaceKind,
-    is_certified: bool,
-) -> Result<Written, Failure> {
+async fn existing(connection: &Connection, name: &str, kind: Kind, is_certified: bool) -> Result<Written, Failure> {
     let session = connection.client.session();
     // The key is irrelevant: every read gives the session the node's token.
     session.get(name, [0]).await?;
     let (keyspaces, certified) = (session.keyspaces().await?, session.certification().await?.keyspaces);
     if let Some(held) = keyspaces.iter().find(|keyspace| keyspace.by_name && keyspace.name == name) {
-        let named = |kind: KeyspaceKind, is_certified| {
-            format!("{}{}", kind.as_str(), if is_certified { " (certified)" } else { "" })
-        };
-        let (is, wanted) = (named(held.kind, certified.contains(&held.id)), named(kind, is_certified));
+        let named = |kind: &str, is_certified| format!("{kind}{}", if is_certified { " (certified)" } else { "" });
+        let kind = kind.plain().map_or("redis", |kind| kind.as_str());
+        let (is, wanted) = (named(held.kind_name(), certified.contains(&held.id)), named(kind, is_certified));
         if is != wanted {
             return Err(Failure::refused(format_args!(
                 "keyspace `{name}` already exists with kind {is}, not {wanted}"
@@ -382,5 +388,5 @@ async fn existing(
 fn described(keyspace: &KeyspaceView, is_certified: bool) -> String {
     let how = if keyspace.by_name { "" } else { "\t(addressed by id only)" };
     let certified = if is_certified { "\tcertified" } else { "" };
-    format!("{}\t{}\t{}{certified}{how}", keyspace.name, keyspace.kind.as_str(), keyspace.id)
+    format!("{}\t{}\t{}{certified}{how}", keyspace.name, keyspace.kind_name(), keyspace.id)
 }

@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, Cursor, ErrorKind, Read};
 
 use flate2::read::MultiGzDecoder;
-use polyarch_client::{Client, Error, FieldPath, KeyspaceKind, Refusal};
+use polyarch_client::{Client, Error, FieldPath, KeyspaceKind, KeyspaceView, Refusal};
 use polyarch_crdt::document::{self, DocumentError};
 use serde_json::Value;
 
@@ -78,10 +78,19 @@ pub(crate) async fn value_for(client: &Client, keyspace: &str, value: Vec<u8>) -
 
 /// The kind of the keyspace with this name or id.
 pub(crate) async fn kind_of(client: &Client, keyspace: &str) -> Result<KeyspaceKind, Error> {
+    view_of(client, keyspace).await.map(|view| view.kind)
+}
+
+/// Whether a keyspace has the kind `redis`, which [`kind_of`] reports as `lww`.
+pub(crate) async fn is_redis(client: &Client, keyspace: &str) -> Result<bool, Error> {
+    view_of(client, keyspace).await.map(|view| view.id.is_redis())
+}
+
+async fn view_of(client: &Client, keyspace: &str) -> Result<KeyspaceView, Error> {
     let keyspaces = client.keyspaces().await?;
     let found =
-        keyspaces.iter().find(|view| (view.by_name && view.name == keyspace) || view.id.to_string() == keyspace);
-    found.map(|view| view.kind).ok_or_else(|| Error::Refused(Refusal::UnknownKeyspace(keyspace.to_owned())))
+        keyspaces.into_iter().find(|view| (view.by_name && view.name == keyspace) || view.id.to_string() == keyspace);
+    found.ok_or_else(|| Error::Refused(Refusal::UnknownKeyspace(keyspace.to_owned())))
 }
 
 fn decode(input: impl Read) -> io::Result<Vec<u8>> {

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use polyarch_client::Client;
+use polyarch_client::{Client, Error, Refusal};
 use polyarch_node::{BackupReadError, NodeBuilder};
 use tokio::runtime::Builder;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::destination::Destination;
+use crate::commands::data::text::is_redis;
 use crate::connection::{ConnectionArguments, ReadArguments};
 use crate::failure::Failure;
 use crate::json::RecordObject;
@@ -31,7 +32,7 @@ const STALLED_WAIT: Duration = Duration::from_secs(1);
 Each line is a record: {\"key\", \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}], \"context\"}
 Keys and values that are not UTF-8 are written as \"key_base64\" and \"value_base64\". A document is exported as a read \
 returns it, without the concurrent values of its fields. A set has one line per element. Expired values are \
-omitted, and deadlines are not exported.
+omitted, and deadlines are not exported. A keyspace of kind redis cannot be exported; use `polyarch backup`.
 
 A regular file is replaced atomically, and symbolic links are followed. A pipe or a device is written to directly.
 
@@ -83,6 +84,12 @@ async fn from_node(client: &Client, keyspace: &str, mut exporter: Exporter) -> R
         false => None,
     };
     let exported = async {
+        match is_redis(client, keyspace).await {
+            Ok(true) => return Err(BackupReadError::Redis(keyspace.to_owned()).into()),
+            // The scan reports whether an unlisted keyspace is absent or not granted.
+            Ok(false) | Err(Error::Refused(Refusal::UnknownKeyspace(_))) => {}
+            Err(error) => return Err(error.into()),
+        }
         // In a session no page is older than the previous one.
         let mut scan = client.session().scan(keyspace, "");
         while let Some((key, record)) = scan.next().await? {
@@ -166,6 +173,9 @@ impl From<BackupReadError> for Failure {
         match error {
             BackupReadError::Verify(_) => {
                 Self::usage(error).hint("--from-backup needs a directory from `polyarch backup`")
+            }
+            BackupReadError::Redis(_) => {
+                Self::refused(error).hint("`polyarch backup` and `polyarch restore` keep all of it")
             }
             BackupReadError::Snapshot(error) => error.into(),
             BackupReadError::Damaged { .. } | BackupReadError::UnknownKeyspace { .. } => Self::refused(error),
