@@ -97,6 +97,11 @@ impl ConnectionArguments {
         self.write_concern.is_some()
     }
 
+    /// Removes the write concern, for a command that waits for it once, after all of its writes.
+    pub(crate) fn take_write_concern(&mut self) -> Option<WriteConcern> {
+        self.write_concern.take()
+    }
+
     /// The profile, with `--node` and `--timeout` applied.
     pub(crate) fn profile(&self) -> Result<Profile, Failure> {
         let mut profile = match &self.profile {

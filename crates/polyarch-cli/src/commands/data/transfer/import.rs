@@ -8,6 +8,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use polyarch_client::{Client, KeyspaceKind};
 
 use super::format::{Format, ReadOptions};
+use super::from_redis::{self, Options};
 use super::pipeline::{Pipeline, read_ahead};
 use super::source::{Dialect, Selection};
 use super::summary::Summary;
@@ -18,8 +19,14 @@ use crate::failure::{Failure, Status};
 use crate::signals::StopSignals;
 use crate::terminal::{Output, Place, note};
 
-/// Load records from a JSON, CSV or TSV file into a keyspace
+const FILE_ARGUMENTS: [&str; 9] =
+    ["keyspace", "file", "format", "key_field", "value_field", "delimiter", "header_line", "no_quotes", "quotes"];
+
+/// Load records from a JSON, CSV or TSV file, or from a Redis server
 #[derive(Debug, Args)]
+#[command(
+    override_usage = "polyarch import [OPTIONS] <KEYSPACE> <FILE>\n       polyarch import [OPTIONS] --from-redis <URL>"
+)]
 #[command(after_help = "\
 The format is recognized from the content. The file can be UTF-8 or UTF-16, and compressed with gzip.
   jsonl     {\"key\": \"a\", \"value\": \"one\"} on each line, or the output of `polyarch export`
@@ -51,16 +58,34 @@ With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"rep
   repeated          overwritten by a later record of the file with the same key
   dropped           siblings that the keyspace cannot store
 
+--from-redis copies the strings, hashes, sets and deadlines of database N to the keyspace redis-N. It reads the \
+database in the URL, or else all databases. Missing fields and members are added to existing keys, and --replace \
+replaces whole keys. The password can be in $REDISCLI_AUTH, and the CA certificate for rediss:// in $SSL_CERT_FILE.
+
+With --from-redis and --json: {\"records\", \"put\", \"unchanged\", \"skipped\", \"unsupported\", \"too_large\", \
+\"other_databases\", \"left_out\": [{\"database\", \"key\", \"reason\"}], \"dry_run\"}
+  records           the keys that were read: the sum of the next five counts
+  unsupported       keys of other types, such as lists
+  too_large         keys with a name, value or element over the limits
+  other_databases   keys in databases above 15, which are not read
+  left_out          the first 1,000 skipped, unsupported and too large keys each
+
 Examples:
+  polyarch import --from-redis redis://127.0.0.1:6379
   polyarch import notes notes.csv
   polyarch import profiles people.csv --key-field email --dry-run
   polyarch import stock items.json.gz --key-field sku --value-field count
   polyarch export notes | polyarch --profile other.toml import notes - --replace")]
 pub(crate) struct Import {
     /// The keyspace's name or id
-    keyspace: String,
+    #[arg(required_unless_present = "from_redis")]
+    keyspace: Option<String>,
     /// The file to read, or `-` for standard input
-    file: OsString,
+    #[arg(required_unless_present = "from_redis")]
+    file: Option<OsString>,
+    /// Read a running Redis or Valkey server instead of a file, such as `redis://USER:PASSWORD@HOST:6379/0`
+    #[arg(long, value_name = "URL", conflicts_with_all = FILE_ARGUMENTS)]
+    from_redis: Option<String>,
     /// The file's format [default: recognized from the content]
     #[arg(long, ignore_case = true)]
     format: Option<Format>,
@@ -85,7 +110,7 @@ pub(crate) struct Import {
     /// Overwrite keys that have another value
     #[arg(long)]
     replace: bool,
-    /// Check the file and report what would be imported, without writing
+    /// Check the input and report what would be imported, without writing
     #[arg(long)]
     dry_run: bool,
     /// Print the counts as one JSON object
@@ -95,11 +120,24 @@ pub(crate) struct Import {
 
 impl Import {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
-        let place = Place::from(self.file.as_os_str());
+        match (&self.from_redis, &self.keyspace, &self.file) {
+            (Some(url), ..) => from_redis::run(
+                url,
+                Options { replaces: self.replace, is_dry_run: self.dry_run, json: self.json },
+                connection,
+            ),
+            (None, Some(keyspace), Some(file)) => {
+                self.import_file(keyspace, &Place::from(file.as_os_str()), connection)
+            }
+            _ => unreachable!("clap requires a URL, or a keyspace and a file"),
+        }
+    }
+
+    fn import_file(&self, keyspace: &str, place: &Place, connection: ConnectionArguments) -> Result<(), Failure> {
         let (input, file_bytes) = place.open()?;
         connection.run(async |connection| {
             let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
-            let target = self.target(&connection.bulk_client()).await?;
+            let target = self.target(&connection.bulk_client(), keyspace).await?;
             let (session, progress) = (target.client.clone(), progress_bar(file_bytes));
             let mut messages = read_ahead(progress.wrap_read(input), place.name(), self.options(), target.kind);
             let mut pipeline = Pipeline::new(target, place.name(), progress);
@@ -117,16 +155,16 @@ impl Import {
         })
     }
 
-    async fn target(&self, client: &Client) -> Result<Target, Failure> {
+    async fn target(&self, client: &Client, keyspace: &str) -> Result<Target, Failure> {
         let client = Client::clone(&client.session());
-        let kind = kind_of(&client, &self.keyspace).await?;
+        let kind = kind_of(&client, keyspace).await?;
         if matches!(kind, KeyspaceKind::Counter | KeyspaceKind::Set) && self.options().selection.value_name().is_none()
         {
             let kind = kind.as_str();
             return Err(Failure::usage(format_args!("--key-field produces documents, but this is a {kind} keyspace"))
                 .hint("select the column or field with the values with --value-field NAME"));
         }
-        Ok(Target { client, keyspace: self.keyspace.clone(), kind, replaces: self.replace, is_dry_run: self.dry_run })
+        Ok(Target { client, keyspace: keyspace.to_owned(), kind, replaces: self.replace, is_dry_run: self.dry_run })
     }
 
     fn options(&self) -> ReadOptions {
@@ -164,10 +202,10 @@ fn parse_delimiter(text: &str) -> Result<u8, &'static str> {
     }
 }
 
-/// Drawn on stderr, and only on a terminal. The position counts the bytes of the file before decompression.
-fn progress_bar(file_bytes: Option<u64>) -> ProgressBar {
-    let (progress, template) = match file_bytes {
-        Some(bytes) => (ProgressBar::new(bytes), "{bar:40} {percent:>3}%  {msg}  {eta} left"),
+/// Drawn on stderr, and only on a terminal. The position counts Redis keys, or bytes before decompression.
+pub(super) fn progress_bar(total: Option<u64>) -> ProgressBar {
+    let (progress, template) = match total {
+        Some(total) => (ProgressBar::new(total), "{bar:40} {percent:>3}%  {msg}  {eta} left"),
         None => (ProgressBar::new_spinner(), "{spinner} {msg}  {elapsed}"),
     };
     let progress = progress.with_style(ProgressStyle::with_template(template).expect("both templates are valid"));

@@ -8,11 +8,14 @@
 //! - `target`: the rules for keys that already exist.
 //! - `summary`: counts and reports the outcomes.
 //!
+//! `from_redis` imports from a Redis server instead.
+//!
 //! An export reads a node or a backup, and writes to a `destination`.
 
 mod destination;
 mod export;
 mod format;
+mod from_redis;
 mod header;
 mod import;
 mod json_records;

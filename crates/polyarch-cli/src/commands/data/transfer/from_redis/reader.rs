@@ -1,0 +1,240 @@
+//! Reads all keys of a Redis server. It requests the sizes before the values, so that memory is bounded on both sides.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use polyarch_client::redis::{DatabaseId, Expiry, Type};
+use redis::{Cmd, ErrorKind, FromRedisValue, RedisResult, Value, cmd, from_redis_value};
+use tokio::sync::mpsc::{self, Receiver, Sender};
+
+use super::server::{Address, Server, Survey};
+use crate::failure::Failure;
+
+/// Longer values are not imported, whatever the node's limits.
+pub(super) const VALUE_BYTES_MAX: usize = 4 << 20;
+/// About how many keys or elements, and how many bytes, one round trip reads.
+const PAGE_ITEMS: usize = 1_000;
+const PAGE_BYTES: usize = 4 << 20;
+/// The assumed size of an element if the server rejects `MEMORY USAGE`.
+const ELEMENT_BYTES_GUESS: usize = 16 << 10;
+
+/// The output of the reading thread.
+pub(super) enum Message {
+    Start(Survey),
+    Keys(Vec<SourceKey>),
+    End(Result<(), Failure>),
+}
+
+pub(super) struct SourceKey {
+    pub(super) key: Key,
+    pub(super) content: Content,
+}
+
+pub(super) struct Key {
+    pub(super) database: DatabaseId,
+    pub(super) name: Bytes,
+    /// The time to live in milliseconds, and when it was read. An absolute time would depend on the server's clock.
+    ttl: Option<(i64, Instant)>,
+}
+
+pub(super) enum Content {
+    /// The first page, and the remaining pages of a large collection.
+    Elements(Type, Vec<Element>, Option<Receiver<Vec<Element>>>),
+    /// Another type, by name.
+    Unsupported(String),
+    TooLarge,
+}
+
+/// A name and a value. A string is one element without a name, and a set member has no value.
+pub(super) type Element = (Bytes, Bytes);
+
+impl Key {
+    pub(super) fn expiry(&self) -> Expiry {
+        self.ttl.map_or(Expiry::Never, |(ms, read)| Expiry::In(ms - read.elapsed().as_millis() as i64))
+    }
+}
+
+/// Not `spawn_blocking`: after a signal, the runtime would wait for a server that may not respond.
+pub(super) fn spawn(address: Address) -> Receiver<Message> {
+    let (sender, receiver) = mpsc::channel(1);
+    std::thread::spawn(move || {
+        let ended = read_all(&address, &sender).map_err(|error| address.failure(&error));
+        // Sending fails if the import has already stopped.
+        let _ = send(&sender, Message::End(ended));
+    });
+    receiver
+}
+
+fn read_all(address: &Address, sender: &Sender<Message>) -> RedisResult<()> {
+    let (mut server, survey) = address.connect()?;
+    send(sender, Message::Start(survey.clone()))?;
+    survey
+        .databases
+        .into_iter()
+        .try_for_each(|database| Reader { server: &mut server, database, sender }.read_database())
+}
+
+fn send(sender: &Sender<Message>, message: Message) -> RedisResult<()> {
+    sender.blocking_send(message).map_err(|_| (ErrorKind::Client, "the import has stopped").into())
+}
+
+struct Reader<'a> {
+    server: &'a mut Server,
+    database: DatabaseId,
+    sender: &'a Sender<Message>,
+}
+
+/// A key whose type and approximate size are known.
+struct Measured {
+    name: Bytes,
+    of: Type,
+    bytes: usize,
+    page_elements: usize,
+}
+
+impl Reader<'_> {
+    fn read_database(&mut self) -> RedisResult<()> {
+        self.server.select(self.database)?;
+        let mut cursor = 0;
+        loop {
+            let (next, names) = scan_page(self.server.call(cmd("SCAN").arg(cursor).arg("COUNT").arg(PAGE_ITEMS))?)?;
+            let typed = self.read_types(names)?;
+            let measured = self.measure(typed)?;
+            super::chunks(&measured, PAGE_BYTES, |key| key.bytes).try_for_each(|keys| self.read_values(keys))?;
+            if next == 0 {
+                return Ok(());
+            }
+            cursor = next;
+        }
+    }
+
+    fn read_types(&mut self, names: Vec<Bytes>) -> RedisResult<Vec<(Bytes, Type)>> {
+        let replies = self.server.pipeline(names.iter().map(|name| [on_key("TYPE", name)]))?;
+        let mut typed = Vec::new();
+        for (name, [reply]) in names.into_iter().zip(replies) {
+            let found: String = parse(reply)?;
+            match [Type::String, Type::Hash, Type::Set].into_iter().find(|of| of.as_str() == found) {
+                Some(of) => typed.push((name, of)),
+                None if found == "none" => {}
+                None => self.leave_out(name, Content::Unsupported(found))?,
+            }
+        }
+        Ok(typed)
+    }
+
+    fn measure(&mut self, keys: Vec<(Bytes, Type)>) -> RedisResult<Vec<Measured>> {
+        let length_command = |of| match of {
+            Type::String => "STRLEN",
+            Type::Hash => "HLEN",
+            Type::Set => "SCARD",
+        };
+        let commands = keys.iter().map(|(name, of)| [on_key(length_command(*of), name), on_key("MEMORY USAGE", name)]);
+        let (replies, mut measured) = (self.server.pipeline(commands)?, Vec::new());
+        for ((name, of), [length, memory]) in keys.into_iter().zip(replies) {
+            let Some(length) = unless_deleted(length)? else { continue };
+            let length: usize = from_redis_value(length)?;
+            let bytes = match of {
+                Type::String if length > VALUE_BYTES_MAX => {
+                    self.leave_out(name, Content::TooLarge)?;
+                    continue;
+                }
+                Type::String => length,
+                Type::Hash | Type::Set => parse(memory).unwrap_or(length.saturating_mul(ELEMENT_BYTES_GUESS)),
+            };
+            let page_elements = (PAGE_BYTES.saturating_mul(length) / bytes.max(1)).clamp(1, PAGE_ITEMS);
+            measured.push(Measured { name, of, bytes, page_elements });
+        }
+        Ok(measured)
+    }
+
+    fn read_values(&mut self, keys: &[Measured]) -> RedisResult<()> {
+        let replies = self.server.pipeline(keys.iter().map(|key| [key.read_command(0), on_key("PTTL", &key.name)]))?;
+        let (now, mut batch, mut unfinished) = (Instant::now(), Vec::new(), Vec::new());
+        for (measured, [page, ttl_ms]) in keys.iter().zip(replies) {
+            // PTTL returns -1 for a key without a deadline, and -2 for an absent key.
+            let (Some(page), ttl_ms @ -1..) = (unless_deleted(page)?, parse::<i64>(ttl_ms)?) else { continue };
+            let key = Key {
+                database: self.database,
+                name: measured.name.clone(),
+                ttl: (ttl_ms >= 0).then_some((ttl_ms, now)),
+            };
+            match measured.elements(page)? {
+                (0, elements) => batch.push(SourceKey { key, content: Content::Elements(measured.of, elements, None) }),
+                (cursor, elements) => unfinished.push((measured, key, cursor, elements)),
+            }
+        }
+        send(self.sender, Message::Keys(batch))?;
+        for (measured, key, cursor, elements) in unfinished {
+            let (pages, rest) = mpsc::channel(1);
+            let content = Content::Elements(measured.of, elements, Some(rest));
+            send(self.sender, Message::Keys(vec![SourceKey { key, content }]))?;
+            self.read_rest(measured, cursor, &pages)?;
+        }
+        Ok(())
+    }
+
+    fn read_rest(&mut self, key: &Measured, mut cursor: u64, pages: &Sender<Vec<Element>>) -> RedisResult<()> {
+        while cursor != 0
+            && let Some(page) = unless_deleted(self.server.call(&key.read_command(cursor)))?
+        {
+            let (next, elements) = key.elements(page)?;
+            // The target closes the channel if it leaves the key out.
+            cursor = if pages.blocking_send(elements).is_ok() { next } else { 0 };
+        }
+        Ok(())
+    }
+
+    fn leave_out(&self, name: Bytes, content: Content) -> RedisResult<()> {
+        let key = Key { database: self.database, name, ttl: None };
+        send(self.sender, Message::Keys(vec![SourceKey { key, content }]))
+    }
+}
+
+impl Measured {
+    fn read_command(&self, cursor: u64) -> Cmd {
+        let mut scan = match self.of {
+            Type::String => return on_key("GET", &self.name),
+            Type::Hash => on_key("HSCAN", &self.name),
+            Type::Set => on_key("SSCAN", &self.name),
+        };
+        scan.arg(cursor).arg("COUNT").arg(self.page_elements);
+        scan
+    }
+
+    /// The next cursor and the elements in a reply to [`Measured::read_command`].
+    fn elements(&self, reply: Value) -> RedisResult<(u64, Vec<Element>)> {
+        if self.of == Type::String {
+            return Ok((0, vec![(Bytes::new(), from_redis_value::<Vec<u8>>(reply)?.into())]));
+        }
+        let (cursor, items) = scan_page(reply)?;
+        let elements = match self.of {
+            Type::Hash => items.as_chunks().0.iter().map(|[field, value]| (field.clone(), value.clone())).collect(),
+            _ => items.into_iter().map(|member| (member, Bytes::new())).collect(),
+        };
+        Ok((cursor, elements))
+    }
+}
+
+fn on_key(words: &str, key: &[u8]) -> Cmd {
+    let mut command = Cmd::new();
+    words.split(' ').fold(&mut command, Cmd::arg).arg(key);
+    command
+}
+
+fn parse<T: FromRedisValue>(reply: RedisResult<Value>) -> RedisResult<T> {
+    Ok(from_redis_value(reply?)?)
+}
+
+fn scan_page(reply: Value) -> RedisResult<(u64, Vec<Bytes>)> {
+    let (cursor, items): (u64, Vec<Vec<u8>>) = from_redis_value(reply)?;
+    Ok((cursor, items.into_iter().map(Bytes::from).collect()))
+}
+
+/// `None` if the key was deleted since its type was read, even if a key of another type has its name now.
+fn unless_deleted(reply: RedisResult<Value>) -> RedisResult<Option<Value>> {
+    match reply {
+        Ok(Value::Nil) => Ok(None),
+        Err(error) if error.code() == Some("WRONGTYPE") => Ok(None),
+        reply => reply.map(Some),
+    }
+}

@@ -1,0 +1,106 @@
+//! The counts of an import from Redis, and the report at its end.
+
+use serde::Serialize;
+
+use super::Options;
+use super::reader::Key;
+use super::target::Outcome;
+use crate::failure::Failure;
+use crate::json::redis::LeftOutObject;
+use crate::json::scanner::quoted;
+use crate::terminal::{Output, counted, note};
+
+/// For each reason, the number of keys that a note lists, and that the JSON object lists.
+const EXAMPLES_MAX: u64 = 5;
+const LISTED_MAX: u64 = 1_000;
+/// Longer keys are truncated in the JSON object.
+const LISTED_KEY_BYTES_MAX: usize = 8 << 10;
+
+/// The result of an import; also the object that `--json` prints.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Summary {
+    records: u64,
+    put: u64,
+    unchanged: u64,
+    skipped: Cases,
+    unsupported: Cases,
+    too_large: Cases,
+    pub(super) other_databases: u64,
+    left_out: Vec<LeftOutObject>,
+    dry_run: bool,
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(transparent)]
+struct Cases {
+    count: u64,
+    #[serde(skip)]
+    examples: Vec<String>,
+}
+
+impl Summary {
+    pub(super) fn new(options: Options) -> Self {
+        Self { dry_run: options.is_dry_run, ..Self::default() }
+    }
+
+    pub(super) fn count(&mut self, Key { database, name, .. }: &Key, outcome: &Outcome) {
+        self.records += 1;
+        let (cases, reason, detail) = match outcome {
+            Outcome::Put => return self.put += 1,
+            Outcome::Unchanged => return self.unchanged += 1,
+            Outcome::Skipped => (&mut self.skipped, "skipped", String::new()),
+            Outcome::TooLarge => (&mut self.too_large, "too_large", String::new()),
+            Outcome::Unsupported(of) => (&mut self.unsupported, of.as_str(), format!("{} in ", quoted(of))),
+        };
+        cases.count += 1;
+        if cases.count <= EXAMPLES_MAX {
+            cases.examples.push(format!("{} ({detail}database {})", quoted(name), database.index()));
+        }
+        if cases.count <= LISTED_MAX {
+            self.left_out.push(LeftOutObject::new(*database, &name[..name.len().min(LISTED_KEY_BYTES_MAX)], reason));
+        }
+    }
+
+    pub(super) fn report(&self, ended: Result<(), Failure>, json: bool) -> Result<(), Failure> {
+        self.skipped.note("with another value in the cluster (--replace overwrites it)");
+        self.unsupported.note("of a type other than string, hash and set");
+        self.too_large.note("with a name, value or element over the size limits");
+        if self.other_databases > 0 {
+            note(&format!("left out {} in databases above 15", counted(self.other_databases, "key")));
+        }
+        match ended {
+            Ok(()) if json => {
+                let mut output = Output::stdout();
+                output.json(self).and_then(|()| output.flush())
+            }
+            Ok(()) => {
+                note(&self.total());
+                Ok(())
+            }
+            Err(failure) => {
+                let stopped = format!("the import stopped after {}", counted(self.records, "key"));
+                Err(failure.after(stopped).or_hint("the import is safe to repeat"))
+            }
+        }
+    }
+
+    fn total(&self) -> String {
+        let Self { records, put, unchanged, .. } = *self;
+        let (all, left_out) = (counted(records, "key"), records - put - unchanged);
+        let rest = format!("{unchanged} unchanged, {left_out} left out");
+        match self.dry_run {
+            true => format!("dry run, nothing was written; read {all}: {put} to put, {rest}"),
+            false if put == records => format!("imported {all}"),
+            false => format!("read {all}: {put} put, {rest}"),
+        }
+    }
+}
+
+impl Cases {
+    fn note(&self, which: &str) {
+        if self.count > 0 {
+            let more = if self.count > EXAMPLES_MAX { ", ... (--json lists more)" } else { "" };
+            note(&format!("left out {} {which}: {}{more}", counted(self.count, "key"), self.examples.join(", ")));
+        }
+    }
+}
