@@ -82,8 +82,9 @@ impl Bug {
     pub fn first_seed(self) -> u64 {
         match self.name {
             "twins-take-writes" => 550,
-            "lone-value-unnoted" => 120,
-            "absorb-removed-at-once" => 345,
+            "lone-value-unnoted" => 190,
+            "absorb-removed-at-once" => 392,
+            "no-sync-at-recovery" => 53,
             "late-writes-unswept" => 19,
             "sweep-by-own-clock" => 12,
             "sweep-without-grace" => 43,
