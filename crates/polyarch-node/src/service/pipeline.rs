@@ -36,6 +36,8 @@ const FORWARDED_WAIT_MAX: Duration = Duration::from_secs(4);
 const BACKLOG_TIME: Duration = Duration::from_millis(200);
 /// A request for more ids starts only when all earlier responses are sent, so that large responses do not accumulate.
 const PIPELINED_IDS_MAX: u32 = 128;
+/// The same for a Redis request, if the earlier ones can return this many stored values.
+const PIPELINED_VALUES_MAX: usize = 32;
 
 /// The source of a pipeline's requests and the destination of its responses. An error is the reason to end it.
 pub(super) trait Transport {
@@ -103,6 +105,8 @@ pub(super) struct Pipeline<T> {
     no_quorum_at: Option<Instant>,
     /// Whether the replica may hold a Redis watch of this connection.
     has_watched_keys: bool,
+    /// The most values that the Redis requests since `pending` was last empty can return.
+    pending_values: usize,
 }
 
 /// A request that has started.
@@ -148,6 +152,7 @@ impl<T: Transport> Pipeline<T> {
             forwarded: AppliedSet::new(),
             no_quorum_at: None,
             has_watched_keys: false,
+            pending_values: 0,
         }
     }
 
@@ -271,8 +276,12 @@ impl<T: Transport> Pipeline<T> {
         if self.no_quorum_at.is_some_and(|at| at.elapsed() < BACKLOG_TIME) {
             request.wait_ms = 1;
         }
+        let mut values = 0;
         if let Request::Commands(commands) = &mut request.request {
-            redis::restrict_listings(commands, self.permissions.current());
+            if let Err(refusal) = redis::restrict(commands, self.permissions.current()) {
+                return self.reject(id, refusal);
+            }
+            values = commands.returned_values_max();
             self.has_watched_keys |= commands.uses_watch();
         }
         if !is_immediate(&request.request) && !self.joins_group(&request.request) {
@@ -288,11 +297,13 @@ impl<T: Transport> Pipeline<T> {
         let routes_writes = self.service.view.routes_writes();
         let is_sent = |pending: &Pending| matches!(pending, Pending::Sent { .. });
         let could_overtake = routes_writes && !is_routed(&request.request) && self.pending.iter().any(is_sent);
-        let is_large = matches!(&request.request, Request::NextIds(ids) if ids.count > PIPELINED_IDS_MAX);
+        let is_large = matches!(&request.request, Request::NextIds(ids) if ids.count > PIPELINED_IDS_MAX)
+            || (values > 0 && self.pending_values >= PIPELINED_VALUES_MAX);
         if could_overtake || (is_large && !self.pending.is_empty()) || self.reads.would_see(&request.request) {
             self.held = Some(Held { request, room, token: None, since: Instant::now() });
             return;
         }
+        self.pending_values = values.saturating_add(if self.pending.is_empty() { 0 } else { self.pending_values });
         let tag = self.take_tag();
         let written_since = is_routed(&request.request).then(Instant::now);
         let input = submission::input(tag, request, &self.client.name, routes_writes);

@@ -95,7 +95,7 @@ impl Work {
 
     /// Whether the result can fill a frame.
     pub(crate) fn has_large_result(&self) -> bool {
-        matches!(self, Self::Commands(request) if request.any(|command| command.returned_values_max() > 0))
+        matches!(self, Self::Commands(request) if request.returned_values_max() > 0)
     }
 
     /// Whether the leader can run the request twice without harm.

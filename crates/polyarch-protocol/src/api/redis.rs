@@ -147,6 +147,11 @@ impl Commands {
         self.commands.iter().flat_map(|(database, command)| command.keys().map(|key| (*database, key)))
     }
 
+    /// The most stored values that the replies can contain.
+    pub fn returned_values_max(&self) -> usize {
+        self.commands.iter().map(|(_, command)| command.returned_values_max()).fold(0, usize::saturating_add)
+    }
+
     /// The size on the wire.
     pub fn encoded_bytes(&self) -> usize {
         postcard::serialize_with_flavor(self, Size::default()).unwrap_or(usize::MAX)

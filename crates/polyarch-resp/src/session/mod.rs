@@ -148,8 +148,7 @@ impl<'a> Session<'a> {
     }
 
     async fn send(&mut self, request: Commands, layout: Layout) -> Result<(), Error> {
-        let values_max =
-            request.commands.iter().map(|(_, command)| command.returned_values_max()).fold(0, usize::saturating_add);
+        let values_max = request.returned_values_max();
         let mut request = Request::Commands(request);
         if self.replies.is_idle()
             && let Some(result) = self.node()?.try_read(&mut request)

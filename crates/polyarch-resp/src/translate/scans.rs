@@ -1,15 +1,12 @@
 //! The options of `KEYS`, `SCAN`, `HSCAN` and `SSCAN`.
 
-use bytes::Bytes;
 use polyarch_crdt::redis::{Command, KeyFilter, Operation, Page, Type};
 
 use super::{Arguments, Shape, Translated};
 use crate::value::{Error, echoed};
 
-const PATTERN_BYTES_MAX: usize = 4 << 10;
-
 pub(crate) fn all_keys(arguments: &Arguments<'_>) -> Result<Translated, Error> {
-    Ok(Command::Keys(KeyFilter { pattern: Some(pattern(arguments, 1)?), ..KeyFilter::default() }).into())
+    Ok(Command::Keys(KeyFilter { pattern: Some(arguments.at(1)), ..KeyFilter::default() }).into())
 }
 
 pub(crate) fn keys(arguments: &Arguments<'_>) -> Result<Translated, Error> {
@@ -33,7 +30,7 @@ fn options(arguments: &Arguments<'_>, first: usize, accepts_type: bool) -> Resul
     for index in (first + 1..=arguments.all.len()).step_by(2) {
         match arguments.keyword(index - 1).as_str() {
             _ if index == arguments.all.len() => return Err(Error::SYNTAX),
-            "match" => filter.pattern = Some(pattern(arguments, index)?),
+            "match" => filter.pattern = Some(arguments.at(index)),
             "count" if arguments.integer(index)? > 0 => {
                 count = arguments.integer(index)?.try_into().unwrap_or(u32::MAX);
             }
@@ -48,11 +45,4 @@ fn options(arguments: &Arguments<'_>, first: usize, accepts_type: bool) -> Resul
         }
     }
     Ok((filter, count))
-}
-
-fn pattern(arguments: &Arguments<'_>, index: usize) -> Result<Bytes, Error> {
-    match arguments.all[index].len() {
-        ..=PATTERN_BYTES_MAX => Ok(arguments.at(index)),
-        len => Err(Error::new(format_args!("pattern is {len} bytes, the limit is {PATTERN_BYTES_MAX}"))),
-    }
 }

@@ -9,7 +9,7 @@ mod source;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_crdt::redis::{Command, Transaction};
+use polyarch_crdt::redis::{Command, Operation, Transaction};
 use polyarch_protocol::client::{Refusal, Response, Written};
 use polyarch_protocol::redis::{Commands, Mode, Replies};
 use polyarch_protocol::users::Access;
@@ -20,6 +20,8 @@ use source::{PublishedRecords, Usage};
 
 /// The most records of a single command that the driver reads.
 const ATOMIC_RECORDS_MAX: usize = 10_000;
+const PATTERN_BYTES_MAX: usize = 4 << 10;
+const COMBINED_SETS_MAX: usize = 1_024;
 
 /// The outcome of [`Service::read_commands`].
 pub(super) enum Attempt {
@@ -73,14 +75,35 @@ pub(super) fn is_read(request: &Commands) -> bool {
     !request.writes() && !request.uses_watch()
 }
 
-/// Limits the listings of a request to the keys that the client may read.
-pub(super) fn restrict_listings(request: &mut Commands, permissions: &Permissions) {
+/// Limits the listings of a request to the keys that the client may read, and bounds the work for each record.
+pub(super) fn restrict(request: &mut Commands, permissions: &Permissions) -> Result<(), Refusal> {
     for (database, command) in &mut request.commands {
-        // A filter without any prefix matches nothing.
-        if let Some(filter) =
-            command.filter_mut().filter(|filter| !filter.prefixes.as_deref().is_some_and(<[Bytes]>::is_empty))
-        {
-            filter.prefixes = Some(permissions.prefixes(database.keyspace(), Access::Read));
+        if let Some(filter) = command.filter_mut() {
+            check_pattern(filter.pattern.as_ref())?;
+            // A filter without any prefix matches nothing.
+            if filter.prefixes.as_ref().is_none_or(|prefixes| !prefixes.is_empty()) {
+                filter.prefixes = Some(permissions.prefixes(database.keyspace(), Access::Read));
+            }
         }
+        match command {
+            Command::Key(_, Operation::ScanFields(pattern, _) | Operation::ScanMembers(pattern, _)) => {
+                check_pattern(pattern.as_ref())?;
+            }
+            Command::Combine(_, keys) if keys.len() > COMBINED_SETS_MAX => {
+                return Err(Refusal::Malformed(format!(
+                    "{} sets in one command, the limit is {COMBINED_SETS_MAX}",
+                    keys.len()
+                )));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn check_pattern(pattern: Option<&Bytes>) -> Result<(), Refusal> {
+    match pattern.map_or(0, Bytes::len) {
+        ..=PATTERN_BYTES_MAX => Ok(()),
+        len => Err(Refusal::Malformed(format!("pattern is {len} bytes, the limit is {PATTERN_BYTES_MAX}"))),
     }
 }
