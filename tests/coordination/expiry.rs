@@ -1,7 +1,8 @@
 //! Expiry across partitions, skewed clocks and backups.
 
-use crate::ring::{ALL, WITHIN, ring, stored_records};
+use crate::ring::{ALL, WITHIN, ring};
 use crate::support::clock::Clock;
+use crate::support::records::stored_records;
 use crate::support::{Cluster, eventually};
 
 fn wait_until_expired(cluster: &Cluster, server_id: u32, place: &str) {

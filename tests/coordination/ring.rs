@@ -3,9 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use polyarch_client::{BucketScan, Bytes, Client, DIGEST_BUCKETS, RecordOutline};
-
-use crate::support::{Cluster, Finished, eventually};
+use crate::support::{Cluster, eventually};
 
 pub(crate) const ALL: [u32; 4] = [1, 2, 3, 4];
 pub(crate) const WITHIN: Duration = Duration::from_secs(60);
@@ -28,15 +26,6 @@ pub(crate) fn ring(settings: &str) -> Cluster {
 }
 
 impl Cluster {
-    /// Runs a command on one node. The arguments are separated by spaces.
-    pub(crate) fn at(&self, server_id: u32, line: &str) -> Finished {
-        self.at_with_input(server_id, line, b"")
-    }
-
-    pub(crate) fn at_with_input(&self, server_id: u32, line: &str, input: &[u8]) -> Finished {
-        self.polyarch_with_input(line.split(' ').chain(["--node", &self.address(server_id)]), input)
-    }
-
     /// Waits for equal applied-sets, and asserts equal digests.
     pub(crate) fn converge(&self) {
         self.wait_until_equal(&ALL, WITHIN);
@@ -62,12 +51,6 @@ impl Cluster {
         self.at(server_id, &format!("scan {keyspace} --keys-only")).ok().text().lines().map(str::to_owned).collect()
     }
 
-    pub(crate) fn keyspace_id(&self, name: &str) -> String {
-        let keyspaces = self.at(1, "keyspace list --json").ok().json_lines();
-        let keyspace = keyspaces.iter().find(|keyspace| keyspace["name"] == name).expect("the keyspace exists");
-        keyspace["id"].as_str().expect("an id is text").to_owned()
-    }
-
     pub(crate) fn has_logged(&self, server_id: u32, text: &str) -> bool {
         self.at(server_id, "events --limit 1000").ok().text().contains(text)
     }
@@ -86,29 +69,4 @@ impl Cluster {
             segments.iter().all(|segment| !segment.exists()).then_some(())
         });
     }
-
-    /// Waits until no node stores a record of the keyspace with this id, visible or not.
-    pub(crate) async fn wait_until_swept(&self, keyspace_id: &str) {
-        let swept = async {
-            for client in ALL.map(|id| self.client_of(id)) {
-                while stored_records(&client, keyspace_id).await > 0 {
-                    tokio::time::sleep(Duration::from_millis(200)).await;
-                }
-            }
-        };
-        tokio::time::timeout(WITHIN, swept).await.expect("the sweeper deletes all records");
-    }
-}
-
-/// Counts the records in a node's store, including those that reads hide.
-pub(crate) async fn stored_records(client: &Client, keyspace_id: &str) -> usize {
-    let (mut count, mut next) = (0, Some(Bytes::new()));
-    while let Some(from) = next {
-        let scan = BucketScan { buckets: (0..DIGEST_BUCKETS as u16).collect(), from, limit: 1_000 };
-        let page = client.scan_buckets(scan).await.expect("the node responds");
-        count +=
-            page.records.iter().filter(|RecordOutline { key, .. }| key.keyspace().to_string() == keyspace_id).count();
-        next = page.next;
-    }
-    count
 }

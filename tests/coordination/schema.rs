@@ -2,7 +2,8 @@
 
 use serde_json::json;
 
-use crate::ring::{ALL, SHORT_LOG, ring, stored_records};
+use crate::ring::{ALL, SHORT_LOG, ring};
+use crate::support::records::stored_records;
 
 #[test]
 fn a_keyspace_created_on_both_sides_of_a_partition_has_the_writes_of_both() {

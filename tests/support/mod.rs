@@ -21,6 +21,8 @@ pub(crate) mod disk;
 pub(crate) mod gateways;
 mod image;
 pub(crate) mod ledger;
+pub(crate) mod records;
+pub(crate) mod redis;
 pub(crate) mod watcher;
 pub(crate) mod writers;
 

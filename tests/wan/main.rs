@@ -9,6 +9,7 @@ mod idle;
 mod interruptions;
 mod links;
 mod media_types;
+mod redis;
 mod relay;
 mod sites;
 mod transfers;

@@ -1,0 +1,106 @@
+//! Credentials and grants.
+
+use std::collections::BTreeSet;
+
+use crate::support::{Cluster, gateways};
+
+/// What a command needs. Each level includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, PartialOrd)]
+enum Level {
+    Nothing,
+    Login,
+    /// Read access to some keys of the database.
+    List,
+    ReadKey,
+    WriteKey,
+    WriteDatabase,
+    WriteAll,
+}
+
+const COMMANDS: &[(Level, &str)] = &[
+    (Level::Nothing, "auth x; quit; reset"),
+    (
+        Level::Login,
+        "ping; echo x; hello; select 0; time; info; command count; config get save; client id; multi; exec; discard; \
+         unwatch; polyarch.token; polyarch.after x 1",
+    ),
+    (Level::List, "keys *; scan 0; dbsize"),
+    (
+        Level::ReadKey,
+        "exists k; type k; touch k; ttl k; pttl k; expiretime k; pexpiretime k; get k; mget k; strlen k; getrange k 0 1; \
+         hget k f; hmget k f; hgetall k; hexists k f; hkeys k; hvals k; hlen k; hstrlen k f; hscan k 0; smembers k; \
+         sismember k m; smismember k m; scard k; sscan k 0; sinter k; sunion k; sdiff k; watch k; polyarch.explain k",
+    ),
+    (
+        Level::WriteKey,
+        "del k; unlink k; rename k k2; renamenx k k2; expire k 1; pexpire k 1; expireat k 1; pexpireat k 1; persist k; \
+         set k v; setnx k v; setex k 1 v; psetex k 1 v; getset k v; getdel k; getex k persist; mset k v; msetnx k v; \
+         append k v; incr k; decr k; incrby k 1; decrby k 1; hset k f v; hmset k f v; hsetnx k f v; hdel k f; \
+         hincrby k f 1; sadd k m; srem k m; wait 0 1; waitaof 0 0 1",
+    ),
+    (Level::WriteDatabase, "flushdb; mset k v other v; rename k other; del k other"),
+    (Level::WriteAll, "flushall"),
+];
+
+/// Adds a user, and returns the command that logs it in.
+fn add_user(cluster: &Cluster, name: &str, options: &str) -> String {
+    cluster.at(1, format!("user add {name} {options}").trim_end()).ok();
+    format!("AUTH {}", cluster.at(1, &format!("user token {name}")).ok().text().trim())
+}
+
+#[test]
+fn every_role_can_run_exactly_its_commands() {
+    let mut cluster = Cluster::start_with(1, &gateways::settings("redis", ""));
+    let commands = || COMMANDS.iter().flat_map(|(level, lines)| lines.split("; ").map(|line| (*level, line)));
+    let check = |cluster: &Cluster, login: &str, level: Level| {
+        for (needed, line) in commands() {
+            let reply = cluster.redis(1).run(&format!("{login}; {line}"));
+            let code = ["NOAUTH", "NOPERM"].into_iter().find(|code| reply.contains(code));
+            let expected = (needed > level).then_some(if level == Level::Nothing { "NOAUTH" } else { "NOPERM" });
+            assert_eq!(code, expected, "{level:?}: {line}: {reply}");
+        }
+    };
+    check(&cluster, "", Level::Nothing);
+    for (name, options, level) in [
+        ("plain", "", Level::Login),
+        ("operator", "--role operate", Level::Login),
+        ("elsewhere", "--read redis-1", Level::Login),
+        ("neighbour", "--read redis-0:x", Level::List),
+        ("reader", "--read redis-*", Level::ReadKey),
+        ("tenant", "--write redis-0:k", Level::WriteKey),
+        ("writer", "--write redis-0", Level::WriteDatabase),
+        ("root", "--role admin", Level::WriteAll),
+    ] {
+        check(&cluster, &add_user(&cluster, name, options), level);
+    }
+    for (role, level) in [("read", Level::ReadKey), ("write", Level::WriteAll)] {
+        cluster = Cluster::start_with(1, &gateways::settings("redis", &format!("anonymous_role = '{role}'")));
+        check(&cluster, "", level);
+    }
+    let tested: BTreeSet<&str> = commands().filter_map(|(_, line)| line.split(' ').next()).collect();
+    cluster.redis(1).expect("COMMAND LIST", &format!("[{}]", Vec::from_iter(tested).join(" ")));
+}
+
+#[test]
+fn a_user_sees_only_granted_keys_until_its_credential_is_revoked() {
+    let cluster = Cluster::start_with(2, &gateways::settings("redis", ""));
+    cluster
+        .redis(2)
+        .expect(&format!("{}; MSET a 1 b1 1 b2 1 c 1 d1 1", add_user(&cluster, "root", "--role admin")), "OK; OK");
+    cluster.at(1, "user add shop --write redis-0:b --read redis-0:d").ok();
+    cluster.at_with_input(1, "user password shop", b"long-enough\n").ok();
+    let token = cluster.at(1, "user token shop --json").ok().json();
+    let [mut by_token, mut by_password] = [2, 2].map(|id| cluster.redis(id));
+    by_password.rejects("AUTH shop incorrect", "WRONGPASS");
+    by_password.run("HELLO 3 AUTH shop long-enough");
+    by_token.expect(&format!("AUTH shop {}", token["secret"].as_str().unwrap()), "OK");
+    by_token.expect("KEYS *; SCAN 0 MATCH *1; KEYS a*; DBSIZE", "[b1 b2 d1]; [0 [b1 d1]]; []; 3");
+    by_token.expect("MULTI; DEL b2; KEYS *; EXEC", "OK; QUEUED; QUEUED; [1 [b1 d1]]");
+    by_token.rejects("MULTI; SET b1 2; GET a; EXEC", "NOPERM");
+
+    cluster.at(1, &format!("user token shop --revoke {}", token["id"].as_str().unwrap())).ok();
+    ["GET b1", "SET b1 2", "INFO"].iter().for_each(|command| by_token.rejects(command, "NOAUTH"));
+    by_password.expect("GET b1", "1");
+    cluster.at(1, "user password shop --remove").ok();
+    by_password.rejects("GET b1", "NOAUTH");
+}
