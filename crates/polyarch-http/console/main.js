@@ -1,6 +1,5 @@
 // The frame of the console: login, navigation and the connection to the node.
 
-/** @import { User } from './types.js' */
 /** @import { OpenView, View } from './lib/session.js' */
 import { get, hasStatus, poll, send } from './lib/api.js';
 import { focus, h, show, update } from './lib/dom.js';
@@ -65,10 +64,8 @@ function showConsole(session, signal) {
 
     async function load() {
         // A login can expire, be revoked or change in another tab.
-        /** @type {User} */
-        const { name, role } = await get('/me');
-        if (signal.aborted) return;
-        await (name === session.user.name && role === session.user.role ? session.load() : start());
+        const isSameUser = JSON.stringify(await get('/me')) === JSON.stringify(session.user);
+        if (!signal.aborted) await (isSameUser ? session.load() : start());
     }
     poll(signal, POLL_MS, load, (error) => {
         if (hasStatus(error, 401) && !signal.aborted) start();

@@ -1,7 +1,7 @@
 // The parts of the HTTP API's responses that the console uses. Only the type checker loads this file.
 
 /**
- * @typedef {{ name: string, role: 'none' | 'read' | 'write' | 'operate' | 'admin', anonymous: boolean }} User
+ * @typedef {{ name: string, role: string, anonymous: boolean, grants: { access: string }[] }} User
  * @typedef {{ ends: [number, number], planned: boolean, up: boolean, cut: boolean }} Link
  * @typedef {{ name: string, since_ms: number | null, holds: boolean, text: string }} Alarm
  * @typedef {{ time_ms: number, alarm: boolean, text: string }} LogEvent
@@ -34,7 +34,7 @@
  * @property {Link[]} links
  * @property {{ behind: number, behind_ms: number }[]} feeds
  * @property {{ written: number, received: number }} counters
- * @property {{ leader: number | null, has_leader: boolean, term: number, voters: number[] }} raft
+ * @property {{ leader: number | null, has_leader: boolean, term: number, voters: number[] } | null} raft
  */
 
 /**

@@ -46,9 +46,9 @@ export class Session extends EventTarget {
         return this.user.role === 'operate' || this.user.role === 'admin';
     }
 
-    /** False if no write can succeed. Otherwise the node decides by the user's grants. */
+    /** Whether the user may write any key. The node checks each write. */
     get mayWrite() {
-        return !(this.user.anonymous && this.user.role === 'read');
+        return this.user.grants.some((grant) => grant.access === 'write');
     }
 
     get peers() {

@@ -79,6 +79,7 @@ function lagTile({ peers, status }) {
 /** @param {Session} session */
 function raftTile(session) {
     const title = 'Raft leader';
+    if (!session.status.raft) return tile(title, 'plain', 'Hidden', 'Requires the role operate');
     const { leader, has_leader, term, voters } = session.status.raft;
     if (voters.length === 0) return tile(title, 'plain', 'Not used', 'The cluster has no voters');
     if (!has_leader || leader === null) return tile(title, 'bad', 'None', 'Certified writes are unavailable');
@@ -136,7 +137,7 @@ function membersCard(session) {
 function memberCells(session, member) {
     const id = member.server_id;
     const name = [h('span', { class: 'muted' }, `${id} · `), h('strong', {}, session.nameOf(id))];
-    const status = [member.status ?? 'starting', session.status.raft.voters.includes(id) && ', voter'];
+    const status = [member.status ?? 'starting', session.status.raft?.voters.includes(id) && ', voter'];
     if (!('linked' in member)) return [name, null, status, badge('this node', 'info'), null];
     const address = h('code', {}, visible(member.addresses.join(', ')));
     return [name, address, status, badge(...replicationState(member)), linkControl(session, member)];

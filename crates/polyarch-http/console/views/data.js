@@ -83,7 +83,7 @@ function keyList(session, { name }, signal) {
     async function load(earlier, after) {
         const own = ++generation;
         try {
-            const query = { prefix: prefix.value, after, limit: String(PAGE_KEYS) };
+            const query = { prefix: prefix.value || null, after, limit: String(PAGE_KEYS) };
             /** @type {NonNullable<typeof loaded>} */
             const page = await get(`/keyspaces/${encodeURIComponent(name)}/keys`, query);
             if (own !== generation || signal.aborted) return;

@@ -6,6 +6,7 @@
 import { keyLink, send, withQuery } from '../lib/api.js';
 import { h, show } from '../lib/dom.js';
 import { counted, keyText, timeText, valueText, visible } from '../lib/format.js';
+import { indented } from '../lib/json.js';
 import { button, dialog, form, input, labelled, submit, toast } from '../widgets/controls.js';
 import { badge, card, failure, hint, loading, notice, table } from '../widgets/layout.js';
 import { valueBlock, valueEditor, writer } from '../widgets/values.js';
@@ -19,6 +20,7 @@ const EDITORS = {
     doc: (entry, save) => registerEditor(entry, save, true),
     set: setEditor,
     counter: counterEditor,
+    redis: redisEditor,
 };
 
 /**
@@ -31,7 +33,7 @@ const EDITORS = {
 export function entryView(session, keyspace, key, listChanged) {
     const content = h('div', { class: 'stack' }, loading());
     const target = { keyspace: keyspace.name, ...key };
-    const explain = ['lww', 'mv', 'doc'].includes(keyspace.kind);
+    const explain = ['lww', 'mv', 'doc', 'redis'].includes(keyspace.kind);
     /** @type {boolean | undefined} */
     let existed;
 
@@ -59,7 +61,8 @@ export function entryView(session, keyspace, key, listChanged) {
         const remove = () => dialog('Delete this key?', 'Delete', () => save({ delete: true, context: entry.context }),
             h('p', {}, h('code', {}, keyText(key)), ' will be deleted on all members.'));
         const actions = [button('Reload', load), exists && editor && button('Delete', remove, { class: 'danger' })];
-        const review = h('a', { href: withQuery('#/conflicts', { keyspace: keyspace.name, key: key.key }) }, 'Review');
+        const query = { state: 'open,claimed,merged,settled', keyspace: keyspace.name, key: key.key };
+        const review = h('a', { href: withQuery('#/conflicts', query) }, 'Review');
         return card(keyText(key), actions,
             !exists && notice('info', `This key does not exist.${editor ? ' A write creates it.' : ''}`),
             entry.fields?.some(isUndecided) && notice('warn', 'This key has conflicting values.', review),
@@ -83,6 +86,15 @@ function registerEditor({ siblings, context, expires_ms }, save, isJson) {
         h('div', { class: 'row bottom spread' },
             labelled('Expires in (seconds)', seconds),
             submit(siblings.length > 1 ? `Replace ${siblings.length} values` : 'Save')));
+}
+
+/** @type {(entry: Entry, save: Save) => HTMLElement} */
+function redisEditor(entry, save) {
+    const type = entry.fields?.find((field) => field.path === 'type')?.value;
+    if (!type) return registerEditor(entry, save, false);
+    return h('div', { class: 'stack' },
+        valueBlock({ value: indented(entry.siblings.at(0)?.value ?? '') }),
+        hint(`Use a Redis client to edit this ${type}.`));
 }
 
 /** @type {(entry: Entry, save: Save) => HTMLElement} */

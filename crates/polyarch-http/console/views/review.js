@@ -24,6 +24,7 @@ export async function reviewView(session, params, signal) {
     /** @type {Editors} */
     const editors = new Map();
     let shown = '';
+    let context = first.context;
 
     /** @type {Act} */
     async function act(action, body, outcome) {
@@ -38,12 +39,13 @@ export async function reviewView(session, params, signal) {
         update(claim, open.length > 0 ? claimNotice(session, open[0], act) : currentValue(review));
         update(history, past.length > 0 && card('History', review.has_more && hint('Older conflicts are not shown.'),
             h('ul', { class: 'list' }, past.map((conflict) => pastConflict(session, conflict, act)))));
-        // The form keeps its choices and its context until the values change. Then the user has to choose again.
+        context = review.context;
+        // The form keeps its choices until the values change. Then the user has to choose again.
         const values = JSON.stringify(open.map(({ field, values }) => [field, values.map((value) => value.gtid)]));
         if (values === shown) return;
         shown = values;
         /** @param {object} edit */
-        const resolve = (edit) => act('resolve', { ...edit, context: review.context }, 'Your decision is saved.');
+        const resolve = (edit) => act('resolve', { ...edit, context }, 'Your decision is saved.');
         show(decision, open.length > 0 && decisionForm({ session, isDocument, editors }, open, resolve));
     }
     render(first);
@@ -89,11 +91,13 @@ function pastConflict(session, conflict, act) {
         () => act('restore', { gtid: value.gtid, field: field || undefined }, 'Restored.'),
         h('div', { class: 'candidate' }, valueBlock(value)),
         h('p', {}, 'It replaces the current value, which the ledger keeps only if it was part of a conflict.'));
+    // The type of a Redis key is not a value that can be written.
+    const mayRestore = session.mayWrite && field !== 'type';
     const bodies = compared(values);
     const candidates = values.map((value, index) => h('div', { class: 'candidate', 'data-key': value.gtid },
         h('div', { class: 'row spread' },
             writer(session, value),
-            session.mayWrite && isKnown(value) && button('Restore', () => restore(value))),
+            mayRestore && isKnown(value) && button('Restore', () => restore(value))),
         bodies[index],
         !isKnown(value) && hint(h('code', {}, 'polyarch conflicts show'), ' also searches the other members.')));
     return h('li', { class: 'stack', 'data-key': `${field} ${settled_by?.gtid}` },

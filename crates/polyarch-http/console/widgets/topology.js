@@ -85,7 +85,7 @@ function linkState({ cut, up, planned }) {
 function member(session, id, { x, y }, isLabelled) {
     const peer = session.peers.find((peer) => peer.server_id === id);
     const [state, tone] = peer ? replicationState(peer) : ['this node', 'info'];
-    const { leader, has_leader } = session.status.raft;
+    const { leader, has_leader } = session.status.raft ?? {};
     const isLeader = has_leader && leader === id;
     const detail = isLeader ? `${state} · leader` : state;
     const radius = isLabelled ? 21 : 12;
