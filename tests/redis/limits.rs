@@ -40,7 +40,10 @@ fn a_malformed_request_ends_its_connection_after_the_earlier_replies() {
     assert_eq!(output(send(&cluster, "POST / HTTP/1.1\r\nHost: x\r\n\r\nDEL k\r\n")), "");
     let stream = send(&cluster, "*1\r\n$6\r\na\r\n+OK\r\nGET k\r\n");
     stream.shutdown(Shutdown::Write).unwrap();
-    assert_eq!(output(stream), "-ERR unknown command 'a\\r\\n+OK'\r\n$1\r\nv\r\n");
+    assert_eq!(
+        output(stream),
+        "-ERR unknown command 'a\\r\\n+OK'. COMMAND LIST shows what Polyarch supports\r\n$1\r\nv\r\n"
+    );
 
     let guarded = Cluster::start_with(1, &gateways::settings("redis", ""));
     ["*11\r\n", "*1\r\n$20000\r\n"]
@@ -60,6 +63,8 @@ fn a_command_over_a_limit_is_rejected_and_writes_nothing() {
     redis.rejects(&format!("SADD s {}", each(0..5_000, " ", |member| member.to_string())), "the limit is 4096");
     redis.rejects(&format!("MGET{}", " big".repeat(10_000)), "more than 15728640 bytes");
     redis.rejects(&format!("MULTI; {}EXEC", format!("SET a {largest}; ").repeat(17)), "EXECABORT");
+    redis.expect(&format!("MULTI; SET a {largest}"), "OK; QUEUED");
+    redis.expect("DISCARD", "OK");
     redis.rejects("SCAN 12345", "invalid cursor");
     redis.expect("DBSIZE; STRLEN big", "2; 1048576");
 }

@@ -107,7 +107,7 @@ impl Connection<'_> {
 
     fn account(&mut self) -> Result<(), Error> {
         let bytes = self.input.len() + self.parser.memory_bytes() + self.session.memory_bytes();
-        self.has_grown |= bytes > READ_BYTES_MAX;
+        self.has_grown |= self.input.len() + self.session.output().len() > READ_BYTES_MAX;
         match self.memory.resize(bytes) {
             true => Ok(()),
             false => {

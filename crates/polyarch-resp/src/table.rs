@@ -153,7 +153,12 @@ impl Spec {
 
     /// The command of a request, if the request has a valid number of arguments.
     pub(crate) fn of(request: &[Bytes]) -> Result<&'static Self, Error> {
-        let unknown = || Error::new(format_args!("unknown command '{}'", echoed(&request[0])));
+        let unknown = || {
+            Error::new(format_args!(
+                "unknown command '{}'. COMMAND LIST shows what Polyarch supports",
+                echoed(&request[0])
+            ))
+        };
         let (spec, len) = (Self::named(&request[0]).ok_or_else(unknown)?, request.len() as i64);
         if len == spec.arity || (spec.arity < 0 && len >= -spec.arity) {
             Ok(spec)
