@@ -57,7 +57,6 @@ function showConsole(session, signal) {
     const connection = h('div', { class: 'connection' });
     const main = h('main');
     const brand = h('span', { class: 'brand' }, h('img', { src: '/console/icon.svg', alt: '' }), 'Polyarch');
-    show(toasts);
     const header = h('header', { class: 'top' }, brand, nav, account(session));
     document.body.replaceChildren(header, connection, main, toasts);
     followLinks(session, nav, main, signal);
@@ -75,10 +74,10 @@ function showConsole(session, signal) {
 }
 
 /** @param {Session} session */
-function account({ user }) {
+function account({ user, status }) {
     return h('div', { class: 'row account' },
-        h('span', { class: 'user' }, visible(user.name)),
-        user.role !== 'none' && badge(user.role),
+        h('span', { class: 'user' }, visible(user.name), h('span', { class: 'muted' }, ` on ${visible(status.name)}`)),
+        !['none', user.name].includes(user.role) && badge(user.role),
         user.anonymous
             ? button('Log in', () => showLogin(true))
             : button('Log out', () => send('DELETE', '/login').then(start)));
@@ -98,6 +97,7 @@ function followLinks(session, nav, main, signal) {
         const params = new URLSearchParams(location.hash.slice(fragment.length));
         const { path, section, open } = ROUTES.find(({ path }) => path === fragment) ?? ROUTES[0];
         document.querySelector('dialog')?.close();
+        show(toasts);
         if (current?.path === path && current.view.navigate?.(params)) return;
         current = undefined;
         viewing.abort();
@@ -106,6 +106,7 @@ function followLinks(session, nav, main, signal) {
         update(nav, SECTIONS.map((name) =>
             h('a', { href: `#/${name.toLowerCase()}`, 'aria-current': name === section && 'page' }, name)));
         show(main, loading());
+        window.scrollTo(0, 0);
         if (event) focus(main);
         try {
             const view = await open(session, params, own.signal);

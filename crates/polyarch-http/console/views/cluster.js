@@ -8,7 +8,7 @@ import { h, update } from '../lib/dom.js';
 import { counted, duration, timeText, visible } from '../lib/format.js';
 import { conflictChart, writesChart } from '../widgets/chart.js';
 import { button, dialog, input, labelled, select, toast } from '../widgets/controls.js';
-import { badge, card, empty, failure, hint, notice, pageHeader, table } from '../widgets/layout.js';
+import { badge, card, empty, failure, hint, message, notice, pageHeader, table } from '../widgets/layout.js';
 import { replicationState, topologyDiagram } from '../widgets/topology.js';
 
 const POLL_MS = 2000;
@@ -161,10 +161,10 @@ function linkControl(session, { server_id, cut, linked }) {
 
 /** @param {Alarm[]} alarms */
 function alarmsCard(alarms) {
-    const items = alarms.map(({ name, since_ms, holds, text }) => h('li', {},
+    const items = alarms.map(({ name, since_ms, holds, text }) => h('li', { class: 'stack' },
         h('div', { class: 'row' }, badge(name, holds ? 'bad' : 'warn'), since_ms !== null && hint(timeText(since_ms))),
-        h('p', {}, visible(text)),
-        hint('For the remedy, run ', h('code', {}, `polyarch alarms --explain ${name}`))));
+        message(text),
+        hint('Details: ', h('code', {}, `polyarch alarms --explain ${name}`))));
     const none = empty('No alarms', 'Problems that need an operator appear here.');
     return card('Alarms', null, items.length > 0 ? h('ul', { class: 'list' }, items) : none);
 }
@@ -172,7 +172,7 @@ function alarmsCard(alarms) {
 /** @param {LogEvent[]} events */
 function eventsCard(events) {
     const items = events.map(({ time_ms, text }) => h('li', { class: 'event' },
-        hint(timeText(time_ms)), h('p', {}, visible(text))));
+        hint(timeText(time_ms)), message(text)));
     const none = empty('No events', 'Changes of links and members appear here.');
     return card('Recent events', null, items.length > 0 ? h('ul', { class: 'list' }, items.reverse()) : none);
 }

@@ -25,7 +25,7 @@ export async function dataView(session, params, signal) {
     const name = params.get('keyspace') ?? keyspaces.at(0)?.name;
     const keyspace = keyspaces.find((keyspace) => keyspace.name === name);
     const isAdmin = session.user.role === 'admin';
-    const header = pageHeader('Data', `Reads and writes go to ${session.nameOf(session.status.server_id)}`,
+    const header = pageHeader('Data', 'Keyspaces, keys and values',
         isAdmin && button('New keyspace', newKeyspace));
     const element = h('div', { class: 'stack' }, header);
     if (keyspaces.length === 0) {

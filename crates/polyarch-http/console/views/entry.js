@@ -1,6 +1,6 @@
 // One key: its value, the writers of its fields and an editor for its keyspace kind.
 
-/** @import { Entry, Field, Key, Keyspace } from '../types.js' */
+/** @import { Entry, Field, Key, Keyspace, Sibling } from '../types.js' */
 /** @import { Session } from '../lib/session.js' */
 /** @typedef {(edit: object) => Promise<void>} Save */
 import { keyLink, send, withQuery } from '../lib/api.js';
@@ -129,16 +129,20 @@ function writersCard(session, fields) {
         key: field.path + sibling.gtid,
         cells: [
             h('code', {}, visible(field.path)),
-            h('div', { class: 'row' }, valueBlock(sibling), outcomeBadge(field)),
+            h('div', { class: 'row' }, valueBlock(sibling), outcomeBadge(field, sibling)),
             writer(session, sibling),
         ].slice(first),
     }));
     return card('Stored values', null, table(['Field', 'Value', 'Written by'].slice(first), rows), omitted(values));
 }
 
-/** @param {Field} field */
-function outcomeBadge(field) {
-    if (field.outcome === 'merged') return badge(`merged by ${visible(field.rule ?? 'lww')}`);
+/** @type {(field: Field, sibling: Sibling) => HTMLElement | false} */
+function outcomeBadge(field, sibling) {
+    if (field.outcome === 'merged') {
+        if (field.rule && field.rule !== 'lww') return badge(`merged by ${visible(field.rule)}`);
+        const hasWon = sibling.value === field.value && sibling.value_base64 === field.value_base64;
+        return hasWon ? badge('won', 'good') : badge('lost');
+    }
     return isUndecided(field) && badge(field.outcome === 'hidden' ? 'hidden' : 'conflict', 'warn');
 }
 

@@ -3,7 +3,7 @@
 /** @import { Child, Children } from '../lib/dom.js' */
 /** @typedef {'good' | 'warn' | 'bad' | 'info' | 'plain'} Tone */
 import { h } from '../lib/dom.js';
-import { errorText } from '../lib/format.js';
+import { errorText, visible } from '../lib/format.js';
 
 /** @type {(title: string, subtitle: Child, ...actions: Children) => HTMLElement} */
 export function pageHeader(title, subtitle, ...actions) {
@@ -46,13 +46,21 @@ export function empty(title, ...advice) {
     return h('div', { class: 'empty' }, h('strong', {}, title), h('p', {}, ...advice));
 }
 
+/**
+ * A message from the node, in which backticks enclose names and commands.
+ * @param {string} text
+ */
+export function message(text) {
+    return h('p', {}, visible(text).split(/`([^`]+)`/).map((part, index) => (index % 2 ? h('code', {}, part) : part)));
+}
+
 export function loading() {
     return h('p', { class: 'empty loading' }, 'Loading…');
 }
 
 /** @type {(tone: Tone, text: string, ...actions: Children) => HTMLElement} */
 export function notice(tone, text, ...actions) {
-    return h('div', { class: `notice ${tone}`, role: tone === 'bad' && 'alert' }, h('p', {}, text), ...actions);
+    return h('div', { class: `notice ${tone}`, role: tone === 'bad' && 'alert' }, message(text), ...actions);
 }
 
 /** @type {(error: unknown, retry?: () => unknown) => HTMLElement} */
