@@ -72,7 +72,8 @@ fn users_are_managed_from_the_command_line_and_no_secret_is_stored() {
     assert_eq!(run(&cluster, "user password ops --remove").ok().text(), added.text());
     run(&cluster, "user remove ops").ok();
     assert_eq!(run(&cluster, "user list").ok().text(), "");
-    assert!(run(&cluster, "events").ok().text().contains("user `ops`: removed"));
+    let events = run(&cluster, "events --json").ok().json_lines();
+    assert!(events.iter().any(|event| event["text"] == "user `ops`: removed" && event["alarm"] == false), "{events:?}");
 
     cluster.stop();
     let is_stored = |text: &str| {

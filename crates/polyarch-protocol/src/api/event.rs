@@ -574,6 +574,7 @@ impl Event {
                 | Self::FeedsRetried { .. }
                 | Self::ClockRight
                 | Self::KeyRevoked { .. }
+                | Self::UserChanged { .. }
                 | Self::Reloaded { .. }
                 | Self::UpgradeFinished
                 | Self::Confirmed
