@@ -1,0 +1,160 @@
+// A `polyarch dev` cluster in a temporary directory.
+
+import assert from 'node:assert/strict';
+import { execFile, spawn } from 'node:child_process';
+import { randomInt } from 'node:crypto';
+import { createSocket } from 'node:dgram';
+import { once } from 'node:events';
+import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { connect, createServer } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { isDeepStrictEqual, promisify } from 'node:util';
+
+export const DEADLINE_MS = 90_000;
+export const PASSWORD = 'console-test-password';
+
+export class Cluster {
+    #binary;
+    #directory;
+    #process;
+    #redisPort;
+    #token;
+    #urls;
+
+    constructor(binary) {
+        this.#binary = binary;
+    }
+
+    /** Starts one node per name, with the user `admin`. The last node requires a login. */
+    async start(names) {
+        this.ids = names.map((_, index) => index + 1);
+        this.#directory = await mkdtemp(join(tmpdir(), 'polyarch-console-'));
+        // The first run writes the configurations.
+        await this.resume('--nodes', names.length, '--base-port', await freePorts(2 * names.length + 1));
+        await this.stop();
+        for (const id of this.ids) {
+            const path = join(this.#directory, `node-${id}.toml`);
+            const config = `name = ${JSON.stringify(names[id - 1])}\n${await readFile(path, 'utf8')}`;
+            await writeFile(path, id === names.length ? config.replace(/^anonymous_role.*/gm, '') : config);
+        }
+        await this.resume();
+        await this.addUser('admin', '--role', 'admin');
+        this.#token = (await this.cli(['user', 'token', 'admin'])).trim();
+    }
+
+    async resume(...options) {
+        const child = spawn(this.#binary, ['dev', '--dir', this.#directory, ...options]);
+        this.#process = child;
+        let output = '';
+        for (const stream of [child.stdout, child.stderr]) stream.on('data', (text) => (output += text));
+        await once(child, 'spawn');
+        await eventually(() => output.includes('The cluster is ready') || child.exitCode !== null || output, true);
+        assert.equal(child.exitCode, null, output);
+        this.#urls = output.match(/^ +console +(.*)/m)[1].split(/ +/);
+        this.#redisPort = Number(output.match(/redis:.*?:(\d+)/)[1]);
+        assert.equal(this.#urls.length, this.ids.length, output);
+    }
+
+    async stop() {
+        if (this.#process?.pid && this.#process.kill()) await once(this.#process, 'exit');
+    }
+
+    async remove() {
+        await this.stop();
+        await rm(this.#directory, { recursive: true, force: true });
+    }
+
+    url(id) {
+        return this.#urls[id - 1];
+    }
+
+    async cli(words, input) {
+        const options = ['--profile', join(this.#directory, 'client.toml'), '--timeout', `${DEADLINE_MS}ms`];
+        const running = promisify(execFile)(this.#binary, [...words, ...options]);
+        running.child.stdin.end(input);
+        return (await running).stdout;
+    }
+
+    async addUser(name, ...options) {
+        await this.cli(['user', 'add', name, ...options]);
+        await this.cli(['user', 'password', name], `${PASSWORD}\n`);
+    }
+
+    /** Sends a request to one node as `admin`. */
+    async api(id, method, path, body) {
+        const headers = { Authorization: `Bearer ${this.#token}`, 'Content-Type': 'application/json' };
+        const response = await fetch(`${this.url(id)}/v1${path}`, { method, headers, body: JSON.stringify(body) });
+        const text = await response.text();
+        assert.ok(response.ok, `${method} ${path}: ${text}`);
+        return text && JSON.parse(text);
+    }
+
+    /** Sends inline Redis commands with one-line replies to node 1. */
+    async redis(...commands) {
+        const socket = connect({ host: '127.0.0.1', port: this.#redisPort, signal: AbortSignal.timeout(DEADLINE_MS) });
+        socket.write(`${commands.join('\r\n')}\r\nQUIT\r\n`);
+        return (await socket.toArray()).join('').split('\r\n', commands.length);
+    }
+
+    write(id, ...edits) {
+        return this.api(id, 'POST', '/batch', { edits });
+    }
+
+    async read(id, key) {
+        return (await this.api(id, 'POST', '/read', { keys: [key] })).items[0];
+    }
+
+    /** Waits until every node returns these values. */
+    async expectValues(key, expected) {
+        const values = ({ siblings }) => siblings.map((sibling) => sibling.value ?? sibling.value_base64).sort();
+        for (const id of this.ids) await eventually(async () => values(await this.read(id, key)), expected);
+    }
+
+    /** Runs `action` while node 1 is cut off, and then waits until all nodes have the same writes. */
+    async partitioned(action) {
+        const links = (verb) => Promise.all(this.ids.slice(1).map((id) => this.api(1, 'POST', `/links/${id}/${verb}`)));
+        const status = (id) => this.api(id, 'GET', '/status');
+        await links('cut');
+        try {
+            await eventually(async () => (await status(1)).peers.some((peer) => peer.linked), false);
+            await action();
+        } finally {
+            await links('heal');
+        }
+        const applied = async (id) => String((await status(id)).applied);
+        await eventually(async () => new Set(await Promise.all(this.ids.map(applied))).size, 1);
+    }
+
+    /** Writes two values concurrently, at nodes 1 and 2. */
+    conflict(key, first, second) {
+        return this.partitioned(async () => {
+            await this.write(1, { ...key, value: first });
+            await this.write(2, { ...key, value: second });
+        });
+    }
+}
+
+/** Waits until `read` returns `expected`. */
+export async function eventually(read, expected) {
+    const deadline = Date.now() + DEADLINE_MS;
+    let actual;
+    while (!isDeepStrictEqual((actual = await read()), expected) && Date.now() < deadline) await sleep(100);
+    assert.deepEqual(actual, expected);
+}
+
+/** The first of `count` free ports, below the range that the kernel assigns to clients. */
+async function freePorts(count) {
+    for (let attempt = 0; attempt < 20; attempt++) {
+        const base = randomInt(8200, 9900);
+        const sockets = Array.from({ length: count }, (_, index) => base + index).flatMap((port) => [
+            createServer().listen(port, '127.0.0.1'),
+            createSocket('udp4').bind(port, '127.0.0.1'),
+        ]);
+        const results = await Promise.allSettled(sockets.map((socket) => once(socket, 'listening')));
+        await Promise.all(sockets.map((socket) => new Promise((closed) => socket.close(closed))));
+        if (results.every(({ status }) => status === 'fulfilled')) return base;
+    }
+    throw new Error(`found no ${count} consecutive free ports`);
+}
