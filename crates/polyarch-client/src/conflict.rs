@@ -4,12 +4,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use polyarch_crdt::Dot;
 use polyarch_crdt::document::FieldEdit;
 use polyarch_crdt::redis::Component;
-use polyarch_crdt::{Dot, Hlc};
 use polyarch_protocol::client::{Refusal, Request, Response, Supersede, Written};
 use polyarch_protocol::conflict::{
-    ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictView, ReviewAction, ReviewRequest,
+    ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictView, NewestConflicts, ReviewAction,
+    ReviewRequest,
 };
 use polyarch_protocol::edit::Action;
 
@@ -114,27 +115,16 @@ impl Client {
         mut query: ConflictQuery,
         search: &mut ValueSearch<'_>,
     ) -> Result<ConflictPage, Error> {
-        let (mut newest, mut told_since) = (ConflictPage::default(), Hlc::default());
+        let mut newest = NewestConflicts::new(query.limit, usize::MAX);
         loop {
             let mut page = self.conflict_page(query.clone()).await?;
             // An unresolved conflict is ordered by the timestamps of its values, so all of them are needed.
             for conflict in page.conflicts.iter_mut().filter(|conflict| conflict.state < ConflictState::Settled) {
                 search.complete(conflict).await?;
             }
-            // Conflicts older than an omitted one are dropped, or the list would have gaps.
-            if let Some(oldest) = page.conflicts.last().filter(|_| page.has_more) {
-                told_since = told_since.max(oldest.latest());
-            }
-            newest.conflicts.extend(page.conflicts);
-            newest.conflicts.sort_by_key(|conflict| Reverse(conflict.latest()));
-            let told = newest.conflicts.partition_point(|conflict| conflict.latest() >= told_since);
-            let told = told.min(query.limit.max(1) as usize);
-            newest.has_more |= page.has_more || told < newest.conflicts.len();
-            newest.conflicts.truncate(told);
-            newest.token = page.token;
-            match page.next {
+            match newest.add(page) {
                 Some(next) => query.after = Some(next),
-                None => return Ok(newest),
+                None => return Ok(newest.into_page()),
             }
         }
     }
@@ -182,7 +172,7 @@ fn written_by(dot: Dot, only: Option<&str>, conflicts: Vec<ConflictView>) -> imp
 
 #[cfg(test)]
 mod tests {
-    use polyarch_crdt::Origin;
+    use polyarch_crdt::{Hlc, Origin};
     use polyarch_protocol::conflict::ConflictValue;
 
     use super::*;

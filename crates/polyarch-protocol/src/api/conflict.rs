@@ -1,5 +1,7 @@
 //! Requests and responses of the conflict ledger ([`crate::Settled`]).
 
+use std::cmp::Reverse;
+
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Hlc};
 use serde::{Deserialize, Serialize};
@@ -113,6 +115,48 @@ pub struct ConflictPage {
     pub next: Option<Bytes>,
     /// The session token that covers this response.
     pub token: Bytes,
+}
+
+/// Collects the newest conflicts of the whole ledger from the pages of a [`ConflictOrder::Newest`] query.
+#[derive(Debug)]
+pub struct NewestConflicts {
+    page: ConflictPage,
+    /// Conflicts older than an omitted one are dropped, or the list would have gaps.
+    since: Hlc,
+    limit: usize,
+    value_bytes_max: usize,
+}
+
+impl NewestConflicts {
+    /// Keeps at most `limit` conflicts, and none after the one whose values reach `value_bytes_max`.
+    pub fn new(limit: u32, value_bytes_max: usize) -> Self {
+        Self { page: ConflictPage::default(), since: Hlc::default(), limit: limit.max(1) as usize, value_bytes_max }
+    }
+
+    /// Adds a page, and returns the position of the next.
+    pub fn add(&mut self, page: ConflictPage) -> Option<Bytes> {
+        if let Some(oldest) = page.conflicts.last().filter(|_| page.has_more) {
+            self.since = self.since.max(oldest.latest());
+        }
+        let (all, mut bytes) = (&mut self.page.conflicts, 0);
+        all.extend(page.conflicts);
+        all.sort_by_key(|conflict| Reverse(conflict.latest()));
+        let is_kept = |conflict: &&ConflictView| {
+            let fits = bytes < self.value_bytes_max;
+            bytes += conflict.values.iter().flat_map(|one| &one.known).map(|(_, value)| value.len()).sum::<usize>();
+            fits && conflict.latest() >= self.since
+        };
+        let kept = all.iter().take(self.limit).take_while(is_kept).count();
+        self.page.has_more |= page.has_more || kept < all.len();
+        all.truncate(kept);
+        self.page.token = page.token;
+        page.next
+    }
+
+    /// The conflicts, newest first.
+    pub fn into_page(self) -> ConflictPage {
+        self.page
+    }
 }
 
 /// Values of one field that were written concurrently.

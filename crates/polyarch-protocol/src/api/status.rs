@@ -1,10 +1,12 @@
 //! The status of a node as clients see it: peers, feeds, events, alarms and counters.
 
+use std::collections::BTreeSet;
+
 use polyarch_crdt::{Dot, Origin};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::catalog::MemberStatus;
-use crate::cluster::topology::Topology;
+use crate::cluster::topology::{Edge, Topology};
 
 /// The status of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +35,23 @@ pub struct StatusView {
     pub feeds: Vec<FeedView>,
     /// Totals since the process started.
     pub counters: CountersView,
+}
+
+impl StatusView {
+    /// This node's links that are up, and the links between other members that both ends report.
+    pub fn links_up(&self) -> BTreeSet<Edge> {
+        let own = self.peers.iter().filter(|peer| peer.linked).map(|peer| Edge::new(self.server_id, peer.server_id));
+        let reported: BTreeSet<(u32, u32)> =
+            self.peers.iter().flat_map(|peer| peer.links.iter().map(|other| (peer.server_id, *other))).collect();
+        let mutual = reported.iter().filter(|(one, other)| reported.contains(&(*other, *one)));
+        own.chain(mutual.map(|(one, other)| Edge::new(*one, *other))).collect()
+    }
+
+    /// The links that the topology plans between the reachable members.
+    pub fn links_planned(&self) -> BTreeSet<Edge> {
+        let others = self.peers.iter().filter(|peer| peer.reachable && peer.status != MemberStatus::Removed);
+        self.topology.edges(&others.map(|peer| peer.server_id).chain([self.server_id]).collect())
+    }
 }
 
 /// Another member, as a node sees it.
