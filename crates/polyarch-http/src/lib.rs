@@ -1,1 +1,16 @@
-//! Polyarch's HTTP API and console.
+//! Polyarch's HTTP API and browser console. `docs/http.md` is the manual.
+//!
+//! **Architecture Invariant:** routes reach the node only through its request pipeline, which authorizes every request.
+
+mod call;
+mod console;
+// Public only for the `--json` output of polyarch-cli.
+#[doc(hidden)]
+pub mod json;
+mod logins;
+mod openapi;
+mod problem;
+mod routes;
+mod server;
+
+pub use server::serve;

@@ -17,6 +17,6 @@ pub(super) fn start(connector: &Connector) -> Result<JoinSet<()>, Failure> {
     let mut tasks = JoinSet::new();
     tasks.extend(redis.map(polyarch_resp::serve));
 
-    tasks.extend(http.map(|listener| listener.serve("", |_| async {})));
+    tasks.extend(http.map(polyarch_http::serve));
     Ok(tasks)
 }

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_client::{
-    AlarmView, ConditionView, ConflictRateView, DifferentView, Dot, Edge, EventView, FeedView, ForkMember, ForkSide,
-    HotKey, MemberStatus, MergeRuleView, NodeAddress, Origin, PauseCause, PausedView, RangesView, RecordKey,
-    RegainedView, SiblingOutline, StatusView, WriteCounts,
+    AlarmView, ConditionView, ConflictRateView, DifferentView, Dot, Edge, EventView, ForkMember, ForkSide,
+    MemberStatus, MergeRuleView, NodeAddress, Origin, PauseCause, PausedView, RangesView, RecordKey, RegainedView,
+    SiblingOutline, StatusView,
 };
+use polyarch_http::json::{CountersObject, CountsObject, FeedObject, HotKeyObject, PeerObject};
 use serde::Serialize;
 
 use super::certificates::CertificatesObject;
@@ -37,7 +38,7 @@ pub(crate) struct StatusObject<'a> {
     /// The last GTID of each origin that is durably applied, in order.
     applied: Vec<String>,
     digest: &'a str,
-    peers: Vec<PeerObject<'a>>,
+    peers: Vec<PeerObject>,
     feeds: Vec<FeedObject>,
     counters: CountersObject,
     #[serde(flatten)]
@@ -227,40 +228,6 @@ impl<'a> From<&'a ConditionView> for ConditionObject<'a> {
     }
 }
 
-/// Another member, as the node sees it.
-#[derive(Debug, Serialize)]
-struct PeerObject<'a> {
-    server_id: u32,
-    name: &'a str,
-    status: &'static str,
-    addresses: &'a [String],
-    linked: bool,
-    /// Whether the topology wants a link to it.
-    planned: bool,
-    /// Whether it is reached at all, over whatever links.
-    reachable: bool,
-    /// Whom it says it has links to.
-    links: &'a [u32],
-    cut: bool,
-    behind: u64,
-    ahead: u64,
-    /// With equal applied-sets: whether the digests are equal; else null.
-    equal: Option<bool>,
-    clock_offset_ms: Option<i64>,
-}
-
-/// How one origin comes to the node.
-#[derive(Debug, Serialize)]
-struct FeedObject {
-    origin: String,
-    /// The member that feeds it; null when nobody does.
-    from: Option<u32>,
-    behind: u64,
-    /// How long ago the oldest missing write set was first heard of, in milliseconds.
-    behind_ms: u64,
-    paused: bool,
-}
-
 /// A line of `events`.
 #[derive(Debug, Serialize)]
 pub(crate) struct EventObject<'a> {
@@ -320,31 +287,9 @@ pub(crate) struct ConflictRateObject<'a> {
     to_do: Vec<String>,
 }
 
-#[derive(Debug, Serialize)]
-struct CountsObject {
-    writes: u64,
-    conflicts: u64,
-    benign: u64,
-}
-
-#[derive(Debug, Serialize)]
-struct HotKeyObject {
-    #[serde(flatten)]
-    key: Key,
-    /// At least.
-    conflicts: u64,
-}
-
-impl From<WriteCounts> for CountsObject {
-    fn from(WriteCounts { writes, conflicts, benign }: WriteCounts) -> Self {
-        Self { writes, conflicts, benign }
-    }
-}
-
 impl<'a> ConflictRateObject<'a> {
     pub(crate) fn of(diagnosis: &'a Diagnosis) -> Self {
         let (server_id, rate) = (diagnosis.server_id, &diagnosis.rate);
-        let hot = |HotKey { key, conflicts }: &HotKey| HotKeyObject { key: Key::of(key), conflicts: *conflicts };
         Self {
             server_id,
             keyspace: &rate.keyspace,
@@ -352,27 +297,12 @@ impl<'a> ConflictRateObject<'a> {
             alarm: rate.is_alarm,
             minute: rate.minute.into(),
             total: rate.total.into(),
-            hot_keys: rate.hot_keys.iter().map(hot).collect(),
+            hot_keys: rate.hot_keys.iter().map(HotKeyObject::from).collect(),
             cause: diagnosis.cause(),
             evidence: diagnosis.evidence(),
             to_do: diagnosis.remedies(),
         }
     }
-}
-
-/// Totals since the node's process began.
-#[derive(Debug, Serialize)]
-struct CountersObject {
-    written: u64,
-    received: u64,
-    skipped: u64,
-    returned: u64,
-    conflicts: u64,
-    syncs: u64,
-    log_bytes: u64,
-    checkpoints: u64,
-    link_bytes_sent: u64,
-    link_bytes_received: u64,
 }
 
 /// A line of `status --all` for a node that did not answer.
@@ -403,34 +333,11 @@ impl<'a> StatusObject<'a> {
         condition: Option<&'a ConditionView>,
         conflict_rates: Option<&'a [ConflictRateView]>,
     ) -> Self {
-        let counters = &status.counters;
         let counts = |rate: &'a ConflictRateView| KeyspaceCountsObject {
             keyspace: &rate.keyspace,
             writes: rate.minute.writes,
             conflicts: rate.minute.conflicts,
             alarm: rate.is_alarm,
-        };
-        let peer = |peer: &'a polyarch_client::PeerView| PeerObject {
-            server_id: peer.server_id,
-            name: &peer.name,
-            status: peer.status.as_str(),
-            addresses: &peer.addresses,
-            linked: peer.linked,
-            planned: peer.planned,
-            reachable: peer.reachable,
-            links: &peer.links,
-            cut: peer.cut,
-            behind: peer.behind,
-            ahead: peer.ahead,
-            equal: peer.equal,
-            clock_offset_ms: peer.clock_offset_ms,
-        };
-        let feed = |feed: &FeedView| FeedObject {
-            origin: feed.origin.to_string(),
-            from: feed.from,
-            behind: feed.behind,
-            behind_ms: feed.behind_ms,
-            paused: feed.paused,
         };
         Self {
             node: node.as_str(),
@@ -446,20 +353,9 @@ impl<'a> StatusObject<'a> {
             writes_refused: status.writes_refused.as_deref(),
             applied: gtids(&status.applied),
             digest: &status.digest,
-            peers: status.peers.iter().map(peer).collect(),
-            feeds: status.feeds.iter().map(feed).collect(),
-            counters: CountersObject {
-                written: counters.written,
-                received: counters.received,
-                skipped: counters.skipped,
-                returned: counters.returned,
-                conflicts: counters.conflicts,
-                syncs: counters.syncs,
-                log_bytes: counters.log_bytes,
-                checkpoints: counters.checkpoints,
-                link_bytes_sent: counters.link_bytes_sent,
-                link_bytes_received: counters.link_bytes_received,
-            },
+            peers: status.peers.iter().map(PeerObject::from).collect(),
+            feeds: status.feeds.iter().map(FeedObject::from).collect(),
+            counters: (&status.counters).into(),
             condition: condition.map(ConditionObject::from),
             conflict_rates: conflict_rates.map(|rates| rates.iter().map(counts).collect()),
         }
@@ -624,14 +520,7 @@ impl Shape {
             (peer.server_id, ShapeMember { name, status: Some(peer.status), reachable })
         });
         let members: BTreeMap<u32, ShapeMember> = [(me, own)].into_iter().chain(others).collect();
-        let own_links = status.peers.iter().filter(|peer| peer.linked).map(|peer| Edge::new(me, peer.server_id));
-        let links = |of: u32| status.peers.iter().find(|peer| peer.server_id == of).map(|peer| &peer.links[..]);
-        let names = |one: u32, two: u32| links(one).is_some_and(|links| links.contains(&two));
-        let between = status.peers.iter().flat_map(|peer| peer.links.iter().map(|other| (peer.server_id, *other)));
-        let between = between.filter(|(one, two)| *two != me && names(*two, *one));
-        let up = own_links.chain(between.map(|(one, two)| Edge::new(one, two))).collect();
-        let live = members.iter().filter(|(_, member)| member.reachable).map(|(id, _)| *id).collect();
-        Self { planned: status.topology.edges(&live), members, up }
+        Self { members, up: status.links_up(), planned: status.links_planned() }
     }
 }
 

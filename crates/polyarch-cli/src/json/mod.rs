@@ -9,7 +9,6 @@
 pub(crate) mod certificates;
 pub(crate) mod certify;
 mod cluster;
-mod conflict;
 pub(crate) mod coordination;
 pub(crate) mod disk;
 pub(crate) mod duplicates;
@@ -20,25 +19,20 @@ mod record;
 pub(crate) mod redis;
 pub(crate) mod scanner;
 pub(crate) mod users;
-pub(crate) mod watch;
 
-use polyarch_client::Dot;
+use polyarch_http::json::gtids;
 
 pub(crate) use cluster::{
     AlarmObject, ConflictRateObject, DiffObject, DifferenceObject, EventObject, MemberObject, NoStatusObject,
     PausedObject, RetriedObject, Shape, StatusObject, TopologyObject,
 };
-pub(crate) use conflict::ConflictObject;
 pub use input::{BatchChange, ImportRecord, ImportValue};
 pub(crate) use maintenance::{
     AbandonedObject, BackupObject, BackupReportObject, CertificateObject, ForkObject, IdentityObject, KeptObject,
     LogEntryObject, RepairedObject, RestoredObject, VerifyObject, WriteSetObject,
 };
+pub(crate) use polyarch_http::json::{ConflictObject, FieldRulesObject};
 pub(crate) use record::{
-    CountObject, DeletedObject, ExplanationObject, FieldRulesObject, KeyObject, KeyspaceObject, LifetimeObject,
-    RecordObject, WrittenObject,
+    CountObject, DeletedObject, ExplanationObject, KeyObject, KeyspaceObject, LifetimeObject, RecordObject,
+    WrittenObject,
 };
-
-fn gtids(dots: &[Dot]) -> Vec<String> {
-    dots.iter().map(Dot::to_string).collect()
-}

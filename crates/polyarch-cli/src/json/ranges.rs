@@ -1,18 +1,11 @@
 //! JSON objects for key ranges and ids.
 
-use polyarch_client::{KeyRange, Owner, RangesView};
+use polyarch_client::{Owner, RangesView};
+use polyarch_http::json::RangeObject;
+pub(crate) use polyarch_http::json::range_text;
 use serde::Serialize;
 
 use super::WrittenObject;
-
-/// A range as an argument. One with an open start begins with `..`, because a leading `-` would be read as a flag.
-pub(crate) fn range_text(range: &KeyRange) -> String {
-    let text = range.to_string();
-    match text.strip_prefix('-') {
-        Some(last) if !text.contains("..") => format!("..{last}"),
-        _ => text,
-    }
-}
 
 /// `ranges list`.
 #[derive(Debug, Serialize)]
@@ -23,23 +16,9 @@ pub(crate) struct RangesObject<'a> {
     ranges: Vec<RangeObject>,
 }
 
-#[derive(Debug, Serialize)]
-struct RangeObject {
-    range: String,
-    owner: &'static str,
-    server_id: Option<u32>,
-}
-
 impl<'a> RangesObject<'a> {
     pub(crate) fn new(keyspace: &'a str, view: &RangesView) -> Self {
-        let ranges = view.ranges.iter().map(|(range, owner)| {
-            let (owner, server_id) = match owner {
-                Owner::Server(server_id) => ("member", Some(*server_id)),
-                Owner::Anyone => ("anyone", None),
-                Owner::Nobody => ("nobody", None),
-            };
-            RangeObject { range: range_text(range), owner, server_id }
-        });
+        let ranges = view.ranges.iter().map(RangeObject::from);
         let order = view.order.map(|order| order.as_str());
         Self { keyspace, order, policy: view.policy.as_str(), ranges: ranges.collect() }
     }

@@ -2,47 +2,10 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use polyarch_client::{
-    ExplainedField, Explanation, FieldOutcome, FieldRule, FieldRulesView, KeyspaceView, Lifetime, Record, SiblingView,
-    Written,
-};
+use polyarch_client::{Explanation, KeyspaceView, Lifetime, Record, SiblingView, Written};
+use polyarch_http::json::{ExplainedFieldObject, SiblingObject};
+pub(super) use polyarch_http::json::{KeyText as Key, ValueText as Value};
 use serde::Serialize;
-
-/// `"key"`, or `"key_base64"` if it is not UTF-8.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-pub(crate) enum Key {
-    #[serde(rename = "key")]
-    Text(String),
-    #[serde(rename = "key_base64")]
-    Base64(String),
-}
-
-/// `"value"`, or `"value_base64"` if it is not UTF-8.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-pub(crate) enum Value {
-    #[serde(rename = "value")]
-    Text(String),
-    #[serde(rename = "value_base64")]
-    Base64(String),
-}
-
-impl Key {
-    pub(crate) fn of(bytes: &[u8]) -> Self {
-        match std::str::from_utf8(bytes) {
-            Ok(text) => Self::Text(text.to_owned()),
-            Err(_) => Self::Base64(BASE64.encode(bytes)),
-        }
-    }
-}
-
-impl Value {
-    pub(crate) fn of(bytes: &[u8]) -> Self {
-        match std::str::from_utf8(bytes) {
-            Ok(text) => Self::Text(text.to_owned()),
-            Err(_) => Self::Base64(BASE64.encode(bytes)),
-        }
-    }
-}
 
 /// A line of `scan --keys-only`.
 #[derive(Debug, Serialize)]
@@ -114,16 +77,6 @@ pub(crate) struct RecordObject {
     token: Option<String>,
 }
 
-/// One live value: `{"value", "gtid", "hlc", "server_id"}`.
-#[derive(Debug, Serialize)]
-struct SiblingObject {
-    #[serde(flatten)]
-    value: Value,
-    gtid: String,
-    hlc: String,
-    server_id: u32,
-}
-
 impl RecordObject {
     /// A record as it was read; `None` for a key that is not there: no siblings, no context.
     pub(crate) fn read(key: &[u8], record: Option<&Record>, token: &[u8]) -> Self {
@@ -150,17 +103,6 @@ impl RecordObject {
     }
 }
 
-impl From<&SiblingView> for SiblingObject {
-    fn from(sibling: &SiblingView) -> Self {
-        Self {
-            value: Value::of(&sibling.value),
-            gtid: sibling.dot.to_string(),
-            hlc: sibling.hlc.to_string(),
-            server_id: sibling.dot.origin.server_id,
-        }
-    }
-}
-
 /// `explain`: why a key shows what it shows.
 #[derive(Debug, Serialize)]
 pub(crate) struct ExplanationObject {
@@ -169,88 +111,11 @@ pub(crate) struct ExplanationObject {
     token: String,
 }
 
-#[derive(Debug, Serialize)]
-struct ExplainedFieldObject {
-    path: String,
-    rule: Option<String>,
-    outcome: &'static str,
-    #[serde(flatten)]
-    value: Option<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<String>,
-    siblings: Vec<SiblingObject>,
-}
-
 impl ExplanationObject {
     pub(crate) fn new(explanation: &Explanation, is_redis: bool, token: &[u8]) -> Self {
         let fields = explanation.fields.iter().map(ExplainedFieldObject::from).collect();
         let kind = if is_redis { "redis" } else { explanation.kind.as_str() };
         Self { kind, fields, token: BASE64.encode(token) }
-    }
-}
-
-impl From<&ExplainedField> for ExplainedFieldObject {
-    fn from(field: &ExplainedField) -> Self {
-        let (outcome, value, reason) = match &field.outcome {
-            FieldOutcome::Agreed(value) => ("agreed", Some(value), None),
-            FieldOutcome::Merged(value) => ("merged", Some(value), None),
-            FieldOutcome::Kept(value) => ("kept", Some(value), None),
-            FieldOutcome::Hidden => ("hidden", None, None),
-            FieldOutcome::NotMerged(value, reason) => ("not-merged", Some(value), Some(reason.clone())),
-        };
-        Self {
-            path: field.path.as_str().to_owned(),
-            rule: field.rule.clone(),
-            outcome,
-            value: value.map(|value| Value::of(value)),
-            reason,
-            siblings: field.siblings.iter().map(SiblingObject::from).collect(),
-        }
-    }
-}
-
-/// `merge list`: the rules of a keyspace of documents.
-#[derive(Debug, Serialize)]
-pub(crate) struct FieldRulesObject {
-    rules: Vec<FieldRuleObject>,
-    version: Option<String>,
-    hash: String,
-    not_applied: Vec<NotAppliedObject>,
-    known: Vec<String>,
-    merged: u64,
-}
-
-#[derive(Debug, Serialize)]
-struct FieldRuleObject {
-    fields: String,
-    rule: String,
-    unlawful: bool,
-}
-
-#[derive(Debug, Serialize)]
-struct NotAppliedObject {
-    rule: String,
-    members: Vec<u32>,
-}
-
-impl From<&FieldRule> for FieldRuleObject {
-    fn from(rule: &FieldRule) -> Self {
-        Self { fields: rule.pattern.clone(), rule: rule.rule.clone(), unlawful: rule.is_unlawful }
-    }
-}
-
-impl From<&FieldRulesView> for FieldRulesObject {
-    fn from(view: &FieldRulesView) -> Self {
-        let not_applied =
-            |(rule, members): &(String, Vec<u32>)| NotAppliedObject { rule: rule.clone(), members: members.clone() };
-        Self {
-            rules: view.rules.rules.iter().map(FieldRuleObject::from).collect(),
-            version: view.version.map(|dot| dot.to_string()),
-            hash: view.hash.clone(),
-            not_applied: view.disagreements.iter().map(not_applied).collect(),
-            known: view.known.clone(),
-            merged: view.merged,
-        }
     }
 }
 

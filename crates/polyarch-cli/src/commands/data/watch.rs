@@ -7,10 +7,10 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::StreamExt;
 use polyarch_client::{Cursor, Watch, WatchEvent, WriteEvent};
+use polyarch_http::json::{WatchObject, cursor_text, operation_parts, parse_cursor};
 
 use crate::connection::{ConnectionArguments, SessionArguments};
 use crate::failure::Failure;
-use crate::json::watch::{WatchObject, cursor_text, operation_parts, parse_cursor};
 use crate::terminal::{Output, escaped, note};
 
 /// The pause after a transient error, which a short `--timeout` would otherwise repeat in a tight loop.

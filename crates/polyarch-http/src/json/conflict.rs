@@ -1,65 +1,67 @@
-//! What `conflicts list` and `conflicts show` print.
+//! Entries of the conflict ledger.
 
-use polyarch_client::{Claim, ConflictValue, ConflictView, Settler};
+use polyarch_protocol::conflict::{Claim, ConflictValue, ConflictView, Settler};
 use serde::Serialize;
+use utoipa::ToSchema;
 
-use super::record::{Key, Value};
+use super::record::{KeyText, ValueText};
 
-/// A line: values of one field that were written concurrently.
-#[derive(Debug, Serialize)]
-pub(crate) struct ConflictObject<'a> {
-    keyspace: &'a str,
+/// Values of one field that were written concurrently.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ConflictObject {
+    keyspace: String,
     #[serde(flatten)]
-    key: Key,
-    /// Empty for a value that is no document.
-    field: &'a str,
+    key: KeyText,
+    /// A JSON Pointer; empty for a value that is not a document.
+    field: String,
+    /// `open`, `claimed`, `merged`, `settled` or `benign`.
     state: &'static str,
-    rule: Option<&'a str>,
+    rule: Option<String>,
     values: Vec<ConflictValueObject>,
-    claims: Vec<ClaimObject<'a>>,
-    settled_by: Option<SettlerObject<'a>>,
+    claims: Vec<ClaimObject>,
+    settled_by: Option<SettlerObject>,
 }
 
-/// As a sibling of `get`. One that the node no longer has is without a value, and its stamp is null.
-#[derive(Debug, Serialize)]
+/// A conflicting value. If it is not available, the value is omitted and `hlc` is null.
+#[derive(Debug, Serialize, ToSchema)]
 struct ConflictValueObject {
     #[serde(flatten)]
-    value: Option<Value>,
+    value: ValueText,
     gtid: String,
     hlc: Option<String>,
     server_id: u32,
 }
 
-#[derive(Debug, Serialize)]
-struct ClaimObject<'a> {
-    by: &'a str,
+#[derive(Debug, Serialize, ToSchema)]
+struct ClaimObject {
+    by: String,
     until_ms: u64,
 }
 
-#[derive(Debug, Serialize)]
-struct SettlerObject<'a> {
+#[derive(Debug, Serialize, ToSchema)]
+struct SettlerObject {
     gtid: String,
     hlc: String,
     server_id: u32,
-    /// Null where it was settled by an ordinary write.
-    reviewer: Option<&'a str>,
+    /// Null if an ordinary write resolved the conflict.
+    reviewer: Option<String>,
 }
 
-impl<'a> From<&'a ConflictView> for ConflictObject<'a> {
-    fn from(conflict: &'a ConflictView) -> Self {
-        let claim = |claim: &'a Claim| ClaimObject { by: &claim.by, until_ms: claim.until_ms };
-        let settler = |settler: &'a Settler| SettlerObject {
+impl From<&ConflictView> for ConflictObject {
+    fn from(conflict: &ConflictView) -> Self {
+        let claim = |claim: &Claim| ClaimObject { by: claim.by.clone(), until_ms: claim.until_ms };
+        let settler = |settler: &Settler| SettlerObject {
             gtid: settler.dot.to_string(),
             hlc: settler.hlc.to_string(),
             server_id: settler.dot.origin.server_id,
-            reviewer: settler.reviewer.as_deref(),
+            reviewer: settler.reviewer.clone(),
         };
         Self {
-            keyspace: &conflict.keyspace,
-            key: Key::of(&conflict.key),
-            field: conflict.field.as_str(),
+            keyspace: conflict.keyspace.clone(),
+            key: KeyText::of(&conflict.key),
+            field: conflict.field.as_str().to_owned(),
             state: conflict.state.as_str(),
-            rule: conflict.rule.as_deref(),
+            rule: conflict.rule.clone(),
             values: conflict.values.iter().map(ConflictValueObject::from).collect(),
             claims: conflict.claims.iter().map(claim).collect(),
             settled_by: conflict.settled_by.as_ref().map(settler),
@@ -70,7 +72,7 @@ impl<'a> From<&'a ConflictView> for ConflictObject<'a> {
 impl From<&ConflictValue> for ConflictValueObject {
     fn from(ConflictValue { dot, known }: &ConflictValue) -> Self {
         Self {
-            value: known.as_ref().map(|(_, value)| Value::of(value)),
+            value: known.as_ref().map(|(_, value)| ValueText::of(value)).unwrap_or_default(),
             gtid: dot.to_string(),
             hlc: known.as_ref().map(|(hlc, _)| hlc.to_string()),
             server_id: dot.origin.server_id,
@@ -81,7 +83,8 @@ impl From<&ConflictValue> for ConflictValueObject {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use polyarch_client::{ConflictState, Dot, Hlc, Origin};
+    use polyarch_crdt::{Dot, Hlc, Origin};
+    use polyarch_protocol::conflict::ConflictState;
 
     use super::*;
 

@@ -1,16 +1,17 @@
-//! The lines of `watch`, and its cursor as text.
+//! The events of a watch, and its cursor as text.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
-use polyarch_client::{Cursor, KeyChange, Operation, WriteEvent};
+use polyarch_protocol::client::{Cursor, KeyChange, Operation, WriteEvent};
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::gtids;
-use super::record::{Key, Value};
+use super::record::{KeyText, ValueText};
 
 /// A write, or a reset.
-#[derive(Debug, Serialize)]
-pub(crate) struct WatchObject<'a> {
+#[derive(Debug, Serialize, ToSchema)]
+pub struct WatchObject {
     cursor: String,
     gtid: Option<String>,
     hlc: Option<String>,
@@ -18,28 +19,29 @@ pub(crate) struct WatchObject<'a> {
     reset: bool,
     /// For reads that must include this position.
     token: String,
-    changes: Vec<ChangeObject<'a>>,
+    changes: Vec<ChangeObject>,
 }
 
-#[derive(Debug, Serialize)]
-struct ChangeObject<'a> {
+#[derive(Debug, Serialize, ToSchema)]
+struct ChangeObject {
     #[serde(flatten)]
-    key: Key,
+    key: KeyText,
+    /// `put`, `delete`, `add`, `remove` or `count`.
     op: &'static str,
     #[serde(skip_serializing_if = "str::is_empty")]
-    field: &'a str,
+    field: String,
     #[serde(flatten)]
-    value: Option<Value>,
+    value: ValueText,
     supersedes: Vec<String>,
 }
 
-impl<'a> WatchObject<'a> {
-    pub(crate) fn reset(cursor: &Cursor) -> Self {
+impl WatchObject {
+    pub fn reset(cursor: &Cursor) -> Self {
         let (token, cursor) = (BASE64.encode(cursor.token()), cursor_text(cursor));
         Self { cursor, gtid: None, hlc: None, reset: true, token, changes: Vec::new() }
     }
 
-    pub(crate) fn write(write: &'a WriteEvent) -> Self {
+    pub fn write(write: &WriteEvent) -> Self {
         Self {
             gtid: Some(write.gtid.to_string()),
             hlc: Some(write.hlc.to_string()),
@@ -50,16 +52,17 @@ impl<'a> WatchObject<'a> {
     }
 }
 
-impl<'a> From<&'a KeyChange> for ChangeObject<'a> {
-    fn from(change: &'a KeyChange) -> Self {
+impl From<&KeyChange> for ChangeObject {
+    fn from(change: &KeyChange) -> Self {
         let (op, value) = operation_parts(&change.operation);
-        let (key, field, supersedes) = (Key::of(&change.key), change.field.as_str(), gtids(&change.supersedes));
-        Self { key, op, field, value: value.map(Value::of), supersedes }
+        let (key, field, supersedes) =
+            (KeyText::of(&change.key), change.field.as_str().to_owned(), gtids(&change.supersedes));
+        Self { key, op, field, value: value.map(ValueText::of).unwrap_or_default(), supersedes }
     }
 }
 
 /// The name of an operation, and its value or element.
-pub(crate) fn operation_parts(operation: &Operation) -> (&'static str, Option<&[u8]>) {
+pub fn operation_parts(operation: &Operation) -> (&'static str, Option<&[u8]>) {
     match operation {
         Operation::Put(value) => ("put", Some(value)),
         Operation::Delete => ("delete", None),
@@ -70,11 +73,11 @@ pub(crate) fn operation_parts(operation: &Operation) -> (&'static str, Option<&[
     }
 }
 
-pub(crate) fn cursor_text(cursor: &Cursor) -> String {
+pub fn cursor_text(cursor: &Cursor) -> String {
     URL_SAFE_NO_PAD.encode(cursor.to_bytes())
 }
 
-pub(crate) fn parse_cursor(text: &str) -> Result<Cursor, &'static str> {
+pub fn parse_cursor(text: &str) -> Result<Cursor, &'static str> {
     let cursor = URL_SAFE_NO_PAD.decode(text.trim()).ok().and_then(|bytes| Cursor::from_bytes(&bytes));
     cursor.ok_or("not a cursor, or an incomplete one; pass the \"cursor\" of a line of `watch --json`")
 }

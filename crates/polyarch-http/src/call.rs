@@ -1,0 +1,269 @@
+//! A request as a route sees it: its parameters, its caller, and its connection to the node.
+
+use std::borrow::Cow;
+use std::fmt::Display;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{FromRequest, MatchedPath};
+use axum::http::header::AUTHORIZATION;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
+use polyarch_crdt::SessionToken;
+use polyarch_gateway::Shutdown;
+use polyarch_node::{Connector, LocalConnection, Login, Principal};
+use polyarch_protocol::client::{Refusal, Request, Response};
+use serde::de::DeserializeOwned;
+
+use crate::logins::Logins;
+use crate::openapi::{Description, TIMEOUT, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX, TOKEN};
+use crate::problem::Problem;
+
+/// A parsed JSON value can take a hundred times the memory of its text.
+const JSON_VALUES_MAX: usize = 100_000;
+
+/// What all connections share.
+pub(crate) struct Gateway {
+    pub(crate) connector: Connector,
+    pub(crate) logins: Logins,
+    pub(crate) description: Description,
+    pub(crate) shutdown: Shutdown,
+}
+
+/// One TCP connection. It has one request at a time.
+pub(crate) struct Client {
+    pub(crate) gateway: Arc<Gateway>,
+    pub(crate) address: IpAddr,
+    /// The caller of requests without credentials: a certificate's name, or the anonymous role.
+    default: Option<Principal>,
+    /// The connection to the node, for the caller of the last request.
+    connection: Mutex<Option<(Principal, LocalConnection)>>,
+    /// The session token of the current request, and then of its response.
+    pub(crate) token: Mutex<Option<Bytes>>,
+}
+
+/// What the server knows about a request before routing it.
+#[derive(Clone)]
+pub(crate) struct Admitted {
+    pub(crate) client: Arc<Client>,
+    pub(crate) caller: Result<Principal, Problem>,
+    pub(crate) body: Bytes,
+}
+
+/// The argument of every route.
+pub(crate) struct Call {
+    pub(crate) client: Arc<Client>,
+    pub(crate) body: Bytes,
+    /// How long the node may wait for the session token and for other members.
+    pub(crate) timeout_ms: u32,
+    caller: Result<Principal, Problem>,
+    head: Parts,
+    route: MatchedPath,
+}
+
+impl Client {
+    pub(crate) fn new(gateway: Arc<Gateway>, address: IpAddr, default: Option<Principal>) -> Self {
+        Self { gateway, address, default, connection: Mutex::default(), token: Mutex::default() }
+    }
+
+    /// The caller of a request: by its bearer token, else by its cookie, else by the connection.
+    pub(crate) async fn authenticate(&self, request: &HeaderMap) -> Result<Principal, Problem> {
+        const NEEDED: &str = "log in, or send a user's token as `Authorization: Bearer TOKEN`";
+        let Some(authorization) = request.get(AUTHORIZATION) else {
+            let caller = self.gateway.logins.find(request).or_else(|| self.default.clone().filter(Principal::is_valid));
+            return caller.ok_or_else(|| Problem::unauthenticated(NEEDED));
+        };
+        match authorization.as_bytes().split_at_checked("Bearer ".len()) {
+            Some((scheme, token)) if scheme.eq_ignore_ascii_case(b"Bearer ") => {
+                let login = Login::Token { user: None, token: token.trim_ascii() };
+                Ok(self.gateway.connector.authenticate(login, self.address).await?)
+            }
+            _ => Err(Problem::unauthenticated(NEEDED)),
+        }
+    }
+
+    fn connection(&self, caller: &Principal) -> LocalConnection {
+        match &mut *self.connection.lock() {
+            Some((last, connection)) if last == caller => connection.clone(),
+            slot => slot.insert((caller.clone(), self.gateway.connector.connect(caller))).1.clone(),
+        }
+    }
+}
+
+impl FromRequest<()> for Call {
+    type Rejection = Problem;
+
+    async fn from_request(request: axum::extract::Request, (): &()) -> Result<Self, Problem> {
+        let (mut head, _) = request.into_parts();
+        let Admitted { client, caller, body } = head.extensions.remove().expect("the server admits every request");
+        let route = head.extensions.remove().expect("only routes have a call");
+        let mut call = Self { client, body, timeout_ms: TIMEOUT_MS_DEFAULT, caller, head, route };
+        let operation = call.client.gateway.description.operation(call.route.as_str(), &call.head.method);
+        if !operation.is_public {
+            call.caller()?;
+        }
+        operation.check(call.query_pairs().map(|(name, _)| name), call.headers())?;
+        if let Some(text) = call.header(TIMEOUT)? {
+            call.timeout_ms = number(TIMEOUT, text, &(1..=TIMEOUT_MS_MAX))?;
+        }
+        let token = call.header(TOKEN)?.filter(|text| !text.is_empty()).map(|text| {
+            BASE64.decode(text).ok().filter(|bytes| SessionToken::from_bytes(bytes).is_ok()).ok_or(Refusal::Token)
+        });
+        *call.client.token.lock() = token.transpose()?.map(Bytes::from);
+        Ok(call)
+    }
+}
+
+impl Call {
+    pub(crate) fn caller(&self) -> Result<&Principal, Problem> {
+        self.caller.as_ref().map_err(Problem::clone)
+    }
+
+    /// Sends a request to the node within the caller's session.
+    pub(crate) async fn send(&self, request: Request) -> Result<Response, Refusal> {
+        let connection = self.client.connection(self.caller.as_ref().map_err(|_| Refusal::Unauthenticated)?);
+        let token = self.client.token.lock().clone().unwrap_or_else(|| SessionToken::default().to_bytes().into());
+        let result = connection.send_after(request, token, Duration::from_millis(self.timeout_ms.into())).await.await;
+        if let Some(token) = token_of(&result) {
+            *self.client.token.lock() = Some(token);
+        }
+        result
+    }
+
+    pub(crate) fn headers(&self) -> &HeaderMap {
+        &self.head.headers
+    }
+
+    pub(crate) fn header(&self, name: &str) -> Result<Option<&str>, Problem> {
+        let text = self.headers().get(name).map(|value| value.to_str());
+        text.transpose().map_err(|_| invalid(name, "it is not ASCII"))
+    }
+
+    /// A parameter of the path. axum's own extractor rejects bytes that are not UTF-8.
+    fn segment(&self, name: &str) -> Cow<'_, [u8]> {
+        let mut segments = self.route.as_str().split('/').zip(self.head.uri.path().split('/'));
+        let found = segments.find(|(pattern, _)| pattern.starts_with('{') && pattern.trim_matches(['{', '}']) == name);
+        percent_decode_str(found.expect("a route uses only its own parameters").1).into()
+    }
+
+    pub(crate) fn path<T: FromStr<Err: Display>>(&self, name: &str) -> Result<T, Problem> {
+        parse(name, &self.segment(name))
+    }
+
+    pub(crate) fn keyspace(&self) -> Result<String, Problem> {
+        self.path("keyspace")
+    }
+
+    pub(crate) fn key(&self) -> Bytes {
+        self.segment("key").into_owned().into()
+    }
+
+    fn query_pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        let pairs = self.head.uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
+        pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+    }
+
+    pub(crate) fn query_bytes(&self, name: &str) -> Option<Bytes> {
+        let (_, value) = self.query_pairs().find(|(other, _)| *other == name)?;
+        Some(percent_decode_str(&value.replace('+', " ")).collect())
+    }
+
+    pub(crate) fn query<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Problem> {
+        self.query_bytes(name).map(|bytes| parse(name, &bytes)).transpose()
+    }
+
+    pub(crate) fn number(&self, name: &str, range: RangeInclusive<u32>) -> Result<Option<u32>, Problem> {
+        self.query::<String>(name)?.map(|text| number(name, &text, &range)).transpose()
+    }
+
+    /// A boolean query parameter. Its name alone means true.
+    pub(crate) fn flag(&self, name: &str) -> Result<bool, Problem> {
+        match self.query_bytes(name).map(|bytes| bytes.to_ascii_lowercase()).as_deref() {
+            None | Some(b"false") => Ok(false),
+            Some(b"" | b"true") => Ok(true),
+            Some(_) => Err(invalid(name, "expected true or false")),
+        }
+    }
+
+    /// The position at which a page begins.
+    pub(crate) fn after(&self) -> Result<Option<Bytes>, Problem> {
+        let text = self.query_bytes("after").filter(|text| !text.is_empty());
+        let position = text.map(|text| URL_SAFE_NO_PAD.decode(text).map(Bytes::from));
+        position.transpose().map_err(|_| invalid("after", "pass `next` of the previous page"))
+    }
+
+    /// The body. An empty one counts as `{}`.
+    pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, Problem> {
+        serde_json::from_slice(self.json_object()?)
+            .map_err(|error| Problem::malformed(format!("invalid body: {error}")))
+    }
+
+    fn json_object(&self) -> Result<&[u8], Problem> {
+        if self.body.is_empty() {
+            return Ok(b"{}");
+        }
+        // An HTML form cannot send this type.
+        let media_type = self.header("Content-Type")?.and_then(|text| text.split(';').next());
+        if !media_type.is_some_and(|text| text.trim().eq_ignore_ascii_case("application/json")) {
+            let detail = "send the body with `Content-Type: application/json`";
+            return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "media-type", detail));
+        }
+        if count_separators(&self.body) >= JSON_VALUES_MAX {
+            return Err(Problem::too_large(format!("the body has more than {JSON_VALUES_MAX} JSON values; split it")));
+        }
+        match self.body.trim_ascii_start() {
+            object @ [b'{', ..] => Ok(object),
+            _ => Err(Problem::malformed("the body must be a JSON object")),
+        }
+    }
+}
+
+pub(crate) fn invalid(name: &str, reason: impl Display) -> Problem {
+    Problem::malformed(format!("invalid `{name}`: {reason}"))
+}
+
+pub(crate) fn parse<T: FromStr<Err: Display>>(name: &str, bytes: &[u8]) -> Result<T, Problem> {
+    let text = std::str::from_utf8(bytes).map_err(|_| invalid(name, "it is not UTF-8"))?;
+    text.parse().map_err(|error| invalid(name, error))
+}
+
+fn number(name: &str, text: &str, range: &RangeInclusive<u32>) -> Result<u32, Problem> {
+    let number = text.parse().ok().filter(|number| range.contains(number));
+    number.ok_or_else(|| invalid(name, format!("expected an integer from {} to {}", range.start(), range.end())))
+}
+
+/// The number of commas outside strings.
+fn count_separators(json: &[u8]) -> usize {
+    let (mut bytes, mut is_in_string, mut count) = (json.iter(), false, 0);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_in_string = !is_in_string,
+            b',' if !is_in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
+}
+
+fn token_of(result: &Result<Response, Refusal>) -> Option<Bytes> {
+    let token = match result {
+        Ok(Response::Record { token, .. } | Response::Page { token, .. } | Response::Ids { token, .. }) => token,
+        Ok(Response::Lifetime { token, .. } | Response::ConflictValue { token, .. }) => token,
+        Ok(Response::Written(written)) => &written.token,
+        Ok(Response::Token(new)) => &new.written.token,
+        Ok(Response::Explained(explanation)) => &explanation.token,
+        Ok(Response::Conflicts(page)) => &page.token,
+        Err(Refusal::Unreplicated { gtid: Some(gtid), .. }) => return Some(SessionToken::bytes_of_write(*gtid).into()),
+        _ => return None,
+    };
+    Some(token.clone())
+}

@@ -1,0 +1,17 @@
+//! The JSON objects that the HTTP API and the command line have in common.
+
+mod cluster;
+mod conflict;
+mod record;
+mod watch;
+
+pub use cluster::{CountersObject, CountsObject, FeedObject, HotKeyObject, PeerObject, RangeObject, range_text};
+pub use conflict::ConflictObject;
+pub(crate) use record::text_or_base64;
+pub use record::{ExplainedFieldObject, FieldRulesObject, KeyText, SiblingObject, ValueText};
+pub use watch::{WatchObject, cursor_text, operation_parts, parse_cursor};
+
+/// GTIDs as text.
+pub fn gtids(dots: &[polyarch_crdt::Dot]) -> Vec<String> {
+    dots.iter().map(ToString::to_string).collect()
+}

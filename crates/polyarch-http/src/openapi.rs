@@ -1,0 +1,160 @@
+//! The OpenAPI document. Each route describes what is particular to it, and this module adds what routes have in common.
+
+use std::collections::HashMap;
+
+use axum::http::{HeaderMap, Method};
+use bytes::Bytes;
+use serde_json::{Value, json};
+use utoipa::openapi::OpenApi;
+
+use crate::json::WatchObject;
+use crate::problem::{self, Problem, ProblemObject};
+
+pub(crate) const TOKEN: &str = "Polyarch-Token";
+pub(crate) const CONTEXT: &str = "Polyarch-Context";
+pub(crate) const CONCERN: &str = "Polyarch-Write-Concern";
+pub(crate) const TIMEOUT: &str = "Polyarch-Timeout-Ms";
+pub(crate) const IDEMPOTENCY: &str = "Idempotency-Key";
+pub(crate) const IF_MATCH: &str = "If-Match";
+pub(crate) const IF_NONE_MATCH: &str = "If-None-Match";
+pub(crate) const TIMEOUT_MS_DEFAULT: u32 = 5_000;
+pub(crate) const TIMEOUT_MS_MAX: u32 = 60_000;
+
+/// A route that changes something must not ignore these.
+const WRITE_HEADERS: [&str; 5] = [CONCERN, IDEMPOTENCY, CONTEXT, IF_MATCH, IF_NONE_MATCH];
+
+/// The document without its routes.
+#[derive(utoipa::OpenApi)]
+#[openapi(
+    info(title = "Polyarch", description = "The HTTP API of a Polyarch node. Every node accepts every request."),
+    components(schemas(ProblemObject, WatchObject))
+)]
+pub(crate) struct Base;
+
+/// The finished document, and what it says about each route. Requests are checked against it.
+pub(crate) struct Description {
+    pub(crate) text: Bytes,
+    operations: HashMap<String, Vec<Operation>>,
+}
+
+pub(crate) struct Operation {
+    method: String,
+    /// Whether it needs no credentials.
+    pub(crate) is_public: bool,
+    query: Vec<String>,
+    unsupported_headers: Vec<&'static str>,
+}
+
+impl Description {
+    pub(crate) fn new(routes: &OpenApi) -> Self {
+        let (mut document, mut operations) = (json!(routes), HashMap::<_, Vec<_>>::new());
+        document["security"] = json!([{"token": []}]);
+        document["components"]["securitySchemes"] = json!({"token": {"type": "http", "scheme": "bearer"}});
+        document["components"]["responses"] = json!({"Problem": {
+            "description": "An error. After 500 or 504 a write may have taken effect.",
+            "content": {problem::MEDIA_TYPE: {"schema": {"$ref": "#/components/schemas/ProblemObject"}}},
+        }});
+        for (path, methods) in members(&mut document["paths"]) {
+            for (method, operation) in members(methods) {
+                complete(path, operation);
+                operations.entry(path.clone()).or_default().push(Operation::of(method, operation));
+            }
+        }
+        Self { text: format!("{document}\n").into(), operations }
+    }
+
+    pub(crate) fn operation(&self, route: &str, method: &Method) -> &Operation {
+        let method = if method == Method::HEAD { "GET" } else { method.as_str() };
+        let found = self.operations[route].iter().find(|operation| operation.method == method);
+        found.expect("the router and the document are built together")
+    }
+}
+
+impl Operation {
+    fn of(method: &str, operation: &Value) -> Self {
+        let names = |place: &str| -> Vec<String> {
+            let parameters = operation["parameters"].as_array().into_iter().flatten().filter(|one| one["in"] == place);
+            parameters.filter_map(|one| one["name"].as_str().map(str::to_owned)).collect()
+        };
+        let is_unsupported = |name: &&str| method != "get" && !names("header").iter().any(|known| known == name);
+        Self {
+            method: method.to_ascii_uppercase(),
+            is_public: operation["security"] == json!([{}]),
+            query: names("query"),
+            unsupported_headers: WRITE_HEADERS.into_iter().filter(is_unsupported).collect(),
+        }
+    }
+
+    /// Rejects parameters that the route would ignore.
+    pub(crate) fn check<'a>(&self, query: impl Iterator<Item = &'a str>, headers: &HeaderMap) -> Result<(), Problem> {
+        let mut seen = Vec::new();
+        for name in query {
+            if !self.query.iter().any(|known| known == name) {
+                let known = if self.query.is_empty() { "none".to_owned() } else { self.query.join(", ") };
+                return Err(Problem::malformed(format!("unknown query parameter `{name}`; this route has {known}")));
+            }
+            if seen.contains(&name) {
+                return Err(Problem::malformed(format!("the query parameter `{name}` is given twice")));
+            }
+            seen.push(name);
+        }
+        match self.unsupported_headers.iter().find(|name| headers.contains_key(**name)) {
+            Some(name) => Err(Problem::malformed(format!("this route does not support the header `{name}`"))),
+            None => Ok(()),
+        }
+    }
+}
+
+fn members(object: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {
+    object.as_object_mut().into_iter().flatten()
+}
+
+fn complete(path: &str, operation: &mut Value) {
+    let headers: &[&str] = match operation["operationId"].as_str().unwrap_or_default() {
+        "put_key" | "patch_key" | "delete_key" | "edit_key" => &WRITE_HEADERS,
+        "get_key" => &[IF_NONE_MATCH],
+        "write_batch" => &[CONCERN, IDEMPOTENCY],
+        "next_ids" => &[CONCERN],
+        _ => &[],
+    };
+    let in_path = path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
+    let own = operation["parameters"].as_array().into_iter().flatten().filter(|one| one["in"] != "path").cloned();
+    let headers = headers.iter().chain(&[TOKEN, TIMEOUT]).map(|name| parameter(name, "header"));
+    operation["parameters"] = in_path.map(|name| parameter(name, "path")).chain(own).chain(headers).collect();
+    for (_, response) in members(&mut operation["responses"]) {
+        response["headers"][TOKEN] = json!({"description": "The new session token.", "schema": {"type": "string"}});
+        if response["description"].as_str().is_none_or(str::is_empty) {
+            response["description"] = "Success.".into();
+        }
+    }
+    for errors in ["4XX", "5XX"] {
+        operation["responses"][errors] = json!({"$ref": "#/components/responses/Problem"});
+    }
+}
+
+fn parameter(name: &str, place: &str) -> Value {
+    let description = match name {
+        "keyspace" => "The keyspace's name or id.",
+        "key" => "The key's bytes as one percent-encoded segment.",
+        "server_id" => "The member's server id.",
+        "conflict" => "The `id` of a conflict.",
+        "user" => "The user's name.",
+        "token" => "The `id` of a token.",
+        TOKEN => "The session token of an earlier response from any node. The node first catches up with it.",
+        TIMEOUT => "How long the node may wait for the session token and for other members.",
+        CONTEXT => "The context of a read. The write replaces the values that the read returned.",
+        CONCERN => "How many members must have the write on disk: a number, `majority` or `all`.",
+        IDEMPOTENCY => "A UUIDv7. The write takes effect once, however often it is sent within 10 minutes.",
+        IF_MATCH => "Write only if the key has this ETag, or with `*` if it exists.",
+        IF_NONE_MATCH => "With `*`, write only if the key is absent. A read of a key with this ETag returns 304.",
+        _ => unreachable!("the parameter `{name}` needs a description"),
+    };
+    let schema = match name {
+        "server_id" => json!({"type": "integer", "minimum": 1, "maximum": u32::MAX}),
+        TIMEOUT => json!({"type": "integer", "minimum": 1, "maximum": TIMEOUT_MS_MAX, "default": TIMEOUT_MS_DEFAULT}),
+        CONCERN => json!({"type": "string", "pattern": "^([1-9][0-9]*|majority|all)$"}),
+        IDEMPOTENCY => json!({"type": "string", "format": "uuid"}),
+        _ => json!({"type": "string"}),
+    };
+    json!({"name": name, "in": place, "required": place == "path", "description": description, "schema": schema})
+}

@@ -1,0 +1,174 @@
+//! Errors as problem details (RFC 9457).
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use polyarch_node::AuthError;
+use polyarch_protocol::client::Refusal;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+pub(crate) const MEDIA_TYPE: &str = "application/problem+json";
+/// A detail can quote the request.
+const DETAIL_BYTES_MAX: usize = 2_000;
+
+/// The reason why a request failed.
+#[derive(Debug, Clone)]
+pub(crate) struct Problem {
+    status: StatusCode,
+    code: String,
+    detail: String,
+    retry_seconds: Option<u64>,
+}
+
+/// An error, according to RFC 9457.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ProblemObject {
+    /// `urn:polyarch:problem:` and the code.
+    r#type: String,
+    /// The stable name of the error, such as `unknown-keyspace`.
+    code: String,
+    title: &'static str,
+    status: u16,
+    /// The cause and the remedy, for people.
+    detail: String,
+}
+
+impl Problem {
+    pub(crate) fn new(status: StatusCode, code: &str, detail: impl Display) -> Self {
+        let mut detail = detail.to_string();
+        detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
+        let retry_seconds = (status == StatusCode::SERVICE_UNAVAILABLE).then_some(1);
+        Self { status, code: code.to_owned(), detail, retry_seconds }
+    }
+
+    pub(crate) fn malformed(detail: impl Display) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, "malformed", detail)
+    }
+
+    pub(crate) fn unauthenticated(detail: impl Display) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, "unauthenticated", detail)
+    }
+
+    pub(crate) fn not_found(detail: impl Display) -> Self {
+        Self::new(StatusCode::NOT_FOUND, "not-found", detail)
+    }
+
+    pub(crate) fn too_large(detail: impl Display) -> Self {
+        Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail)
+    }
+
+    pub(crate) fn busy(detail: impl Display) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "busy", detail)
+    }
+
+    pub(crate) fn internal(detail: impl Display) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", detail)
+    }
+
+    /// The node's response does not belong to the request, which is a bug.
+    pub(crate) fn unexpected() -> Self {
+        Self::internal("the node returned an unexpected response")
+    }
+
+    /// Names the item of a list in the body that caused the problem.
+    pub(crate) fn in_item(self, list: &str, index: usize) -> Self {
+        Self { detail: format!("{list}[{index}]: {}", self.detail), ..self }
+    }
+
+    pub(crate) fn status(&self) -> StatusCode {
+        self.status
+    }
+
+    pub(crate) fn into_json(self) -> String {
+        let Self { status, code, detail, .. } = self;
+        let (r#type, title) = (format!("urn:polyarch:problem:{code}"), status.canonical_reason().unwrap_or_default());
+        let object = ProblemObject { r#type, code, title, status: status.as_u16(), detail };
+        serde_json::to_string(&object).expect("strings and numbers are serializable")
+    }
+
+    fn retry_after(self, delay: Duration) -> Self {
+        Self { retry_seconds: Some(delay.as_secs() + 1), ..self }
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        let (status, retry_seconds) = (self.status, self.retry_seconds);
+        let mut response = (status, [(CONTENT_TYPE, MEDIA_TYPE)], self.into_json() + "\n").into_response();
+        if let Some(seconds) = retry_seconds {
+            response.headers_mut().insert(RETRY_AFTER, seconds.into());
+        }
+        if status == StatusCode::UNAUTHORIZED {
+            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"polyarch\""));
+        }
+        response
+    }
+}
+
+impl From<AuthError> for Problem {
+    fn from(error: AuthError) -> Self {
+        match error {
+            AuthError::RateLimited { retry_after } => {
+                Self::new(StatusCode::TOO_MANY_REQUESTS, "rate-limited", error).retry_after(retry_after)
+            }
+            _ => Self::unauthenticated(error),
+        }
+    }
+}
+
+impl From<Refusal> for Problem {
+    fn from(refusal: Refusal) -> Self {
+        // Some messages name a flag of the command line.
+        let detail = match &refusal {
+            Refusal::Claimed(claim) => format!("{} has claimed this key; take over the claim to continue", claim.by),
+            Refusal::ConditionNotLocal { .. } => refusal.to_string().replace("pass --local", "set \"local\": true"),
+            Refusal::NoQuorum { .. } => refusal.to_string().replace("--stale", "`stale`"),
+            _ => refusal.to_string(),
+        };
+        Self::new(status_of(&refusal), &code_of(&refusal), detail)
+    }
+}
+
+/// The variant's name in kebab case. Those names are public, and therefore stable.
+fn code_of(refusal: &Refusal) -> String {
+    let mut code = String::new();
+    for letter in format!("{refusal:?}").chars().take_while(char::is_ascii_alphanumeric) {
+        if letter.is_ascii_uppercase() && !code.is_empty() {
+            code.push('-');
+        }
+        code.push(letter.to_ascii_lowercase());
+    }
+    code
+}
+
+/// Clients and proxies retry a 503, so that status is only for requests that had no effect.
+fn status_of(refusal: &Refusal) -> StatusCode {
+    use Refusal::*;
+    match refusal {
+        Malformed(_) | Token | Context(_) | ForeignCursor => StatusCode::BAD_REQUEST,
+        Unauthenticated => StatusCode::UNAUTHORIZED,
+        Forbidden { .. } => StatusCode::FORBIDDEN,
+        UnknownKeyspace(_) | UnknownMember(_) | NoSuchUser(_) | NoSuchToken(_) => StatusCode::NOT_FOUND,
+        KeyspaceExists(_) | UserExists(_) | Claimed(_) | MemberChange { .. } => StatusCode::CONFLICT,
+        TooManySiblings { .. } | RecordTooLong { .. } | RecordOfScanTooLong { .. } => StatusCode::CONFLICT,
+        UpgradeNotFinished { .. } | NoVoters | NoOwner { .. } | IdsExhausted { .. } => StatusCode::CONFLICT,
+        WatchGap | KeyspaceDropped(_) => StatusCode::GONE,
+        Changed { .. } => StatusCode::PRECONDITION_FAILED,
+        KeyTooLong { .. } | ValueTooLong { .. } | ElementTooLong { .. } => StatusCode::PAYLOAD_TOO_LARGE,
+        TooManyChanges { .. } | WriteTooLong { .. } | ReplyTooLong { .. } => StatusCode::PAYLOAD_TOO_LARGE,
+        TransactionTooLarge { .. } | DeleteTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+        NotOwner { .. } => StatusCode::MISDIRECTED_REQUEST,
+        StorageFailed(_) | Unreadable(_) => StatusCode::INTERNAL_SERVER_ERROR,
+        NotJoined | Joining | Stopping | Busy | MemberIs(_) | WritesStopped(_) => StatusCode::SERVICE_UNAVAILABLE,
+        Behind { .. } | Twin { .. } | ClockAhead { .. } | Quiesced { .. } => StatusCode::SERVICE_UNAVAILABLE,
+        MembersMissing { .. } | Unconfirmed { .. } | NoQuorum { .. } => StatusCode::SERVICE_UNAVAILABLE,
+        OwnerUnreachable { .. } | OwnerUnavailable { .. } | LeaderChanged => StatusCode::SERVICE_UNAVAILABLE,
+        Unreplicated { .. } | OutcomeUnknown { .. } | Undecided | VoterChange(_) => StatusCode::GATEWAY_TIMEOUT,
+        DiskFull { .. } => StatusCode::INSUFFICIENT_STORAGE,
+        _ => StatusCode::UNPROCESSABLE_ENTITY,
+    }
+}

@@ -1,0 +1,346 @@
+//! The conflict ledger and the review of conflicts.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+
+use axum::http::StatusCode;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use polyarch_crdt::document::FieldEdit;
+use polyarch_crdt::redis::Component;
+use polyarch_crdt::{Dot, FieldPath, Hlc};
+use polyarch_protocol::catalog::KeyspaceKind;
+use polyarch_protocol::client::{Refusal, Request, Response, Supersede};
+use polyarch_protocol::conflict::{
+    ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValueQuery, ConflictView, NewestConflicts,
+    ReviewAction, ReviewRequest,
+};
+use polyarch_protocol::edit::Action;
+use polyarch_protocol::users::Access;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::edits::{self, FieldInput, Place, with_value_actions};
+use super::reads::{self, Record};
+use super::{Reply, Written, fetch, json, keyspaces, write};
+use crate::call::{Call, invalid, parse};
+use crate::json::ConflictObject;
+use crate::problem::Problem;
+
+const LIMIT_DEFAULT: u32 = 100;
+const LIMIT_MAX: u32 = 1_000;
+/// The bytes of values after which a response has no further conflicts.
+const VALUE_BYTES_MAX: usize = 16 << 20;
+/// How many omitted values one response looks up. Each lookup can read a segment of the log.
+const LOOKUPS_MAX: usize = 32;
+const CLAIM_SECONDS_DEFAULT: u32 = 600;
+const UNRESOLVED: [ConflictState; 3] = [ConflictState::Open, ConflictState::Claimed, ConflictState::Merged];
+
+pub(super) fn router() -> OpenApiRouter {
+    OpenApiRouter::new()
+        .routes(routes!(list_conflicts))
+        .routes(routes!(get_conflict))
+        .routes(routes!(claim_conflict))
+        .routes(routes!(release_conflict))
+        .routes(routes!(resolve_conflict))
+        .routes(routes!(restore_value))
+}
+
+#[derive(Serialize, ToSchema)]
+struct Conflict {
+    /// Names the keyspace and the key, on every node. All conflicts of a key are reviewed together.
+    id: String,
+    #[serde(flatten)]
+    entry: ConflictObject,
+}
+
+impl From<&ConflictView> for Conflict {
+    fn from(view: &ConflictView) -> Self {
+        Self { id: URL_SAFE_NO_PAD.encode([view.keyspace.as_bytes(), b"/", &view.key].concat()), entry: view.into() }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+struct Conflicts {
+    items: Vec<Conflict>,
+    /// Whether more conflicts may match.
+    has_more: bool,
+    /// In ledger order: the `after` of the next page.
+    next: Option<String>,
+}
+
+/// List conflicts
+///
+/// A list omits values that are large or slow to find.
+#[utoipa::path(
+    get, path = "/v1/conflicts", tag = "conflicts",
+    params(
+        ("keyspace" = Option<String>, Query, description = "Only this keyspace."),
+        ("key" = Option<String>, Query, description = "Only this key of the keyspace."),
+        ("state" = Option<String>, Query, description = "States, separated by commas. Default: all but `benign`.",
+            pattern = "^(open|claimed|merged|settled|benign)(,(open|claimed|merged|settled|benign))*$"),
+        ("since_ms" = Option<u64>, Query, description = "Only conflicts with a write at or after this Unix time."),
+        ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "Default: 100."),
+        ("order" = Option<String>, Query, pattern = "^(newest|ledger)$",
+            description = "`newest` (default), or `ledger` to page through all conflicts."),
+        ("after" = Option<String>, Query, description = "In ledger order: `next` of the previous page."),
+    ),
+    responses((status = 200, body = Conflicts)),
+)]
+async fn list_conflicts(call: Call) -> Reply {
+    let query = ConflictQuery {
+        keyspace: call.query("keyspace")?,
+        key: call.query_bytes("key"),
+        states: states(&call.query::<String>("state")?.unwrap_or_default())?,
+        since_ms: call.query("since_ms")?.unwrap_or(0),
+        limit: call.number("limit", 1..=LIMIT_MAX)?.unwrap_or(LIMIT_DEFAULT),
+        order: ConflictOrder::Ledger,
+        after: call.after()?,
+    };
+    let page = match call.query::<String>("order")?.as_deref() {
+        Some("ledger") => *fetch!(call, Request::Conflicts(query.clone()), Conflicts),
+        None | Some("newest") if query.after.is_none() => newest(&call, query.clone()).await?,
+        _ => return Err(invalid("order", "expected `ledger`, or `newest` without `after`")),
+    };
+    json(&Conflicts {
+        items: page.conflicts.iter().filter(|view| query.is_for(view.state)).map(Conflict::from).collect(),
+        has_more: page.has_more || page.next.is_some(),
+        next: page.next.map(|next| URL_SAFE_NO_PAD.encode(next)),
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+struct KeyConflicts {
+    id: String,
+    keyspace: String,
+    #[serde(flatten)]
+    record: Record,
+    /// The newest conflicts of the key, in all states.
+    conflicts: Vec<Conflict>,
+    has_more: bool,
+}
+
+/// Get a key's current values and its conflicts
+#[utoipa::path(
+    get, path = "/v1/conflicts/{conflict}", tag = "conflicts",
+    responses((status = 200, body = KeyConflicts)),
+)]
+async fn get_conflict(call: Call) -> Reply {
+    let place = place(&call)?;
+    // The context is read first, so that it covers no live value that the reviewer does not see.
+    let view = reads::get(&call, &place, true).await?;
+    let explanation = reads::explain(&call, &place).await?;
+    let record = Record::of(&call, &place, &view, Some(&explanation)).await?;
+    let (mut page, mut lookups) = (newest(&call, query_of(&place, &ConflictState::ALL)).await?, 0..LOOKUPS_MAX);
+    for conflict in &mut page.conflicts {
+        for value in &mut conflict.values {
+            if value.known.is_none() && lookups.next().is_some() {
+                value.known = look_up(&call, &place, &conflict.field, value.dot).await?;
+            }
+        }
+        if conflict.state == ConflictState::Settled {
+            conflict.state = ConflictState::of_settled(&conflict.values);
+        }
+    }
+    let (id, conflicts) = (call.path("conflict")?, page.conflicts.iter().map(Conflict::from).collect());
+    json(&KeyConflicts { id, keyspace: place.keyspace, record, conflicts, has_more: page.has_more })
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ClaimInput {
+    /// The duration of the claim. Default: 600. A claim lasts at most a day.
+    #[schema(value_type = Option<u32>, minimum = 1)]
+    seconds: Option<NonZeroU32>,
+    /// Ends the claim of another reviewer.
+    #[serde(default)]
+    take_over: bool,
+}
+
+/// Claim a key's conflicts for review
+#[utoipa::path(
+    post, path = "/v1/conflicts/{conflict}/claim", tag = "conflicts", request_body = ClaimInput,
+    responses((status = 200, body = Written)),
+)]
+async fn claim_conflict(call: Call) -> Reply {
+    let input: ClaimInput = call.json()?;
+    let for_ms = u64::from(input.seconds.map_or(CLAIM_SECONDS_DEFAULT, NonZeroU32::get)) * 1_000;
+    review(&call, place(&call)?, ReviewAction::Claim { for_ms, takes_over: input.take_over }).await
+}
+
+/// Release a claim
+#[utoipa::path(
+    post, path = "/v1/conflicts/{conflict}/release", tag = "conflicts",
+    responses((status = 200, body = Written)),
+)]
+async fn release_conflict(call: Call) -> Reply {
+    review(&call, place(&call)?, ReviewAction::Release).await
+}
+
+with_value_actions! {
+    /// A context and one decision.
+    struct ResolveInput {
+        /// The context of the read on which the decision is based. Later values are kept, except in Redis keys.
+        context: String,
+        /// Keeps the value with this GTID, in each conflicting field that it wrote.
+        sibling: Option<String>,
+    }
+}
+
+/// Resolve a key's conflicts
+///
+/// The ledger records the reviewer. The status is 409 if the key has no conflict, or if another reviewer has claimed it.
+#[utoipa::path(
+    post, path = "/v1/conflicts/{conflict}/resolve", tag = "conflicts", request_body = ResolveInput,
+    responses((status = 200, body = Written)),
+)]
+async fn resolve_conflict(call: Call) -> Reply {
+    let (mut input, place) = (call.json::<ResolveInput>()?, writable_place(&call)?);
+    let (mut actions, supersede) = (input.take_actions()?, Supersede::Shown(edits::context(&input.context)?));
+    if actions.len() + usize::from(input.sibling.is_some()) != 1 {
+        return Err(Problem::malformed("give one of `sibling`, `value`, `delete`, `patch` and `fields`"));
+    }
+    if newest(&call, query_of(&place, &UNRESOLVED)).await?.conflicts.is_empty() {
+        let detail = "the key has no unresolved conflict on this node, so nothing was written";
+        return Err(Problem::new(StatusCode::CONFLICT, "no-conflict", detail));
+    }
+    let action = match actions.pop() {
+        Some(Action::Put(value)) => putting(&call, &place, [(FieldPath::opaque(), value)].into()).await?,
+        Some(action) => action,
+        None => {
+            let dot = parse("sibling", input.sibling.unwrap_or_default().as_bytes())?;
+            putting(&call, &place, written_by(&call, &place, dot, &UNRESOLVED, None).await?).await?
+        }
+    };
+    review(&call, place, ReviewAction::Resolve { action, supersede }).await
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RestoreInput {
+    /// The write that stored the value.
+    #[schema(example = "3-9f2c01ab:42")]
+    gtid: String,
+    /// Only this field of a document. Default: all fields in which the write conflicted.
+    field: Option<String>,
+}
+
+/// Write a value that lost a conflict again
+#[utoipa::path(
+    post, path = "/v1/conflicts/{conflict}/restore", tag = "conflicts", request_body = RestoreInput,
+    responses((status = 200, body = Written)),
+)]
+async fn restore_value(call: Call) -> Reply {
+    let (input, place) = (call.json::<RestoreInput>()?, writable_place(&call)?);
+    let dot = parse("gtid", input.gtid.as_bytes())?;
+    let values = written_by(&call, &place, dot, &ConflictState::ALL, input.field.as_deref()).await?;
+    let action = putting(&call, &place, values).await?;
+    let supersede = reads::get(&call, &place, true).await?.context.map_or(Supersede::Nothing, Supersede::Shown);
+    review(&call, place, ReviewAction::Resolve { action, supersede }).await
+}
+
+/// Values by field. A value that is not a document has the empty path.
+type Fields = BTreeMap<FieldPath, Bytes>;
+
+/// The values of one write in a key's conflicts. `only` selects one field.
+async fn written_by(
+    call: &Call,
+    place: &Place,
+    dot: Dot,
+    states: &[ConflictState],
+    only: Option<&str>,
+) -> Result<Fields, Problem> {
+    let missing =
+        || Problem::not_found(format!("this node has no conflicting value of {dot}; another node may have it"));
+    let (mut query, mut fields) = (query_of(place, states), Fields::new());
+    loop {
+        let page = *fetch!(call, Request::Conflicts(query.clone()), Conflicts);
+        for ConflictView { field, values, .. } in page.conflicts {
+            let is_wanted = only.is_none_or(|only| only == field.as_str()) && !fields.contains_key(&field);
+            let Some(value) = values.into_iter().find(|value| is_wanted && value.dot == dot) else { continue };
+            let (_, value) = match value.known {
+                Some(known) => known,
+                None => look_up(call, place, &field, dot).await?.ok_or_else(missing)?,
+            };
+            fields.insert(field, value);
+        }
+        query.after = page.next;
+        if query.after.is_none() {
+            return if fields.is_empty() { Err(missing()) } else { Ok(fields) };
+        }
+    }
+}
+
+/// A put of a document would skip the fields that equal the last read, and leave their conflicts open.
+async fn putting(call: &Call, place: &Place, mut fields: Fields) -> Result<Action, Problem> {
+    if fields.remove(Component::TYPE_PATH).is_some() && fields.is_empty() {
+        let (keyspace, feature) = (place.keyspace.clone(), "choosing a whole hash or set".to_owned());
+        return Err(Refusal::NotForRedis { keyspace, feature }.into());
+    }
+    let is_document = keyspaces::has_kind(call, &place.keyspace, KeyspaceKind::Doc).await?;
+    Ok(match fields.get("") {
+        Some(value) if !is_document => Action::Put(value.clone()),
+        _ => Action::SetFields(fields.into_iter().map(|(path, value)| FieldEdit { path, put: Some(value) }).collect()),
+    })
+}
+
+async fn newest(call: &Call, mut query: ConflictQuery) -> Result<ConflictPage, Problem> {
+    query.order = ConflictOrder::Newest;
+    let mut newest = NewestConflicts::new(query.limit, VALUE_BYTES_MAX);
+    loop {
+        query.after = newest.add(*fetch!(call, Request::Conflicts(query.clone()), Conflicts));
+        if query.after.is_none() {
+            return Ok(newest.into_page());
+        }
+    }
+}
+
+async fn look_up(call: &Call, place: &Place, field: &FieldPath, dot: Dot) -> Result<Option<(Hlc, Bytes)>, Problem> {
+    let Place { keyspace, key } = place.clone();
+    match call.send(Request::ConflictValue(ConflictValueQuery { keyspace, key, field: field.clone(), dot })).await? {
+        Response::ConflictValue { known, .. } => Ok(known),
+        _ => Err(Problem::unexpected()),
+    }
+}
+
+async fn review(call: &Call, Place { keyspace, key }: Place, action: ReviewAction) -> Reply {
+    write(call, Request::Review(ReviewRequest { keyspace, key, action })).await
+}
+
+fn query_of(place: &Place, states: &[ConflictState]) -> ConflictQuery {
+    ConflictQuery {
+        keyspace: Some(place.keyspace.clone()),
+        key: Some(place.key.clone()),
+        states: states.to_vec(),
+        since_ms: 0,
+        limit: LIMIT_MAX,
+        order: ConflictOrder::Ledger,
+        after: None,
+    }
+}
+
+fn states(names: &str) -> Result<Vec<ConflictState>, Problem> {
+    if !names.split_terminator(',').all(|name| ConflictState::ALL.iter().any(|state| state.as_str() == name)) {
+        return Err(invalid("state", "expected open, claimed, merged, settled or benign, separated by commas"));
+    }
+    Ok(ConflictState::ALL.into_iter().filter(|state| names.contains(state.as_str())).collect())
+}
+
+fn place(call: &Call) -> Result<Place, Problem> {
+    let id = URL_SAFE_NO_PAD.decode(call.path::<String>("conflict")?).unwrap_or_default();
+    let end = id.iter().position(|byte| *byte == b'/');
+    let end = end.ok_or_else(|| invalid("conflict", "pass the `id` of an item of /v1/conflicts"))?;
+    Ok(Place { keyspace: parse("conflict", &id[..end])?, key: Bytes::copy_from_slice(&id[end + 1..]) })
+}
+
+/// The node authorizes the write itself. This check saves the reads before it.
+fn writable_place(call: &Call) -> Result<Place, Problem> {
+    let (place, caller) = (place(call)?, call.caller()?);
+    match caller.permissions().allows(&place.keyspace, &place.key, Access::Write) {
+        true => Ok(place),
+        false => Err(Refusal::Forbidden { name: caller.name().to_owned(), verb: "write".to_owned() }.into()),
+    }
+}

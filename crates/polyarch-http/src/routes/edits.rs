@@ -1,0 +1,110 @@
+//! The JSON form of keys and changes in requests.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use polyarch_crdt::SealedContext;
+use polyarch_crdt::document::FieldEdit;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use crate::call::invalid;
+use crate::problem::Problem;
+
+/// A key and its keyspace.
+#[derive(Clone)]
+pub(super) struct Place {
+    pub(super) keyspace: String,
+    pub(super) key: Bytes,
+}
+
+impl Place {
+    pub(super) fn of_path(call: &crate::call::Call) -> Result<Self, Problem> {
+        Ok(Self { keyspace: call.keyspace()?, key: call.key() })
+    }
+
+    pub(super) fn of_json(keyspace: String, key: Option<String>, key_base64: Option<String>) -> Result<Self, Problem> {
+        let key = bytes("key", key, key_base64)?.ok_or_else(|| Problem::malformed("give `key` or `key_base64`"))?;
+        Ok(Self { keyspace, key })
+    }
+}
+
+/// A change of one field of a document.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct FieldInput {
+    /// A JSON Pointer.
+    path: String,
+    /// JSON text. Without it the field is deleted.
+    value: Option<String>,
+}
+
+impl From<FieldInput> for FieldEdit {
+    fn from(FieldInput { path, value }: FieldInput) -> Self {
+        Self { path: path.as_str().into(), put: value.map(Bytes::from) }
+    }
+}
+
+/// Adds the members that change a value to a struct, and `take_actions`. serde's `flatten` cannot reject unknown members.
+macro_rules! with_value_actions {
+    ($(#[$($attribute:tt)*])* struct $name:ident { $($own:tt)* }) => {
+        $(#[$($attribute)*])*
+        #[derive(serde::Deserialize, utoipa::ToSchema)]
+        #[serde(deny_unknown_fields)]
+        struct $name {
+            $($own)*
+            /// Puts this value. A document is JSON text.
+            value: Option<String>,
+            value_base64: Option<String>,
+            /// Deletes the key.
+            #[serde(default)]
+            delete: bool,
+            /// Applies a JSON merge patch to a document.
+            #[schema(value_type = Option<Object>)]
+            patch: Option<Box<serde_json::value::RawValue>>,
+            /// Changes these fields of a document.
+            fields: Option<Vec<FieldInput>>,
+        }
+
+        impl $name {
+            fn take_actions(&mut self) -> Result<Vec<Action>, Problem> {
+                let actions = [
+                    edits::bytes("value", self.value.take(), self.value_base64.take())?.map(Action::Put),
+                    self.delete.then_some(Action::Delete),
+                    self.patch.take().map(|patch| Action::Patch(patch.get().to_owned().into())),
+                    self.fields.take().map(|all| Action::SetFields(all.into_iter().map(Into::into).collect())),
+                ];
+                Ok(actions.into_iter().flatten().collect())
+            }
+        }
+    };
+}
+pub(super) use with_value_actions;
+
+/// The bytes that are given as the member `name` or as `name_base64`.
+pub(super) fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Result<Option<Bytes>, Problem> {
+    match (text, base64) {
+        (Some(_), Some(_)) => Err(Problem::malformed(format!("give either `{name}` or `{name}_base64`"))),
+        (None, Some(base64)) => Ok(Some(decode(&format!("{name}_base64"), &base64)?.into())),
+        (text, None) => Ok(text.map(Bytes::from)),
+    }
+}
+
+/// The elements of both lists, or `None` if neither is given.
+pub(super) fn elements(
+    name: &str,
+    texts: Option<Vec<String>>,
+    base64: Option<Vec<String>>,
+) -> Result<Option<Vec<Bytes>>, Problem> {
+    let is_given = texts.is_some() || base64.is_some();
+    let decoded = base64.into_iter().flatten().map(|text| decode(name, &text).map(Bytes::from));
+    is_given.then(|| texts.into_iter().flatten().map(|text| Ok(text.into())).chain(decoded).collect()).transpose()
+}
+
+pub(super) fn context(text: &str) -> Result<SealedContext, Problem> {
+    decode("context", text).map(SealedContext::from_bytes)
+}
+
+fn decode(name: &str, text: &str) -> Result<Vec<u8>, Problem> {
+    BASE64.decode(text).map_err(|_| invalid(name, "it is not base64"))
+}

@@ -1,0 +1,221 @@
+//! Keyspaces, their merge rules and their ids.
+
+use polyarch_protocol::admin::Command;
+use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind};
+use polyarch_protocol::client::{KeyspaceView, Refusal, Request, Response};
+use polyarch_protocol::ranges::IdRequest;
+use polyarch_protocol::sequence::Sequence;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::{List, Reply, Written, administer, created, fetch, json, list, write, writes};
+use crate::call::Call;
+use crate::json::FieldRulesObject;
+use crate::problem::Problem;
+
+pub(super) fn router() -> OpenApiRouter {
+    OpenApiRouter::new()
+        .routes(routes!(list_keyspaces))
+        .routes(routes!(get_keyspace, create_keyspace, drop_keyspace))
+        .routes(routes!(truncate_keyspace))
+        .routes(routes!(rename_keyspace))
+        .routes(routes!(get_rules, set_rules))
+        .routes(routes!(next_ids))
+}
+
+#[derive(Serialize, ToSchema)]
+struct Keyspace {
+    id: String,
+    /// `lww`, `mv`, `doc`, `set`, `counter` or `redis`.
+    kind: &'static str,
+    name: String,
+    /// If false, an older keyspace has the same name, and this one is addressed by its id.
+    by_name: bool,
+}
+
+impl From<KeyspaceView> for Keyspace {
+    fn from(view: KeyspaceView) -> Self {
+        Self { id: view.id.to_string(), kind: view.kind_name(), name: view.name, by_name: view.by_name }
+    }
+}
+
+/// List keyspaces
+#[utoipa::path(get, path = "/v1/keyspaces", tag = "keyspaces", responses((status = 200, body = List<Keyspace>)))]
+async fn list_keyspaces(call: Call) -> Reply {
+    let mut views = fetch!(call, Request::ListKeyspaces, Keyspaces);
+    views.sort_by(|one, other| one.name.cmp(&other.name));
+    list(views.into_iter().map(Keyspace::from))
+}
+
+/// Get a keyspace
+#[utoipa::path(get, path = "/v1/keyspaces/{keyspace}", tag = "keyspaces", responses((status = 200, body = Keyspace)))]
+async fn get_keyspace(call: Call) -> Reply {
+    let name = call.keyspace()?;
+    json(&Keyspace::from(find(&call, &name).await?.ok_or(Refusal::UnknownKeyspace(name))?))
+}
+
+pub(super) async fn has_kind(call: &Call, name: &str, kind: KeyspaceKind) -> Result<bool, Problem> {
+    Ok(find(call, name).await?.is_some_and(|view| view.kind == kind))
+}
+
+/// The keyspace with this name or id, if the caller may see it.
+async fn find(call: &Call, name: &str) -> Result<Option<KeyspaceView>, Problem> {
+    let views = fetch!(call, Request::ListKeyspaces, Keyspaces);
+    Ok(views.into_iter().find(|view| (view.by_name && view.name == name) || view.id.to_string() == name))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct KeyspaceInput {
+    kind: Kind,
+    /// Whether writes are serializable transactions through Raft. Only for `lww` and `doc`.
+    #[serde(default)]
+    certified: bool,
+    /// The difference between consecutive sequence ids of one server. Default: 16.
+    id_increment: Option<u64>,
+    /// The number of sequence ids of a group of `id_increment` servers. Default: 2^40.
+    id_span: Option<u64>,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum Kind {
+    Lww,
+    Mv,
+    Doc,
+    Set,
+    Counter,
+}
+
+/// Create a keyspace
+#[utoipa::path(
+    put, path = "/v1/keyspaces/{keyspace}", tag = "keyspaces", request_body = KeyspaceInput,
+    responses((status = 201, body = Written)),
+)]
+async fn create_keyspace(call: Call) -> Reply {
+    let (input, name, default) = (call.json::<KeyspaceInput>()?, call.keyspace()?, Sequence::default());
+    let kind = match input.kind {
+        Kind::Lww => KeyspaceKind::Lww,
+        Kind::Mv => KeyspaceKind::Mv,
+        Kind::Doc => KeyspaceKind::Doc,
+        Kind::Set => KeyspaceKind::Set,
+        Kind::Counter => KeyspaceKind::Counter,
+    };
+    let increment = input.id_increment.unwrap_or(default.increment);
+    let sequence = Sequence { increment, span: input.id_span.unwrap_or(default.span) };
+    created(match input.certified {
+        true => administer(&call, Command::CreateCertified { name, kind, sequence }).await,
+        false => administer(&call, Command::Create { name, kind, sequence }).await,
+    })
+}
+
+/// Drop a keyspace and its data
+#[utoipa::path(delete, path = "/v1/keyspaces/{keyspace}", tag = "keyspaces", responses((status = 200, body = Written)))]
+async fn drop_keyspace(call: Call) -> Reply {
+    administer(&call, Command::Drop { keyspace: call.keyspace()? }).await
+}
+
+/// Delete all keys of a keyspace
+#[utoipa::path(
+    post, path = "/v1/keyspaces/{keyspace}/truncate", tag = "keyspaces",
+    responses((status = 200, body = Written)),
+)]
+async fn truncate_keyspace(call: Call) -> Reply {
+    administer(&call, Command::Truncate { keyspace: call.keyspace()? }).await
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RenameInput {
+    #[schema(pattern = "^[A-Za-z][A-Za-z0-9_.-]{0,127}$")]
+    name: String,
+}
+
+/// Rename a keyspace
+#[utoipa::path(
+    post, path = "/v1/keyspaces/{keyspace}/rename", tag = "keyspaces", request_body = RenameInput,
+    responses((status = 200, body = Written)),
+)]
+async fn rename_keyspace(call: Call) -> Reply {
+    administer(&call, Command::Rename { keyspace: call.keyspace()?, name: call.json::<RenameInput>()?.name }).await
+}
+
+/// Get the merge rules of a document keyspace
+#[utoipa::path(
+    get, path = "/v1/keyspaces/{keyspace}/rules", tag = "keyspaces",
+    responses((status = 200, body = FieldRulesObject)),
+)]
+async fn get_rules(call: Call) -> Reply {
+    json(&FieldRulesObject::from(&*fetch!(call, Request::GetFieldRules { keyspace: call.keyspace()? }, FieldRules)))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RulesInput {
+    rules: Vec<RuleInput>,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RuleInput {
+    /// A JSON Pointer, which can have wildcards.
+    #[schema(example = "/score")]
+    fields: String,
+    #[schema(example = "max")]
+    rule: String,
+    /// Accepts a rule that fails the convergence check.
+    #[serde(default)]
+    unlawful: bool,
+}
+
+/// Replace the merge rules of a document keyspace
+#[utoipa::path(
+    put, path = "/v1/keyspaces/{keyspace}/rules", tag = "keyspaces", request_body = RulesInput,
+    responses((status = 200, body = Written)),
+)]
+async fn set_rules(call: Call) -> Reply {
+    let rule = |RuleInput { fields, rule, unlawful }| FieldRule { pattern: fields, rule, is_unlawful: unlawful };
+    let rules = FieldRules { rules: call.json::<RulesInput>()?.rules.into_iter().map(rule).collect() };
+    write(&call, Request::SetFieldRules { keyspace: call.keyspace()?, rules }).await
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct IdsInput {
+    /// Default: 1.
+    #[schema(minimum = 1, maximum = 65536)]
+    count: Option<u32>,
+    scheme: Option<IdScheme>,
+}
+
+/// Default: `sequence`.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum IdScheme {
+    Sequence,
+    Snowflake,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Ids {
+    /// Decimal text, because many JSON parsers round numbers above 2^53.
+    ids: Vec<String>,
+}
+
+/// Generate unique ids
+#[utoipa::path(
+    post, path = "/v1/keyspaces/{keyspace}/ids", tag = "keyspaces", request_body = IdsInput,
+    responses((status = 200, body = Ids)),
+)]
+async fn next_ids(call: Call) -> Reply {
+    let input: IdsInput = call.json()?;
+    let mut request = IdRequest::new(call.keyspace()?, input.count.unwrap_or(1));
+    request.is_snowflake = matches!(input.scheme, Some(IdScheme::Snowflake));
+    (request.concern, request.timeout_ms) = (writes::concern(&call)?, call.timeout_ms);
+    match call.send(Request::NextIds(Box::new(request))).await? {
+        Response::Ids { ids, .. } => json(&Ids { ids: ids.iter().map(u64::to_string).collect() }),
+        _ => Err(Problem::unexpected()),
+    }
+}

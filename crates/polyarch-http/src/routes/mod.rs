@@ -1,0 +1,134 @@
+//! The routes. The doc comments of handlers and their types are the text of the OpenAPI document.
+
+mod changes;
+mod cluster;
+mod conflicts;
+mod edits;
+mod keyspaces;
+mod login;
+mod ranges;
+mod reads;
+mod scans;
+mod users;
+mod writes;
+
+use axum::Router;
+use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
+use axum::http::{HeaderValue, Method, StatusCode, Uri};
+use axum::response::IntoResponse;
+use axum::routing::get;
+use polyarch_protocol::admin::Command;
+use polyarch_protocol::client::{Request, Response};
+use serde::Serialize;
+use utoipa::openapi::{KnownFormat, ObjectBuilder, OpenApi, RefOr, Schema, SchemaFormat, Type};
+use utoipa::{OpenApi as _, PartialSchema, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use crate::call::Call;
+use crate::problem::Problem;
+use crate::{console, openapi};
+
+const JSON: &str = "application/json";
+const CONSOLE_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+    connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
+
+type Reply = Result<axum::response::Response, Problem>;
+
+/// Sends a request, and returns the content of the expected response.
+macro_rules! fetch {
+    ($call:expr, $request:expr, $variant:ident) => {
+        match $call.send($request).await? {
+            polyarch_protocol::client::Response::$variant(content) => content,
+            _ => return Err($crate::problem::Problem::unexpected()),
+        }
+    };
+}
+use fetch;
+
+pub(crate) fn all() -> (Router, OpenApi) {
+    let api = OpenApiRouter::with_openapi(openapi::Base::openapi()).routes(routes!(get_openapi));
+    let data = [reads::router(), writes::router(), scans::router(), changes::router(), conflicts::router()];
+    let administration = [keyspaces::router(), ranges::router(), cluster::router(), users::router(), login::router()];
+    let (router, document) = data.into_iter().chain(administration).fold(api, OpenApiRouter::merge).split_for_parts();
+    let router = router.route("/", get(console_file)).route("/console/{*path}", get(console_file));
+    // Without a state, axum would convert each handler to a service for every request.
+    (router.method_not_allowed_fallback(unknown_method).fallback(unknown_route).with_state(()), document)
+}
+
+/// Get this document
+#[utoipa::path(get, path = "/v1/openapi.json", tag = "meta", security(()), responses((status = 200, body = Object)))]
+async fn get_openapi(call: Call) -> Reply {
+    Ok(([(CONTENT_TYPE, JSON)], call.client.gateway.description.text.clone()).into_response())
+}
+
+async fn console_file(uri: Uri) -> Reply {
+    let Some((media_type, bytes)) = console::asset(uri.path()) else { return Err(unknown_route().await) };
+    Ok(([(CONTENT_TYPE, media_type), (CONTENT_SECURITY_POLICY, CONSOLE_POLICY)], bytes).into_response())
+}
+
+async fn unknown_route() -> Problem {
+    let detail = "there is no such route; /v1/openapi.json lists the routes. Encode a `/` in a key as %2F";
+    Problem::new(StatusCode::NOT_FOUND, "unknown-route", detail)
+}
+
+async fn unknown_method(method: Method) -> Problem {
+    Problem::new(StatusCode::METHOD_NOT_ALLOWED, "unknown-method", format!("this route does not support {method}"))
+}
+
+#[derive(Serialize, ToSchema)]
+struct List<T> {
+    items: Vec<T>,
+}
+
+/// The result of a write. Both fields are null if nothing changed.
+#[derive(Serialize, ToSchema)]
+struct Written {
+    gtid: Option<String>,
+    hlc: Option<String>,
+}
+
+/// The schema of a body that is a value's bytes.
+enum Raw {}
+
+impl PartialSchema for Raw {
+    fn schema() -> RefOr<Schema> {
+        ObjectBuilder::new()
+            .schema_type(Type::String)
+            .format(Some(SchemaFormat::KnownFormat(KnownFormat::Binary)))
+            .into()
+    }
+}
+
+impl ToSchema for Raw {}
+
+fn json(object: &impl Serialize) -> Reply {
+    let mut body = serde_json::to_vec(object).map_err(Problem::internal)?;
+    body.push(b'\n');
+    let mut response = axum::response::Response::new(body.into());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
+    Ok(response)
+}
+
+fn list<T: Serialize>(items: impl IntoIterator<Item = T>) -> Reply {
+    json(&List { items: items.into_iter().collect() })
+}
+
+fn created(reply: Reply) -> Reply {
+    Ok((StatusCode::CREATED, reply?).into_response())
+}
+
+/// Sends a request that changes something.
+async fn write(call: &Call, request: Request) -> Reply {
+    match call.send(request).await? {
+        Response::Written(written) => {
+            json(&Written { gtid: written.dot.map(|dot| dot.to_string()), hlc: written.hlc.map(|hlc| hlc.to_string()) })
+        }
+        Response::Done => Ok(StatusCode::NO_CONTENT.into_response()),
+        _ => Err(Problem::unexpected()),
+    }
+}
+
+async fn administer(call: &Call, command: Command) -> Reply {
+    write(call, Request::Administer { command, timeout_ms: call.timeout_ms }).await
+}

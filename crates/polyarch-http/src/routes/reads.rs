@@ -1,0 +1,254 @@
+//! Reads of single keys.
+
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{AppendHeaders, IntoResponse};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
+use polyarch_protocol::client::{RecordView, Refusal, Request, Response, SiblingView};
+use polyarch_protocol::commit::Lifetime;
+use polyarch_protocol::edit::Explanation;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::edits::Place;
+use super::{JSON, List, Raw, Reply, fetch, json, list};
+use crate::call::Call;
+use crate::json::{ExplainedFieldObject, KeyText, SiblingObject};
+use crate::openapi::{CONTEXT, IF_NONE_MATCH};
+use crate::problem::Problem;
+
+const RAW: &str = "application/octet-stream";
+/// Proxies and clients reject long headers.
+const CONTEXT_HEADER_BYTES_MAX: usize = 4 << 10;
+const READ_KEYS_MAX: usize = 1_000;
+const READ_BYTES_MAX: usize = 32 << 20;
+/// How often the keys of one request are read again while they change.
+const REREADS_MAX: usize = 16;
+
+pub(super) fn router() -> OpenApiRouter {
+    OpenApiRouter::new().routes(routes!(get_key)).routes(routes!(read_keys))
+}
+
+/// A key with its values.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Record {
+    #[serde(flatten)]
+    key: KeyText,
+    /// The concurrent values of an `mv` key, the elements of a set, or else one value. Empty if the key is absent.
+    siblings: Vec<SiblingObject>,
+    /// A write with this context replaces these values.
+    context: Option<String>,
+    /// The deadline in Unix milliseconds.
+    expires_ms: Option<u64>,
+    /// With `explain`: all live values of each field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fields: Option<Vec<ExplainedFieldObject>>,
+}
+
+impl Record {
+    pub(super) async fn of(
+        call: &Call,
+        place: &Place,
+        view: &RecordView,
+        explanation: Option<&Explanation>,
+    ) -> Result<Self, Problem> {
+        Ok(Self {
+            key: KeyText::of(&place.key),
+            siblings: view.siblings.iter().map(SiblingObject::from).collect(),
+            context: context_text(view),
+            expires_ms: deadline(call, place, view).await?,
+            fields: explanation.map(|all| all.fields.iter().map(ExplainedFieldObject::from).collect()),
+        })
+    }
+}
+
+/// Read a key
+///
+/// With `Accept: application/octet-stream` the body is the value itself, and several different values give 409.
+#[utoipa::path(
+    get, path = "/v1/keyspaces/{keyspace}/keys/{key}", tag = "keys",
+    params(
+        ("explain" = Option<bool>, Query, description = "Also return all live values of each field."),
+        ("stale" = Option<bool>, Query, description = "Read a certified keyspace without contacting the leader."),
+    ),
+    responses(
+        (status = 200, content((Record = "application/json"), (Raw = "application/octet-stream")), headers(
+            ("ETag" = String, description = "The version, for `If-Match`."),
+            ("Polyarch-Context" = String, description = "The context, if it has at most 4 KiB."),
+        )),
+        (status = 304, description = "The values are unchanged."),
+    ),
+)]
+async fn get_key(call: Call) -> Reply {
+    let (place, explains) = (Place::of_path(&call)?, call.flag("explain")?);
+    let view = get(&call, &place, call.flag("stale")?).await?;
+    let Some(etag) = etag(&view) else { return Err(Problem::not_found("the key does not exist on this node")) };
+    let response = if call.header(IF_NONE_MATCH)?.is_some_and(|tags| matches(&tags.replace("W/", ""), &etag)) {
+        StatusCode::NOT_MODIFIED.into_response()
+    } else if call.header("Accept")?.is_some_and(|accept| quality(accept, RAW) > quality(accept, JSON)) {
+        raw(&view.siblings).into_response()
+    } else {
+        let explanation = if explains { Some(explain(&call, &place).await?) } else { None };
+        json(&Record::of(&call, &place, &view, explanation.as_ref()).await?)?
+    };
+    let context = context_text(&view).filter(|text| text.len() <= CONTEXT_HEADER_BYTES_MAX);
+    Ok(([("ETag", etag)], AppendHeaders(context.map(|text| (CONTEXT, text))), response).into_response())
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ReadInput {
+    #[schema(max_items = 1000)]
+    keys: Vec<KeyInput>,
+    /// Also return all live values of each field.
+    #[serde(default)]
+    explain: bool,
+    /// Read certified keyspaces without contacting the leader.
+    #[serde(default)]
+    stale: bool,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct KeyInput {
+    keyspace: String,
+    key: Option<String>,
+    key_base64: Option<String>,
+}
+
+/// Read several keys
+///
+/// The node reads the keys until two passes agree, so the values existed together. `expires_ms` and `fields` are read
+/// afterwards.
+#[utoipa::path(
+    post, path = "/v1/read", tag = "keys",
+    request_body(content = ReadInput, example = json!({"keys": [{"keyspace": "doc", "key": "ada"}], "explain": true})),
+    responses((status = 200, body = List<Record>)),
+)]
+async fn read_keys(call: Call) -> Reply {
+    let input: ReadInput = call.json()?;
+    if input.keys.len() > READ_KEYS_MAX {
+        return Err(Problem::too_large(format!("a read can have at most {READ_KEYS_MAX} keys")));
+    }
+    let places = input.keys.into_iter().map(|one| Place::of_json(one.keyspace, one.key, one.key_base64));
+    let places = places.collect::<Result<Vec<_>, _>>()?;
+    let (mut records, mut budget) = (Vec::new(), Budget(READ_BYTES_MAX));
+    for (place, view) in places.iter().zip(get_stable(&call, &places, input.stale).await?) {
+        let explanation = if input.explain { Some(explain(&call, place).await?) } else { None };
+        for field in explanation.iter().flat_map(|all| &all.fields) {
+            budget.spend(&field.siblings, field.path.as_str().len())?;
+        }
+        records.push(Record::of(&call, place, &view, explanation.as_ref()).await?);
+    }
+    list(records)
+}
+
+async fn get_stable(call: &Call, places: &[Place], is_stale: bool) -> Result<Vec<RecordView>, Problem> {
+    let mut views = get_all(call, places, is_stale).await?;
+    if places.len() < 2 {
+        return Ok(views);
+    }
+    for _ in 0..REREADS_MAX {
+        // The first pass has caught up with the leader.
+        match get_all(call, places, true).await? {
+            again if again == views => return Ok(views),
+            again => views = again,
+        }
+    }
+    Err(Problem::busy("the keys kept changing during the read; retry, or read fewer keys"))
+}
+
+async fn get_all(call: &Call, places: &[Place], is_stale: bool) -> Result<Vec<RecordView>, Problem> {
+    let (mut views, mut budget) = (Vec::new(), Budget(READ_BYTES_MAX));
+    for place in places {
+        let view = get(call, place, is_stale).await?;
+        budget.spend(&view.siblings, view.context.as_ref().map_or(0, |context| context.as_bytes().len()))?;
+        views.push(view);
+    }
+    Ok(views)
+}
+
+/// The bytes that a response may still grow by.
+struct Budget(usize);
+
+impl Budget {
+    fn spend(&mut self, siblings: &[SiblingView], other_bytes: usize) -> Result<(), Problem> {
+        let bytes: usize = siblings.iter().map(|sibling| size_of::<SiblingObject>() + sibling.value.len()).sum();
+        let exceeded = || Problem::too_large(format!("the values exceed {READ_BYTES_MAX} bytes; read fewer keys"));
+        self.0 = self.0.checked_sub(bytes + other_bytes).ok_or_else(exceeded)?;
+        Ok(())
+    }
+}
+
+pub(super) async fn get(call: &Call, place: &Place, is_stale: bool) -> Result<RecordView, Problem> {
+    let Place { keyspace, key } = place.clone();
+    let request = if is_stale { Request::StaleGet { keyspace, key } } else { Request::Get { keyspace, key } };
+    match call.send(request).await? {
+        Response::Record { record, .. } => Ok(record),
+        _ => Err(Problem::unexpected()),
+    }
+}
+
+pub(super) async fn explain(call: &Call, place: &Place) -> Result<Explanation, Problem> {
+    let Place { keyspace, key } = place.clone();
+    Ok(*fetch!(call, Request::Explain { keyspace, key }, Explained))
+}
+
+async fn deadline(call: &Call, place: &Place, view: &RecordView) -> Result<Option<u64>, Problem> {
+    // Certified keys never expire, and the request would need the leader.
+    if view.siblings.iter().all(|sibling| sibling.dot.origin.server_id == CERTIFIED_SERVER_ID) {
+        return Ok(None);
+    }
+    let Place { keyspace, key } = place.clone();
+    match call.send(Request::Lifetime { keyspace, key }).await {
+        Ok(Response::Lifetime { lifetime: Lifetime::Limited { deadline_ms, .. }, .. }) => Ok(Some(deadline_ms)),
+        Ok(_) | Err(Refusal::WrongKind { .. }) => Ok(None),
+        Err(refusal) => Err(refusal.into()),
+    }
+}
+
+pub(super) fn context_text(view: &RecordView) -> Option<String> {
+    view.context.as_ref().map(|context| BASE64.encode(context.as_bytes()))
+}
+
+/// The version of a key that exists. The context covers hidden values, and the values cover merge rules and counters.
+pub(super) fn etag(view: &RecordView) -> Option<String> {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(view.context.as_ref().map_or(&[], |context| context.as_bytes()));
+    for SiblingView { dot, value, .. } in &view.siblings {
+        hasher.update(format!("{dot} {} ", value.len()).as_bytes()).update(value);
+    }
+    (!view.siblings.is_empty()).then(|| format!("\"{}\"", &hasher.finalize().to_hex()[..32]))
+}
+
+/// Whether the list in a conditional header includes an ETag.
+pub(super) fn matches(tags: &str, etag: &str) -> bool {
+    tags == "*" || tags.split(',').any(|tag| tag.trim() == etag)
+}
+
+/// The weight that an `Accept` header gives to a media type by name.
+fn quality(accept: &str, media_type: &str) -> f32 {
+    let weight = |range: &str| {
+        let mut parts = range.split(';').map(str::trim);
+        let is_named = parts.next()?.eq_ignore_ascii_case(media_type);
+        is_named.then(|| parts.find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0))
+    };
+    accept.split(',').find_map(weight).unwrap_or(0.0)
+}
+
+/// The type is fixed, so that a browser never renders a stored value.
+fn raw(siblings: &[SiblingView]) -> Reply {
+    match siblings {
+        [first, others @ ..] if others.iter().all(|other| other.value == first.value) => {
+            Ok(([(CONTENT_TYPE, RAW)], first.value.clone()).into_response())
+        }
+        _ => {
+            let detail = format!("the key has {} values; read them with `Accept: {JSON}`", siblings.len());
+            Err(Problem::new(StatusCode::CONFLICT, "multiple-values", detail))
+        }
+    }
+}

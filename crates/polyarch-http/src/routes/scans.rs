@@ -1,0 +1,182 @@
+//! Listings of keys and of set elements.
+
+use axum::http::StatusCode;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use polyarch_protocol::catalog::KeyspaceKind;
+use polyarch_protocol::client::{RecordView, Request, Response, ScanRequest};
+use polyarch_protocol::element_key;
+use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::{Reply, json, keyspaces, reads};
+use crate::call::Call;
+use crate::json::{KeyText, SiblingObject};
+use crate::problem::Problem;
+
+const LIMIT_DEFAULT: u32 = 100;
+const LIMIT_MAX: u32 = 1_000;
+/// How many pages of the node one listing without values may read.
+const SCANS_MAX: usize = 16;
+/// Appended to a prefix to skip its keys. A key that sorts even later only makes the next page repeat the prefix.
+const LAST_SUFFIX: [u8; 64] = [0xff; 64];
+
+pub(super) fn router() -> OpenApiRouter {
+    OpenApiRouter::new().routes(routes!(list_keys)).routes(routes!(list_elements))
+}
+
+#[derive(Default, Serialize, ToSchema)]
+struct KeyPage {
+    items: Vec<ListedKey>,
+    /// With `separator`: the common prefixes of the keys that are not listed.
+    prefixes: Vec<KeyText>,
+    /// The `after` of the next page; null at the end. A page can be empty before the end.
+    next: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ListedKey {
+    #[serde(flatten)]
+    key: KeyText,
+    /// With `values`. The elements of a set can continue on the next page.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    siblings: Vec<SiblingObject>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    context: Option<String>,
+}
+
+/// A page of keys in the making.
+struct Listing {
+    prefix_len: usize,
+    separator: Option<Bytes>,
+    has_values: bool,
+    is_set: bool,
+    page: KeyPage,
+}
+
+impl Listing {
+    fn common_prefix<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
+        let separator = self.separator.as_deref()?;
+        let at = key.get(self.prefix_len..)?.windows(separator.len()).position(|window| window == separator)?;
+        Some(&key[..self.prefix_len + at + separator.len()])
+    }
+
+    fn add(&mut self, key: &[u8], view: &RecordView) {
+        if let Some(prefix) = self.common_prefix(key).map(KeyText::of) {
+            if self.page.prefixes.last() != Some(&prefix) {
+                self.page.prefixes.push(prefix);
+            }
+            return;
+        }
+        let (key, view) = (KeyText::of(key), self.has_values.then_some(view));
+        let siblings = view.into_iter().flat_map(|view| &view.siblings).map(SiblingObject::from);
+        match self.page.items.last_mut() {
+            // The node returns each element of a set as a record.
+            Some(last) if last.key == key => last.siblings.extend(siblings),
+            _ => {
+                let context = view.and_then(reads::context_text);
+                self.page.items.push(ListedKey { key, siblings: siblings.collect(), context });
+            }
+        }
+    }
+
+    /// The position after the records that would add nothing to the entry of this key.
+    fn end_of_entry(&self, key: &[u8]) -> Option<Bytes> {
+        match self.common_prefix(key).map(|prefix| [prefix, &LAST_SUFFIX].concat()) {
+            Some(last_key) if self.is_set => Some(element_key(&last_key, b"")),
+            Some(last_key) => Some(last_key.into()),
+            None => (self.is_set && !self.has_values).then(|| element_key(key, &LAST_SUFFIX)),
+        }
+    }
+}
+
+/// List keys in order
+#[utoipa::path(
+    get, path = "/v1/keyspaces/{keyspace}/keys", tag = "keys",
+    params(
+        ("prefix" = Option<String>, Query, description = "Only keys that begin with these bytes."),
+        ("separator" = Option<String>, Query, description = "Group the keys that contain this after the prefix."),
+        ("after" = Option<String>, Query, description = "`next` of the previous page."),
+        ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "Default: 100."),
+        ("values" = Option<bool>, Query, description = "Also return values and contexts."),
+        ("stale" = Option<bool>, Query, description = "Read a certified keyspace without contacting the leader."),
+    ),
+    responses((status = 200, body = KeyPage)),
+)]
+async fn list_keys(call: Call) -> Reply {
+    let mut request = scan_request(&call, call.query_bytes("prefix").unwrap_or_default())?;
+    let (limit, is_stale) = (request.limit, call.flag("stale")?);
+    let mut listing = Listing {
+        prefix_len: request.prefix.len(),
+        separator: call.query_bytes("separator").filter(|separator| !separator.is_empty()),
+        has_values: call.flag("values")?,
+        is_set: is_set(&call).await?,
+        page: KeyPage::default(),
+    };
+    for _ in 0..SCANS_MAX {
+        let (records, next) = scan(&call, request.clone(), is_stale).await?;
+        records.iter().for_each(|(key, view)| listing.add(key, view));
+        let end = records.last().and_then(|(key, _)| listing.end_of_entry(key));
+        request.after = next.map(|next| next.max(end.unwrap_or_default()));
+        request.limit = limit.saturating_sub((listing.page.items.len() + listing.page.prefixes.len()) as u32);
+        if request.after.is_none() || request.limit == 0 || listing.has_values {
+            break;
+        }
+    }
+    json(&KeyPage { next: request.after.map(|next| URL_SAFE_NO_PAD.encode(next)), ..listing.page })
+}
+
+#[derive(Serialize, ToSchema)]
+struct ElementPage {
+    items: Vec<SiblingObject>,
+    /// The `after` of the next page; null at the end.
+    next: Option<String>,
+}
+
+/// List the elements of a set in order
+#[utoipa::path(
+    get, path = "/v1/keyspaces/{keyspace}/keys/{key}/elements", tag = "keys",
+    params(
+        ("after" = Option<String>, Query, description = "`next` of the previous page."),
+        ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "Default: 100."),
+    ),
+    responses((status = 200, body = ElementPage)),
+)]
+async fn list_elements(call: Call) -> Reply {
+    let set = call.key();
+    let (records, next) = scan(&call, scan_request(&call, set.clone())?, false).await?;
+    if !is_set(&call).await? {
+        let detail = "only keys of a `set` keyspace have elements; read the key instead";
+        return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "wrong-kind", detail));
+    }
+    // Sets with longer keys follow.
+    let own = &records[..records.partition_point(|(key, _)| *key == set)];
+    let items = own.iter().flat_map(|(_, view)| &view.siblings).map(SiblingObject::from).collect();
+    json(&ElementPage {
+        items,
+        next: next.filter(|_| own.len() == records.len()).map(|next| URL_SAFE_NO_PAD.encode(next)),
+    })
+}
+
+async fn is_set(call: &Call) -> Result<bool, Problem> {
+    keyspaces::has_kind(call, &call.keyspace()?, KeyspaceKind::Set).await
+}
+
+fn scan_request(call: &Call, prefix: Bytes) -> Result<ScanRequest, Problem> {
+    let limit = call.number("limit", 1..=LIMIT_MAX)?.unwrap_or(LIMIT_DEFAULT);
+    Ok(ScanRequest { keyspace: call.keyspace()?, prefix, after: call.after()?, limit })
+}
+
+async fn scan(
+    call: &Call,
+    scan: ScanRequest,
+    is_stale: bool,
+) -> Result<(Vec<(Bytes, RecordView)>, Option<Bytes>), Problem> {
+    match call.send(if is_stale { Request::StaleScan(scan) } else { Request::Scan(scan) }).await? {
+        Response::Page { records, next, .. } => Ok((records, next)),
+        _ => Err(Problem::unexpected()),
+    }
+}

@@ -1,0 +1,284 @@
+//! Writes of single keys, batches and transactions.
+
+use std::num::NonZeroU32;
+
+use axum::http::StatusCode;
+use polyarch_protocol::client::{Request, Supersede};
+use polyarch_protocol::commit::{Check, Commit, Condition, Idempotency, KeyExpiry, WriteConcern};
+use polyarch_protocol::edit::{Action, Edit, EditRequest};
+use serde::Deserialize;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::edits::{self, FieldInput, Place, with_value_actions};
+use super::{Raw, Reply, Written, reads, write};
+use crate::call::{Call, invalid, parse};
+use crate::openapi::{CONCERN, CONTEXT, IDEMPOTENCY, IF_MATCH, IF_NONE_MATCH};
+use crate::problem::Problem;
+
+/// How often a write with `If-Match: *` is tried while others change the key.
+const ATTEMPTS_MAX: usize = 16;
+
+pub(super) fn router() -> OpenApiRouter {
+    OpenApiRouter::new()
+        .routes(routes!(put_key, patch_key, delete_key))
+        .routes(routes!(edit_key))
+        .routes(routes!(write_batch))
+}
+
+/// Put a value
+///
+/// The body is the value, whatever its media type: JSON for a document, one element for a set, an integer for a counter.
+/// Without a context, the value replaces all values that the node has.
+#[utoipa::path(
+    put, path = "/v1/keyspaces/{keyspace}/keys/{key}", tag = "keys",
+    params(("ttl" = Option<u32>, Query, minimum = 1, description = "Seconds until the key expires.")),
+    request_body(content = Raw, content_type = "application/octet-stream"),
+    responses((status = 200, body = Written)),
+)]
+async fn put_key(call: Call) -> Reply {
+    write_action(&call, Action::Put(call.body.clone())).await
+}
+
+/// Apply a JSON merge patch to a document
+#[utoipa::path(
+    patch, path = "/v1/keyspaces/{keyspace}/keys/{key}", tag = "keys",
+    params(("ttl" = Option<u32>, Query, minimum = 1, description = "Seconds until the key expires.")),
+    request_body(content = Object, content_type = "application/merge-patch+json"),
+    responses((status = 200, body = Written)),
+)]
+async fn patch_key(call: Call) -> Reply {
+    write_action(&call, Action::Patch(call.body.clone())).await
+}
+
+/// Delete a key
+#[utoipa::path(
+    delete, path = "/v1/keyspaces/{keyspace}/keys/{key}", tag = "keys",
+    responses((status = 200, body = Written)),
+)]
+async fn delete_key(call: Call) -> Reply {
+    write_action(&call, Action::Delete).await
+}
+
+with_value_actions! {
+    /// A change of one key: one operation (or both `add` and `remove`), a new lifetime, or both.
+    struct EditInput {
+        /// Only in a batch.
+        keyspace: Option<String>,
+        /// Only in a batch.
+        key: Option<String>,
+        key_base64: Option<String>,
+        /// The context of a read. The change replaces the values that the read returned.
+        context: Option<String>,
+        /// Seconds until the key expires.
+        #[schema(value_type = Option<u32>, minimum = 1)]
+        ttl: Option<NonZeroU32>,
+        /// Removes the deadline.
+        #[serde(default)]
+        persist: bool,
+        /// Adds this number to a counter.
+        increment: Option<i64>,
+        /// Adds elements to a set.
+        add: Option<Vec<String>>,
+        add_base64: Option<Vec<String>>,
+        /// Removes elements from a set.
+        remove: Option<Vec<String>>,
+        remove_base64: Option<Vec<String>>,
+    }
+}
+
+impl EditInput {
+    fn add_to(mut self, commit: &mut Commit, place: &Place, context: Option<&str>) -> Result<(), Problem> {
+        let mut actions = self.take_actions()?;
+        actions.extend(self.increment.map(Action::Increment));
+        actions.extend(edits::elements("add_base64", self.add, self.add_base64)?.map(Action::Add));
+        actions.extend(edits::elements("remove_base64", self.remove, self.remove_base64)?.map(Action::Remove));
+        let has_lifetime = self.persist || self.ttl.is_some();
+        match actions[..] {
+            _ if self.persist && self.ttl.is_some() => {
+                return Err(Problem::malformed("give either `ttl` or `persist`"));
+            }
+            [] if has_lifetime => {}
+            [_] | [Action::Add(_), Action::Remove(_)] => {}
+            _ => {
+                let detail =
+                    "give one of `value`, `delete`, `patch`, `fields`, `increment`, `add` and `remove`, or a `ttl`";
+                return Err(Problem::malformed(detail));
+            }
+        }
+        for action in actions {
+            commit.edits.push(edit(place, action, self.context.as_deref().or(context))?);
+        }
+        commit.expiries.extend(has_lifetime.then(|| expiry(place, self.ttl.map(NonZeroU32::get))));
+        Ok(())
+    }
+
+    fn add_to_batch(mut self, commit: &mut Commit) -> Result<(), Problem> {
+        let keyspace = self.keyspace.take().ok_or_else(|| Problem::malformed("give `keyspace`"))?;
+        let place = Place::of_json(keyspace, self.key.take(), self.key_base64.take())?;
+        self.add_to(commit, &place, None)
+    }
+}
+
+/// Change a counter, a set, fields of a document, or a key's lifetime
+#[utoipa::path(
+    post, path = "/v1/keyspaces/{keyspace}/keys/{key}/edit", tag = "keys",
+    request_body(content = EditInput, example = json!({"increment": 5})),
+    responses((status = 200, body = Written)),
+)]
+async fn edit_key(call: Call) -> Reply {
+    let (input, place, mut commit) = (call.json::<EditInput>()?, Place::of_path(&call)?, new_commit(&call)?);
+    if input.keyspace.is_some() || input.key.is_some() || input.key_base64.is_some() {
+        return Err(Problem::malformed("the path names the keyspace and the key, so the body must not"));
+    }
+    input.add_to(&mut commit, &place, call.header(CONTEXT)?)?;
+    write_key(&call, place, commit).await
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct BatchInput {
+    #[serde(default)]
+    edits: Vec<EditInput>,
+    /// If one does not hold, nothing is written and the status is 412.
+    #[serde(default)]
+    conditions: Vec<ConditionInput>,
+    /// Allows conditions on keys that are neither certified nor owned. Those hold on this node only.
+    #[serde(default)]
+    local: bool,
+}
+
+/// One of `absent`, `context` and `value`.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ConditionInput {
+    keyspace: String,
+    key: Option<String>,
+    key_base64: Option<String>,
+    /// The key must not exist.
+    #[serde(default)]
+    absent: bool,
+    /// The key must be unchanged since the read that returned this context.
+    context: Option<String>,
+    /// The key must have this value.
+    value: Option<String>,
+    value_base64: Option<String>,
+}
+
+impl ConditionInput {
+    fn parse(self) -> Result<Condition, Problem> {
+        let check = match (self.absent, self.context, edits::bytes("value", self.value, self.value_base64)?) {
+            (true, None, None) => Check::Absent,
+            (false, Some(context), None) => Check::Unchanged(edits::context(&context)?),
+            (false, None, Some(value)) => Check::Value(value),
+            _ => return Err(Problem::malformed("give one of `absent`, `context` and `value`")),
+        };
+        let Place { keyspace, key } = Place::of_json(self.keyspace, self.key, self.key_base64)?;
+        Ok(Condition { keyspace, key, check })
+    }
+}
+
+/// Change several keys atomically
+///
+/// In certified keyspaces, a batch with a condition for each key that was read is a serializable transaction.
+#[utoipa::path(
+    post, path = "/v1/batch", tag = "keys",
+    request_body(content = BatchInput, example = json!({"edits": [
+        {"keyspace": "doc", "key": "ada", "patch": {"city": "London"}},
+        {"keyspace": "counter", "key": "moves", "increment": 1},
+    ]})),
+    responses((status = 200, body = Written)),
+)]
+async fn write_batch(call: Call) -> Reply {
+    let (input, mut commit) = (call.json::<BatchInput>()?, new_commit(&call)?);
+    for (index, edit) in input.edits.into_iter().enumerate() {
+        edit.add_to_batch(&mut commit).map_err(|problem| problem.in_item("edits", index))?;
+    }
+    for (index, condition) in input.conditions.into_iter().enumerate() {
+        commit.conditions.push(condition.parse().map_err(|problem| problem.in_item("conditions", index))?);
+    }
+    commit.is_local = input.local;
+    write(&call, request(commit)).await
+}
+
+async fn write_action(call: &Call, action: Action) -> Reply {
+    let (place, mut commit) = (Place::of_path(call)?, new_commit(call)?);
+    commit.edits.push(edit(&place, action, call.header(CONTEXT)?)?);
+    commit.expiries.extend(call.number("ttl", 1..=u32::MAX)?.map(|seconds| expiry(&place, Some(seconds))));
+    write_key(call, place, commit).await
+}
+
+/// Commits under the request's conditional headers. The key's owner or the leader decides them, or else this node.
+async fn write_key(call: &Call, place: Place, commit: Commit) -> Reply {
+    match (call.header(IF_MATCH)?, call.header(IF_NONE_MATCH)?) {
+        (None, None) => write(call, request(commit)).await,
+        (None, Some("*")) => write(call, conditional(commit, place, Check::Absent)).await,
+        // Boxed, so that the future of a plain write stays small.
+        (Some(tags), None) => Box::pin(write_if_matching(call, place, commit, tags)).await,
+        (_, Some(_)) => Err(invalid(IF_NONE_MATCH, "a write accepts only `*`, and only without `If-Match`")),
+    }
+}
+
+/// Compares the ETag here, and commits on the condition that the compared record is still current.
+async fn write_if_matching(call: &Call, place: Place, commit: Commit, tags: &str) -> Reply {
+    if commit.idempotency.is_some() {
+        // The retry of a successful write would fail the comparison before it reached its receipt.
+        return Err(invalid(IDEMPOTENCY, "it cannot be combined with `If-Match`; use a condition of /v1/batch"));
+    }
+    for _ in 0..ATTEMPTS_MAX {
+        let view = reads::get(call, &place, false).await?;
+        if !reads::etag(&view).is_some_and(|etag| reads::matches(tags, &etag)) {
+            let detail = "the key is absent or has another ETag, so nothing was written; read it again";
+            return Err(Problem::new(StatusCode::PRECONDITION_FAILED, "changed", detail));
+        }
+        let check = view.context.map_or_else(|| Check::Value(view.siblings[0].value.clone()), Check::Unchanged);
+        match write(call, conditional(commit.clone(), place.clone(), check)).await {
+            Err(problem) if tags == "*" && problem.status() == StatusCode::PRECONDITION_FAILED => {}
+            reply => return reply,
+        }
+    }
+    Err(Problem::busy("the key kept changing, so nothing was written; retry"))
+}
+
+fn conditional(mut commit: Commit, Place { keyspace, key }: Place, check: Check) -> Request {
+    commit.conditions.push(Condition { keyspace, key, check });
+    commit.is_local = true;
+    request(commit)
+}
+
+/// A write without options takes the node's shorter path.
+fn request(commit: Commit) -> Request {
+    let has_options = commit.concern.is_some() || commit.idempotency.is_some();
+    match has_options || !commit.conditions.is_empty() || !commit.expiries.is_empty() {
+        true => Request::Commit(Box::new(commit)),
+        false => EditRequest { edits: commit.edits }.into(),
+    }
+}
+
+fn new_commit(call: &Call) -> Result<Commit, Problem> {
+    let mut commit = Commit::default();
+    (commit.concern, commit.timeout_ms) = (concern(call)?, call.timeout_ms);
+    if let Some(text) = call.header(IDEMPOTENCY)? {
+        let key = uuid::Uuid::try_parse(text.trim_matches('"')).ok().filter(|key| key.get_version_num() == 7);
+        let key = key.ok_or_else(|| invalid(IDEMPOTENCY, "expected a UUID of version 7"))?;
+        // An earlier attempt may have gone to any node.
+        commit.idempotency = Some(Idempotency { key: key.as_u128(), home: None, is_retry: true });
+    }
+    Ok(commit)
+}
+
+pub(super) fn concern(call: &Call) -> Result<Option<WriteConcern>, Problem> {
+    call.header(CONCERN)?.map(|text| parse(CONCERN, text.as_bytes())).transpose()
+}
+
+fn edit(place: &Place, action: Action, context: Option<&str>) -> Result<Edit, Problem> {
+    let Place { keyspace, key } = place.clone();
+    let supersede = context.map(edits::context).transpose()?.map_or(Supersede::Held, Supersede::Shown);
+    Ok(Edit { keyspace, key, action, supersede })
+}
+
+fn expiry(place: &Place, seconds: Option<u32>) -> KeyExpiry {
+    let Place { keyspace, key } = place.clone();
+    KeyExpiry { keyspace, key, ttl_ms: seconds.map(|seconds| u64::from(seconds) * 1_000) }
+}

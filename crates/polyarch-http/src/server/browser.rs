@@ -1,0 +1,42 @@
+//! Protection against other web sites, which can make a browser send requests to a node, even on loopback.
+
+use std::net::IpAddr;
+
+use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HOST, ORIGIN, X_CONTENT_TYPE_OPTIONS};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+
+use crate::problem::Problem;
+
+/// Rejects a foreign `Host`, which DNS rebinding would produce, and any `Origin` but the node's own.
+pub(super) fn check_site(request: &HeaderMap, allowed_hosts: &[String]) -> Result<(), Problem> {
+    let authority = request.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    let authority = authority.ok_or_else(|| Problem::malformed("the request needs a valid `Host` header"))?;
+    let host = authority.host();
+    let mut names = allowed_hosts.iter().map(String::as_str).chain(["localhost"]);
+    if host.trim_matches(['[', ']']).parse::<IpAddr>().is_err() && !names.any(|name| name.eq_ignore_ascii_case(host)) {
+        let detail = format!("this node does not serve the host `{host}`; add it to [http] allowed_hosts");
+        return Err(Problem::new(StatusCode::FORBIDDEN, "foreign-host", detail));
+    }
+    // A proxy may terminate TLS, so the scheme is not compared.
+    let is_own = |origin: &HeaderValue| {
+        let parts = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
+        matches!(parts, Some(("http" | "https", site)) if authority == site)
+    };
+    match request.get_all(ORIGIN).iter().all(is_own) {
+        true => Ok(()),
+        false => {
+            let detail = "`Origin` differs from `Host`, and pages of other sites cannot use this API";
+            Err(Problem::new(StatusCode::FORBIDDEN, "foreign-origin", detail))
+        }
+    }
+}
+
+/// Keeps a browser from running, embedding or storing a response. The console's files have their own policy.
+pub(super) fn protect(response: &mut HeaderMap) {
+    const POLICY: HeaderValue = HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'; sandbox");
+    response.entry(CONTENT_SECURITY_POLICY).or_insert(POLICY);
+    response.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
+}

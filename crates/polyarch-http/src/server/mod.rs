@@ -1,0 +1,122 @@
+//! HTTP/1.1 connections, and the steps that every request passes before and after its route.
+
+mod bodies;
+mod browser;
+mod stream;
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::http::header::CONNECTION;
+use axum::http::{HeaderValue, Request};
+use axum::response::{IntoResponse, Response};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use polyarch_gateway::{Connection, Listener};
+
+use crate::call::{Admitted, Client, Gateway};
+use crate::logins::Logins;
+use crate::openapi::{Description, TOKEN};
+use crate::problem::{self, Problem};
+use bodies::Bodies;
+use stream::TimedStream;
+
+/// The request line and all headers.
+const HEAD_BYTES_MAX: usize = 64 << 10;
+/// How long a connection may be idle, take for its headers, or make no progress with a body.
+const STALL_MAX: Duration = Duration::from_secs(30);
+
+struct Server {
+    gateway: Arc<Gateway>,
+    router: TowerToHyperService<Router>,
+    allowed_hosts: Vec<String>,
+    bodies: Bodies,
+}
+
+/// Serves the HTTP API and the console until the node stops.
+pub async fn serve(listener: Listener) {
+    let (router, document) = crate::routes::all();
+    let gateway = Gateway {
+        connector: listener.connector().clone(),
+        logins: Logins::new(&listener),
+        description: Description::new(&document),
+        shutdown: listener.shutdown(),
+    };
+    let server = Arc::new(Server {
+        gateway: Arc::new(gateway),
+        router: TowerToHyperService::new(router),
+        allowed_hosts: listener.settings().allowed_hosts.clone(),
+        bodies: Bodies::new(),
+    });
+    listener.serve(busy_response(), move |connection| server.clone().serve_connection(connection)).await;
+}
+
+impl Server {
+    async fn serve_connection(self: Arc<Self>, connection: Connection) {
+        let client = Arc::new(Client::new(self.gateway.clone(), connection.peer.ip(), connection.principal));
+        let mut stream = TimedStream::new(connection.stream);
+        {
+            let server = self.clone();
+            let service = service_fn(move |request| server.clone().respond(client.clone(), request));
+            let mut http = http1::Builder::new();
+            http.timer(TokioTimer::new()).header_read_timeout(STALL_MAX);
+            http.max_header_size(HEAD_BYTES_MAX).max_buf_size(2 * HEAD_BYTES_MAX);
+            let mut served = pin!(http.serve_connection(TokioIo::new(&mut stream), service));
+            // Errors are the client's, and it must not be able to fill the log.
+            tokio::select! {
+                biased;
+                _ = &mut served => {}
+                () = self.gateway.shutdown.wait() => {
+                    served.as_mut().graceful_shutdown();
+                    let _ = served.await;
+                    return;
+                }
+            }
+        }
+        stream.close().await;
+    }
+
+    async fn respond(self: Arc<Self>, client: Arc<Client>, request: Request<Incoming>) -> Result<Response, Infallible> {
+        let routed = self.route(client.clone(), request).await;
+        let mut response = routed.unwrap_or_else(|problem| ([(CONNECTION, "close")], problem).into_response());
+        if let Some(token) = client.token.lock().take() {
+            response.headers_mut().insert(TOKEN, HeaderValue::try_from(BASE64.encode(token)).expect("base64 is ASCII"));
+        }
+        browser::protect(response.headers_mut());
+        Ok(response)
+    }
+
+    /// An error leaves the body unread, so the connection cannot continue.
+    async fn route(&self, client: Arc<Client>, request: Request<Incoming>) -> Result<Response, Problem> {
+        let (mut head, body) = request.into_parts();
+        browser::check_site(&head.headers, &self.allowed_hosts)?;
+        let caller = client.authenticate(&head.headers).await;
+        let (body, _reservation) = match &caller {
+            Ok(_) => self.bodies.read(body, bodies::BYTES_MAX).await?,
+            Err(unknown) => self.bodies.read(body, bodies::SMALL_BYTES).await.map_err(|_| unknown.clone())?,
+        };
+        head.extensions.insert(Admitted { client, caller, body });
+        let Ok(response) = self.router.call(Request::from_parts(head, Body::empty())).await;
+        Ok(response)
+    }
+}
+
+fn busy_response() -> String {
+    let body =
+        Problem::busy("this node has too many HTTP connections; retry, or raise [http] connections_max").into_json();
+    format!(
+        "HTTP/1.1 503 Service Unavailable\r\ncontent-type: {}\r\ncontent-length: {}\r\nretry-after: 1\r\n\
+         connection: close\r\n\r\n{body}",
+        problem::MEDIA_TYPE,
+        body.len()
+    )
+}
