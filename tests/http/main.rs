@@ -1,0 +1,13 @@
+//! The HTTP API of real processes. Needs curl, jq, openssl, Python 3 and Node.js.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod api;
+mod changes;
+mod conflicts;
+mod examples;
+mod keys;
+mod roles;
+mod security;
+mod sites;
