@@ -124,7 +124,8 @@ fn a_request_that_would_be_misunderstood_is_rejected_with_its_cause() {
     }
     api.with("Polyarch-Token", "AAAA").put(path, "v").fails(400, "token");
     api.call("POST", "/batch", "{}").fails(415, "media-type");
-    assert!(api.call("POST", path, "").fails(405, "unknown-method").header("allow").contains("PUT"));
+    let posted = api.call("POST", path, "").fails(405, "unknown-method");
+    assert!(posted.header("allow").contains("PUT") && posted.text().contains("PUT"));
     api.get("/keyspaces/lww/keys/a/b").fails(404, "unknown-route");
     api.get("/keyspaces/other/keys/k").fails(404, "unknown-keyspace");
     api.get(path).fails(404, "not-found");

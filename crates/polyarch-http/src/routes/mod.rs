@@ -14,7 +14,7 @@ mod writes;
 
 use axum::Router;
 use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
-use axum::http::{HeaderValue, Method, StatusCode, Uri};
+use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use polyarch_protocol::admin::Command;
@@ -53,7 +53,7 @@ pub(crate) fn all() -> (Router, OpenApi) {
     let (router, document) = data.into_iter().chain(administration).fold(api, OpenApiRouter::merge).split_for_parts();
     let router = router.route("/", get(console_file)).route("/console/{*path}", get(console_file));
     // Without a state, axum would convert each handler to a service for every request.
-    (router.method_not_allowed_fallback(unknown_method).fallback(unknown_route).with_state(()), document)
+    (router.fallback(unknown_route).with_state(()), document)
 }
 
 /// Get this document
@@ -70,10 +70,6 @@ async fn console_file(uri: Uri) -> Reply {
 async fn unknown_route() -> Problem {
     let detail = "there is no such route; /v1/openapi.json lists the routes. Encode a `/` in a key as %2F";
     Problem::new(StatusCode::NOT_FOUND, "unknown-route", detail)
-}
-
-async fn unknown_method(method: Method) -> Problem {
-    Problem::new(StatusCode::METHOD_NOT_ALLOWED, "unknown-method", format!("this route does not support {method}"))
 }
 
 #[derive(Serialize, ToSchema)]

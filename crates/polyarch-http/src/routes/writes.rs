@@ -261,7 +261,9 @@ fn new_commit(call: &Call) -> Result<Commit, Problem> {
     (commit.concern, commit.timeout_ms) = (concern(call)?, call.timeout_ms);
     if let Some(text) = call.header(IDEMPOTENCY)? {
         let key = uuid::Uuid::try_parse(text.trim_matches('"')).ok().filter(|key| key.get_version_num() == 7);
-        let key = key.ok_or_else(|| invalid(IDEMPOTENCY, "expected a UUID of version 7"))?;
+        let key = key.ok_or_else(|| {
+            invalid(IDEMPOTENCY, "expected a UUID of version 7; `polyarch id next --scheme uuid7` prints one")
+        })?;
         // An earlier attempt may have gone to any node.
         commit.idempotency = Some(Idempotency { key: key.as_u128(), home: None, is_retry: true });
     }

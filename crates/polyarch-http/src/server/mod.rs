@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
-use axum::http::header::CONNECTION;
-use axum::http::{HeaderValue, Request};
+use axum::http::header::{ALLOW, CONNECTION};
+use axum::http::{HeaderValue, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -106,8 +106,14 @@ impl Server {
         };
         head.extensions.insert(Admitted { client, caller, body });
         let Ok(response) = self.router.call(Request::from_parts(head, Body::empty())).await;
-        Ok(response)
+        Ok(response.headers().get(ALLOW).map(unknown_method).unwrap_or(response))
     }
+}
+
+/// Replaces the router's own response, which has no body.
+fn unknown_method(allowed: &HeaderValue) -> Response {
+    let detail = format!("this route supports only {}", allowed.to_str().unwrap_or_default().replace(',', ", "));
+    ([(ALLOW, allowed.clone())], Problem::new(StatusCode::METHOD_NOT_ALLOWED, "unknown-method", detail)).into_response()
 }
 
 fn busy_response() -> String {
