@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use polyarch_client::{Action, Error, Refusal, ReviewAction, ReviewRequest};
 use redis::Commands as _;
 
 use crate::support::{eventually, finish};
@@ -142,4 +143,17 @@ fn redis_cli_pipes_and_scans() {
     assert!(piped.contains("errors: 0, replies: 2000"), "{piped}");
     assert_eq!(cli("--scan --pattern k1*", "").lines().count(), 1_111);
     assert_eq!(cli("-3 get k7", ""), "a b!\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_resolution_does_not_replace_a_later_write() {
+    let cluster = cluster(1);
+    let (mut redis, client) = (cluster.redis(1), cluster.client_of(1));
+    redis.run("HSET h f 1");
+    let supersede = client.get("redis-0", "h").await.unwrap().unwrap().shown();
+    redis.run("HSET h later 2");
+    let action = ReviewAction::Resolve { action: Action::Delete, supersede };
+    let result = client.review(ReviewRequest { keyspace: "redis-0".into(), key: "h".into(), action }).await;
+    assert!(matches!(result, Err(Error::Refused(Refusal::Changed { .. }))), "{result:?}");
+    redis.expect("HGET h later", "2");
 }

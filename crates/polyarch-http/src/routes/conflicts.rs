@@ -183,7 +183,7 @@ async fn release_conflict(call: Call) -> Reply {
 with_value_actions! {
     /// A context and one decision.
     struct ResolveInput {
-        /// The context of the read on which the decision is based. Later values are kept, except in Redis keys.
+        /// The context of the read on which the decision is based. Later values are kept; a changed Redis key fails.
         context: String,
         /// Keeps the value with this GTID, in each conflicting field that it wrote.
         sibling: Option<String>,

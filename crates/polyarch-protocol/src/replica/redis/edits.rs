@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use polyarch_crdt::Record;
 use polyarch_crdt::document::FieldEdit;
 use polyarch_crdt::redis::{Command, ExpireIf, Expiry, Operation, Reply, Summary, Transaction, Type, field_of_path};
+use polyarch_crdt::{CausalContext, Record};
 
 use super::source::{Staged, Usage};
-use crate::api::Refusal;
 use crate::api::commit::{Check, Condition, KeyExpiry};
 use crate::api::edit::{Action, Edit};
-use crate::model::keyspace::KeyspaceId;
+use crate::api::{Refusal, Supersede};
+use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::Change;
 use crate::replica::Replica;
 use crate::storage::Storage;
@@ -58,7 +58,14 @@ impl<S: Storage> Replica<S> {
     }
 
     fn commands_of(&mut self, keyspace: KeyspaceId, edit: Edit, is_resolution: bool) -> Result<Vec<Command>, Refusal> {
-        let Edit { keyspace: name, key, action, .. } = edit;
+        let Edit { keyspace: name, key, action, supersede } = edit;
+        // A command replaces all values, so a resolution must have seen them all.
+        if let (true, Supersede::Shown(context)) = (is_resolution, supersede) {
+            let current = CausalContext::of(&self.summary(keyspace, &key)?.record);
+            if self.open_context(&context, &RecordKey::new(keyspace, &key), usize::MAX)?.fields() != current.fields() {
+                return Err(Refusal::Changed { keyspace: name, key, dots: current.iter().collect() });
+            }
+        }
         let operations = match action {
             Action::Delete => return Ok(vec![Command::Delete(vec![key])]),
             Action::Put(value) => {

@@ -334,7 +334,7 @@ impl<S: Storage> Replica<S> {
         Ok(())
     }
 
-    pub(super) fn open_context(
+    pub(in crate::replica) fn open_context(
         &self,
         context: &SealedContext,
         record_key: &RecordKey,
