@@ -79,8 +79,9 @@ function registerEditor({ siblings, context, expires_ms }, save, isJson) {
     const editor = valueEditor(siblings.at(-1) ?? { value: isJson ? '{}' : '' }, isJson);
     const remaining = () => (expires_ms ? Math.max(1, Math.round((expires_ms - Date.now()) / 1000)) : undefined);
     const seconds = input({ type: 'number', min: 1, placeholder: 'Never', value: remaining() });
-    // A put clears the deadline, so an unchanged field sends the time that is left.
-    const ttl = () => (seconds.value === seconds.defaultValue ? remaining() : seconds.valueAsNumber || undefined);
+    // A put clears the deadline, so an unchanged field sends the time that is left, if there is any.
+    const keepsDeadline = () => seconds.value === seconds.defaultValue && (expires_ms ?? 0) > Date.now();
+    const ttl = () => (keepsDeadline() ? remaining() : seconds.valueAsNumber || undefined);
     return form(() => save({ ...editor.read(), context, ttl: ttl() }),
         editor.element,
         h('div', { class: 'row bottom spread' },
