@@ -35,6 +35,7 @@ fn commands_have_the_replies_of_redis() {
             "HSET h f 1; EXPIREAT h 4000000000; RENAME h i; HGET i f; EXPIRETIME i; TYPE h",
             "1; 1; OK; 1; 4000000000; none",
         ),
+        ("HSET h f 1 g 2; HSCAN h 0 MATCH g; HSCAN h 0 NOVALUES COUNT 5", "2; [0 [g 2]]; [0 [f g]]"),
         ("SADD k m; SET k v; DEL k; SADD k n; SMEMBERS k", "1; OK; 1; 1; [n]"),
         ("MSET ab 1 ac 1 b* 1; KEYS a[^c]; KEYS ?\\*; KEYS *[a-b]*c; DBSIZE", "OK; [ab]; [b*]; [ac]; 3"),
         ("SET k 0; SELECT 1; GET k; SET k 1; FLUSHDB; SELECT 0; GET k", "OK; OK; nil; OK; OK; OK; 0"),

@@ -36,6 +36,8 @@ pub(crate) enum Shape {
     Ok,
     /// A time in milliseconds is rounded to seconds.
     Seconds,
+    /// A page of a hash has only the fields.
+    WithoutValues,
     /// The result is the type of a collection that is scanned with invalid options. Redis checks the key first.
     InvalidScan(Type, Error),
 }
@@ -129,6 +131,9 @@ impl Shape {
             (Self::InvalidScan(..), Reply::Type(None)) => page(0, Vec::new()),
             (Self::InvalidScan(expected, error), Reply::Type(Some(of))) => {
                 Value::Error(if of == expected { error } else { CommandError::WrongType.into() })
+            }
+            (Self::WithoutValues, Reply::Page { items, next }) => {
+                Self::Unchanged.apply(Reply::Page { items: items.into_iter().step_by(2).collect(), next }, cursors)
             }
             (_, Reply::Integer(number)) => Value::Integer(number),
             (_, Reply::Value(value)) => value.into(),
