@@ -124,7 +124,10 @@ fn a_setting_in_the_wrong_place_is_rejected_with_the_right_place() {
         ("durability = 'sync'", "`durability` is in the wrong place; write it under [storage]"),
         ("[limits]\nmemtable_mib = 8", "`limits.memtable_mib` is in the wrong place; write it under [storage]"),
         ("[roles]\npeers = []", "write it at the top of the file, before the first table"),
-        ("[storage]\nlisten = '127.0.0.1:1'", "before the first table, or under [metrics]"),
+        (
+            "[storage]\nlisten = '127.0.0.1:1'",
+            "before the first table, or under [redis], or under [http], or under [metrics]",
+        ),
         ("[storage.limits]\nchanges_max = 1", "write it in a separate table, [limits]"),
         ("[gossip]\nmemtable_mb = 8", "did you mean `storage.memtable_mib`?"),
         ("[STORAGE]\ndurability = 'sync'", "did you mean `storage`?"),
