@@ -21,7 +21,7 @@ start_polyarch() {
     local node
     "$polyarch" certs dev --quiet --nodes "$1" --base-port "$port" --dir "$data"
     printf '\n[redis]\nlisten = "127.0.0.1:%d"\nanonymous_role = "write"\n' "$port" >> "$data/node-1.toml"
-    "$polyarch" init --config "$data/node-1.toml" > /dev/null
+    "$polyarch" init --config "$data/node-1.toml" > "$data/init.log" 2>&1
     for ((node = 1; node <= $1; node++)); do
         printf '\n[storage]\ndurability = "%s"\ncheckpoint_log_mib = %d\n' "$durability" "$checkpoint_mib" \
             >> "$data/node-$node.toml"
