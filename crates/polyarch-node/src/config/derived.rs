@@ -60,6 +60,7 @@ pub(crate) fn store_config(config: &NodeConfig) -> StoreConfig {
             backend: Some(storage.state_backend),
             open_timeout: Duration::from_millis(storage.open_timeout_ms),
             cache_bytes: (storage.state_cache_mib as usize) << 20,
+            memtable_bytes: storage.memtable_mib << 20,
         },
         #[cfg(feature = "seeded-bugs")]
         bugs: polyarch_store::SeededBugs { no_ledger: is_seeded("no-ledger"), ..Default::default() },

@@ -61,6 +61,8 @@ pub struct StateConfig {
     pub backend: Option<StateBackend>,
     /// Bytes of records that the backend keeps in memory. Default 128 MiB.
     pub cache_bytes: usize,
+    /// The memtable size that triggers a checkpoint, from which fjall derives the size of its tables. Default 64 MiB.
+    pub memtable_bytes: u64,
     /// How long an open may take before it counts as hung, and how long sled may take to read or write one
     /// record. Default 60 s: sled runs `sync` at an open, which waits for all dirty pages of the machine.
     pub open_timeout: Duration,
@@ -68,7 +70,7 @@ pub struct StateConfig {
 
 impl Default for StateConfig {
     fn default() -> Self {
-        Self { backend: None, cache_bytes: 128 << 20, open_timeout: Duration::from_secs(60) }
+        Self { backend: None, cache_bytes: 128 << 20, memtable_bytes: 64 << 20, open_timeout: Duration::from_secs(60) }
     }
 }
 

@@ -48,8 +48,12 @@ const OPEN_FILES_MIN: usize = 10;
 const OPEN_FILES_MAX: usize = 256;
 /// What a batch may write beside records: metadata, indexes and filters.
 const FLUSH_BYTES: u64 = 8 << 20;
-/// Size of a table that is whole.
-const TABLE_BYTES: u64 = 64 << 20;
+/// The size of the largest tables.
+const TABLE_BYTES_MAX: u64 = 64 << 20;
+
+/// Smaller tables grow with the state store, so that it has about this many. fjall skips a compaction that would rewrite
+/// more than 50 times the table size.
+const SMALL_TABLES_MAX: u64 = 32;
 /// Compactions before each batch, at most. Its records go down a level with each, and there are three levels from some
 /// 3 GB on, four from 30 GB. One that finds nothing to do costs nothing.
 const COMPACTIONS_MAX: usize = 4;
@@ -70,6 +74,7 @@ pub(super) struct FjallState {
     // Taken by the drop alone.
     handles: Option<Handles>,
     health: Health,
+    memtable_bytes: u64,
 }
 
 struct Handles {
@@ -93,7 +98,7 @@ impl FjallState {
         // fjall does not sync what names its trees, and nothing of what is written next may go with that.
         sync(&dir.join(TREES))?;
         let handles = Handles { records, _database: database, directory: Directory::unopened(dir) };
-        Ok(Self { handles: Some(handles), health: Health::of(dir) })
+        Ok(Self { handles: Some(handles), health: Health::of(dir), memtable_bytes: config.memtable_bytes })
     }
 
     /// A panic ends the use of this state; damage is noted for the next open.
@@ -124,14 +129,18 @@ impl Handles {
     /// Whether a compaction finds room, and as much again for what the log takes meanwhile.
     fn has_room_to_compact(&self) -> bool {
         let tables = self.records.l0_table_count() as u64 + OVERLAPPING_TABLES;
-        let bytes = self.records.disk_space().min(tables * TABLE_BYTES);
+        let bytes = self.records.disk_space().min(tables * TABLE_BYTES_MAX);
         self.directory.free_bytes().is_none_or(|free| free / 2 >= bytes)
     }
 
-    fn compact(&self) -> Result<(), StateError> {
+    /// Every fourth checkpoint rewrites the first level, which holds four tables. Small checkpoints therefore need small
+    /// tables.
+    fn compact(&self, memtable_bytes: u64) -> Result<(), StateError> {
+        let table_bytes = (2 * memtable_bytes).max(self.records.disk_space() / SMALL_TABLES_MAX).min(TABLE_BYTES_MAX);
+        let strategy = Arc::new(Leveled::default().with_table_target_size(table_bytes));
         for _ in 0..COMPACTIONS_MAX {
             // Readers want the newest value only, and keep the tables that they began with.
-            let compacted = self.records.tree.compact(Arc::new(Leveled::default()), SeqNo::MAX);
+            let compacted = self.records.tree.compact(strategy.clone(), SeqNo::MAX);
             compacted.map_err(|error| failed("compacted")(error.into()))?;
         }
         Ok(())
@@ -183,7 +192,7 @@ impl StateStore for FjallState {
         }
         self.write(|handles| {
             if has_room {
-                handles.compact()?;
+                handles.compact(self.memtable_bytes)?;
             }
             handles.ingest(&batch, checkpoint)
         })
@@ -309,6 +318,7 @@ fn failed(doing: &'static str) -> impl FnOnce(fjall::Error) -> StateError {
 #[cfg(target_os = "linux")]
 mod tests {
     use std::borrow::Cow;
+    use std::collections::BTreeMap;
 
     use polyarch_protocol::KeyspaceId;
     use xxhash_rust::xxh3::xxh3_64;
@@ -316,10 +326,10 @@ mod tests {
     use super::*;
     use crate::state::BatchRecord;
 
-    /// The bytes that this thread has read from files.
-    fn bytes_read() -> u64 {
+    /// The bytes that this thread has read from files (`rchar`) or written to them (`wchar`).
+    fn io_bytes(counter: &str) -> u64 {
         let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
-        counters.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse().unwrap()
+        counters.lines().find_map(|line| line.strip_prefix(counter)?.strip_prefix(": ")).unwrap().parse().unwrap()
     }
 
     /// A tiny cache stands in for the small shards of a machine with many cores.
@@ -335,11 +345,46 @@ mod tests {
         state.apply_sorted(keys.iter().map(entry).collect(), &Checkpoint::default()).unwrap();
         // Moves the table out of the first level, whose indexes stay in memory.
         state.write(|handles| handles.records.major_compact().map_err(failed("compacted"))).unwrap();
-        let before = bytes_read();
+        let before = io_bytes("rchar");
         for number in 0..100 {
             assert!(state.read(|handles| handles.value(&LAYOUT.place(&key(number)))).unwrap().is_some());
         }
-        let per_lookup = (bytes_read() - before) / 100;
+        let per_lookup = (io_bytes("rchar") - before) / 100;
         assert!(per_lookup < 20 << 10, "{per_lookup} bytes");
+    }
+
+    /// Starts from one large table, as after `memtable_mib` was lowered.
+    #[test]
+    fn small_checkpoints_rewrite_a_small_part_of_the_state_and_keep_the_latest_values() {
+        const KEYS: u64 = 4_000;
+        const CHECKPOINTS: u64 = 120;
+        let dir = tempfile::tempdir().unwrap();
+        let config = StateConfig { memtable_bytes: 16 << 10, ..StateConfig::default() };
+        let state = FjallState::open(dir.path(), &config).unwrap();
+        let hash = |number: u64| xxh3_64(&number.to_be_bytes());
+        let key = |number: u64| RecordKey::new(KeyspaceId::SYSTEM, &(number % KEYS).to_be_bytes());
+        let value = |seed: u64| (0..64).flat_map(|at| hash(seed << 8 | at).to_be_bytes()).collect::<Vec<_>>();
+        let mut expected = BTreeMap::new();
+        let mut apply = |changes: BTreeMap<RecordKey, Option<Vec<u8>>>| {
+            expected.extend(changes.clone());
+            let batch = changes.into_iter().map(|(key, value)| (key, value.map(Cow::Owned).map(BatchRecord::Encoded)));
+            state.apply_sorted(batch.collect(), &Checkpoint::default()).unwrap();
+        };
+        apply((0..KEYS).map(|number| (key(number), Some(value(number)))).collect());
+
+        let (size, before) = (state.size().unwrap(), io_bytes("wchar"));
+        for checkpoint in 0..CHECKPOINTS {
+            let seeds = (0..12).map(|change| KEYS + checkpoint * 12 + change);
+            apply(seeds.map(|seed| (key(hash(seed)), (seed % 4 > 0).then(|| value(seed)))).collect());
+        }
+        let per_checkpoint = (io_bytes("wchar") - before) / CHECKPOINTS;
+        assert!(per_checkpoint < size / 10, "{per_checkpoint} of {size} bytes");
+
+        drop(state);
+        let state = FjallState::open(dir.path(), &StateConfig::default()).unwrap();
+        for (key, value) in expected {
+            let stored = state.read(|handles| handles.value(&LAYOUT.place(&key))).unwrap();
+            assert_eq!(stored.as_deref(), value.as_deref(), "{key:?}");
+        }
     }
 }
