@@ -207,8 +207,11 @@ impl<S: StateStore> Checkpointer<S> {
 
     /// Whether memory holds all it may of what is not in the state.
     pub(crate) fn is_full(&self) -> bool {
-        let bytes_max = self.config.memtable_bytes_max.saturating_mul(self.config.memtable_times_max);
-        self.published.memtable.bytes() >= bytes_max
+        self.published.memtable.bytes() >= self.memtable_limit()
+    }
+
+    fn memtable_limit(&self) -> usize {
+        self.config.memtable_bytes_max.saturating_mul(self.config.memtable_times_max)
     }
 
     /// The last checkpoint but one: what the log must go back to, should the state roll back.
@@ -296,7 +299,11 @@ impl<S: StateStore> Checkpointer<S> {
     pub(crate) fn finish(&mut self, done: CheckpointDone) -> CheckpointSummary {
         let frozen = self.frozen.take().filter(|frozen| frozen.running.ptr_eq(&Arc::downgrade(&done.running)));
         let frozen = frozen.expect("a checkpoint is finished by the store that began it");
-        self.published.memtable.drop_frozen();
+        // The active generation must have space to grow until the next checkpoint is due.
+        match !frozen.is_spill && self.published.memtable.bytes() <= self.memtable_limit() / 2 {
+            true => self.published.memtable.cache_frozen(),
+            false => self.published.memtable.drop_frozen(),
+        }
         if let Some(ledger) = &mut self.ledger {
             ledger.finish(done.settled, done.pruned);
         }

@@ -6,6 +6,9 @@
 //! a record that nobody changes, so it holds no lock while it works on one. `arena.rs` holds the records, and
 //! `table.rs` finds them. The ledger's entries of settled conflicts lie beside them, in a journal (`ledger/`).
 //!
+//! A written generation can stay as a cache for lookups until the next freeze. Every write reads its old record, so without
+//! the cache each checkpoint would cost one read of the state store for every frequently written key.
+//!
 //! The state below lies behind the same lock, for when a snapshot is joined all three change places
 //! with another state at one moment. A look-up that goes on to the state takes the one of that moment.
 
@@ -61,6 +64,8 @@ pub struct Memtable<S> {
 struct Generations<S> {
     active: Generation,
     frozen: Option<Arc<Generation>>,
+    /// The generation that the state store received last. `None` while one is frozen.
+    cached: Option<Arc<Generation>>,
     state: Arc<S>,
     freezes: u64,
 }
@@ -69,6 +74,13 @@ impl<S> Generations<S> {
     /// The newest first.
     fn iter(&self) -> impl Iterator<Item = &Generation> {
         iter::once(&self.active).chain(self.frozen.as_deref())
+    }
+
+    fn get(&self, key: &RecordKey) -> Option<Arc<Record>> {
+        let get = |generation: &Generation| generation.records.get(key).map(Stored::to_record);
+        // The checkpoint may have removed absorb entries from the state store's copy.
+        let cached = || self.cached.as_deref().and_then(get).filter(|record| record.absorb_len() == 0);
+        self.iter().find_map(get).or_else(cached)
     }
 
     /// Records of `range` except settled entries, until `budget` is spent. Empty records are not counted.
@@ -127,15 +139,14 @@ impl<S> Memtable<S> {
     /// An empty one over a state.
     pub fn new(state: Arc<S>) -> Self {
         let (active, frozen) = (Generation::default(), None);
-        Self { generations: RwLock::new(Generations { active, frozen, state, freezes: 0 }) }
+        Self { generations: RwLock::new(Generations { active, frozen, cached: None, state, freezes: 0 }) }
     }
 
     /// The newest published record, or the state that may have it. Not for settled entries, of which both may have parts:
     /// [`StateReader::get`](crate::StateReader::get) unites them.
     pub fn get(&self, key: &RecordKey) -> Found<S> {
         let generations = self.generations.read();
-        let found = generations.iter().find_map(|generation| generation.records.get(key)).map(Stored::to_record);
-        found.map_or_else(|| Found::InState(Arc::clone(&generations.state)), Found::Record)
+        generations.get(key).map_or_else(|| Found::InState(Arc::clone(&generations.state)), Found::Record)
     }
 
     /// The state below.
@@ -148,13 +159,13 @@ impl<S> Memtable<S> {
     pub fn replace(&self, state: Arc<S>) -> Arc<S> {
         let mut generations = self.generations.write();
         let old = (mem::replace(&mut generations.state, state), mem::take(&mut generations.active));
-        let frozen = generations.frozen.take();
+        let (frozen, cached) = (generations.frozen.take(), generations.cached.take());
         // A scan that is under way begins again.
         generations.freezes += 1;
         drop(generations);
         // Freed behind the lock: they may be large.
         let (state, active) = old;
-        drop((active, frozen));
+        drop((active, frozen, cached));
         state
     }
 
@@ -220,9 +231,10 @@ impl<S> Memtable<S> {
         (active.bytes() - ledger_bytes, ledger_bytes)
     }
 
-    /// The bytes of both generations.
+    /// The bytes of all generations, including a cached one.
     pub fn bytes(&self) -> usize {
-        self.generations.read().iter().map(Generation::bytes).sum()
+        let generations = self.generations.read();
+        generations.iter().chain(generations.cached.as_deref()).map(Generation::bytes).sum()
     }
 
     /// What is settled in both generations.
@@ -251,12 +263,22 @@ impl<S> Memtable<S> {
     }
 
     fn freeze_of_active(&self, take: impl FnOnce(&mut Generation) -> Generation) -> Arc<Generation> {
-        let generations = &mut *self.generations.write();
+        let mut generations = self.generations.write();
         assert!(generations.frozen.is_none(), "one generation is frozen at a time");
         let frozen = Arc::new(take(&mut generations.active));
         generations.frozen = Some(Arc::clone(&frozen));
         generations.freezes += 1;
+        let cached = generations.cached.take();
+        // Readers must not wait while it is freed.
+        drop(generations);
+        drop(cached);
         frozen
+    }
+
+    /// Keeps the frozen generation, whose records the state store now has, as a cache until the next freeze.
+    pub(crate) fn cache_frozen(&self) {
+        let mut generations = self.generations.write();
+        generations.cached = generations.frozen.take();
     }
 
     /// Lets go of the frozen generation, whose records the state now has.

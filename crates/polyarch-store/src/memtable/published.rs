@@ -144,7 +144,7 @@ impl<S> Clone for StateReader<S> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Sibling};
+    use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, Origin, Sibling};
     use polyarch_protocol::SettledFields;
     use proptest::collection::btree_map;
     use proptest::prelude::*;
@@ -166,6 +166,41 @@ mod tests {
             (RecordKey::new(KeyspaceId::SYSTEM, &[*key]), Arc::new(record))
         };
         layer.iter().map(entry).collect()
+    }
+
+    /// A cached generation over an empty state store, so that any record that a lookup finds is from the cache.
+    fn with_cached(entry: &Entry) -> Published<MemoryState> {
+        let published = Published::new(Arc::new(MemoryState::new()));
+        published.memtable.publish(&mut SettledFields::default(), [entry.clone().into()]);
+        published.memtable.freeze();
+        published.memtable.cache_frozen();
+        published
+    }
+
+    #[test]
+    fn a_cached_record_is_found_until_a_write_a_freeze_or_a_snapshot() {
+        let entry @ (key, record) = &entries(&[(1, Some(9))].into(), 1)[0];
+        let [deleted, frozen, spilled, replaced] = [(); 4].map(|()| with_cached(entry));
+        assert_eq!(&deleted.get(key).unwrap(), record);
+        assert!(deleted.memtable.bytes() > deleted.memtable.active_bytes(), "the cache counts towards the limit");
+
+        deleted.memtable.publish(&mut SettledFields::default(), [(key.clone(), Arc::default()).into()]);
+        frozen.memtable.freeze();
+        spilled.memtable.freeze_settled();
+        replaced.memtable.replace(Arc::new(MemoryState::new()));
+        for published in [deleted, frozen, spilled, replaced] {
+            assert!(published.get(key).unwrap().is_empty());
+        }
+    }
+
+    #[test]
+    fn a_record_with_absorb_entries_is_not_read_from_the_cache() {
+        let [own, unseen] = [1, 2].map(|server_id| Dot::new(Origin::new(server_id, 1), 1));
+        let change = FieldChange { path: &FieldPath::opaque(), supersedes: &[unseen], put: None };
+        let (key, mut record) = (RecordKey::new(KeyspaceId::SYSTEM, b"k"), Record::default());
+        let _ = record.apply(own, Hlc::new(1, 0), &change, &AppliedSet::new());
+        assert_eq!(record.absorb_len(), 1);
+        assert_eq!(with_cached(&(key.clone(), Arc::new(record))).get(&key).unwrap().absorb_len(), 0);
     }
 
     proptest! {

@@ -149,3 +149,23 @@ fn beside_checkpoints_in_sled_no_value_goes_back() {
 fn beside_checkpoints_in_fjall_no_value_goes_back() {
     readers_on_a_disk_see_no_value_go_back(StateBackend::Fjall);
 }
+
+#[test]
+fn a_checkpoint_keeps_its_records_in_memory_only_within_half_of_the_memtable_limit() {
+    for (bytes, is_cached) in [(60_000, true), (130_000, false)] {
+        let checkpoint = CheckpointConfig { memtable_bytes_max: 60_000, ..CheckpointConfig::default() };
+        let (config, state) = (StoreConfig { checkpoint, ..StoreConfig::default() }, MemoryState::new());
+        let mut node = Node::open(SimulatedDisk::new(1, 4_096), MemoryOpener::new(state.clone()), &config).unwrap();
+        let reader = node.store.reader();
+        for number in (0..WRITES).take_while(|_| reader.memtable_bytes() <= bytes) {
+            node.write(&Write { origin: 0, changes: vec![(number, Sees::All, true)] });
+            node.store.sync().unwrap();
+        }
+        let job = node.store.begin_checkpoint(&node.frontier).unwrap();
+        node.store.finish_checkpoint(job.run().unwrap());
+
+        // Only a read that bypasses the state store still finds the record.
+        state.apply_sorted(vec![(key(0), None)], &state.checkpoint().unwrap().unwrap()).unwrap();
+        assert_eq!(!reader.get(&key(0)).unwrap().is_empty(), is_cached, "{bytes} bytes");
+    }
+}
