@@ -8,10 +8,14 @@ usage() {
     cat << 'END'
 Usage: benches/compare.sh [OPTIONS]
 
-  --rounds N         measurements of each load; the table has the medians [default: 3]
-  --seconds S        duration of each measurement [default: 10]
-  --sustained        60 s each, and longer where writes need that for two checkpoints
+  --rounds N         measurements of each load; the table has the medians, and the range of
+                     each ratio [default: 3]
+  --seconds S        approximate duration of each measurement [default: 10]
+  --checkpoints N    extend writes to Polyarch and Redis so that they include N checkpoints,
+                     to at most N × 3 minutes [default: 1]
+  --sustained        the same as --seconds 60 --checkpoints 2
   --load LOAD        operation, clients and pipeline, such as 'set 64 1'; can be repeated
+                     [default: set and get, each with '1 1', '16 1', '64 1' and '16 16']
   --system NAME      compare Redis only with this system; can be repeated: polyarch, redis-3,
                      polyarch-3, native, multiplexed, certified, galera, etcd
   --durability MODE  sync (appendfsync always) or interval (everysec) [default: sync]
@@ -23,8 +27,10 @@ Needs `cargo build --release` and these Debian packages:
   apt-get install mariadb-server sysbench                   # for Galera
   apt-get install etcd-server etcd-client nghttp2-client    # for etcd
 
-A round takes about 60 × (seconds + 6) s, during which nothing else should run. Progress goes to
+A round of all loads takes about 30 minutes, during which nothing else should run. Progress goes to
 stderr, and the table to stdout. The data is stored in TMPDIR, which must be on a disk.
+
+A quick trial: benches/compare.sh --rounds 1 --seconds 1 --checkpoints 0 --load 'set 64 1'
 END
 }
 
@@ -34,10 +40,13 @@ value_bytes=100
 # Polyarch writes a checkpoint, and Redis rewrites its log, after this much log. It is less than either default, so that a
 # measurement includes that work.
 checkpoint_mib=32
+# A write adds its value and at least 40 more bytes to either log.
+checkpoint_writes=$(((checkpoint_mib << 20) / (value_bytes + 40)))
+checkpoint_seconds_max=180
 
 rounds=3
 seconds=10
-sustained=
+checkpoints_min=1
 durability=sync
 polyarch=$here/../target/release/polyarch
 loads=()
@@ -89,23 +98,39 @@ count_checkpoints() {
     if have "checkpoints_$1"; then "checkpoints_$1"; else echo -1; fi
 }
 
+# await_checkpoint NAME: the CPU time of a running checkpoint belongs to the writes before it.
+await_checkpoint() {
+    if have "is_idle_$1"; then wait_for "is_idle_$1"; fi
+}
+
+# count_requests OPERATION CLIENTS PIPELINE: the length of a measurement, given `per_s` and `checkpoints` of a short run.
+count_requests() {
+    local rate=${per_s%.*} least=0
+    if [[ $1 != get && $checkpoints -ge 0 ]]; then
+        least=$((rate * checkpoint_seconds_max))
+        least=$((checkpoints_min * (least < checkpoint_writes ? least : checkpoint_writes)))
+    fi
+    echo "$((((rate * seconds > least ? rate * seconds : least) / ($2 * $3) + 1) * $2 * $3))"
+}
+
 # measure_servers NAME NODES OPERATION CLIENTS PIPELINE: time and CPU time run until all nodes have all writes.
 measure_servers() {
-    local requests least=0 before loaded
+    local requests before loaded
     prepare
     "start_$1" "$2"
     # A short run warms up, and shows how many requests fill the time.
     "load_$1" "${@:3}" "$((2000 + 50 * $4 * $5))"
     "load_$1" "${@:3}" "$(calculate '%d' "$per_s + $4 * $5")"
     "settle_$1"
+    await_checkpoint "$1"
     checkpoints=$(count_checkpoints "$1")
-    [[ -z $sustained || $3 == get || $checkpoints -lt 0 ]] || least=$((2 * (checkpoint_mib << 20) / value_bytes))
-    requests=$(calculate '%d' "int(($per_s * $seconds > $least ? $per_s * $seconds : $least) / $4 / $5 + 1) * $4 * $5")
+    requests=$(count_requests "${@:3}")
     before=$(ticks)
     "load_$1" "${@:3}" "$requests"
     loaded=$EPOCHREALTIME
     "settle_$1"
     per_s=$(calculate '%.1f' "$requests / ($requests / $per_s + $EPOCHREALTIME - $loaded)")
+    await_checkpoint "$1"
     cpu_us=$(calculate '%.2f' "($(ticks) - $before) / $(getconf CLK_TCK) / $requests * 1e6")
     [ "$checkpoints" -lt 0 ] || checkpoints=$(($(count_checkpoints "$1") - checkpoints))
     stop
@@ -113,9 +138,13 @@ measure_servers() {
 
 # measure_native WORKLOAD CLIENTS PIPELINE CONNECTIONS: `polyarch bench` starts its own nodes, and measures in the same way.
 measure_native() {
-    local length=(--seconds "$seconds")
-    [[ -z $sustained || $1 == get ]] || length=(--sustained)
-    run "$polyarch" bench load "$1" --clients "$2" --pipeline "$3" --connections "$4" "${length[@]}" --warm-up 1 \
+    load_native "$@" --seconds 1 --warm-up 0
+    load_native "$@" --requests "$(count_requests "$@")" --warm-up 1
+}
+
+# load_native WORKLOAD CLIENTS PIPELINE CONNECTIONS OPTION...
+load_native() {
+    run "$polyarch" bench load "$1" --clients "$2" --pipeline "$3" --connections "$4" "${@:5}" \
         --keys "$keys" --value-bytes "$value_bytes" --durability "$durability" --checkpoint-log-mib "$checkpoint_mib" \
         --set "limits.client_connections_max=$((2 * $4 + 64))" --dir "$directory" --json > "$directory/result"
     read -r per_s p99_ms cpu_us checkpoints < <(jq --raw-output \
@@ -153,6 +182,13 @@ median() {
         END { if (value[1] >= 0) printf format, (value[int((NR + 1) / 2)] + value[int(NR / 2) + 1]) / 2 }'
 }
 
+# range FILE COLUMN: the least and the greatest ratio, if they differ.
+range() {
+    cut -d ' ' -f "$2" "$1" | sort -g | awk '
+        NR == 1 { least = $1 }
+        END { if ($1 != least) printf " (%.2f–%.2f)", least, $1 }'
+}
+
 table() {
     local load system file
     printf '| clients × pipeline | system | operations/s | relative to Redis | p99, ms | CPU, µs | checkpoints |\n'
@@ -162,7 +198,7 @@ table() {
             file="$directory/$system $load"
             [ -e "$file" ] || continue
             printf '| %s × %s | %s | %s | %s | %s | %s | %s |\n' "${load% *}" "${load##* }" "${labels[$system]}" \
-                "$(median "$file" 1 %.0f)" "$(median "$file" 2 %.2f)" "$(median "$file" 3 %.2f)" \
+                "$(median "$file" 1 %.0f)" "$(median "$file" 2 %.2f)$(range "$file" 2)" "$(median "$file" 3 %.2f)" \
                 "$(median "$file" 4 %.1f)" "$(median "$file" 5 %.0f)"
         done
     done
@@ -175,8 +211,13 @@ while [ $# -gt 0 ]; do
             if [ "$1" = --rounds ]; then rounds=$2; else seconds=$2; fi
             shift
             ;;
+        --checkpoints)
+            [[ ${2-} =~ ^[0-9]$ ]] || fail '--checkpoints takes a number from 0 to 9'
+            checkpoints_min=$2
+            shift
+            ;;
         --sustained)
-            sustained=yes
+            checkpoints_min=2
             seconds=60
             ;;
         --load)

@@ -8,16 +8,18 @@ start_galera() {
     [ "$account" != root ] || account=mysql
     install -d -o "$account" "$data" "$data"/{1,2,3}
     run mariadb-install-db --no-defaults --user="$account" --datadir="$data/1" --skip-test-db \
-        --auth-root-authentication-method=normal > "$data/install.log"
+        --auth-root-authentication-method=normal > "$data/install.log" 2>&1 \
+        || fail "cannot initialize MariaDB: $(tail "$data/install.log")"
     for node in 1 2 3; do
-        # Each node has ports for the group, for incremental transfers and for full transfers.
+        # Each node has ports for the group, for incremental transfers and for full transfers. Flow control at the
+        # default of 16 queued write sets would pause many clients.
         serve "$node" mariadbd --no-defaults --user="$account" --datadir="$data/$node" --socket="$data/$node.socket" \
             --bind-address=127.0.0.1 --port="$((port + node))" --skip-name-resolve --wsrep-slave-threads=4 \
             --binlog-format=row --innodb-autoinc-lock-mode=2 --innodb-flush-log-at-trx-commit=1 \
             --max-connections=500 --wsrep-on=on --wsrep-provider=/usr/lib/galera/libgalera_smm.so \
             --wsrep-cluster-address="$members" --wsrep-node-address=127.0.0.1 --wsrep-sst-method=rsync \
             --wsrep-sst-receive-address="127.0.0.1:$((port + 4 * node + 2))" \
-            --wsrep-provider-options="gmcast.listen_addr=tcp://127.0.0.1:$((port + 4 * node))"
+            --wsrep-provider-options="gmcast.listen_addr=tcp://127.0.0.1:$((port + 4 * node));gcs.fc_limit=512"
         members="gcomm://127.0.0.1:$((port + 4))"
         wait_for is_synced "$node"
     done

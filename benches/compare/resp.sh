@@ -4,11 +4,13 @@
 # start_redis NODES: a primary on `port`, and its replicas.
 start_redis() {
     local node primary=() fsync=always
+    # The threshold includes the data that the last rewrite stored.
+    local rewrite_bytes=$(((checkpoint_mib << 20) + keys * (value_bytes + 20)))
     [ "$durability" = sync ] || fsync=everysec
     for ((node = 0; node < $1; node++)); do
         mkdir "$data/$node"
         serve "$node" redis-server --port "$((port + node))" --bind 127.0.0.1 --dir "$data/$node" --save '' \
-            --appendonly yes --appendfsync "$fsync" --auto-aof-rewrite-min-size "${checkpoint_mib}mb" \
+            --appendonly yes --appendfsync "$fsync" --auto-aof-rewrite-min-size "$rewrite_bytes" \
             --repl-diskless-sync-delay 0 "${primary[@]}"
         wait_for redis-cli -p "$((port + node))" ping
         primary=(--replicaof 127.0.0.1 "$port")
@@ -60,4 +62,20 @@ checkpoints_redis() {
 
 checkpoints_polyarch() {
     "$polyarch" status --profile "$data/client.toml" --node "127.0.0.1:$port" --json | jq .counters.checkpoints
+}
+
+# Whether no node is rewriting its log.
+is_idle_redis() {
+    local node
+    for node in "${!servers[@]}"; do
+        [[ $(redis-cli -p "$((port + node))" info persistence) == *aof_rewrite_in_progress:0* ]] || return
+    done
+}
+
+# Whether no node has a checkpoint thread.
+is_idle_polyarch() {
+    local server
+    for server in "${servers[@]}"; do
+        ! grep -qx checkpoint "/proc/$server"/task/*/comm || return
+    done
 }
