@@ -14,12 +14,25 @@ Usage: benches/compare.sh [OPTIONS]
   --checkpoints N    extend writes to Polyarch and Redis so that they include N checkpoints,
                      to at most N × 3 minutes [default: 1]
   --sustained        the same as --seconds 60 --checkpoints 2
-  --load LOAD        operation, clients and pipeline, such as 'set 64 1'; can be repeated
+  --load LOAD        operation, clients and pipeline, such as 'set 64 1', each number at
+                     most 256; can be repeated
                      [default: set and get, each with '1 1', '16 1', '64 1' and '16 16']
-  --system NAME      compare Redis only with this system; can be repeated: polyarch, redis-3,
-                     polyarch-3, native, multiplexed, certified, galera, etcd
+  --system NAME      compare Redis only with this system; can be repeated
   --durability MODE  sync (appendfsync always) or interval (everysec) [default: sync]
   --polyarch FILE    the binary [default: target/release/polyarch]
+
+Systems:
+
+  polyarch     one node, under redis-benchmark
+  redis-3      Redis with two replicas
+  polyarch-3   three nodes, under redis-benchmark
+  native       three nodes, under `polyarch bench`
+  multiplexed  the same with 16 clients per connection; needs more than one client
+  certified    three nodes and a certified keyspace
+  galera       three nodes of MariaDB Galera
+  etcd         three nodes of etcd
+
+The last three run only set loads with a pipeline of 1, and only with sync.
 
 Needs `cargo build --release` and these Debian packages:
 
@@ -28,7 +41,8 @@ Needs `cargo build --release` and these Debian packages:
   apt-get install etcd-server etcd-client nghttp2-client    # for etcd
 
 A round of all loads takes about 30 minutes, during which nothing else should run. Progress goes to
-stderr, and the table to stdout. The data is stored in TMPDIR, which must be on a disk.
+stderr, and the table to stdout. CPU time is per operation, summed over all servers. The data is
+stored in TMPDIR, which must be on a disk.
 
 A quick trial: benches/compare.sh --rounds 1 --seconds 1 --checkpoints 0 --load 'set 64 1'
 END
@@ -222,12 +236,14 @@ while [ $# -gt 0 ]; do
             ;;
         --load)
             [[ ${2-} =~ ^(set|get)( [1-9][0-9]{0,3}){2}$ ]] || fail "--load takes a load such as 'set 64 1'"
-            loads+=("$2")
+            read -ra words <<< "$2"
+            ((words[1] <= 256 && words[2] <= 256)) || fail '--load takes at most 256 clients and a pipeline of 256'
+            [[ " ${loads[*]} " == *" $2 "* ]] || loads+=("$2")
             shift
             ;;
         --system)
             [[ ${2-} =~ ^[a-z3-]+$ && $2 != redis && -v labels[$2] ]] || fail '--system takes a name that --help lists'
-            systems+=("$2")
+            [[ " ${systems[*]} " == *" $2 "* ]] || systems+=("$2")
             shift
             ;;
         --durability)
@@ -236,7 +252,8 @@ while [ $# -gt 0 ]; do
             shift
             ;;
         --polyarch)
-            polyarch=${2:?--polyarch takes a file}
+            [ -n "${2-}" ] || fail '--polyarch takes a file'
+            polyarch=$(realpath --canonicalize-missing -- "$2")
             shift
             ;;
         -h | --help)
@@ -266,7 +283,8 @@ systems=(redis "${systems[@]}")
 for system in "${systems[@]}"; do
     is_installed "$system" || fail "packages for $system are missing; --help lists them"
 done
-[ -x "$polyarch" ] || fail "'$polyarch' is not executable; run cargo build --release"
+[[ $("$polyarch" --version 2> /dev/null) == 'polyarch '* ]] \
+    || fail "'$polyarch' is not a Polyarch binary; run cargo build --release"
 
 directory=$(mktemp -d -t polyarch-compare-XXXXXX)
 data=$directory/data
@@ -276,6 +294,9 @@ trap 'exit 130' INT
 trap 'exit 143' TERM
 # MariaDB runs under its own account.
 chmod 711 "$directory"
+if [[ $(stat --file-system --format %T "$directory") =~ ^(tmpfs|ramfs)$ ]]; then
+    echo "warning: $directory is in memory, where a sync costs nothing; set TMPDIR to a directory on a disk" >&2
+fi
 
 for ((round = 1; round <= rounds; round++)); do
     printf 'round %d of %d\n' "$round" "$rounds" >&2

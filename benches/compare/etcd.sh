@@ -38,7 +38,7 @@ load_etcd() {
     rm -f "$data/latencies"
     run h2load --clients "$2" --max-concurrent-streams "$3" --requests "$4" --data "$data/request" \
         --log-file "$data/latencies" --header 'content-type: application/grpc' --header 'te: trailers' \
-        "$(etcd_leader)/etcdserverpb.KV/Put" > "$data/result"
+        "$(etcd_leader)/etcdserverpb.KV/Put" > "$data/result" || fail "h2load failed: $(tail -n 3 "$data/result")"
     # A gRPC error has the HTTP status 200.
     [ "$(revision)" -eq $((before + $4)) ] || fail "etcd did not commit all puts: $(grep '^requests' "$data/result")"
     per_s=$(sed -n 's|^finished in .*, \(.*\) req/s.*|\1|p' "$data/result")

@@ -3,13 +3,14 @@
 
 start_galera() {
     local node account members=gcomm://
+    local -x TMPDIR=$data
     # A new node gets its data from rsync, which does not run as root.
     account=$(id -un)
     [ "$account" != root ] || account=mysql
     install -d -o "$account" "$data" "$data"/{1,2,3}
     run mariadb-install-db --no-defaults --user="$account" --datadir="$data/1" --skip-test-db \
         --auth-root-authentication-method=normal > "$data/install.log" 2>&1 \
-        || fail "cannot initialize MariaDB: $(tail "$data/install.log")"
+        || fail "cannot initialize MariaDB: $(head -n 20 "$data/install.log")"
     for node in 1 2 3; do
         # Each node has ports for the group, for incremental transfers and for full transfers. Flow control at the
         # default of 16 queued write sets would pause many clients.
@@ -39,7 +40,7 @@ is_synced() {
 load_galera() {
     run sysbench "$here/compare/galera.lua" --mysql-host=127.0.0.1 --mysql-port="$((port + 1))" --mysql-user=root \
         --mysql-db=bench --keys="$keys" --value-bytes="$value_bytes" --threads="$2" --events="$4" --time=0 \
-        --percentile=99 run > "$data/result"
+        --percentile=99 run > "$data/result" || fail "sysbench failed: $(tail -n 3 "$data/result")"
     per_s=$(sed -n 's/^ *transactions:.*(\(.*\) per sec.*/\1/p' "$data/result")
     p99_ms=$(sed -n 's/^ *99th percentile: *//p' "$data/result")
 }

@@ -57,7 +57,15 @@ wait_for() {
 }
 
 stop() {
+    local server deadline=$((SECONDS + 15))
     [ ${#servers[@]} -eq 0 ] || kill "${servers[@]}" 2> /dev/null || true
+    for server in "${servers[@]}"; do
+        while kill -0 "$server" 2> /dev/null; do
+            # MariaDB ignores SIGTERM during a state transfer.
+            [ "$SECONDS" -lt "$deadline" ] || kill -KILL "$server" 2> /dev/null || true
+            sleep 0.05
+        done
+    done
     wait
     servers=()
 }
