@@ -37,11 +37,17 @@ pub(crate) fn dropped_lines() -> u64 {
 
 /// Waits briefly until the queued lines are written.
 pub(crate) fn flush() {
-    let Some(mut queue) = QUEUE.get().cloned() else { return };
+    if let Some(queue) = QUEUE.get() {
+        let _ = barrier(queue.clone()).recv_timeout(WAIT_MAX);
+    }
+}
+
+/// A channel that receives a message when the lines now in `queue` are written.
+fn barrier(mut queue: NonBlocking) -> mpsc::Receiver<()> {
     let (sender, written) = mpsc::channel();
     WAITERS.lock().into_iter().for_each(|mut waiters| waiters.push(sender.clone()));
     let _ = queue.write_all(BARRIER);
-    let _ = written.recv_timeout(WAIT_MAX);
+    written
 }
 
 /// Runs `print`, which writes to standard error. A process that uses the queue waits for it only briefly.
@@ -69,7 +75,11 @@ struct Sink {
 impl Write for Sink {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         match line {
-            BARRIER => WAITERS.lock().into_iter().for_each(|mut waiters| waiters.clear()),
+            BARRIER => {
+                if let Ok(mut waiters) = WAITERS.lock() {
+                    waiters.drain(..).for_each(|waiter| _ = waiter.send(()));
+                }
+            }
             // A failure to write to standard error cannot be reported anywhere.
             line => _ = io::stderr().write_all(line),
         }
@@ -84,5 +94,15 @@ impl Write for Sink {
             tracing::warn!(lines, "log lines were dropped because standard error was blocked");
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_barrier_notifies_its_waiter() {
+        assert_eq!(barrier(writer()).recv_timeout(Duration::from_secs(60)), Ok(()));
     }
 }
