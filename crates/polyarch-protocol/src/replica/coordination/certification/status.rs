@@ -28,7 +28,10 @@ impl<S: Storage> Replica<S> {
         let (own, status) = (self.config.server_id, &self.coordination.certifier.status);
         match (status.role, self.catalog.certification().leader()) {
             (_, None) => false,
-            (VoterRole::NonVoter, Some(leader)) => self.peers.route_to(own, leader.server_id).is_some(),
+            // A restarted voter also has this role until its first status report.
+            (VoterRole::NonVoter, Some(leader)) if !leader.voters.voters.contains(&own) => {
+                self.peers.route_to(own, leader.server_id).is_some()
+            }
             _ => status.has_leader,
         }
     }
