@@ -7,6 +7,8 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod upgrade;
+
 use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,0 +1,7 @@
+//! Connections and identities over real sockets.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod connection;
+mod identity;

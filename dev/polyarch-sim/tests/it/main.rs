@@ -1,0 +1,14 @@
+//! Short, seeded runs of each simulator family, and tests of the simulator itself.
+
+mod certified;
+mod commands;
+mod coordination;
+mod exhaustive;
+mod ownership_seeds;
+mod redis_seeds;
+mod regressions;
+mod scripts;
+mod seeds;
+mod shrink;
+mod story;
+mod topologies;

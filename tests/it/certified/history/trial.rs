@@ -1,0 +1,140 @@
+//! Four nodes under load, three of them voters, with a relay between all nodes.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::symlink;
+use std::sync::Arc;
+
+use polyarch_client::{Client, VoterRole};
+use tokio::runtime::Runtime;
+
+use super::workload::{History, Workload};
+use crate::certified::group::VOTERS;
+use crate::coordination::ring::{ALL, WITHIN};
+use crate::fire::relay::{Place, Relay};
+use crate::support::disk::Disk;
+use crate::support::writers::Rng;
+use crate::support::{Cluster, eventually};
+
+/// Checkpoints and new segments occur within a long run.
+const STORAGE: &str = "[storage]\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
+
+pub(super) struct Trial {
+    pub(super) cluster: Cluster,
+    pub(super) relay: Relay,
+    /// One for each node, or none.
+    pub(super) disks: Vec<Disk>,
+    pub(super) rng: Rng,
+    /// The only voter that is ever restored.
+    pub(super) restored: u32,
+    clients: [Client; 4],
+    workload: Workload,
+    runtime: Runtime,
+}
+
+impl Trial {
+    /// The nodes serve under `wrapper`, as in `ClusterNode::run_under`.
+    pub(super) fn start(topology: &str, has_disks: bool, settings: &str, wrapper: &[String]) -> Self {
+        let ((seed, mut rng), mut cluster) = (Rng::from_environment(), Cluster::prepare(4));
+        let places = ALL.map(|id| place(&cluster, id));
+        let relay = Relay::start(&places, seed, &Arc::default());
+        let disks = ALL.iter().filter(|_| has_disks).map(|id| disk_under(&mut cluster, *id)).collect();
+        for own in places {
+            let others = places.iter().filter(|other| other.server_id != own.server_id);
+            let node = cluster.node(own.server_id);
+            node.configure(&format!("{STORAGE}{settings}"));
+            // `join` uses a port that the relay does not know.
+            node.place(own.node, own.door, &others.clone().map(|other| other.node).collect::<Vec<_>>());
+            node.found();
+            node.place(own.node, own.door, &others.map(|other| other.door).collect::<Vec<_>>());
+            node.run_under(wrapper.to_vec());
+            node.serve();
+        }
+        cluster.wait_until_linked(WITHIN);
+        cluster.at(1, &format!("topology set {topology}")).ok();
+        cluster.start_group();
+
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let entered = runtime.enter();
+        let clients = ALL.map(|id| cluster.client_of(id));
+        drop(entered);
+        let restored = VOTERS[rng.below(3) as usize];
+        Self { cluster, relay, disks, rng, restored, clients, workload: Workload::default(), runtime }
+    }
+
+    /// Starts random transactions at all nodes.
+    pub(super) fn start_load(&mut self) {
+        let _entered = self.runtime.enter();
+        self.workload = Workload::start(&self.clients, &mut self.rng);
+        self.wait_for_appends(20);
+    }
+
+    /// Appends to the first list at this node.
+    pub(super) fn append(&self, server_id: u32) {
+        self.runtime.block_on(self.workload.append(&self.clients[server_id as usize - 1]));
+    }
+
+    /// Reads the first list at this node.
+    pub(super) fn read(&self, server_id: u32) {
+        self.runtime.block_on(self.workload.read(&self.clients[server_id as usize - 1], 0));
+    }
+
+    /// Appends to the first list at two nodes. Both transactions read the list before either commits.
+    pub(super) fn append_concurrently(&self) {
+        let ([one, other, ..], workload) = (&self.clients, &self.workload);
+        self.runtime.block_on(workload.append_around(one, async || workload.append(other).await));
+    }
+
+    /// Waits until this many more appends are acknowledged.
+    #[track_caller]
+    pub(super) fn wait_for_appends(&self, count: usize) {
+        let goal = self.workload.acknowledged_appends() + count;
+        eventually("transactions to commit", WITHIN, || (self.workload.acknowledged_appends() >= goal).then_some(()));
+    }
+
+    /// Waits until a voter other than `except` leads a majority. All voters must be running.
+    #[track_caller]
+    pub(super) fn leader_except(&self, except: Option<u32>) -> u32 {
+        let leads = |id: &u32| {
+            let view = self.runtime.block_on(self.clients[*id as usize - 1].certification());
+            view.is_ok_and(|view| view.voter.role == VoterRole::Leader && view.has_leader)
+        };
+        eventually("a leader", WITHIN, || VOTERS.into_iter().filter(|id| Some(*id) != except).find(leads))
+    }
+
+    /// Asks each voter directly, because `certify status` would use the addresses of the relay.
+    #[track_caller]
+    pub(super) fn wait_until_all_vote(&self) {
+        let votes = |id: u32| {
+            let view = self.runtime.block_on(self.clients[id as usize - 1].certification());
+            view.is_ok_and(|view| view.has_leader)
+        };
+        eventually("all voters to vote", WITHIN, || VOTERS.into_iter().all(votes).then_some(()));
+    }
+
+    /// Ends the load. The final reads go to the non-voter.
+    pub(super) fn finish(&mut self) -> History {
+        self.runtime.block_on(std::mem::take(&mut self.workload).finish(&self.clients[3]))
+    }
+}
+
+impl Drop for Trial {
+    /// The disks are unmounted after their nodes have ended, and before the cluster removes its directory.
+    fn drop(&mut self) {
+        ALL.iter().for_each(|id| self.cluster.node(*id).kill());
+        self.disks.clear();
+    }
+}
+
+fn place(cluster: &Cluster, server_id: u32) -> Place {
+    let node: SocketAddr = cluster.address(server_id).parse().expect("it is an address");
+    Place { server_id, node, door: (Ipv4Addr::new(127, 0, 0, 100 + server_id as u8), node.port()).into() }
+}
+
+fn disk_under(cluster: &mut Cluster, server_id: u32) -> Disk {
+    let disk = Disk::make(cluster.directory(), &format!("disk-{server_id}"), 512);
+    let (link, target) = (cluster.node(server_id).data_dir(), disk.path().join("data"));
+    std::fs::create_dir(&target).unwrap();
+    std::fs::create_dir_all(link.parent().unwrap()).unwrap();
+    symlink(target, link).unwrap();
+    disk
+}

@@ -1,0 +1,10 @@
+//! The HTTP API of real processes. Needs curl, jq, openssl, Python 3 and Node.js.
+
+mod api;
+mod changes;
+mod conflicts;
+mod examples;
+mod keys;
+mod roles;
+mod security;
+mod sites;

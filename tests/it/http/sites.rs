@@ -1,0 +1,70 @@
+//! Guarantees that involve several nodes.
+
+use polyarch_client::Uuid;
+use serde_json::json;
+
+use crate::http::api::Sites;
+
+#[test]
+fn a_token_and_a_write_concern_wait_for_replication() {
+    let sites = Sites::start(2, "");
+    let (path, mut token) = ("/keyspaces/lww/keys/k", String::new());
+    sites.partition(|| {
+        let [one, two] = [1, 2].map(|id| sites.admin(id).with("Polyarch-Timeout-Ms", "100"));
+        let link = &one.get("/status").ok()["links"][0];
+        assert_eq!(json!([link["ends"], link["cut"], link["up"]]), json!([[1, 2], true, false]));
+        let written = one.with("Polyarch-Write-Concern", "all").put(path, "v").fails(504, "unreplicated");
+        token = written.header("polyarch-token").to_owned();
+        two.get(path).fails(404, "not-found");
+        let behind = two.with("Polyarch-Token", &token).get(path).fails(503, "behind");
+        assert_eq!((behind.header("retry-after"), behind.header("polyarch-token")), ("1", &*token));
+    });
+    assert_eq!(sites.admin(2).with("Polyarch-Token", &token).values(path), ["v"]);
+    sites.admin(1).with("Polyarch-Write-Concern", "2").put(path, "w").ok();
+}
+
+#[test]
+fn a_retry_at_another_node_takes_effect_once() {
+    let sites = Sites::start(2, "");
+    let key = Uuid::now_v7().to_string();
+    let add = |id, amount| {
+        sites
+            .admin(id)
+            .with("Idempotency-Key", &key)
+            .post("/keyspaces/counter/keys/k/edit", json!({"increment": amount}))
+    };
+    assert_eq!(add(2, 5).ok(), add(1, 5).ok());
+    add(1, 6).fails(422, "idempotency-mismatch");
+    sites.converge();
+    assert_eq!(sites.admin(2).values("/keyspaces/counter/keys/k"), ["5"]);
+}
+
+#[test]
+fn the_owner_and_the_leader_decide_conditions() {
+    let sites = Sites::start(2, "");
+    let (one, two) = (sites.admin(1), sites.admin(2));
+    one.send("PUT", "/keyspaces/lww/ranges", json!({"order": "bytes", "ranges": [{"range": "..", "server_id": 1}]}))
+        .ok();
+    one.send("PUT", "/voters", json!({"voters": [1]})).ok();
+    one.send("PUT", "/keyspaces/bank", json!({"kind": "lww", "certified": true})).is(201);
+    let paths = ["/keyspaces/lww/keys/k", "/keyspaces/bank/keys/k"];
+    paths.iter().for_each(|path| _ = one.put(path, "10").ok());
+    sites.converge();
+    assert_eq!(two.get("/status").ok()["raft"]["leader"], 1);
+    let context = two.get(paths[1]).ok()["context"].take();
+    let transfer = json!({
+        "conditions": [{"keyspace": "bank", "key": "k", "context": context}],
+        "edits": [{"keyspace": "bank", "key": "k", "value": "7"}, {"keyspace": "bank", "key": "j", "value": "3"}],
+    });
+    two.post("/batch", transfer.clone()).ok();
+    one.post("/batch", transfer).fails(412, "changed");
+    assert_eq!(two.values("/keyspaces/bank/keys/j"), ["3"]);
+    let unowned = json!({"conditions": [{"keyspace": "mv", "key": "k", "absent": true}]});
+    two.post("/batch", unowned).fails(422, "condition-not-local");
+    sites.partition(|| {
+        let two = two.with("Polyarch-Timeout-Ms", "100");
+        two.with("If-Match", two.get(paths[0]).header("etag")).put(paths[0], "11").fails(503, "owner-unreachable");
+        two.get(paths[1]).fails(503, "no-quorum");
+        assert_eq!(two.values("/keyspaces/bank/keys/k?stale"), ["7"]);
+    });
+}

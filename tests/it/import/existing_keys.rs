@@ -1,0 +1,79 @@
+//! What an import does to keys that exist, and what it reports.
+
+use serde_json::json;
+
+use crate::import::fixture::Fixture;
+
+#[test]
+fn a_key_with_another_value_is_left_alone_without_replace() {
+    let node = Fixture::start();
+    let file = "key,value\nabsent,1\nequal,2\nother,3\nabsent,4\n";
+    for kind in ["lww", "mv", "doc", "counter"] {
+        node.run(&format!("put {kind} equal 2"), "").ok();
+        node.run(&format!("put {kind} other 30"), "").ok();
+        let mut expected = json!({
+            "records": 4, "put": 1, "unchanged": 1, "newer": 0, "skipped": 2, "replaced": 0,
+            "invalid_contexts": 0, "repeated": 0, "dropped": 0, "dry_run": true
+        });
+        assert_eq!(node.run(&format!("import {kind} - --json --dry-run"), file).ok().json(), expected);
+        node.run(&format!("import {kind} - --replace --dry-run"), file)
+            .ok()
+            .says("nothing was written")
+            .says("the value of 1 key would be replaced: `other` (line 4)");
+        assert_eq!(node.contents(kind), ["equal=2", "other=30"]);
+
+        expected["dry_run"] = false.into();
+        let imported = node.run(&format!("import {kind} - --json"), file).ok();
+        assert_eq!(imported.says("`other` (line 4), `absent` (line 5)").json(), expected);
+        assert_eq!(node.contents(kind), ["absent=1", "equal=2", "other=30"]);
+
+        let replaced = node.run(&format!("import {kind} - --replace"), file).ok();
+        replaced.says("1 record overwritten by a later record with the same key: `absent` (line 5)");
+        assert_eq!(node.contents(kind), ["absent=4", "equal=2", "other=3"]);
+    }
+    node.run("import set - --dry-run", file).ok();
+    assert!(node.contents("set").is_empty());
+}
+
+#[test]
+fn a_document_is_unchanged_in_any_spelling() {
+    let node = Fixture::start();
+    node.run("put doc a -", r#"{"x":1.5,"y":"é"}"#).ok();
+    node.run("import doc -", r#"{"a": {"y": "\u00e9", "x": 1.50}}"#).ok().says("1 record: 0 put, 1 unchanged");
+}
+
+#[test]
+fn an_export_of_another_kind_loses_nothing_silently() {
+    let node = Fixture::start();
+    let siblings = json!({"key": "k", "context": null, "siblings": [
+        {"value": "late", "gtid": "1-0000000a:5", "hlc": "1800000000002.0", "server_id": 1},
+        {"value": "early", "gtid": "2-0000000b:5", "hlc": "1800000000001.7", "server_id": 2},
+    ]});
+    node.run("import lww - --replace", siblings.to_string()).ok().says("1 older value dropped");
+    assert_eq!(node.contents("lww"), ["k=late"]);
+    assert_eq!(node.imported("mv", "", siblings.to_string()), ["k=late", "k=early"]);
+
+    node.run("add set s a b c", "").ok();
+    node.run("import lww - --replace", node.run("export set", "").ok().stdout).ok().says("2 records overwritten");
+
+    node.run("increment counter visits 10", "").ok();
+    let counters = node.run("export counter", "").ok().stdout;
+    node.run("delete counter visits", "").ok();
+    node.run("import counter -", &counters).ok().says("imported 1 record\n");
+    node.run("import counter -", &counters).ok().says("1 unchanged");
+    assert_eq!(node.contents("counter"), ["visits=10"]);
+}
+
+#[test]
+fn a_context_from_another_keyspace_is_ignored() {
+    let node = Fixture::start();
+    for kind in ["lww", "mv", "doc"] {
+        let copy = node.keyspace(kind);
+        node.run(&format!("put {copy} taken 9"), "").ok();
+        node.run(&format!("import {kind} -"), "key,value\nfree,1\ntaken,2\n").ok();
+        let imported = node.shell(&format!("polyarch export {kind} | polyarch import {copy} -")).ok();
+        imported.says("from another keyspace or cluster").says("read 2 records: 1 put");
+        assert_eq!(node.contents(&copy), ["free=1", "taken=9"]);
+    }
+    node.run("import set -", r#"{"s":["x","y"]}"#).ok().says("imported 2 set elements");
+}

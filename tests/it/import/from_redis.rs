@@ -1,0 +1,128 @@
+//! `import --from-redis`, from a real server.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::TcpListener;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::import::redis_fixture::{PASSWORD, Redis, RedisServer, cluster, run};
+use crate::support::{Cluster, START_MAX, command, eventually, finish};
+
+fn import(cluster: &Cluster, url: &str, options: &str) -> Value {
+    run(cluster, &format!("import --from-redis {url} --json {options}")).ok().json()
+}
+
+/// Put, unchanged and skipped keys.
+fn counts(summary: &Value) -> [u64; 3] {
+    ["put", "unchanged", "skipped"].map(|name| summary[name].as_u64().unwrap())
+}
+
+fn words(count: usize) -> String {
+    (0..count).map(|index| format!("w{index} ")).collect()
+}
+
+#[test]
+fn all_types_databases_and_deadlines_are_copied_once() {
+    let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
+    let (mut target, many, binary) = (Redis::of(&cluster, 1), words(10_000), &b"\0\xff\r\n"[..]);
+    source.script(&format!("MSET {}; HSET hash {many}; SADD set {many}", words(3_000)));
+    source.script("SET visits 41 EX 9000; EXPIRE hash 9000; SELECT 15");
+    redis::pipe().set("", "").hset(binary, binary, binary).exec(&mut source.0).unwrap();
+    source.script("SELECT 0");
+
+    assert_eq!(counts(&import(&cluster, &server.url(), "--dry-run")), [1_505, 0, 0]);
+    assert_eq!(run(&cluster, "keyspace list").ok().text(), "");
+    assert_eq!(counts(&import(&cluster, &format!("{}/15", server.url()), "")), [2, 0, 0]);
+    assert_eq!(counts(&import(&cluster, &server.url(), "--write-concern 1")), [1_503, 2, 0]);
+
+    assert_eq!(target.query::<BTreeMap<String, String>>("HGETALL hash"), source.query("HGETALL hash"));
+    for listing in ["SMEMBERS set", "KEYS *"] {
+        assert_eq!(target.query::<BTreeSet<String>>(listing), source.query(listing));
+    }
+    assert!(["TTL visits", "TTL hash"].iter().all(|ttl| (8_000..9_100).contains(&target.query::<i64>(ttl))));
+    assert_eq!(target.query::<i64>("TTL set"), -1);
+
+    let token: String = target.query("POLYARCH.TOKEN");
+    assert_eq!(counts(&import(&cluster, &server.url(), "")), [0, 1_505, 0]);
+    assert_eq!(target.query::<String>("POLYARCH.TOKEN"), token, "nothing was written");
+    assert_eq!(target.query::<i64>("INCR visits"), 42);
+    target.script("SELECT 15");
+    let values: (String, Vec<u8>) = redis::pipe().get("").hget(binary, binary).query(&mut target.0).unwrap();
+    assert_eq!(values, (String::new(), binary.to_vec()));
+}
+
+#[test]
+fn existing_values_stay_unless_they_are_replaced() {
+    let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
+    let mut target = Redis::of(&cluster, 1);
+    source.script("SET text theirs; HSET hash a theirs b theirs; SADD partial a b; SET large theirs");
+    target.script("SET text ours; HSET hash a ours c ours; SADD partial a");
+    for letter in ["x", "y"] {
+        target.script(&format!("SADD large {}", words(500).replace('w', &letter.repeat(3_000))));
+    }
+    let state = |target: &mut Redis| {
+        ["MGET text", "HVALS hash", "SMEMBERS partial"].map(|line| target.query::<Vec<String>>(line).join(" "))
+    };
+
+    assert_eq!(counts(&import(&cluster, &server.url(), "")), [1, 0, 3]);
+    assert_eq!(state(&mut target), ["ours", "ours theirs ours", "a b"]);
+    assert_eq!(counts(&import(&cluster, &server.url(), "--replace")), [4, 0, 0]);
+    assert_eq!(state(&mut target), ["theirs", "theirs theirs", "a b"]);
+    assert_eq!(target.query::<String>("GET large"), "theirs");
+}
+
+#[test]
+fn other_types_and_oversized_keys_are_left_out_completely_and_reported() {
+    let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
+    let (long, value) = ("k".repeat(5_000), "v".repeat(1_100_000));
+    source.script(&format!("SET {long} 1; SADD set a {long}; SET value {value}; HSET hash {} f {value}", words(8_000)));
+    source.script("SETRANGE huge 30000000 x; SET fits 1; RPUSH jobs 1; ZADD scores 1 a; SELECT 17; SET far 1");
+    for options in ["--dry-run", "", "--replace"] {
+        let summary = import(&cluster, &server.url(), options);
+        assert_eq!(["put", "too_large", "unsupported", "other_databases"].map(|name| &summary[name]), [1, 5, 2, 1]);
+        let jobs = json!({"database": 0, "key": "jobs", "reason": "list"});
+        assert!(summary["left_out"].as_array().unwrap().contains(&jobs));
+    }
+    assert_eq!(Redis::of(&cluster, 1).query::<Vec<String>>("KEYS *"), ["fits"]);
+    run(&cluster, &format!("import --from-redis {}", server.url())).ok().says("`scores` (`zset` in database 0)");
+}
+
+#[test]
+fn tls_and_restricted_users_work_and_no_error_shows_the_password() {
+    let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
+    source.script(&format!("HSET a f 1; ACL SETUSER reader on >{PASSWORD} ~* +@read +select -memory"));
+    let [plain, tls, closed] = [2, 3, 4].map(|index| server.ports.address(index));
+    for (url, status, words) in [
+        (format!("redis://:{PASSWORD}x@{plain}"), 3, "REDISCLI_AUTH"),
+        (format!("redis://{plain}"), 3, "REDISCLI_AUTH"),
+        (format!("redis://:{PASSWORD}@{closed}"), 4, "refused"),
+        (format!("rediss://:{PASSWORD}@{tls}"), 4, "certificate"),
+        (format!("redis://:{PASSWORD}@{plain}/16"), 2, "0 to 15"),
+        (format!("redis://:a/{PASSWORD}@{plain}"), 2, "percent-encode"),
+        (format!("http://:{PASSWORD}@{plain}"), 2, "needs a URL"),
+        (format!("redis://:{PASSWORD}@{plain} --format csv"), 2, "cannot be used with"),
+    ] {
+        let failed = run(&cluster, &format!("import --from-redis {url}")).exits(status).says(words);
+        assert!(!(failed.text() + &failed.stderr).contains(PASSWORD), "{failed:?}");
+    }
+    let mut trusting = import_command(&cluster, &format!("rediss://reader@{tls}"));
+    trusting.env("SSL_CERT_FILE", server.directory.path().join("cert.pem")).env("REDISCLI_AUTH", PASSWORD);
+    finish(trusting, b"").ok().says("imported 1 key");
+}
+
+#[test]
+fn ctrl_c_stops_an_import_from_a_stalled_server() {
+    let (cluster, stalled) = (cluster(1), TcpListener::bind("127.0.0.1:0").unwrap());
+    stalled.set_nonblocking(true).unwrap();
+    let mut import = import_command(&cluster, &format!("redis://{}", stalled.local_addr().unwrap())).spawn().unwrap();
+    let _connection = eventually("the import's connection", START_MAX, || stalled.accept().ok());
+    Command::new("kill").args(["-INT", &import.id().to_string()]).status().unwrap();
+    assert_eq!(import.wait().unwrap().code(), Some(130));
+}
+
+fn import_command(cluster: &Cluster, url: &str) -> Command {
+    let mut command = command();
+    command.env("POLYARCH_PROFILE", cluster.profile()).args(["import", "--from-redis", url]);
+    command
+}

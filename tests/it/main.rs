@@ -1,0 +1,32 @@
+//! Tests of real `polyarch` processes that mostly wait, and therefore run side by side. Each module is a suite:
+//! `cargo test --test it SUITE::`.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod backup;
+mod certified;
+mod cli;
+mod client_api;
+mod clock;
+mod commands;
+mod convergence;
+mod coordination;
+mod crash;
+mod diff;
+mod disk_full;
+mod durability;
+mod fire;
+mod http;
+mod import;
+mod kinds;
+mod ownership;
+mod packaging;
+mod pipeline;
+mod redis;
+mod rules;
+mod scans;
+mod storage;
+mod toml_files;
+mod users;
+mod wan;

@@ -1,0 +1,7 @@
+//! Owned ranges, compare-and-set, ids and safe retries, in a ring of four processes.
+
+mod compare_and_set;
+mod ids;
+mod load;
+mod ranges;
+mod retries;

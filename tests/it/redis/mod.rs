@@ -1,0 +1,22 @@
+//! The Redis gateway of real processes, through the `redis` crate, `redis-cli` and plain sockets.
+
+mod access;
+mod commands;
+mod limits;
+mod sites;
+
+use std::time::Duration;
+
+use crate::support::Cluster;
+
+const WITHIN: Duration = Duration::from_secs(60);
+
+/// A cluster whose gateways need no credentials.
+fn cluster(nodes: u32) -> Cluster {
+    Cluster::start_with(nodes, &crate::support::redis::open_gateway())
+}
+
+/// The text for each number of a range, joined by `separator`.
+fn each(range: std::ops::Range<usize>, separator: &str, text: impl Fn(usize) -> String) -> String {
+    range.map(text).collect::<Vec<_>>().join(separator)
+}

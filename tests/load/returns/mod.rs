@@ -1,0 +1,24 @@
+//! Members that come back: after a long time, from an old image, beside a member that never does, with damaged files.
+//!
+//! `POLYARCH_RETURN_KEYS` says how many keys are written while a member is away (default 10,000),
+//! `POLYARCH_RETURN_KILLS` how often a donor or the receiver of a snapshot is killed (default 4), and
+//! `POLYARCH_RETURN_CUTS` how often a member is cut off in a history of conflicts (default 2).
+
+mod away;
+mod catch_up;
+mod conflicts;
+mod damage;
+mod forged;
+mod forks;
+mod images;
+mod load;
+mod poison;
+mod repair;
+mod retention;
+
+use std::time::Duration;
+
+use crate::{turn, turn_alone};
+
+/// How long nodes may take to be equal once nobody writes.
+const EQUAL_WITHIN: Duration = Duration::from_secs(60);

@@ -1,0 +1,145 @@
+//! Who may not even speak: every wrong certificate at the door of a node that serves others meanwhile.
+
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use polyarch_rogue::{
+    BOTH_USES, ExtendedKeyUsagePurpose, RawIdentity, Resumer, SanType, alert, dns, raw_connect_error, uri,
+};
+use polyarch_transport::CloseCode;
+use polyarch_transport::certs::{self, CertificateOptions};
+
+use crate::security::field::{Field, TARGET};
+use crate::security::{turn_alone, window};
+
+const PEER: &str = "polyarch-peer/2";
+const CLIENT: &str = "polyarch-client/1";
+/// What a node may grow by for some hundred handshakes at a time: buffers of TLS and QUIC, which the allocator keeps.
+const GROWTH_MIB_MAX: u64 = 16;
+
+/// A caller who is not wanted.
+struct Unwanted {
+    who: &'static str,
+    identity: Option<RawIdentity>,
+    alpn: &'static str,
+    /// What the caller is told: a TLS alert of RFC 8446, or a code to close with.
+    told: Told,
+    /// What the node's log says.
+    logged: &'static str,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Told {
+    Alert(u64),
+    Closed(u64),
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn whoever_has_no_right_certificate_is_refused_with_a_reason_and_nobody_resumes() {
+    let _turn = turn_alone().await;
+    let mut field = Field::open().await;
+    let (unwanted, target, logged) = (unwanted(&field), field.target(), field.log_len());
+    let ended = Instant::now() + window();
+    let attack = async {
+        let mut calls = 0;
+        while calls == 0 || Instant::now() < ended {
+            for caller in &unwanted {
+                assert_eq!(caller.call(target).await, caller.told, "{}", caller.who);
+                calls += 1;
+            }
+        }
+        calls
+    };
+    let calls = field.under("wrong certificates", GROWTH_MIB_MAX, attack).await;
+    println!("{calls} callers were refused");
+    for caller in &unwanted {
+        field.log_says(logged, caller.logged);
+    }
+
+    let resumer = Resumer::new(target, &field.client_certificate("eve"), CLIENT);
+    field.under("resumption and early data", GROWTH_MIB_MAX, never_resumes(resumer)).await;
+    field.close();
+}
+
+/// Its certificate is good, and it is to be shown each time.
+async fn never_resumes(resumer: Resumer) {
+    let ended = Instant::now() + window();
+    let mut attempts = 0;
+    // The second attempt could resume, if the first had been given a ticket.
+    while attempts < 2 || Instant::now() < ended {
+        assert!(!resumer.connect().await.expect("its certificate is good"), "early data was taken");
+        attempts += 1;
+    }
+}
+
+impl Unwanted {
+    async fn call(&self, target: SocketAddr) -> Told {
+        let error = raw_connect_error(target, self.identity.as_ref(), self.alpn).await;
+        if let Some(alert) = alert(&error) {
+            return Told::Alert(alert);
+        }
+        polyarch_rogue::close_code(&error).map(Told::Closed).unwrap_or_else(|| panic!("{}: {error}", self.who))
+    }
+}
+
+fn unwanted(field: &Field) -> Vec<Unwanted> {
+    let ours = field.cluster.directory();
+    let theirs = ours.join("another-authority");
+    std::fs::create_dir(&theirs).expect("a directory can be made");
+    certs::create_ca(&theirs, &"dev".parse().expect("it is a name"), &CertificateOptions::default())
+        .expect("anybody can make an authority");
+    let node = || field.name(&format!("node/{TARGET}"));
+    let forge = |names: &[SanType]| Some(RawIdentity::forge(ours, names, &BOTH_USES, 0));
+    let of_age = |days| Some(RawIdentity::forge(ours, &[node()], &BOTH_USES, days));
+    let (access_denied, expired) = (Told::Alert(49), || Told::Alert(45));
+    let client = [ExtendedKeyUsagePurpose::ClientAuth];
+    let row = |who, identity, alpn, told, logged| Unwanted { who, identity, alpn, told, logged };
+    vec![
+        row("a client without certificate", None, CLIENT, Told::Alert(116), "peer sent no certificates"),
+        row("a peer without certificate", None, PEER, Told::Alert(116), "peer sent no certificates"),
+        row(
+            "a node of another authority of the same name",
+            Some(RawIdentity::forge(&theirs, &[node()], &BOTH_USES, 0)),
+            PEER,
+            Told::Alert(51),
+            "was not issued by the trusted CA",
+        ),
+        row(
+            "a certificate for a host",
+            forge(&[dns("node-1")]),
+            PEER,
+            access_denied,
+            "has a subject alternative name that is not a URI",
+        ),
+        row(
+            "a node of another cluster",
+            forge(&[uri("polyarch://prod/node/1")]),
+            PEER,
+            Told::Alert(49),
+            "the peer belongs to cluster prod, this is cluster dev",
+        ),
+        row(
+            "a certificate of two nodes",
+            forge(&[node(), field.name("node/2")]),
+            PEER,
+            Told::Alert(49),
+            "has 2 polyarch:// URIs; exactly one is allowed",
+        ),
+        row("an expired node", of_age(3), PEER, expired(), "the certificate has expired"),
+        row("a node from the future", of_age(-3), PEER, expired(), "the certificate is not valid yet"),
+        row(
+            "a client as a peer",
+            Some(RawIdentity::forge(ours, &[field.name("client/admin")], &client, 0)),
+            PEER,
+            Told::Closed(CloseCode::NOT_A_NODE.as_u64()),
+            "polyarch://dev/client/admin is not a node",
+        ),
+        row(
+            "a version that nobody speaks",
+            forge(&[node()]),
+            "polyarch-peer/9",
+            Told::Alert(120),
+            "doesn't support any known protocol",
+        ),
+    ]
+}

@@ -1,0 +1,123 @@
+//! Callers who want all places: for handshakes, which they never end, and for connections.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use polyarch_transport::{Alpn, CloseCode, ConnectError, Credentials, Endpoint, Expect, TransportConfig};
+use tokio::net::UdpSocket;
+use tokio::task::JoinSet;
+
+use crate::security::field::Field;
+use crate::security::{turn_alone, window};
+
+/// Handshakes at a time: twice of what a node has places for.
+const CALLERS: usize = 512;
+/// What a handshake that waits takes, at most 64 from one address, and what QUIC keeps of them for a while.
+const GROWTH_MIB_MAX: u64 = 16;
+/// What a connection takes that is idle, 128 times, and what handshakes leave behind.
+const CONNECTED_MIB_MAX: u64 = 32;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; .ci/run runs it"]
+async fn neither_one_address_nor_one_client_can_take_all_places() {
+    let _turn = turn_alone().await;
+    let mut field = Field::open().await;
+    let (target, logged) = (field.target(), field.log_len());
+    let (eve, friend) = (field.credentials("client/eve"), field.credentials("client/friend"));
+
+    let held = field.under("connections of one client", CONNECTED_MIB_MAX, connects_again(target, eve.clone(), friend));
+    assert_eq!(held.await, TransportConfig::default().connections_per_identity_max);
+    field.log_says(logged, "polyarch://dev/client/eve has reached the limit of 128 connections per identity");
+
+    let member = field.credentials("node/9");
+    let swallowed =
+        field.under("half-open handshakes", GROWTH_MIB_MAX, never_ends_a_handshake(target, eve, member)).await;
+    assert!(swallowed > 64, "the handshakes got nowhere");
+    field.log_says(logged, "too many pending handshakes from its address");
+    field.close();
+}
+
+/// Takes as many connections as it gets, and goes on asking for more. Says how many it got.
+async fn connects_again(target: SocketAddr, eve: Credentials, friend: Credentials) -> usize {
+    let ended = Instant::now() + window();
+    let dial = async |endpoint: &Endpoint| endpoint.connect(target, Expect::AnyNode, Alpn::Client).await;
+    let client = |credentials| Endpoint::client(credentials, TransportConfig::default()).expect("there are ports");
+    let (eve, friend, mut held) = (client(eve), client(friend), Vec::new());
+    let refusal = loop {
+        match dial(&eve).await {
+            Ok(connection) => held.push(connection),
+            Err(refusal) => break refusal,
+        }
+    };
+    assert!(matches!(refusal, ConnectError::Refused { code: CloseCode::TOO_MANY_CONNECTIONS, .. }), "{refusal}");
+    while Instant::now() < ended {
+        assert!(dial(&eve).await.is_err(), "there was room after all");
+        dial(&friend).await.expect("there is room for others");
+    }
+    held.len()
+}
+
+/// Begins handshakes and never ends one, while another comes from another address. Says how much of what the node
+/// answered went nowhere.
+async fn never_ends_a_handshake(target: SocketAddr, eve: Credentials, member: Credentials) -> usize {
+    let ended = Instant::now() + window();
+    let swallower = Swallower::start(target).await;
+    let caller = Endpoint::client(eve, TransportConfig::default()).expect("there are ports");
+    let mut calls = JoinSet::new();
+    for _ in 0..CALLERS {
+        let (caller, address) = (caller.clone(), swallower.address);
+        calls.spawn(async move { caller.connect(address, Expect::AnyNode, Alpn::Client).await.map(drop) });
+    }
+    let elsewhere = "127.0.0.2:0".parse().expect("it is an address");
+    let member = Endpoint::bind(member, elsewhere, TransportConfig::default()).expect("it is loopback");
+    while Instant::now() < ended {
+        member.connect(target, Expect::AnyNode, Alpn::Client).await.expect("there is room for others");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    swallower.swallowed.load(Ordering::Relaxed)
+}
+
+/// A wire to a node that lets callers prove their address and then swallows all that the node says.
+struct Swallower {
+    address: SocketAddr,
+    swallowed: Arc<AtomicUsize>,
+    task: tokio::task::JoinHandle<()>,
+}
+
+impl Swallower {
+    async fn start(node: SocketAddr) -> Self {
+        let bind = || UdpSocket::bind("127.0.0.1:0");
+        let (near, far) = (bind().await.expect("loopback has ports"), bind().await.expect("loopback has ports"));
+        let (address, swallowed) = (near.local_addr().expect("it has one"), Arc::new(AtomicUsize::new(0)));
+        let count = swallowed.clone();
+        let task = tokio::spawn(async move {
+            let (mut there, mut back, mut caller) = (vec![0; 65_536], vec![0; 65_536], None);
+            loop {
+                tokio::select! {
+                    Ok((len, from)) = near.recv_from(&mut there) => {
+                        caller = Some(from);
+                        let _ = far.send_to(&there[..len], node).await;
+                    }
+                    Ok((len, _)) = far.recv_from(&mut back) => match caller.filter(|_| is_retry(&back[..len])) {
+                        Some(caller) => drop(near.send_to(&back[..len], caller).await),
+                        None => _ = count.fetch_add(1, Ordering::Relaxed),
+                    }
+                }
+            }
+        });
+        Self { address, swallowed, task }
+    }
+}
+
+impl Drop for Swallower {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// RFC 9000, section 17.2.5: a long header of type 3.
+fn is_retry(datagram: &[u8]) -> bool {
+    datagram.first().is_some_and(|first| first & 0xf0 == 0xf0)
+}

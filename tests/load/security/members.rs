@@ -1,0 +1,236 @@
+//! Members whose certificate is good, and who then lie, leave out, keep to no limits, or do not listen.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use polyarch_client::KeyspaceId;
+use polyarch_crdt::{AppliedSet, Dot, Origin};
+use polyarch_protocol::limits::wire;
+use polyarch_protocol::peer::{ClusterId, PeerMessage, RefuseReason, Subscribe};
+use polyarch_protocol::{ChainHash, ChainHead};
+use polyarch_transport::Credentials;
+use serde_json::Value;
+
+use crate::security::field::{Field, TARGET};
+use crate::security::rogue::{Rogue, write_set};
+use crate::security::{turn_alone, window};
+use crate::support::{Cluster, EQUAL_MAX, command, eventually, finish};
+
+/// What links and their buffers take that come and go, and a frame that was begun.
+const GROWTH_MIB_MAX: u64 = 32;
+/// What a link may hold that its peer does not read: QUIC's window, and a group of a feed.
+const LINK_MIB: u64 = 17;
+/// What is written for those who do not read: so much more than a link may hold that it would be seen.
+const LONG_MIB: u64 = 48;
+/// The epoch of all that is made up here.
+const EPOCH: u32 = 0xbad;
+
+/// What whoever has a member's certificate knows of the node.
+#[derive(Debug, Clone, Copy)]
+struct Node {
+    address: SocketAddr,
+    cluster: ClusterId,
+    keyspace: KeyspaceId,
+    /// The last write set of its process.
+    newest: Dot,
+}
+
+impl Node {
+    async fn of(field: &Field, server_id: u32) -> Self {
+        let status = field.cluster.status(server_id).expect("the node answers");
+        let cluster = status["cluster_id"].as_str().and_then(|id| u128::from_str_radix(id, 16).ok());
+        let keyspaces = field.cluster.client_of(server_id).keyspaces().await.expect("the node answers");
+        let keyspace = keyspaces.into_iter().find(|view| view.name == "k").expect("it was created").id;
+        let own = applied(&status).into_iter().filter(|dot| dot.origin.server_id == server_id);
+        Self {
+            address: field.cluster.address(server_id).parse().expect("it is an address"),
+            cluster: ClusterId(cluster.expect("it is a cluster's id")),
+            keyspace,
+            newest: own.max_by_key(|dot| dot.seq).expect("it has written"),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; .ci/run runs it"]
+async fn members_that_lie_or_keep_to_no_limits_lose_their_links_and_change_nothing() {
+    let _turn = turn_alone().await;
+    let mut field = Field::open().await;
+    let (node, logged) = (Node::of(&field, TARGET).await, field.log_len());
+    let [another, gap, forger, long, long_feed, fork] = [11, 12, 13, 14, 15, 16].map(|id| member(&field, id));
+    let attack = async {
+        says_it_is_another(node, another).await;
+        leaves_a_write_set_out(node, gap).await;
+        says_too_much_at_once(node, long).await;
+        feeds_too_much_at_once(node, long_feed).await;
+        goes_on_from_another_history(node, fork).await;
+        writes_in_the_name_of_another(node, forger).await;
+    };
+    field.under("members that lie", GROWTH_MIB_MAX, attack).await;
+    let forged = field.cluster.client_of(TARGET).get("k", "forged").await.expect("the node answers");
+    assert!(forged.is_none(), "a member wrote in the name of another");
+    field.log_says(logged, "certificate has server id 11, but its hello has 1");
+    field.log_says(logged, "a frame of 4194305 bytes was announced");
+
+    let client = field.cluster.client_of(TARGET);
+    for number in 0..LONG_MIB {
+        client.put("k", format!("long-{number}"), vec![number as u8; 1 << 20]).await.expect("the node takes writes");
+    }
+    // The other nodes are still fed with that, and disks write it.
+    field.until_calm().await;
+    let deaf = [21, 22, 23, 24].map(|id| member(&field, id));
+    let growth = deaf.len() as u64 * LINK_MIB + GROWTH_MIB_MAX;
+    field.under("members that do not read", growth, subscribe_and_do_not_read(node, deaf)).await;
+    field.close();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; .ci/run runs it"]
+async fn a_member_that_tells_two_nodes_different_histories_is_found_out() {
+    let _turn = turn_alone().await;
+    let mut field = Field::open().await;
+    let (one, two) = (Node::of(&field, TARGET).await, Node::of(&field, 2).await);
+    let credentials = member(&field, 31);
+    let attack = async {
+        tells(one, credentials.clone(), &["x1", "x2"]).await;
+        tells(two, credentials, &["y1", "y2", "y3"]).await;
+    };
+    // What the first is told must not have come to the second already.
+    field.cluster.isolate(2);
+    field.under("a member with two histories", GROWTH_MIB_MAX, attack).await;
+    field.cluster.heal(2);
+
+    // The node that has less of it wants more from the other, whose chain is another.
+    let (liar, mut cluster) = (Origin::new(31, EPOCH).to_string(), field.end_load());
+    let is_forked = |cluster: &Cluster, id| {
+        let paused = cluster.status(id)?["paused"].as_array().expect("it is a list").clone();
+        paused.iter().any(|paused| paused["cause"] == "fork" && paused["origin"] == liar.as_str()).then_some(())
+    };
+    eventually("the fork to be found", EQUAL_MAX, || is_forked(&cluster, TARGET));
+    // An operator keeps what the second was told.
+    for id in [1, 3] {
+        if is_forked(&cluster, id).is_some() {
+            cluster.node(id).stop();
+            let left_out = cluster.directory().join(format!("left-out-{id}.jsonl"));
+            let mut keep = command();
+            keep.args(["fork", "keep", &liar, "--node", &cluster.address(2), "--profile"]).arg(cluster.profile());
+            keep.arg("--config").arg(cluster.node(id).config()).arg("--left-out").arg(left_out);
+            finish(keep, b"").ok();
+            cluster.node(id).serve();
+        }
+    }
+    for id in cluster.server_ids() {
+        // Where its feed was not stopped there is nothing to be let go on.
+        cluster.polyarch(["quarantine", "retry", "--node", &cluster.address(id)]).ok();
+    }
+    cluster.wait_until_equal(&[1, 2, 3], EQUAL_MAX);
+    cluster.stop();
+    cluster.verify_equal_histories();
+}
+
+/// Gives a node write sets of its own, and leaves once they are taken.
+async fn tells(node: Node, credentials: Credentials, keys: &[&str]) {
+    let (mut rogue, subscription, origin) = subscribed(node, credentials, keys.len() as u64).await;
+    let dots = (1..).map(|seq| Dot::new(origin, seq));
+    let sent: Vec<_> = dots.zip(keys).map(|(dot, key)| write_set(dot, node.keyspace, key)).collect();
+    let _feed = rogue.feed(subscription, &sent).await;
+    let last = Dot::new(origin, keys.len() as u64);
+    rogue.heartbeat_with(last).await;
+}
+
+/// Its hello names another server than its certificate.
+async fn says_it_is_another(node: Node, credentials: Credentials) {
+    let mut rogue = Rogue::link(credentials, node.address).await;
+    rogue.greet(node.cluster, TARGET, AppliedSet::new()).await;
+    let end = rogue.closed().await;
+    assert!(end.contains("certificate has server id 11, but its hello has 1"), "{end}");
+}
+
+/// After the first write set of its own comes the third.
+async fn leaves_a_write_set_out(node: Node, credentials: Credentials) {
+    let (rogue, subscription, origin) = subscribed(node, credentials, 9).await;
+    let sent = [1, 3].map(|seq| write_set(Dot::new(origin, seq), node.keyspace, "gap"));
+    let _feed = rogue.feed(subscription, &sent).await;
+    let end = rogue.closed().await;
+    assert!(end.contains("feed has a gap"), "{end}");
+}
+
+/// Before a write set of its own it feeds one that the node itself would write one day. Only the former is taken.
+async fn writes_in_the_name_of_another(node: Node, credentials: Credentials) {
+    let (mut rogue, subscription, origin) = subscribed(node, credentials, 1).await;
+    let (forged, own) = (Dot::new(node.newest.origin, node.newest.seq + 1_000_000), Dot::new(origin, 1));
+    let sent = [write_set(forged, node.keyspace, "forged"), write_set(own, node.keyspace, "own")];
+    let _feed = rogue.feed(subscription, &sent).await;
+    rogue.heartbeat_with(own).await;
+}
+
+async fn says_too_much_at_once(node: Node, credentials: Credentials) {
+    let mut rogue = Rogue::link(credentials, node.address).await;
+    rogue.control.queue(&vec![0; wire::CONTROL_BYTES_MAX + 1]);
+    // The node may close the link before all of it was written.
+    let _ = rogue.control.flush().await;
+    let end = rogue.closed().await;
+    assert!(end.contains("a frame of 4194305 bytes was announced, the limit is 4194304"), "{end}");
+}
+
+async fn feeds_too_much_at_once(node: Node, credentials: Credentials) {
+    let (rogue, ..) = subscribed(node, credentials, 9).await;
+    let mut feed = rogue.connection.open_uni().await.expect("the link is up");
+    feed.queue(&vec![0; wire::FRAME_BYTES_MAX + 1]);
+    let _ = feed.flush().await;
+    let end = rogue.closed().await;
+    assert!(end.contains("a frame of 17825793 bytes was announced, the limit is 17825792"), "{end}");
+}
+
+/// They want all that the node wrote, and read none of it.
+async fn subscribe_and_do_not_read(node: Node, members: [Credentials; 4]) {
+    let ended = Instant::now() + window();
+    let mut deaf = Vec::new();
+    for credentials in members {
+        let mut rogue = Rogue::link(credentials, node.address).await;
+        rogue.greet(node.cluster, rogue.server_id, AppliedSet::new()).await;
+        let subscribe = Subscribe { subscription: 1, origins: vec![(node.newest.origin, ChainHead::NONE)] };
+        rogue.say(&PeerMessage::Subscribe(subscribe)).await;
+        deaf.push(rogue);
+    }
+    // So much goes to them until QUIC's windows are full.
+    let is_fed = |rogue: &Rogue| rogue.connection.stats().bytes_received > 4 << 20;
+    while Instant::now() < ended || !deaf.iter().all(is_fed) {
+        assert!(ended.elapsed() < EQUAL_MAX, "the node does not feed them");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// It wants more of a history that is not the node's.
+async fn goes_on_from_another_history(node: Node, credentials: Credentials) {
+    let mut rogue = Rogue::link(credentials, node.address).await;
+    rogue.greet(node.cluster, rogue.server_id, AppliedSet::new()).await;
+    let head = ChainHead { seq: node.newest.seq, hash: ChainHash([7; 32]) };
+    let subscribe = Subscribe { subscription: 1, origins: vec![(node.newest.origin, head)] };
+    rogue.say(&PeerMessage::Subscribe(subscribe)).await;
+    let refused = rogue.hear(|message| match message {
+        PeerMessage::Refuse(refuse) => Some(refuse.reason),
+        _ => None,
+    });
+    assert_eq!(refused.await, RefuseReason::Fork(node.newest));
+}
+
+/// A member that has written so many write sets, as it says, and whom the node wants to hear of that.
+async fn subscribed(node: Node, credentials: Credentials, written: u64) -> (Rogue, u64, Origin) {
+    let mut rogue = Rogue::link(credentials, node.address).await;
+    let origin = Origin::new(rogue.server_id, EPOCH);
+    rogue.greet(node.cluster, rogue.server_id, [Dot::new(origin, written)].into_iter().collect()).await;
+    let subscription = rogue.subscription_to(origin).await;
+    (rogue, subscription, origin)
+}
+
+/// A member's certificate, as a thief would have it: nobody has heard of this one.
+fn member(field: &Field, server_id: u32) -> Credentials {
+    field.credentials(&format!("node/{server_id}"))
+}
+
+/// What a node says that it has applied.
+fn applied(status: &Value) -> Vec<Dot> {
+    let gtids = status["applied"].as_array().expect("it is a list").iter();
+    gtids.map(|gtid| gtid.as_str().expect("it is text").parse().expect("it is a GTID")).collect()
+}
