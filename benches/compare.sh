@@ -19,7 +19,7 @@ Usage: benches/compare.sh [OPTIONS]
                      [default: set and get, each with '1 1', '16 1', '64 1' and '16 16']
   --system NAME      compare Redis only with this system; can be repeated
   --durability MODE  sync (appendfsync always) or interval (everysec) [default: sync]
-  --polyarch FILE    the binary [default: target/release/polyarch]
+  --polyarch FILE    the binary [default: target/dist/polyarch]
 
 Systems:
 
@@ -34,7 +34,7 @@ Systems:
 
 The last three run only set loads with a pipeline of 1, and only with sync.
 
-Needs `cargo build --release` and these Debian packages:
+Needs `cargo build --profile dist` and these Debian packages:
 
   apt-get install redis-server redis-tools jq
   apt-get install mariadb-server sysbench                   # for Galera
@@ -62,7 +62,7 @@ rounds=3
 seconds=10
 checkpoints_min=1
 durability=sync
-polyarch=$here/../target/release/polyarch
+polyarch=$here/../target/dist/polyarch
 loads=()
 systems=()
 
@@ -284,7 +284,7 @@ for system in "${systems[@]}"; do
     is_installed "$system" || fail "packages for $system are missing; --help lists them"
 done
 [[ $("$polyarch" --version 2> /dev/null) == 'polyarch '* ]] \
-    || fail "'$polyarch' is not a Polyarch binary; run cargo build --release"
+    || fail "'$polyarch' is not a Polyarch binary; run cargo build --profile dist"
 
 directory=$(mktemp -d -t polyarch-compare-XXXXXX)
 data=$directory/data

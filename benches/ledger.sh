@@ -77,7 +77,7 @@ done
 hash jq pkill 2> /dev/null || fail 'apt-get install jq procps'
 
 target=target/without-ledger
-cargo build --release --features polyarch-node/seeded-bugs --bin polyarch --target-dir "$target"
+cargo build --profile dist --features polyarch-node/seeded-bugs --bin polyarch --target-dir "$target"
 
 results=$(mktemp -d)
 # The runs of a pair that have begun.
@@ -104,7 +104,7 @@ trap cleanup EXIT
 begin() {
     local load
     read -ra load <<< "${loads[$2]}"
-    POLYARCH_SEEDED_BUG=$1 "$target/release/polyarch" bench load "${load[@]}" --seconds "$3" --json > "$results/$1" &
+    POLYARCH_SEEDED_BUG=$1 "$target/dist/polyarch" bench load "${load[@]}" --seconds "$3" --json > "$results/$1" &
     runs+=($!)
 }
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the Debian package and prints its path. Needs cargo-deb, and dpkg-dev for the library dependencies.
 #
-#   deploy/build-deb.sh           builds the release binary and packages it
+#   deploy/build-deb.sh           builds the `dist` binary and packages it
 #   deploy/build-deb.sh BINARY    packages an existing binary, with fast compression
 set -euo pipefail
 
@@ -13,8 +13,8 @@ binary=${1:+$(realpath "$1")}
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 target=${CARGO_TARGET_DIR:-target}
 if [ -z "$binary" ]; then
-    cargo build --locked --release
-    binary=$target/release/polyarch
+    cargo build --locked --profile dist
+    binary=$target/dist/polyarch
 fi
 
 # cargo-deb takes the binary and the generated files from the release folder of a target directory.
