@@ -1,4 +1,4 @@
-//! Compatibility with the data directories and backups that released binaries wrote.
+//! Compatibility with released binaries: their data directories, backups, messages and HTTP API.
 //!
 //! Each archive in `fixtures/VERSION/` holds a data directory or a backup as `data/`, and the output of the released
 //! binary for a list of read commands as `expected.jsonl`. `make-fixtures.sh` writes the archives. They are never
@@ -7,6 +7,8 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod messages;
+mod openapi;
 mod upgrade;
 
 use std::ffi::OsString;
@@ -18,6 +20,7 @@ use std::time::Duration;
 use polyarch_protocol::{KeyspaceId, ScanBudget};
 use polyarch_store::state::{ScanRange, StateConfig, StateDirectory, StateOpener, StateStore};
 use serde_json::Value;
+use support::redis::open_gateway;
 use support::{Cluster, EQUAL_MAX, eventually, finish};
 use tempfile::TempDir;
 
@@ -48,6 +51,81 @@ fn a_backup_of_0_2_0_is_restored_into_fjall() {
 }
 
 #[test]
+fn a_sled_data_directory_of_0_3_0_is_read() {
+    check_raft_log(check_data_directory("0.3.0", "sled"));
+}
+
+#[test]
+fn an_fjall_data_directory_of_0_3_0_is_read() {
+    check_raft_log(check_data_directory("0.3.0", "fjall"));
+}
+
+#[test]
+fn a_backup_of_0_3_0_is_restored_into_sled() {
+    check_backup("0.3.0", "sled");
+}
+
+#[test]
+fn a_backup_of_0_3_0_is_restored_into_fjall() {
+    check_backup("0.3.0", "fjall");
+}
+
+#[test]
+fn the_features_of_0_3_0_work_before_and_after_the_upgrade_is_finished() {
+    let mut cluster = check_data_directory("0.3.0", "sled");
+    cluster.node(1).serve();
+    cluster.wait_for_links(EQUAL_MAX);
+    assert_eq!(cluster.polyarch(["upgrade", "status", "--json"]).ok().json()["finished"], false);
+    use_gated_features(&cluster, "before");
+    assert_eq!(formats(&mut cluster, "before"), (2, 2), "0.3.0 can still open the data");
+
+    cluster.polyarch(["upgrade", "finish"]).ok();
+    use_gated_features(&cluster, "after");
+    assert_eq!(formats(&mut cluster, "after"), (3, 3));
+}
+
+fn use_gated_features(cluster: &Cluster, name: &str) {
+    let commands = [
+        "keyspace create NAME --kind lww --id-span 1000",
+        "put NAME k v --ttl 1h --write-concern all",
+        "put NAME once v --idempotency-key KEY",
+        "id next NAME",
+        "ranges set NAME --integer 1-1000=1",
+        "confirm",
+        "quiesce NAME",
+        "quiesce --release",
+        "keyspace alter NAME --kind mv",
+        "keyspace truncate NAME --yes",
+        "keyspace drop NAME --yes",
+        "keyspace create NAME-certified --kind lww --certified",
+        "user add NAME --role read",
+    ];
+    let key = cluster.polyarch(["id", "next", "--scheme", "uuid7"]).ok().text();
+    for command in commands {
+        cluster.polyarch(command.replace("NAME", name).replace("KEY", key.trim()).split(' ')).ok();
+    }
+    cluster.redis(1).expect(&format!("SELECT {}; SET {name} v EX 60", name.len()), "OK; OK");
+}
+
+/// The format versions of the node's data directory and of a new backup.
+fn formats(cluster: &mut Cluster, name: &str) -> (i64, i64) {
+    let format = |path: PathBuf| {
+        let table: toml::Table = fs::read_to_string(path).unwrap().parse().unwrap();
+        table["format"].as_integer().unwrap()
+    };
+    let backup = cluster.directory().join(name);
+    cluster.polyarch([Path::new("backup"), &backup]).ok();
+    (format(cluster.node(1).data_dir().join("identity.toml")), format(backup.join("manifest.toml")))
+}
+
+/// The voter commits only if it has read its vote and its configuration from the released Raft log.
+fn check_raft_log(mut cluster: Cluster) {
+    cluster.node(1).serve();
+    cluster.polyarch(["put", "accounts", "tail", "101", "--if-value", "100", "--timeout", "60s"]).ok();
+    assert_eq!(cluster.polyarch(["get", "accounts", "tail"]).ok().text(), "101");
+}
+
+#[test]
 fn the_data_directories_of_0_2_0_contain_a_ledger_sstable() {
     for backend in ["sled", "fjall"] {
         let fixture = Fixture::unpack("0.2.0", backend);
@@ -62,7 +140,8 @@ fn the_data_directories_of_0_2_0_contain_a_ledger_sstable() {
     }
 }
 
-fn check_data_directory(version: &str, backend: &str) {
+/// Returns the cluster, stopped.
+fn check_data_directory(version: &str, backend: &str) -> Cluster {
     let fixture = Fixture::unpack(version, backend);
     let mut cluster = prepare(backend);
     let data = cluster.node(1).data_dir();
@@ -76,6 +155,7 @@ fn check_data_directory(version: &str, backend: &str) {
     check_node(&mut cluster, &fixture);
     // A node rebuilds an unreadable state store from the log, and would then return the same data.
     assert_eq!(file_names(&data.join("state")), states, "the state store was rebuilt");
+    cluster
 }
 
 fn check_backup(version: &str, backend: &str) {
@@ -133,7 +213,7 @@ fn resolve_with_released_context(cluster: &Cluster, fixture: &Fixture) {
 fn prepare(backend: &str) -> Cluster {
     let mut cluster = Cluster::prepare(1);
     let storage = format!("[storage]\nstate_backend = \"{backend}\"\ncheckpoint_log_mib = 1");
-    cluster.node(1).configure(&format!("{storage}\n{KEEP_CONFLICTS}"));
+    cluster.node(1).configure(&format!("{storage}\n{KEEP_CONFLICTS}\n{}", open_gateway()));
     cluster
 }
 
@@ -141,6 +221,17 @@ fn verify(cluster: &Cluster, directory: &Path) -> Value {
     let report = cluster.polyarch([Path::new("verify"), Path::new("--json"), directory]).ok().json();
     assert_eq!(report["clean"], true, "{report}");
     report
+}
+
+fn redis_cli(cluster: &Cluster, arguments: &[String]) -> Vec<Value> {
+    let mut command = Command::new("redis-cli");
+    command.args(["-2", "--json", "--no-auth-warning", "-p", &cluster.gateway(1, "redis").port().to_string()]);
+    command.args(arguments);
+    finish(command, b"").ok().keeps_silent().json_lines()
+}
+
+fn fixture_text(path: &str) -> String {
+    fs::read_to_string(format!("{}/tests/released/fixtures/{path}", env!("CARGO_MANIFEST_DIR"))).expect(path)
 }
 
 fn file_names(directory: &Path) -> Vec<OsString> {
@@ -179,7 +270,10 @@ impl Fixture {
 
     fn compare_reads(&self, cluster: &Cluster) {
         for RecordedRead { arguments, output } in &self.reads {
-            let current = cluster.polyarch(arguments).ok().json_lines();
+            let current = match arguments.split_first() {
+                Some((program, command)) if program == "redis-cli" => redis_cli(cluster, command),
+                _ => cluster.polyarch(arguments).ok().json_lines(),
+            };
             assert_eq!(current.len(), output.len(), "{arguments:?}: number of lines");
             for (current, released) in current.iter().zip(output) {
                 assert!(extends(current, released), "{arguments:?}\n current: {current}\nreleased: {released}");

@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Writes sled.tar.gz, fjall.tar.gz and backup.tar.gz with a released binary. Needs jq and GNU tar.
+# Writes sled.tar.gz, fjall.tar.gz, backup.tar.gz and openapi.json with a released binary. Needs curl, jq, redis-cli
+# and GNU tar.
 #
 # Usage: make-fixtures.sh BINARY OUTPUT_DIRECTORY [BASE_PORT]
 #
 # Each archive holds a data directory or a backup as `data/`, and `expected.jsonl`: one line for each read command, with
-# its arguments and the output of the released binary. The nodes use two UDP ports on loopback, from BASE_PORT (7401).
+# its arguments and the output of the released binary. The nodes use two UDP and three TCP ports on loopback, from BASE_PORT (7401).
 set -euo pipefail
 
 binary=$(realpath "${1:?the path of the released binary}")
@@ -18,6 +19,9 @@ pids=()
 
 # on NODE ARGUMENT...: runs a client command on one node.
 on() { "$binary" "${@:2}" --node "127.0.0.1:$((port + $1 - 1))"; }
+
+# redis NODE ARGUMENT...: runs a Redis command on one node.
+redis() { redis-cli -e -2 --json --no-auth-warning -p "$((port + $1 - 1))" "${@:2}"; }
 
 # eventually COMMAND...: repeats a command until it succeeds, for at most 30 seconds.
 eventually() {
@@ -81,6 +85,46 @@ write_all_kinds() {
     eventually converged
 }
 
+# write_redis PREFIX: writes every Redis type on both sides of a partition, with deadlines in 2100.
+write_redis() {
+    local node
+    redis 1 SET "$1:string" text PXAT 4102444800000
+    redis 1 SET "$1:persisted" text PXAT 4102444800000
+    redis 1 INCRBY "$1:counter" 10
+    redis 1 PEXPIREAT "$1:counter" 4102444800001
+    redis 1 HSET "$1:hash" kept 1 removed 2
+    redis 1 SADD "$1:set" kept removed
+    redis 2 INCRBY "$1:reset" 15
+    eventually converged
+    on 1 link cut 2
+    for node in 1 2; do
+        redis "$node" SET "$1:conflict" "from $node"
+        redis "$node" INCRBY "$1:counter" "$node"
+        redis "$node" HSET "$1:hash" conflict "from $node"
+        redis "$node" HINCRBY "$1:hash" sum "$node"
+        redis "$node" PEXPIREAT "$1:hash" "410244480000$node"
+        redis "$node" SADD "$1:set" "from $node"
+    done
+    redis 1 PERSIST "$1:persisted"
+    redis 1 HDEL "$1:hash" removed
+    redis 1 SREM "$1:set" removed
+    redis 1 DEL "$1:reset"
+    redis 2 INCR "$1:reset"
+    redis 1 SET "$1:types" string
+    redis 2 HSET "$1:types" field value
+    on 1 link heal 2
+    eventually converged
+}
+
+# write_coordinated PREFIX: writes a user, an owned key with a sequence id, a key with a deadline and a certified key.
+write_coordinated() {
+    on 1 user add "$1" --read "redis-0:$1:" --write orders
+    on 1 user token "$1" > "$1.token"
+    on 1 insert orders "{\"written\": \"$1\"}"
+    on 1 put lww "$1/expiring" value --ttl 36500d
+    on 1 put accounts "$1" 100 --if-absent --timeout 30s
+}
+
 # An SSTable needs 2 MiB of resolved conflicts in one checkpoint, in runs shorter than 8 KiB.
 write_sstable() {
     local side
@@ -94,6 +138,20 @@ write_sstable() {
 # record ARGUMENT...: prints one line of expected.jsonl. Session tokens change with every restart.
 record() { on 1 "$@" | jq -sc '{arguments: $ARGS.positional, output: map(del(.token))}' --args -- "$@"; }
 
+record_redis() {
+    redis 1 "$@" | jq -sc '{arguments: $ARGS.positional, output: .}' --args -- redis-cli "$@"
+}
+
+record_redis_keys() {
+    local key
+    for key in string persisted counter reset conflict; do record_redis GET "$1:$key"; done
+    for key in hash types; do record_redis HGETALL "$1:$key"; done
+    for key in string persisted counter reset hash set; do record_redis PEXPIRETIME "$1:$key"; done
+    record_redis SMEMBERS "$1:set"
+    # The user's token still logs in, and its grant still limits the keys.
+    record_redis --user "$1" --pass "$(cat "$1.token")" KEYS '*'
+}
+
 record_all() {
     local kind prefix
     record keyspace list --json
@@ -101,7 +159,12 @@ record_all() {
     for prefix in checkpointed tail; do
         record explain doc "$prefix/open" --json
         record get set "$prefix/tags" --json
+        record_redis_keys "$prefix"
     done
+    record scan orders --json
+    record scan accounts --stale --json
+    record ranges list orders --json
+    record user list --json
     record conflicts list --all
 }
 
@@ -119,13 +182,25 @@ make_data_directory() {
     cd "$scratch/$1"
     printf '%s\n' '[storage]' "state_backend = '$1'" 'segment_mib = 1' 'checkpoint_log_mib = 3' \
         'log_retention = "all"' >> node-1.toml
+    for node in 1 2; do
+        printf '%s\n' '[redis]' "listen = '127.0.0.1:$((port + node - 1))'" 'anonymous_role = "write"' \
+            >> "node-$node.toml"
+    done
+    printf '%s\n' '[http]' "listen = '127.0.0.1:$((port + 2))'" >> node-1.toml
     "$binary" init --config node-1.toml
     serve 1
+    curl -sSf --noproxy '*' "http://127.0.0.1:$((port + 2))/v1/openapi.json" | jq -c . > "$output/openapi.json"
     "$binary" join --config node-2.toml
     serve 2
     for kind in lww mv doc set counter; do on 1 keyspace create "$kind" --kind "$kind"; done
     on 1 merge set doc /score=max
+    on 1 keyspace create orders --kind doc --id-span 1000
+    on 1 ranges set orders --integer 1-1000=1 5001-6000=1
+    on 1 certify voters 1,2 --timeout 30s
+    on 1 keyspace create accounts --kind lww --certified --timeout 30s
     write_all_kinds checkpointed
+    write_redis checkpointed
+    write_coordinated checkpointed
     write_sstable
     # This value takes the log past checkpoint_log_mib. All later writes are in the log only.
     jq -nj '"large" * 180000' | on 1 put lww checkpointed/large -
@@ -133,6 +208,9 @@ make_data_directory() {
     stop 1 TERM
     serve 1
     write_all_kinds tail
+    write_redis tail
+    write_coordinated tail
+    on 1 certify voters 1 --timeout 30s
     # Without other members, a node that opens the fixture dials none of the addresses stored in it.
     on 1 node drain 2
     stop 2 TERM

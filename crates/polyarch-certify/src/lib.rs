@@ -16,6 +16,8 @@ mod log_store;
 mod machine;
 mod membership;
 mod network;
+#[cfg(test)]
+mod released_formats;
 mod restart;
 mod types;
 mod voter;

@@ -28,7 +28,7 @@ const BYTES_PER_MS: u64 = 1_000;
 const HALVINGS_MAX: u32 = 5;
 
 #[derive(Serialize, Deserialize)]
-enum Message {
+pub(crate) enum Message {
     Request(u64, Box<Request>),
     Response(u64, Box<Response>),
 }

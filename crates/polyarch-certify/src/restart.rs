@@ -24,8 +24,8 @@ use crate::types::{LogId, voter_set};
 pub(crate) struct Report {
     /// Identifies the member's process and its last invitation.
     pub(crate) nonce: u64,
-    term: u64,
-    last: Option<LogId>,
+    pub(crate) term: u64,
+    pub(crate) last: Option<LogId>,
     /// The newest configuration that the member knows.
     pub(crate) voters: VoterSet,
 }
