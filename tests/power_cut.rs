@@ -114,3 +114,18 @@ async fn a_node_that_leaves_the_sync_out_is_found_out() {
     println!("found: {}", lost.first().map_or("nothing", String::as_str));
     assert!(!lost.is_empty(), "a node without syncs passed: the test is blind (seed {seed})");
 }
+
+#[test]
+fn a_seeded_bug_is_announced_even_without_logging() {
+    let mut cluster = Cluster::prepare(1);
+    assert!(cluster.polyarch(["--version"]).ok().text().contains("TEST BUILD"));
+    let mut init = support::command();
+    init.env("POLYARCH_SEEDED_BUG", "no-sync").args(["init", "--config"]).arg(cluster.node(1).config());
+    support::finish(init, b"").ok().says("the deliberate bug `no-sync`");
+
+    let node = cluster.node(1);
+    node.set_environment("POLYARCH_SEEDED_BUG", "no-sync");
+    node.set_environment("RUST_LOG", "off");
+    node.serve();
+    assert!(fs::read_to_string(node.log()).unwrap().contains("the deliberate bug `no-sync`"));
+}

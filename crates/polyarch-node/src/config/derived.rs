@@ -76,7 +76,12 @@ fn seeded_log_bugs() -> polyarch_store::log::LogBugs {
 
 #[cfg(feature = "seeded-bugs")]
 fn is_seeded(bug: &str) -> bool {
-    std::env::var("POLYARCH_SEEDED_BUG").is_ok_and(|seeded| seeded == bug)
+    let is_seeded = std::env::var("POLYARCH_SEEDED_BUG").is_ok_and(|seeded| seeded == bug);
+    if is_seeded {
+        // Not logged, because a log filter could hide it and offline commands have no log.
+        eprintln!("WARNING: POLYARCH_SEEDED_BUG enables the deliberate bug `{bug}`. This process can LOSE DATA.");
+    }
+    is_seeded
 }
 
 pub(crate) fn transport_config(config: &NodeConfig) -> TransportConfig {
