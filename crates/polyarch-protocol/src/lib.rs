@@ -43,6 +43,7 @@ pub use background_scan::{BackgroundScan, Scanned};
 pub use cluster::bases::{BasedSet, Bases};
 pub use cluster::catalog;
 pub use cluster::certification;
+pub use cluster::level::{Feature, Level};
 pub use cluster::link_state::{Distances, LinkState, LinkStates, Taken};
 pub use cluster::ownership;
 pub use cluster::progress::{MemberProgress, Progress, ProgressTaken};

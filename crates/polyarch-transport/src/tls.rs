@@ -32,7 +32,7 @@ use crate::revocation::{KeyFingerprint, RevokedKeys};
 /// it: the newest that both sides know ([`Connection::version`](crate::Connection::version)).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Alpn {
-    /// `polyarch-peer/1` to `/3`: a link between two nodes. A client certificate never opens one.
+    /// `polyarch-peer/1` to `/4`: a link between two nodes. A client certificate never opens one.
     Peer,
     /// `polyarch-client/1` or `/2`: requests of a client, or of a node that acts as one.
     Client,
@@ -40,7 +40,8 @@ pub enum Alpn {
 
 /// What is spoken here: service, version, and both as they travel. Of each service the newest version comes first, for
 /// the accepting side agrees to the first of its own names that the dialler offers.
-const SPOKEN: [(Alpn, u8, &str); 5] = [
+const SPOKEN: [(Alpn, u8, &str); 6] = [
+    (Alpn::Peer, 4, "polyarch-peer/4"),
     (Alpn::Peer, 3, "polyarch-peer/3"),
     (Alpn::Peer, 2, "polyarch-peer/2"),
     (Alpn::Peer, 1, "polyarch-peer/1"),

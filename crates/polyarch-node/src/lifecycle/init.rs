@@ -7,7 +7,7 @@ use polyarch_crdt::ClusterKey;
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::{ClusterId, Hello, PeerMessage};
-use polyarch_protocol::{Input, Output, Replica, RequestTag, StorageError, one_line};
+use polyarch_protocol::{Input, Level, Output, Replica, RequestTag, StorageError, one_line};
 use polyarch_store::DiskStore;
 use polyarch_store::files::{Directory, Files, is_lost_and_found};
 use polyarch_transport::{
@@ -27,8 +27,8 @@ pub(crate) const IDENTITY_FILE: &str = "identity.toml";
 pub(crate) const RESTORING_FILE: &str = "restoring.toml";
 /// The format of a directory that all releases can open.
 const FIRST_FORMAT: u32 = 1;
-/// The format of a directory whose cluster has finished its upgrade.
-pub(crate) const UPGRADED_FORMAT: u32 = 2;
+/// The format of a directory whose cluster has finished its upgrade to this release.
+const NEWEST_FORMAT: u32 = Level::NEWEST.data_format();
 /// How long one address may take to answer who it is.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 /// How long `join` waits for a peer whose port is closed: the peer may be starting.
@@ -71,8 +71,8 @@ impl NodeIdentity {
     /// Says what is wrong when it cannot be understood.
     pub fn parse(text: &str) -> Result<Self, String> {
         match toml::from_str::<Self>(text) {
-            Ok(identity) if identity.format > UPGRADED_FORMAT => Err(format!(
-                "it has format version {}, but this binary supports up to version {UPGRADED_FORMAT}",
+            Ok(identity) if identity.format > NEWEST_FORMAT => Err(format!(
+                "it has format version {}, but this binary supports up to version {NEWEST_FORMAT}",
                 identity.format
             )),
             Ok(identity) if identity.format >= FIRST_FORMAT && identity.parsed_cluster_id().is_some() => Ok(identity),
@@ -143,7 +143,7 @@ pub async fn init(config: &NodeConfig) -> Result<Founded, StartError> {
         return Err(StartError::Storage(StorageError::Failed(refusal.to_string())));
     }
     // Last, so that a directory with an identity is a founded one.
-    let identity = NodeIdentity { format: UPGRADED_FORMAT, ..identity(cluster, cluster_id, server_id) };
+    let identity = NodeIdentity { format: NEWEST_FORMAT, ..identity(cluster, cluster_id, server_id) };
     identity.write(&config.data_dir)?;
     Ok(Founded { identity, unanswered })
 }

@@ -9,7 +9,7 @@ use polyarch_store::DiskStore;
 use polyarch_store::files::{Directory, Files};
 use tracing::warn;
 
-use super::init::{IDENTITY_FILE, NodeIdentity, UPGRADED_FORMAT};
+use super::init::{IDENTITY_FILE, NodeIdentity};
 use crate::config::settings::RestartCheck;
 use crate::error::StartError;
 
@@ -47,11 +47,12 @@ impl Markers {
         self.confirmed.as_deref()
     }
 
-    /// Raises the directory's format once the upgrade is finished. Call it before the log is synced, so that an older
+    /// Raises the directory's format to that of the cluster's level. Call it before the log is synced, so that an older
     /// release never opens a directory with records that it would ignore.
     pub(crate) fn raise_format(&mut self, replica: &Replica<DiskStore>) {
-        if self.identity.format < UPGRADED_FORMAT && replica.catalog().schema().is_upgraded() {
-            let identity = NodeIdentity { format: UPGRADED_FORMAT, ..self.identity.clone() };
+        let format = replica.catalog().schema().level().data_format();
+        if self.identity.format < format {
+            let identity = NodeIdentity { format, ..self.identity.clone() };
             if self.attempt(|directory| identity.write_as(IDENTITY_FILE, directory)) {
                 self.identity = identity;
             }

@@ -592,7 +592,7 @@ mod tests {
     #[test]
     fn every_version_that_the_transport_agrees_to_is_known_to_the_replica() {
         let versions: Vec<_> = Alpn::Peer.versions().map(PeerVersion::of).collect();
-        assert_eq!(versions, [Some(PeerVersion::V3), Some(PeerVersion::V2), Some(PeerVersion::V1)]);
+        assert_eq!(versions, [PeerVersion::V4, PeerVersion::V3, PeerVersion::V2, PeerVersion::V1].map(Some));
         assert_eq!(versions[0], Some(PeerVersion::NEWEST));
     }
 }

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::bases::{Bases, BasesReader};
 use crate::cluster::certification::{Certification, Leader, certifier_key, leader_key};
+use crate::cluster::level::Level;
 use crate::cluster::ownership::{Boundary, Ownership};
 use crate::cluster::revocation::Revocation;
 use crate::cluster::schema::{Quiesce, Schema, level_key};
@@ -380,7 +381,11 @@ impl Catalog {
                 Ok(SystemRecord::ClusterKey(held)) if key.key() == cluster_key_key(held.id) => {
                     catalog.cluster_keys.insert(held);
                 }
-                Ok(SystemRecord::Level(level)) if key.key() == level_key() => catalog.schema.level = level,
+                // Members of different releases can finish their upgrades concurrently.
+                Ok(SystemRecord::Level(_)) if key.key() == level_key() => {
+                    catalog.schema.level =
+                        siblings.iter().map(|sibling| stored_level(&sibling.value)).max().unwrap_or_default();
+                }
                 // `dropped/` sorts before the other records of a keyspace.
                 Ok(SystemRecord::Dropped(name)) if let Some(id) = named_by(key, "dropped/") => {
                     catalog.schema.dropped.insert(id, name);
@@ -695,6 +700,14 @@ fn resolved(latest: Member, siblings: &[Sibling]) -> Member {
     match (newest(true), newest(false)) {
         (Some(own), Some(wanted)) => Member { status: wanted.status, ..own },
         _ => latest,
+    }
+}
+
+/// The level in a value of the record `level`. Any other value has the lowest level.
+pub fn stored_level(value: &[u8]) -> Level {
+    match SystemRecord::decode(value) {
+        Ok(SystemRecord::Level(number)) => Level::from_number(number),
+        _ => Level::default(),
     }
 }
 

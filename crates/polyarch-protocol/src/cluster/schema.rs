@@ -6,11 +6,9 @@ use bytes::Bytes;
 use polyarch_crdt::Dot;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::level::{Feature, Level};
 use crate::cluster::revocation::Revocation;
 use crate::model::keyspace::KeyspaceId;
-
-/// The feature level that `polyarch upgrade finish` sets. It equals the oldest peer protocol that members may speak.
-pub const LEVEL: u32 = 3;
 
 /// A pause of client writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +22,7 @@ pub struct Quiesce {
 /// The feature level, dropped and expiring keyspaces, quiesces and revocations.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Schema {
-    pub(super) level: u32,
+    pub(super) level: Level,
     /// With the name that each had.
     pub(super) dropped: BTreeMap<KeyspaceId, String>,
     /// The write sets that created or redefined a keyspace concurrently with its drop, with the name that each gave it.
@@ -37,9 +35,19 @@ pub struct Schema {
 }
 
 impl Schema {
-    /// Whether the upgrade is finished, so that every member supports all features.
-    pub fn is_upgraded(&self) -> bool {
-        self.level >= LEVEL
+    /// The cluster's upgrade level.
+    pub fn level(&self) -> Level {
+        self.level
+    }
+
+    /// Whether every member supports a feature.
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.level >= feature.level()
+    }
+
+    /// Whether `upgrade finish` has nothing left to enable. To gate a feature, use [`Schema::supports`].
+    pub fn is_upgrade_finished(&self) -> bool {
+        self.level >= Level::NEWEST
     }
 
     /// The name that a dropped keyspace had, or `None` if the keyspace was not dropped.

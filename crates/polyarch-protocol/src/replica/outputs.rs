@@ -87,7 +87,14 @@ impl<S: Storage> Replica<S> {
 
     /// Sends a message once everything that is staged is durable, in both durability modes.
     pub(super) fn send_when_durable(&mut self, link: LinkId, message: PeerMessage) {
-        self.output_when_durable(Output::Send(link, message));
+        if self.can_carry(link, &message) {
+            self.output_when_durable(Output::Send(link, message));
+        }
+    }
+
+    /// Whether the link exists and its protocol version has the message.
+    fn can_carry(&self, link: LinkId, message: &PeerMessage) -> bool {
+        self.peers.session(link).is_some_and(|session| message.since() <= session.version)
     }
 
     fn output_when_durable(&mut self, output: Output) {
@@ -108,7 +115,7 @@ impl<S: Storage> Replica<S> {
     /// decides that. Whoever asks for it to be said need not know; what a link of an older version
     /// is not told, its end has to do without.
     pub(super) fn send(&mut self, link: LinkId, message: PeerMessage) {
-        if self.peers.session(link).is_some_and(|session| message.since() <= session.version) {
+        if self.can_carry(link, &message) {
             self.output(Output::Send(link, message));
         }
     }

@@ -62,6 +62,10 @@ impl Call {
         matches!(&self.body, CallBody::Raft { bytes, .. } if bytes.len() <= URGENT_BYTES_MAX)
     }
 
+    pub(crate) fn needs_protocol_4(&self) -> bool {
+        matches!(self.body, CallBody::Reach { report: Report::NodeOfLevel4, .. })
+    }
+
     pub(crate) fn is_raft(&self) -> bool {
         matches!(self.body, CallBody::Raft { .. })
     }
@@ -76,6 +80,9 @@ pub enum Report {
     Node,
     /// A [`MemberReport`] of one keyspace, which the recipient scans.
     Keyspace(KeyspaceId),
+    /// As [`Report::Node`], but only links of peer protocol 4 carry the call. A response therefore proves that the
+    /// member runs 0.4 or later.
+    NodeOfLevel4,
 }
 
 /// A member's state in a membership barrier.

@@ -37,7 +37,7 @@ impl std::fmt::Display for ClusterId {
 }
 
 /// The version of what is spoken on a link: the newest that both ends know, agreed when it is
-/// connected (ALPN `polyarch-peer/1` to `polyarch-peer/3`).
+/// connected (ALPN `polyarch-peer/1` to `polyarch-peer/4`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerVersion {
     /// What 0.1.0 speaks. Its messages are frozen, and any other ends such a link.
@@ -46,11 +46,13 @@ pub enum PeerVersion {
     V2,
     /// Version 2, clock probes, routed calls, and [`SnapshotFetch`](crate::SnapshotFetch).
     V3,
+    /// Version 3, and the barrier of level 4.
+    V4,
 }
 
 impl PeerVersion {
     /// The newest.
-    pub const NEWEST: Self = Self::V3;
+    pub const NEWEST: Self = Self::V4;
 
     /// The version of a number, as the ALPN has it; `None` for one that is not known here.
     pub fn of(number: u8) -> Option<Self> {
@@ -58,6 +60,7 @@ impl PeerVersion {
             1 => Some(Self::V1),
             2 => Some(Self::V2),
             3 => Some(Self::V3),
+            4 => Some(Self::V4),
             _ => None,
         }
     }
@@ -231,7 +234,9 @@ impl PeerMessage {
             | Self::Base(_)
             | Self::BasedHeartbeat(_)
             | Self::Returned(_) => PeerVersion::V2,
-            Self::ClockProbe(_) | Self::ClockReply(_) | Self::Call(_) => PeerVersion::V3,
+            Self::ClockProbe(_) | Self::ClockReply(_) => PeerVersion::V3,
+            Self::Call(call) if call.needs_protocol_4() => PeerVersion::V4,
+            Self::Call(_) => PeerVersion::V3,
         }
     }
 

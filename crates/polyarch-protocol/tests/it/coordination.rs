@@ -6,6 +6,7 @@ use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::commit::{Check, Commit, Condition, Idempotency, WriteConcern};
 use polyarch_protocol::peer::PeerMessage;
+use polyarch_protocol::peer::PeerVersion;
 use polyarch_protocol::range::RoutingPolicy;
 use polyarch_protocol::sequence::Sequence;
 use polyarch_protocol::{Durability, Event, Input};
@@ -239,7 +240,12 @@ fn gated_features_are_rejected_until_the_upgrade_is_finished() {
 
 #[test]
 fn an_older_member_prevents_the_upgrade_and_gets_no_link_after_it() {
+    [PeerVersion::V1, PeerVersion::V2, PeerVersion::V3].into_iter().for_each(check_older_member);
+}
+
+fn check_older_member(version: PeerVersion) {
     let mut cluster = Cluster::of(3);
+    cluster.older_version = version;
     cluster.older.insert(2);
     cluster.heal();
     assert_eq!(cluster.command(0, Command::FinishUpgrade), Err(Refusal::MembersMissing { missing: vec![3] }));

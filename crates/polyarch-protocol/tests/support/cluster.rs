@@ -24,6 +24,8 @@ pub(crate) struct Cluster {
     pub(crate) feed_group_bytes: usize,
     /// Nodes that speak version 1 with others.
     pub(crate) older: BTreeSet<usize>,
+    /// The peer protocol of those nodes.
+    pub(crate) older_version: PeerVersion,
     /// Nodes that do not run now.
     pub(crate) stopped: BTreeSet<usize>,
     /// Pairs of nodes that cannot reach each other, each both ways.
@@ -88,6 +90,7 @@ impl Cluster {
             credits: BTreeMap::new(),
             feed_group_bytes: 1_000,
             older: BTreeSet::new(),
+            older_version: PeerVersion::V1,
             stopped: BTreeSet::new(),
             broken: BTreeSet::new(),
             next_link: 0,
@@ -110,7 +113,7 @@ impl Cluster {
             let server_id = self.nodes[other].config.server_id;
             let dialed = node == dials;
             let version = match self.older.contains(&node) || self.older.contains(&other) {
-                true => PeerVersion::V1,
+                true => self.older_version,
                 false => PeerVersion::NEWEST,
             };
             self.nodes[node].handle(Input::LinkUp {

@@ -86,7 +86,12 @@ fn sample<T: Clone + std::fmt::Debug + 'static>(samples: Vec<(&str, T)>) -> Boxe
 }
 
 fn call() -> BoxedStrategy<PeerMessage> {
-    let report = prop_oneof![Just(Report::Nothing), Just(Report::Node), keyspace().prop_map(Report::Keyspace)];
+    let report = prop_oneof![
+        Just(Report::Nothing),
+        Just(Report::Node),
+        Just(Report::NodeOfLevel4),
+        keyspace().prop_map(Report::Keyspace)
+    ];
     let reach = (0..5_u32, 0..5_u32, any::<(u128, u64)>(), 0..3_u16, applied(), report);
     let reach = reach.prop_map(|(from, to, (caller, id), hops_left, set, report)| {
         PeerMessage::Call(Box::new(Call { from, to, caller, id, hops_left, body: CallBody::Reach { set, report } }))

@@ -13,10 +13,11 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use polyarch_crdt::{AppliedSet, Dot, Origin};
+use polyarch_crdt::{AppliedSet, Dot, FieldPath, Origin};
+use polyarch_protocol::catalog::stored_level;
 use polyarch_protocol::schema::level_key;
 use polyarch_protocol::{
-    ChainHeads, KeyspaceId, LogPosition, SnapshotBegin, SnapshotPart, WriteSet, WriteSetError, one_line,
+    ChainHeads, KeyspaceId, Level, LogPosition, SnapshotBegin, SnapshotPart, WriteSet, WriteSetError, one_line,
 };
 use serde::{Deserialize, Serialize};
 
@@ -28,8 +29,8 @@ use crate::snapshot::{BACKUP, Frames, Sequence, SequenceError, SnapshotError, Sn
 const MANIFEST: &str = "manifest.toml";
 /// The format of a backup that all releases can restore.
 const FIRST_FORMAT: u32 = 1;
-/// The format of a backup of a cluster that has finished its upgrade.
-const FORMAT: u32 = 2;
+/// The format of a backup of a cluster that has finished its upgrade to this release.
+const FORMAT: u32 = Level::NEWEST.data_format();
 /// A frontier of very many origins is the longest part of a manifest.
 const MANIFEST_BYTES_MAX: usize = 64 << 20;
 /// Bytes that are hashed at once.
@@ -168,7 +169,7 @@ impl BackupManifest {
     pub fn parse(text: &str) -> Result<Self, String> {
         let parsed = |error: toml::de::Error| one_line(error.message());
         match toml::from_str::<Versioned>(text).map_err(parsed)?.format {
-            FIRST_FORMAT | FORMAT => toml::from_str(text).map_err(parsed),
+            FIRST_FORMAT..=FORMAT => toml::from_str(text).map_err(parsed),
             format => Err(format!("it has format version {format}, but this version of polyarch supports {FORMAT}")),
         }
     }
@@ -261,14 +262,17 @@ impl BackupSurvey {
         let bytes = crate::files::LogFile::len(&file).map_err(SnapshotError::io("find the length of"))?;
         let mut frames = Frames::new(file, Some(bytes))?;
         let Some(SnapshotPart::Begin(begin)) = frames.next()? else { return Err(SurveyError::NotWhole) };
-        let mut walk = Walk { heads: begin.start.heads.clone(), write_sets: 0, is_upgraded: false };
+        let mut walk = Walk { heads: begin.start.heads.clone(), write_sets: 0, level: Level::default() };
         let mut sequence = Sequence::new(begin);
         while let Some(part) = frames.next()? {
             sequence = sequence.followed_by(&part)?;
             match part {
                 SnapshotPart::Log(write_sets) => write_sets.iter().try_for_each(|bytes| walk.extend(bytes))?,
                 SnapshotPart::Records { records, .. } => {
-                    walk.is_upgraded |= records.iter().any(|record| is_level(record.key.keyspace(), record.key.key()));
+                    let levels = records.iter().filter(|record| is_level(record.key.keyspace(), record.key.key()));
+                    for sibling in levels.flat_map(|level| level.record.siblings(&FieldPath::opaque())) {
+                        walk.level = walk.level.max(stored_level(&sibling.value));
+                    }
                 }
                 _ => {}
             }
@@ -284,7 +288,7 @@ impl BackupSurvey {
             bytes,
             blake3: hash(&directory.join(BACKUP)).map_err(SnapshotError::io("read"))?,
         };
-        Ok((survey, if walk.is_upgraded { FORMAT } else { FIRST_FORMAT }))
+        Ok((survey, walk.level.data_format()))
     }
 }
 
@@ -292,7 +296,7 @@ impl BackupSurvey {
 struct Walk {
     heads: ChainHeads,
     write_sets: u64,
-    is_upgraded: bool,
+    level: Level,
 }
 
 /// Whether a key is that of the record which finishes an upgrade.
@@ -304,7 +308,10 @@ impl Walk {
     /// Takes the next write set, unless it came before: after a resume some come again.
     fn extend(&mut self, bytes: &[u8]) -> Result<(), SurveyError> {
         let WriteSet { dot, changes, .. } = WriteSet::decode(bytes)?;
-        self.is_upgraded |= changes.iter().any(|change| is_level(change.keyspace, &change.key));
+        let levels = changes.iter().filter(|change| is_level(change.keyspace, &change.key));
+        for value in levels.filter_map(|change| change.effect.value()) {
+            self.level = self.level.max(stored_level(value));
+        }
         let applied = self.heads.applied().seq(dot.origin);
         if dot.seq <= applied {
             return Ok(());

@@ -189,7 +189,9 @@ async fn a_service_of_another_version_is_refused_by_both_sides() {
     let refused = dial_raw_server(&server, &valid, "polyarch-peer/9").await;
     assert!(matches!(&refused, ConnectError::Alpn { alpn: Alpn::Peer, .. }), "{refused}");
     assert!(
-        refused.to_string().ends_with("does not support polyarch-peer/3 or polyarch-peer/2 or polyarch-peer/1"),
+        refused
+            .to_string()
+            .ends_with("does not support polyarch-peer/4 or polyarch-peer/3 or polyarch-peer/2 or polyarch-peer/1"),
         "{refused}"
     );
 }

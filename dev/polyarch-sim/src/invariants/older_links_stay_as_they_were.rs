@@ -3,7 +3,7 @@
 //! Source: rolling upgrade. The frames of 0.1.0 and 0.2.0 are recognized by their bytes, which are frozen, and not
 //! by the code that decides what is sent.
 
-use polyarch_protocol::peer::PeerVersion;
+use polyarch_protocol::peer::{PeerMessage, PeerVersion};
 
 use super::{Checked, Violation};
 
@@ -20,7 +20,8 @@ pub fn check(server_id: u32, version: PeerVersion, frame: &[u8]) -> Checked {
     let is_known = match version {
         PeerVersion::V1 => matches!(frame, [b'P', 1, 0..VARIANTS_V1, ..]),
         PeerVersion::V2 => matches!(frame, [b'P', 1, 0..VARIANTS_V2, ..] | [b'R' | b'N', 1, ..]),
-        PeerVersion::V3 => true,
+        PeerVersion::V3 => !PeerMessage::decode(frame).is_ok_and(|message| message.since() > version),
+        PeerVersion::V4 => true,
     };
     match is_known {
         true => Ok(()),

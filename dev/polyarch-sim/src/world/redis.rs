@@ -36,7 +36,7 @@ impl World {
         }
         let (at, step) = (self.clients[client].home, Drawn::Step(self.step_of(client)));
         let (Some(process), Some(settings)) = (&self.nodes[at].process, &self.scenario.redis) else { return Ok(()) };
-        if process.catalog.schema().is_upgraded() {
+        if process.catalog.schema().is_upgrade_finished() {
             let steps = 0..self.rng.weighted(&[(1, 4), (3, 1)]);
             let commands =
                 steps.flat_map(|_| workload::commands(self.rng.weighted(&settings.steps), self.now_us, &mut self.rng));

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use futures_util::future::join_all;
-use polyarch_client::{Client, WriteConcern};
+use polyarch_client::{Error, Refusal, WriteConcern};
 
 use crate::commands::print_written;
 use crate::connection::{Connection, ConnectionArguments};
@@ -51,15 +51,21 @@ Example:
 impl Upgrade {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| match self {
-            Self::Finish { json } => finish(&connection.client.session(), json).await,
+            Self::Finish { json } => finish(connection, json).await,
             Self::Status { json } => status(connection, json).await,
         })
     }
 }
 
-async fn finish(session: &Client, json: bool) -> Result<(), Failure> {
+async fn finish(connection: &Connection, json: bool) -> Result<(), Failure> {
+    let session = connection.client.session();
     let written = session.finish_upgrade().await?;
     if written.dot.is_none() {
+        // The response can come from a member of an older release, whose own upgrade is finished.
+        let missing = outdated(&FanOut::of(&connection.whole_cluster()).await?);
+        if !missing.is_empty() {
+            return Err(Error::Refused(Refusal::MembersMissing { missing }).into());
+        }
         note("the upgrade was already finished");
     } else if session.await_replication(WriteConcern::All).await.is_err() {
         note("the upgrade is finished, but not every member has confirmed it; see `polyarch upgrade status`");
@@ -70,8 +76,10 @@ async fn finish(session: &Client, json: bool) -> Result<(), Failure> {
 }
 
 async fn status(connection: &Connection, json: bool) -> Result<(), Failure> {
-    let FanOut { answered, silent, .. } = FanOut::of(&connection.whole_cluster()).await?;
-    let mut members = join_all(answered.into_values().map(member_state)).await;
+    let fan_out = FanOut::of(&connection.whole_cluster()).await?;
+    let outdated = outdated(&fan_out);
+    let FanOut { answered, silent, .. } = fan_out;
+    let mut members = join_all(answered.into_values().map(|member| member_state(member, &outdated))).await;
     let unreachable = |server_id| UpgradeMemberObject { server_id, version: None, state: UNREACHABLE };
     members.extend(silent.iter().map(|member| unreachable(member.server_id)));
     members.sort_by_key(|member| member.server_id);
@@ -93,8 +101,21 @@ async fn status(connection: &Connection, json: bool) -> Result<(), Failure> {
     output.flush()
 }
 
-async fn member_state(Answered { client, status }: Answered) -> UpgradeMemberObject {
+/// The members whose release is older than that of another member.
+fn outdated(fan_out: &FanOut) -> Vec<u32> {
+    let statuses = || fan_out.answered.values().map(|member| &member.status);
+    let newest = statuses().map(|status| release(&status.version)).max().unwrap_or_default();
+    statuses().filter(|status| release(&status.version) < newest).map(|status| status.server_id).collect()
+}
+
+/// The major and minor number of a version. A patch release changes no format.
+fn release(version: &str) -> Vec<u32> {
+    version.split('.').take(2).map_while(|number| number.parse().ok()).collect()
+}
+
+async fn member_state(Answered { client, status }: Answered, outdated: &[u32]) -> UpgradeMemberObject {
     let state = match client.coordination().await {
+        _ if outdated.contains(&status.server_id) => OLD,
         Ok(Some(view)) if view.is_upgraded => FINISHED,
         Ok(Some(_)) => READY,
         Ok(None) => OLD,

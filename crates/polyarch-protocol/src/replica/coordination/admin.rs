@@ -6,6 +6,7 @@ use super::barrier::Purpose;
 use crate::api::admin::Command;
 use crate::api::forward::Work;
 use crate::api::{Refusal, Response, Written};
+use crate::cluster::level::Feature;
 use crate::replica::write::schema::check_creation;
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::call::Report;
@@ -29,9 +30,9 @@ impl<S: Storage> Replica<S> {
     ) -> Result<Option<Written>, Refusal> {
         let waits = |started: Result<(), Refusal>| started.map(|()| None);
         match command {
-            Command::FinishUpgrade if self.catalog.schema().is_upgraded() => Ok(Some(self.nothing_written())),
+            Command::FinishUpgrade if self.catalog.schema().is_upgrade_finished() => Ok(Some(self.nothing_written())),
             Command::FinishUpgrade => {
-                waits(self.start_client_barrier(Purpose::FinishUpgrade(tag), Report::Node, deadline_ms, now))
+                waits(self.start_client_barrier(Purpose::FinishUpgrade(tag), Report::NodeOfLevel4, deadline_ms, now))
             }
             Command::Confirm { without } => waits(self.confirm(tag, &without, deadline_ms, now)),
             Command::SetVoters { voters, is_new_group } => {
@@ -46,7 +47,7 @@ impl<S: Storage> Replica<S> {
                 Ok(None)
             }
             Command::CreateCertified { ref name, kind, sequence } => {
-                self.check_upgraded("certification")?;
+                self.check_feature(Feature::Certification)?;
                 check_creation(name, kind, sequence, true)?;
                 self.send_to_leader(tag, command, deadline_ms, now);
                 Ok(None)
@@ -85,7 +86,7 @@ impl<S: Storage> Replica<S> {
         deadline_ms: u64,
         now: Now,
     ) -> Result<(), Refusal> {
-        self.check_upgraded("quiesce")?;
+        self.check_feature(Feature::Quiesce)?;
         let keyspace = keyspace.map(|name| self.keyspace_id(name)).transpose()?;
         self.start_client_barrier(
             Purpose::Report(tag),

@@ -18,6 +18,7 @@ use crate::api::event::Event;
 use crate::api::forward;
 use crate::api::{Refusal, Response};
 use crate::cluster::catalog::{Catalog, MemberStatus};
+use crate::cluster::level::Feature;
 use crate::cluster::ownership::Tenure;
 use crate::model::range::Owner;
 use crate::replica::{Now, Replica, ReplicaConfig, RequestTag};
@@ -143,7 +144,7 @@ impl<S: Storage> Replica<S> {
         deadline_ms: u64,
         now: Now,
     ) -> Result<(), Refusal> {
-        self.check_upgraded("confirmation")?;
+        self.check_feature(Feature::Confirmation)?;
         self.check_administrable()?;
         let is_known = |id: u32| self.catalog.member(id).is_some() || self.may_predate_the_cluster();
         if let Some(unknown) = without.iter().find(|id| **id == self.config.server_id || !is_known(**id)) {
@@ -228,7 +229,7 @@ impl<S: Storage> Replica<S> {
     fn can_confirm_early(&self) -> bool {
         let own = self.config.server_id;
         self.config.coordination.confirms_early
-            && self.catalog.schema().is_upgraded()
+            && self.catalog.schema().supports(Feature::Confirmation)
             && self.own_record_is(MemberStatus::Active)
             && self.faults.failure().is_none()
             && !self.is_fully_confirmed()

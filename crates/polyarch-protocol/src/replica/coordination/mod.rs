@@ -183,7 +183,7 @@ impl<S: Storage> Replica<S> {
 
     pub(super) fn coordination_view(&self) -> CoordinationView {
         CoordinationView {
-            is_upgraded: self.catalog.schema().is_upgraded(),
+            is_upgraded: self.catalog.schema().is_upgrade_finished(),
             is_confirmed: self.is_fully_confirmed(),
             excused: self.coordination.confirmation.excused().iter().copied().collect(),
             quiesces: self.quiesce_views(),

@@ -6,6 +6,7 @@ use crate::api::admin::{QuiesceView, Release};
 use crate::api::event::Event;
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{Catalog, SystemRecord};
+use crate::cluster::level::Feature;
 use crate::cluster::schema::{Quiesce, quiesce_key};
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
@@ -38,7 +39,7 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(super) fn quiesce(&mut self, keyspace: Option<&str>, for_ms: u64, now: Now) -> Result<Written, Refusal> {
-        self.check_upgraded("quiesce")?;
+        self.check_feature(Feature::Quiesce)?;
         self.check_administrable()?;
         let keyspace = keyspace.map(|name| self.keyspace_id(name)).transpose()?;
         let mut changes = self.quiesce_deletes(|_, _| false)?;
@@ -54,7 +55,7 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(super) fn release(&mut self, release: &Release, now: Now) -> Result<Written, Refusal> {
-        self.check_upgraded("quiesce")?;
+        self.check_feature(Feature::Quiesce)?;
         self.check_administrable()?;
         let changes = match release {
             Release::All => self.quiesce_deletes(|_, _| true)?,

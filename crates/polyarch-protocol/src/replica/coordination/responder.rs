@@ -88,7 +88,7 @@ impl<S: Storage> Replica<S> {
         for (caller, waiting) in reached {
             match waiting.report {
                 Report::Nothing => self.reply(caller, CallBody::Reached(None)),
-                Report::Node => self.report(caller, None, self.frontier.digest.total()),
+                Report::Node | Report::NodeOfLevel4 => self.report(caller, None, self.frontier.digest.total()),
                 Report::Keyspace(keyspace) => self.scan_for(caller, keyspace),
             }
         }

@@ -4,6 +4,7 @@ use crate::api::certificates::Revocation;
 use crate::api::event::Event;
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{Catalog, SystemRecord};
+use crate::cluster::level::Feature;
 use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
@@ -14,7 +15,7 @@ const HOLDER_BYTES_MAX: usize = 160;
 
 impl<S: Storage> Replica<S> {
     pub(super) fn revoke(&mut self, revocation: Revocation, now: Now) -> Result<Written, Refusal> {
-        self.check_upgraded("certificate revocation")?;
+        self.check_feature(Feature::Revocation)?;
         self.check_administrable()?;
         let (revoked, holder) = (self.catalog.schema().revoked(), &revocation.holder);
         if holder.len() > HOLDER_BYTES_MAX || !holder.bytes().all(|byte| byte.is_ascii_graphic()) {

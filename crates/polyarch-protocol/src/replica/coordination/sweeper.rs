@@ -17,6 +17,7 @@ use super::barrier::Purpose;
 use crate::api::event::Event;
 use crate::background_scan::{BackgroundScan, Found, Goal};
 use crate::cluster::catalog::Catalog;
+use crate::cluster::level::Feature;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, WriteSet};
 use crate::replica::write::coordinator::change_bytes;
@@ -91,7 +92,7 @@ impl Sweeper {
     pub(super) fn new(catalog: &Catalog) -> Self {
         Self {
             dirty: catalog.schema().dropped().collect(),
-            has_receipts: catalog.schema().is_upgraded(),
+            has_receipts: catalog.schema().supports(Feature::Idempotency),
             ..Self::default()
         }
     }
@@ -138,7 +139,7 @@ impl<S: Storage> Replica<S> {
 
     /// A snapshot can bring receipts, and records of any dropped keyspace.
     pub(in crate::replica) fn note_snapshot_for_sweeper(&mut self) {
-        self.coordination.sweeper.has_receipts = self.catalog.schema().is_upgraded();
+        self.coordination.sweeper.has_receipts = self.catalog.schema().supports(Feature::Idempotency);
         self.coordination.sweeper.dirty.extend(self.catalog.schema().dropped());
     }
 

@@ -6,6 +6,7 @@ use crate::api::event::Event;
 use crate::api::users::{UserChange, UserUpdate};
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{Catalog, SystemRecord, is_keyspace_name};
+use crate::cluster::level::Feature;
 use crate::cluster::users::{Account, Token, User, UserPart, UserRecord, Users, is_user_name};
 use crate::model::grant::{Grant, Role};
 use crate::replica::write::coordinator::system_change;
@@ -26,7 +27,7 @@ impl<S: Storage> Replica<S> {
         update: UserUpdate,
         now: Now,
     ) -> Result<Written, Refusal> {
-        self.check_upgraded("user management")?;
+        self.check_feature(Feature::Users)?;
         self.check_administrable()?;
         let generation = self.catalog.users().generation(name);
         let (put, deleted) = plan(self.catalog.users(), name, update)?;

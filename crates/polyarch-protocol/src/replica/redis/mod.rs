@@ -14,6 +14,7 @@ use super::write::schema::redis_creation;
 use super::{Now, Replica, RequestTag};
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies};
 use crate::api::{Refusal, Response, Written};
+use crate::cluster::level::Feature;
 use crate::limits::wire;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
@@ -58,7 +59,7 @@ impl<S: Storage> Replica<S> {
 
     fn run_commands(&mut self, request: &mut Commands, now: Now) -> Result<Option<Replies>, Refusal> {
         if request.writes() {
-            self.check_upgraded("a Redis write")?;
+            self.check_feature(Feature::RedisWrites)?;
             self.check_writable()?;
         }
         let (is_batched, mut usage) = (is_batched(request), Usage::default());

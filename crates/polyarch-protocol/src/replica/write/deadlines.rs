@@ -11,6 +11,7 @@ use crate::api::Refusal;
 use crate::api::commit::KeyExpiry;
 use crate::api::edit::{Action, Edit};
 use crate::cluster::catalog::{KeyspaceKind, SystemRecord};
+use crate::cluster::level::Feature;
 use crate::cluster::schema::expiring_key;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::Change;
@@ -57,7 +58,7 @@ impl<S: Storage> Replica<S> {
         for KeyExpiry { keyspace: name, key, ttl_ms } in
             expiries.iter().filter(|expiry| !self.is_redis(&expiry.keyspace))
         {
-            self.check_upgraded("expiry")?;
+            self.check_feature(Feature::Expiry)?;
             self.check_key(key)?;
             let (keyspace, definition) = self.definition(name)?;
             if matches!(definition.kind, KeyspaceKind::Set | KeyspaceKind::Counter) {

@@ -13,6 +13,7 @@ use polyarch_crdt::{Dot, FieldPath, seeded_bug};
 
 use crate::api::ranges::{IDS_MAX, IdRequest};
 use crate::api::{Refusal, Response, Written};
+use crate::cluster::level::Feature;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::sequence::{snowflake_id, snowflake_index};
 use crate::model::write_set::{Change, Effect};
@@ -42,7 +43,7 @@ pub(super) struct Block {
 
 impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn check_id_request(&self, request: &IdRequest) -> Result<KeyspaceId, Refusal> {
-        self.check_upgraded("issuing ids")?;
+        self.check_feature(Feature::Ids)?;
         self.check_writable()?;
         request.concern.map_or(Ok(()), |concern| self.check_concern(concern))?;
         let keyspace = self.keyspace_id(&request.keyspace)?;
@@ -105,7 +106,7 @@ impl<S: Storage> Replica<S> {
 
     /// Raises the sequence mark of every member by `count`.
     pub(in crate::replica) fn skip_ids(&mut self, name: &str, count: u64, now: Now) -> Result<Written, Refusal> {
-        self.check_upgraded("issuing ids")?;
+        self.check_feature(Feature::Ids)?;
         self.check_writable()?;
         let (keyspace, mut changes) = (self.keyspace_id(name)?, Vec::new());
         let members: Vec<u32> = self.catalog.members().map(|member| member.server_id).collect();

@@ -9,6 +9,7 @@ use crate::api::event::Event;
 use crate::api::ranges::RangesView;
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{Catalog, SystemRecord};
+use crate::cluster::level::Feature;
 use crate::cluster::ownership::{Boundary, Ownership, order_key, routing_key};
 use crate::model::keyspace::KeyspaceId;
 use crate::model::range::{KeyOrder, KeyRange, Owner, RoutingPolicy};
@@ -100,7 +101,7 @@ impl<S: Storage> Replica<S> {
     }
 
     fn keyspace_for_ranges(&self, name: &str) -> Result<KeyspaceId, Refusal> {
-        self.check_upgraded("key ownership")?;
+        self.check_feature(Feature::Ownership)?;
         self.check_administrable()?;
         self.check_not_certified(name, "key ownership")?;
         self.keyspace_id(name)

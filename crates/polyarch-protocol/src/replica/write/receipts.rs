@@ -10,6 +10,7 @@ use polyarch_crdt::{FieldPath, append_encoded, seeded_bug};
 use super::ids::number_change;
 use crate::api::commit::{Commit, Idempotency};
 use crate::api::{Refusal, Written};
+use crate::cluster::level::Feature;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, Effect};
 use crate::replica::Replica;
@@ -65,7 +66,7 @@ impl<S: Storage> Replica<S> {
     /// The response to a commit that has already taken effect, if this node has its receipt.
     pub(in crate::replica) fn receipt(&mut self, commit: &Commit, client: &str) -> Result<Option<Written>, Refusal> {
         let Some(idempotency) = commit.idempotency else { return Ok(None) };
-        self.check_upgraded("an idempotency key")?;
+        self.check_feature(Feature::Idempotency)?;
         // A staged receipt may never reach the disk.
         if let Some(reason) = self.faults.failure() {
             return Err(Refusal::WritesStopped(reason.to_owned()));

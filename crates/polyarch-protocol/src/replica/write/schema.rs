@@ -10,6 +10,7 @@ use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{
     self, Catalog, FieldRules, KeyspaceDefinition, KeyspaceKind, MemberStatus, SystemRecord,
 };
+use crate::cluster::level::Feature;
 use crate::cluster::ownership::sequence_key;
 use crate::cluster::schema::{dropped_key, expiring_key};
 use crate::model::keyspace::KeyspaceId;
@@ -50,9 +51,10 @@ impl<S: Storage> Replica<S> {
         self.check_name_is_free(&name)?;
         check_creation(&name, kind, sequence, is_certified)?;
         if sequence != Sequence::default() {
-            self.check_upgraded("setting the id increment or span")?;
+            self.check_feature(Feature::IdSettings)?;
         }
-        let is_derived = self.catalog.schema().is_upgraded() && !seeded_bug("keyspace-id-of-creation");
+        let is_derived =
+            self.catalog.schema().supports(Feature::DerivedKeyspaceIds) && !seeded_bug("keyspace-id-of-creation");
         let derived = is_derived.then(|| self.derive_id(&name, kind, sequence, is_certified)).transpose()?;
         self.write_or_propose(is_certified, now, |dot, created| {
             let id = derived.unwrap_or(KeyspaceId { dot, index: 0 });
@@ -61,7 +63,7 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(in crate::replica) fn create_database(&mut self, database: DatabaseId, now: Now) -> Result<Written, Refusal> {
-        self.check_upgraded("a `redis` keyspace")?;
+        self.check_feature(Feature::RedisKeyspaces)?;
         self.check_writable()?;
         self.check_name_is_free(database.keyspace())?;
         let id = self.derive_redis_id(database.keyspace())?;
@@ -108,7 +110,7 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(in crate::replica) fn drop_keyspace(&mut self, name: &str, now: Now) -> Result<Written, Refusal> {
-        self.check_upgraded("dropping a keyspace")?;
+        self.check_feature(Feature::Drop)?;
         self.check_writable()?;
         let changes = self.drop_changes(name)?;
         self.write_or_propose(self.is_certified(name), now, |_, _| changes)
@@ -126,7 +128,7 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(in crate::replica) fn truncate_keyspace(&mut self, name: &str, now: Now) -> Result<Written, Refusal> {
-        self.check_upgraded("truncating a keyspace")?;
+        self.check_feature(Feature::Truncate)?;
         self.check_writable()?;
         let (old, definition) = self.definition(name)?;
         let (definition, sequence) = (definition.clone(), self.catalog.sequence(old));
@@ -170,7 +172,7 @@ impl<S: Storage> Replica<S> {
         is_dry_run: bool,
         now: Now,
     ) -> Result<Written, Refusal> {
-        self.check_upgraded("altering a keyspace")?;
+        self.check_feature(Feature::Alter)?;
         self.check_writable()?;
         self.check_not_certified(name, "a change of kind")?;
         let (id, definition) = self.definition(name)?;

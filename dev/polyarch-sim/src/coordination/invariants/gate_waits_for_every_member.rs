@@ -31,6 +31,6 @@ pub fn check(handled: &Handled, answer: &Answer) -> Checked {
 
 /// Checks a node that has just finished the upgrade.
 pub fn check_finish(server_id: u32, node: &NodeModel, versions: &[PeerVersion]) -> Checked {
-    let old = node.members.keys().find(|member| versions[**member as usize - 1] < PeerVersion::V3);
+    let old = node.members.keys().find(|member| versions[**member as usize - 1] < PeerVersion::NEWEST);
     require(NAME, old.is_none(), || format!("node {server_id} finishes the upgrade before member {old:?}"))
 }

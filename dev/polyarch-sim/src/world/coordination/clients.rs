@@ -33,7 +33,9 @@ impl World {
         let kind = process.catalog.keyspace(name).map(|(_, definition)| definition.kind);
         let is_old = self.scenario.versions[at] < PeerVersion::NEWEST;
         let operation = match self.rng.weighted(&settings.operations) {
-            _ if !process.catalog.schema().is_upgraded() && self.rng.chance(UPGRADE_PERMILLE) => Operation::Upgrade,
+            _ if !process.catalog.schema().is_upgrade_finished() && self.rng.chance(UPGRADE_PERMILLE) => {
+                Operation::Upgrade
+            }
             _ if kind.is_none() && self.rng.chance(CREATE_PERMILLE) => Operation::Create,
             _ if is_old => Operation::Write,
             operation => operation,

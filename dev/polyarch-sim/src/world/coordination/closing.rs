@@ -36,7 +36,7 @@ impl World {
                 continue;
             }
             let schema = process.replica.catalog().schema();
-            let next = match schema.is_upgraded() {
+            let next = match schema.is_upgrade_finished() {
                 true if !schema.quiesces().is_empty() => Some(Command::Release(Release::All)),
                 true => self.coordination.closing[at].first().cloned(),
                 false => Some(Command::FinishUpgrade),

@@ -21,7 +21,7 @@ impl World {
         let (Some(process), Some(settings)) = (&self.nodes[at].process, &self.scenario.ownership) else { return };
         let (keyspace, key) = (self.rng.weighted(&[(ORDERS, 1), (COUNTERS, 1)]), draw_key(&mut self.rng));
         let operation = match self.rng.weighted(&settings.operations) {
-            _ if !process.catalog.schema().is_upgraded() => Operation::Upgrade,
+            _ if !process.catalog.schema().is_upgrade_finished() => Operation::Upgrade,
             _ if self.needs_ranges(keyspace) => Operation::SetRanges,
             // Without a present owner it would be a forced move.
             Operation::Move if !self.has_ranges(keyspace, &[self.history.node(at).published().seen()]) => {

@@ -14,6 +14,7 @@ use crate::api::forward::Work;
 use crate::api::voter::{ToVoter, VoterChange};
 use crate::cluster::catalog::{MemberStatus, SystemRecord};
 use crate::cluster::certification::{VOTERS_MAX, certifier_key};
+use crate::cluster::level::Feature;
 use crate::replica::coordination::barrier::Purpose;
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::call::Report;
@@ -51,7 +52,7 @@ impl<S: Storage> Replica<S> {
         deadline_ms: u64,
         now: Now,
     ) -> Result<(), Refusal> {
-        self.check_upgraded("certification")?;
+        self.check_feature(Feature::Certification)?;
         self.check_voters(&voters)?;
         if !is_new_group && self.catalog.certification().leader().is_some() {
             self.send_to_leader(tag, Command::SetVoters { voters, is_new_group }, deadline_ms, now);

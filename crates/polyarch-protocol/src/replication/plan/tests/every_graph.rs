@@ -59,7 +59,7 @@ fn in_a_mesh() {
 
 /// Of six, up to the turns of the ring and its mirror image.
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn in_a_ring() {
     let mut slowest = small("ring");
     slowest.over(6, "ring", graphs(6, &turns(6)));

@@ -1,0 +1,113 @@
+//! Upgrade levels, and the level that each feature needs.
+//!
+//! A cluster's level is the newest release that all of its members are known to run. It only rises. A feature names the
+//! level of the release that introduced it, so a later release keeps it enabled during its own rolling upgrade.
+
+/// A cluster's upgrade level. Its number is the oldest peer protocol that members may speak, or 0 before any upgrade
+/// was finished.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Level(u32);
+
+impl Level {
+    /// Every member runs 0.3 or later.
+    pub const V3: Self = Self(3);
+    /// Every member runs 0.4 or later.
+    pub const V4: Self = Self(4);
+    /// The level that `polyarch upgrade finish` sets.
+    pub const NEWEST: Self = Self::V4;
+
+    /// The level with this number in the system record `Level`.
+    pub const fn from_number(number: u32) -> Self {
+        Self(number)
+    }
+
+    /// The number in the system record `Level`.
+    pub const fn number(self) -> u32 {
+        self.0
+    }
+
+    /// The format version of data directories and backups. A release rejects the formats of later levels, because it
+    /// would misread their records.
+    pub const fn data_format(self) -> u32 {
+        match self.0 {
+            ..3 => 1,
+            3 => 2,
+            4.. => 3,
+        }
+    }
+}
+
+/// A feature that every member must support before any member uses it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Feature {
+    /// Keyspace ids that are derived from the name and kind.
+    DerivedKeyspaceIds,
+    /// `keyspace drop`.
+    Drop,
+    /// `keyspace truncate`.
+    Truncate,
+    /// `keyspace alter`.
+    Alter,
+    /// Pauses of writes, and reports of all members.
+    Quiesce,
+    /// The confirmation of a process.
+    Confirmation,
+    /// Write concerns.
+    WriteConcern,
+    /// Deadlines of keys.
+    Expiry,
+    /// Ranges and pins.
+    Ownership,
+    /// The increment and span of a keyspace's ids.
+    IdSettings,
+    /// Sequence and Snowflake ids.
+    Ids,
+    /// Idempotency keys and their receipts.
+    Idempotency,
+    /// Voters and certified keyspaces.
+    Certification,
+    /// Certificate revocation.
+    Revocation,
+    /// Changes of users.
+    Users,
+    /// The creation of `redis` keyspaces.
+    RedisKeyspaces,
+    /// Writes to `redis` keyspaces.
+    RedisWrites,
+}
+
+impl Feature {
+    /// The level that enables the feature.
+    pub const fn level(self) -> Level {
+        self.row().0
+    }
+
+    /// The feature's name in errors.
+    pub const fn name(self) -> &'static str {
+        self.row().1
+    }
+
+    /// The level of a released feature never changes.
+    const fn row(self) -> (Level, &'static str) {
+        match self {
+            Self::DerivedKeyspaceIds => (Level::V3, "a derived keyspace id"),
+            Self::Drop => (Level::V3, "dropping a keyspace"),
+            Self::Truncate => (Level::V3, "truncating a keyspace"),
+            Self::Alter => (Level::V3, "altering a keyspace"),
+            Self::Quiesce => (Level::V3, "quiesce"),
+            Self::Confirmation => (Level::V3, "confirmation"),
+            Self::WriteConcern => (Level::V3, "a write concern"),
+            Self::Expiry => (Level::V3, "expiry"),
+            Self::Ownership => (Level::V3, "key ownership"),
+            Self::IdSettings => (Level::V3, "setting the id increment or span"),
+            Self::Ids => (Level::V3, "issuing ids"),
+            Self::Idempotency => (Level::V3, "an idempotency key"),
+            Self::Certification => (Level::V3, "certification"),
+            Self::Revocation => (Level::V3, "certificate revocation"),
+            Self::Users => (Level::V3, "user management"),
+            Self::RedisKeyspaces => (Level::V3, "a `redis` keyspace"),
+            Self::RedisWrites => (Level::V3, "a Redis write"),
+        }
+    }
+}
