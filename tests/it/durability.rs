@@ -79,7 +79,7 @@ async fn a_killed_interval_node_loses_only_its_last_moments() {
 
 /// What was staged when its log could not be written stays so, and is not tried over and over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn an_interval_node_whose_disk_has_failed_leaves_the_processor_to_others() {
     let mut cluster = Cluster::prepare(1);
     // A file that may not be written any further is a disk that fails, if that does not end the process.

@@ -255,7 +255,7 @@ fn shopping_cart() {
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn config_sync() {
     assert!(run("config_sync").ends_with("The limit is 250 everywhere.\n"));
 }

@@ -370,7 +370,7 @@ fn a_validity_beyond_what_there_can_be_is_refused_with_the_most() {
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn the_demo_and_the_benchmark_leave_nothing_behind_but_what_they_are_told_to_keep() {
     let parent = TempDir::with_prefix("polyarch-test-").unwrap();
     a_demo_whose_reader_has_seen_enough_ends_in_silence(parent.path());
@@ -381,7 +381,7 @@ fn the_demo_and_the_benchmark_leave_nothing_behind_but_what_they_are_told_to_kee
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn a_benchmark_says_what_loads_arrivals_and_rest_cost() {
     let parent = TempDir::with_prefix("polyarch-test-").unwrap();
     let bench = |words: &str| {

@@ -7,7 +7,7 @@ use crate::coordination::ring::{ALL, WITHIN, ring};
 use crate::support::eventually;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn with_write_concern_2_the_loss_of_the_coordinators_disk_loses_nothing() {
     let mut cluster = ring("");
     let keys = ["a", "b", "c", "d", "e", "f"];

@@ -38,7 +38,7 @@ fn an_expired_key_is_absent_for_reads_and_exports() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn a_key_that_one_side_extends_survives_a_partition_and_expired_keys_leave_no_records() {
     let cluster = ring("");
     cluster.at(1, "keyspace create brief --kind lww").ok();

@@ -30,7 +30,7 @@ async fn writes_to_a_dropped_keyspace_that_return_by_log_leave_no_record() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn writes_to_a_dropped_keyspace_that_return_by_snapshot_leave_no_record() {
     drop_while_a_member_writes(true).await;
 }

@@ -82,7 +82,7 @@ async fn scan(client: &Client) -> BTreeMap<(Bytes, Dot), Bytes> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn a_watcher_that_moves_100_times_gets_each_change_once_or_a_reset() {
     let mut cluster = ring(SHORT_LOG);
     let (seed, mut rng) = Rng::from_environment();
@@ -145,7 +145,7 @@ fn resident_mib(pid: u32) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn a_watcher_that_does_not_read_costs_bounded_memory_and_misses_nothing() {
     const WRITES: u64 = 400;
     const VALUE_BYTES: u64 = 256 << 10;

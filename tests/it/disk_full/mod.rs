@@ -206,7 +206,7 @@ async fn a_state_that_failed_is_an_alarm_until_a_restart_though_the_cause_is_gon
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn a_full_disk_has_room_again_once_a_peer_has_the_log() {
     run_apart_on_each_backend("disk_full::a_full_disk_has_room_again_once_a_peer_has_the_log", async || {
         let (_, mut rng) = Rng::from_environment();
@@ -229,7 +229,7 @@ fn a_full_disk_has_room_again_once_a_peer_has_the_log() {
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
     run_apart_on_each_backend(
         "disk_full::a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies",

@@ -114,7 +114,7 @@ async fn the_checker_catches_conditions_that_are_not_decided_by_an_owner() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn a_counter_is_exact_under_moves_partitions_and_a_restored_disk() {
     let mut cluster = ring_with_owners().await;
     let admin = cluster.client_of(2);

@@ -82,7 +82,7 @@ async fn draw_under_faults(faketime: Option<&str>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn no_id_repeats_with_kills_and_members_that_join_on_two_sides() {
     draw_under_faults(None).await;
 }
@@ -95,7 +95,7 @@ async fn no_id_repeats_when_the_clock_also_steps_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn with_write_concern_2_no_sequence_id_repeats_when_an_image_is_restored_twice() {
     let mut cluster = ring("");
     let image = cluster.node(1).stop_and_take_image();

@@ -56,7 +56,7 @@ async fn relay(client: &Connection, dialler: &Endpoint, node: SocketAddr, respon
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn the_sum_is_exact_when_every_third_response_is_lost_and_nodes_are_killed() {
     let mut cluster = ring("");
     let admin = cluster.client_of(1);

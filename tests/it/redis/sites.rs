@@ -68,7 +68,7 @@ async fn concurrent_commands_have_the_documented_outcomes_and_a_flush_leaves_no_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn a_session_that_one_site_extends_survives_and_expired_keys_leave_no_record() {
     let cluster = cluster(2);
     let [mut a, mut b] = [1, 2].map(|id| cluster.redis(id));

@@ -10,7 +10,7 @@ use crate::wan::sites::{ARRIVES_WITHIN, noise};
 
 /// With one voter at each site, every commit and every heartbeat that keeps the leader crosses the link.
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn transactions_commit_across_the_intercontinental_link_without_repeated_elections() {
     let sites = two_members();
     let run = |id: u32, line: &str, input: &[u8]| {

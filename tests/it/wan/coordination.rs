@@ -15,7 +15,7 @@ pub(crate) fn two_members() -> Sites {
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn a_write_concern_waits_for_the_far_site_and_reports_an_outage() {
     let sites = two_members();
     for key in ["a", "b", "c"] {
@@ -31,7 +31,7 @@ fn a_write_concern_waits_for_the_far_site_and_reports_an_outage() {
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn a_far_watcher_gets_each_change_once_across_an_outage() {
     let sites = Sites::start(INTERCONTINENTAL, 2, "");
     let watcher = Watcher::start(&sites.cluster, &["k", "--node", &sites.near_address]);
@@ -45,7 +45,7 @@ fn a_far_watcher_gets_each_change_once_across_an_outage() {
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn a_far_site_writes_through_the_owner_and_is_refused_during_an_outage() {
     let sites = two_members();
     sites.at(1, &["keyspace", "pin", "k", "1"], b"");

@@ -12,7 +12,7 @@ use crate::wan::relay::Site;
 use crate::wan::sites::{ARRIVES_WITHIN, SMALL_SEGMENTS, Sites, noise, records};
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn a_snapshot_that_is_interrupted_near_its_end_resumes() {
     const BYTES: usize = 2_500_000;
     let mut sites = Sites::start(BRANCH, 2, SMALL_SEGMENTS);
@@ -85,7 +85,7 @@ fn an_import_into_one_node_survives_an_outage() {
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn a_response_that_exceeds_the_send_window_is_not_taken_for_a_stalled_client() {
     let link = Link { kbit_per_second: 5_000, ..BRANCH };
     let (sites, mut rng) =
@@ -98,7 +98,7 @@ fn a_response_that_exceeds_the_send_window_is_not_taken_for_a_stalled_client() {
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn an_explicit_timeout_is_a_total_except_for_bulk_commands() {
     let (sites, mut rng) = (Sites::start(SLOW_BRANCH, 2, ""), Rng(1));
     // Each of these needs five seconds on the link.

@@ -9,7 +9,7 @@ use crate::wan::sites::{ARRIVES_WITHIN, Sites};
 const MIME_DB: &str = include_str!("../../../crates/polyarch-cli/src/demo/mime-db/db.json");
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn three_nodes_import_media_types_conflict_in_a_partition_and_converge() {
     let mut sites = Sites::start(MOBILE, 3, "");
     sites.start_far();

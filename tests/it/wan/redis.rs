@@ -6,7 +6,7 @@ use crate::wan::links::INTERCONTINENTAL;
 use crate::wan::sites::{ARRIVES_WITHIN, Sites};
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn counters_add_up_and_a_lock_holds_across_the_intercontinental_link() {
     let mut sites = Sites::start(INTERCONTINENTAL, 2, &open_gateway());
     sites.start_far();

@@ -32,7 +32,7 @@ fn a_branch_office_receives_everything() {
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn a_satellite_site_receives_everything() {
     everything_arrives(SATELLITE, SHORT);
 }

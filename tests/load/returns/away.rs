@@ -30,7 +30,7 @@ async fn a_member_that_was_away_for_long_returns_and_nothing_deleted_does() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn donor_and_receiver_may_be_killed_at_any_moment() {
     let _turn = turn().await;
     let (seed, mut rng) = Rng::from_environment();

@@ -18,7 +18,7 @@ const WRITERS: u64 = 16;
 const PIPELINED: u64 = 16;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn catching_up_moves_little_more_than_what_was_missed() {
     let _turn = turn_alone().await;
     let missed = size("POLYARCH_RETURN_KEYS", 10_000);

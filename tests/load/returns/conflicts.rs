@@ -18,13 +18,13 @@ const STEPS: usize = 60;
 type Pair = [(Dot, Option<String>); 2];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn three_members_tell_the_conflicts_of_a_random_history() {
     check_history(3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn so_do_five() {
     check_history(5).await;
 }

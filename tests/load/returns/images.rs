@@ -29,7 +29,7 @@ async fn what_an_old_image_lacks_comes_back_and_is_told_also_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn an_old_image_takes_writes_while_its_peers_are_down_and_nothing_is_lost() {
     let _turn = turn().await;
     for down in [&[1][..], &[1, 3]] {
@@ -52,7 +52,7 @@ async fn an_old_image_takes_writes_while_its_peers_are_down_and_nothing_is_lost(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn all_members_started_from_images_of_different_ages_end_equal_with_all_that_any_image_held() {
     let _turn = turn().await;
     let mut cluster = cluster("").await;

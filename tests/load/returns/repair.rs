@@ -18,7 +18,7 @@ const SMALL: &str = "[storage]\nsegment_mib = 1\nmemtable_mib = 1\ncheckpoint_lo
 type Damage = fn(&Path);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn what_only_a_damaged_member_has_is_kept_and_the_rest_comes_from_the_others() {
     let _turn = turn().await;
     let damages: [(Damage, bool); 4] = [
@@ -52,7 +52,7 @@ async fn what_only_a_damaged_member_has_is_kept_and_the_rest_comes_from_the_othe
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn what_follows_on_write_sets_that_are_nowhere_waits_is_told_and_can_be_taken_out() {
     let _turn = turn().await;
     let mut cluster = damaged_alone(|_| ()).await;

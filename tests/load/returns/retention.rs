@@ -29,7 +29,7 @@ struct Kept {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn with_a_member_dead_for_ever_the_others_keep_no_more_after_each_round_of_puts_and_deletes() {
     let _turn = turn().await;
     let keys = size("POLYARCH_RETURN_KEYS", 10_000);

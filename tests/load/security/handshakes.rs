@@ -20,7 +20,7 @@ const GROWTH_MIB_MAX: u64 = 16;
 const CONNECTED_MIB_MAX: u64 = 32;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn neither_one_address_nor_one_client_can_take_all_places() {
     let _turn = turn_alone().await;
     let mut field = Field::open().await;

@@ -52,7 +52,7 @@ impl Node {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn members_that_lie_or_keep_to_no_limits_lose_their_links_and_change_nothing() {
     let _turn = turn_alone().await;
     let mut field = Field::open().await;
@@ -85,7 +85,7 @@ async fn members_that_lie_or_keep_to_no_limits_lose_their_links_and_change_nothi
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn a_member_that_tells_two_nodes_different_histories_is_found_out() {
     let _turn = turn_alone().await;
     let mut field = Field::open().await;

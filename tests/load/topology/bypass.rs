@@ -30,14 +30,14 @@ async fn a_ring_closes_around_a_killed_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn the_next_hub_takes_over_from_a_killed_one() {
     let words = "star --hubs 1,2";
     kill_and_return(&Case { nodes: 5, words, topology: "star:1,2", victim: 1 }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn a_mesh_goes_on_without_a_killed_member() {
     kill_and_return(&Case { nodes: 6, words: "mesh", topology: "mesh", victim: 4 }).await;
 }

@@ -18,7 +18,7 @@ const WRITES_OF_EACH: usize = 200;
 const CROSSINGS_MAX: f64 = 1.1;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn bytes_on_links_are_close_to_one_crossing_for_each_receiver() {
     let _turn = turn().await;
     let mut cluster = cluster_with_keyspace(NODES as u32, KeyspaceKind::Lww, "").await;

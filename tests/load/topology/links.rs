@@ -26,7 +26,7 @@ async fn loaded(nodes: u32, words: &str, topology: &str, seed: u64) -> (Cluster,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn links_that_flap_leave_nothing_behind_once_they_are_stable() {
     let _turn = turn().await;
     let (seed, mut rng) = Rng::from_environment();
@@ -60,7 +60,7 @@ async fn links_that_flap_leave_nothing_behind_once_they_are_stable() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn spokes_that_reach_different_hubs_are_equal_all_the_same() {
     let _turn = turn().await;
     let (seed, _) = Rng::from_environment();
@@ -88,7 +88,7 @@ async fn spokes_that_reach_different_hubs_are_equal_all_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn a_link_that_one_end_refuses_is_gone_around() {
     let _turn = turn().await;
     let (seed, _) = Rng::from_environment();

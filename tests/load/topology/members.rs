@@ -54,7 +54,7 @@ async fn a_member_is_drained_under_load_removed_and_taken_back() {
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn a_removed_node_logs_its_removal_once_and_stops_redialling() {
     let mut cluster = Cluster::start(2);
     cluster.node(2).kill();
@@ -130,7 +130,7 @@ async fn nodes_that_meet_each_other_before_any_member_still_find_the_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn two_living_processes_of_one_member_take_no_writes_until_one_is_gone() {
     let _turn = turn().await;
     let mut cluster = cluster_with_keyspace(3, KeyspaceKind::Mv, "").await;

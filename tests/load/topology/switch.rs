@@ -21,7 +21,7 @@ const STEPS: [(&str, &str); 4] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 async fn every_switch_of_a_loaded_cluster_keeps_all_and_applies_nothing_twice() {
     let _turn = turn().await;
     let (seed, _) = Rng::from_environment();

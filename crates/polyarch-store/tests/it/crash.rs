@@ -449,7 +449,7 @@ fn a_failed_checkpoint_is_tried_again_and_nothing_is_missing_meanwhile() {
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn a_log_larger_than_memory_is_replayed_in_parts() {
     let mut world = World::new(8, config());
     for n in 0..4_000 {

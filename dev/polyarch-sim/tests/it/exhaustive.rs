@@ -46,7 +46,7 @@ fn every_order_of_four_puts_deletes_feeds_and_power_cuts_does() {
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn so_does_every_order_of_three_on_two_keys_that_have_values() {
     for kind in [KeyspaceKind::Mv, KeyspaceKind::Lww] {
         let orders = found(&search(Scope { events: 3, keys: 2, kind, has_values: true, ..ALL })).orders;
@@ -62,7 +62,7 @@ fn what_is_left_out_keeps_it_too() {
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/long runs it"]
 fn the_seeded_bugs_are_broken_by_so_many_events() {
     for (name, events) in BROKEN_BY {
         let bug = bugs::find(name);

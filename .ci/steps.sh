@@ -1,0 +1,89 @@
+# shellcheck shell=bash
+# What .ci/run and .ci/long share: the build settings, timed steps and the installation of packages.
+
+export CARGO_INCREMENTAL=0
+# A panic reports its line without debug information.
+export CARGO_PROFILE_DEV_DEBUG=false
+export CARGO_TERM_COLOR=never
+export CARGO_TERM_PROGRESS_WHEN=never
+export RUST_BACKTRACE=1
+
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+rows=()
+current=
+started=0
+
+# step NAME COMMAND...: runs a command under a heading and records its duration.
+step() {
+    current=$1
+    started=$SECONDS
+    shift
+    printf '\n=== %s\n$ %s\n' "$current" "$*"
+    "$@"
+    end_step
+}
+
+end_step() {
+    rows+=("| $current | $((SECONDS - started)) |")
+    printf -- '--- %s: %d s\n' "$current" "$((SECONDS - started))"
+    current=
+}
+
+print_summary() {
+    local status=$?
+    if [ -n "$current" ]; then
+        current="$current (FAILED)"
+        end_step
+    fi
+    [ -z "${POLYARCH_SKIP_MOUNTS:-}" ] || printf '\nNOT RUN: the tests of full disks, because mounts are not permitted.\n'
+    printf '\n| step | seconds |\n|---|---:|\n'
+    printf '%s\n' "${rows[@]}" "| **all** | $SECONDS |"
+    if [ "$status" -eq 0 ]; then
+        printf '\nAll steps passed.\n'
+    else
+        printf '\nFailed with status %d.\n' "$status"
+    fi
+}
+trap print_summary EXIT
+
+fail() {
+    printf 'error: %s\n' "$*" >&2
+    exit 1
+}
+
+# install_packages PACKAGE...: needs root and apt.
+install_packages() {
+    if [ "$(id -u)" -ne 0 ] || ! command -v apt-get > /dev/null; then
+        fail "install these packages first: $*"
+    fi
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@"
+}
+
+# need PROGRAM:PACKAGE...: installs the packages of the programs that are missing.
+need() {
+    local pair missing=()
+    for pair in "$@"; do
+        command -v "${pair%:*}" > /dev/null || missing+=("${pair#*:}")
+    done
+    [ ${#missing[@]} -eq 0 ] || install_packages "${missing[@]}"
+}
+
+# Installs what `cargo test --workspace` needs.
+prepare_tests() {
+    command -v cargo > /dev/null || fail 'cargo is missing: install the Rust version that Cargo.toml names'
+    need cc:gcc c++:g++ git:git openssl:openssl redis-server:redis-server redis-cli:redis-tools curl:curl jq:jq \
+        python3:python3 node:nodejs kill:procps
+    [ -e /usr/include/stdio.h ] || install_packages libc6-dev
+    # The tests of full disks mount file systems in their own namespaces.
+    if ! unshare -rm mount -t tmpfs tmpfs /tmp && ! unshare -m mount -t tmpfs tmpfs /tmp; then
+        export POLYARCH_SKIP_MOUNTS=1
+    fi
+    cargo --version
+    cargo fetch --locked
+}
+
+# built NAME: the path of a binary that `cargo test --workspace` has built.
+built() {
+    printf '%s/debug/%s' "$target" "$1"
+}
