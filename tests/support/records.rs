@@ -39,13 +39,19 @@ impl Cluster {
 
 /// Counts the records in a node's store, including those that reads hide.
 pub(crate) async fn stored_records(client: &Client, keyspace_id: &str) -> usize {
-    let (mut count, mut next) = (0, Some(Bytes::new()));
+    stored_keys(client, keyspace_id).await.len()
+}
+
+/// The keys of those records.
+pub(crate) async fn stored_keys(client: &Client, keyspace_id: &str) -> Vec<Bytes> {
+    let mut keys = Vec::new();
+    let mut next = Some(Bytes::new());
     while let Some(from) = next {
         let scan = BucketScan { buckets: (0..DIGEST_BUCKETS as u16).collect(), from, limit: 1_000 };
         let page = client.scan_buckets(scan).await.expect("the node responds");
-        count +=
-            page.records.iter().filter(|RecordOutline { key, .. }| key.keyspace().to_string() == keyspace_id).count();
+        let all = page.records.iter().map(|RecordOutline { key, .. }| key);
+        keys.extend(all.filter(|key| key.keyspace().to_string() == keyspace_id).map(|key| key.key_bytes()));
         next = page.next;
     }
-    count
+    keys
 }

@@ -1,9 +1,9 @@
 //! Expiry: a delete that is scheduled for a wall-clock time.
 //!
 //! An [`Expiry`] is a sibling of the field `expires` in the record of the values that it covers. It holds a deadline and
-//! the dots of those values, and also covers the values of its own write set. A value's deadline is the latest among the
-//! expiries that cover it, and a value that none covers never expires. A concurrent put therefore survives, and of two
-//! concurrent deadlines the later one applies.
+//! the dots of those values, and also covers the values of its own write set. A value that none covers never expires, so a
+//! concurrent put survives. Otherwise it has the first of their deadlines that no concurrent
+//! [lifetime](crate::lifetime) extends. The renewal of a value also extends that of a put which replaced it concurrently.
 //!
 //! Reads hide expired values ([`Record::visible`]), and an ordinary delete removes them later ([`garbage`]). Until then
 //! they stay in the record, so no clock affects the digest.
@@ -15,6 +15,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::document::FieldWrite;
+use crate::lifetime::{History, Lifetime};
 use crate::{Dot, Field, FieldPath, Record, Sibling, append_encoded, seeded_bug};
 
 /// The field that holds a record's expiries.
@@ -49,6 +50,27 @@ impl Expiry {
     }
 }
 
+/// What follows an [`Expiry`] since level 4.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Details {
+    /// `None` if the write only copied the deadline.
+    at_ms: Option<u64>,
+    earlier: History,
+    /// Whether the write replaced all expiries of its node, so that any other renewal is concurrent with it.
+    is_sole: bool,
+    /// Whether it is that of [`Update::Rewritten`].
+    is_rewrite: bool,
+}
+
+/// The format in which expiries are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    /// That of 0.3, in which the latest of concurrent deadlines always applies.
+    DeadlineOnly,
+    /// With the history that shows whether an extension was in time.
+    WithHistory,
+}
+
 /// What a write does to a record's deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Update {
@@ -60,6 +82,9 @@ pub enum Update {
     Written(u64),
     /// All values expire at this time, which may be [`NEVER`].
     All(u64),
+    /// As [`Update::All`], for the put of a document. The fields that it leaves unchanged count as written again, so no
+    /// earlier concurrent deadline removes them.
+    Rewritten(u64),
 }
 
 /// The time that decides expiry, given its last value and the wall clock.
@@ -93,6 +118,11 @@ pub fn deadline(record: &Record, now_ms: u64) -> Option<u64> {
     values(record).map(|(_, sibling)| deadlines.get(sibling.dot)).filter(|deadline| *deadline > now_ms).max()
 }
 
+/// The deadline of the value that the write set `dot` put into a record, which may be [`NEVER`].
+pub fn deadline_of_value(record: &Record, dot: Dot) -> u64 {
+    Deadlines::of(record).get(dot)
+}
+
 /// The deletes that remove the values that expired by `now_ms`, and the expiries that then cover nothing.
 pub fn garbage(record: &Record, now_ms: u64) -> Vec<FieldWrite> {
     if !record.has_expiry() {
@@ -102,14 +132,20 @@ pub fn garbage(record: &Record, now_ms: u64) -> Vec<FieldWrite> {
     let mut writes = Writes::default();
     writes.supersede_expired(record, &deadlines, now_ms);
     let survivors = writes.survivors(record);
-    writes.replace_expiries(record, &survivors, |_| false, None);
+    writes.remove_expiries(&deadlines, &survivors, |_| false);
     writes.into_vec()
 }
 
 /// Completes the writes that an edit makes to `record.visible(now_ms)`: applies `update`, and removes the record's
 /// [`garbage`]. A delete thus also removes values that have expired only by this node's clock. Setting the deadline of
 /// an absent key writes nothing.
-pub fn complete(record: &Record, now_ms: u64, writes: Vec<FieldWrite>, update: Update) -> Vec<FieldWrite> {
+pub fn complete(
+    record: &Record,
+    now_ms: u64,
+    writes: Vec<FieldWrite>,
+    update: Update,
+    format: Format,
+) -> Vec<FieldWrite> {
     let deadlines = Deadlines::of(record);
     let puts = writes.iter().any(|write| write.put.is_some());
     let is_edited = puts || writes.iter().any(|write| !write.supersedes.is_empty());
@@ -119,6 +155,8 @@ pub fn complete(record: &Record, now_ms: u64, writes: Vec<FieldWrite>, update: U
     let mut finite = survivors.clone();
     finite.retain(|dot| deadlines.get(*dot) != NEVER);
 
+    let is_rewrite = matches!(update, Update::Rewritten(_));
+    let update = if let Update::Rewritten(deadline_ms) = update { Update::All(deadline_ms) } else { update };
     let covering =
         |deadline_ms, dots: &BTreeSet<Dot>| Some(Expiry { deadline_ms, dots: dots.iter().copied().collect() });
     let (expiry, is_replaced): (_, fn(&Expiry) -> bool) = match update {
@@ -141,7 +179,20 @@ pub fn complete(record: &Record, now_ms: u64, writes: Vec<FieldWrite>, update: U
     if !is_edited && survivors.is_empty() && matches!(update, Update::All(_)) {
         return Vec::new();
     }
-    writes.replace_expiries(record, &survivors, is_replaced, expiry.as_ref());
+    let replaced = writes.remove_expiries(&deadlines, &survivors, is_replaced);
+    if let Some(expiry) = expiry {
+        let mut bytes = expiry.encode().to_vec();
+        if format == Format::WithHistory {
+            let details = Details {
+                at_ms: (update != Update::Renew).then_some(now_ms),
+                earlier: deadlines.history(&replaced, now_ms),
+                is_sole: replaced.len() == deadlines.stored.len(),
+                is_rewrite,
+            };
+            append_encoded(&details, &mut bytes);
+        }
+        writes.at(&FIELD.into()).put = Some(bytes.into());
+    }
     writes.into_vec()
 }
 
@@ -150,35 +201,86 @@ fn field(record: &Record) -> Option<&Field> {
     Some(&record.fields()[at])
 }
 
-/// The readable expiries of a record, each with its dot.
-fn expiries(record: &Record) -> impl Iterator<Item = (Dot, Expiry)> {
-    let siblings = field(record).into_iter().flat_map(Field::siblings);
-    siblings.filter_map(|sibling| Some((sibling.dot, Expiry::decode(&sibling.value)?)))
-}
-
 /// All siblings of a record except its expiries.
 fn values(record: &Record) -> impl Iterator<Item = (&FieldPath, &Sibling)> {
     let fields = record.fields().iter().filter(|field| field.path().as_str() != FIELD);
     fields.flat_map(|field| field.siblings().iter().map(move |sibling| (field.path(), sibling)))
 }
 
-/// The deadline of each covered dot of a record.
-struct Deadlines(BTreeMap<Dot, u64>);
+/// A readable value of the field [`FIELD`].
+struct Stored {
+    dot: Dot,
+    expiry: Expiry,
+    lifetime: Lifetime,
+    is_sole: bool,
+    is_rewrite: bool,
+    /// Whether it has a history, and was set for values that existed before.
+    is_renewal: bool,
+}
+
+impl Stored {
+    fn read(sibling: &Sibling) -> Option<Self> {
+        let (mut expiry, rest) = postcard::take_from_bytes::<Expiry>(sibling.value.strip_prefix(&[VERSION])?).ok()?;
+        expiry.dots.sort_unstable();
+        let details = postcard::from_bytes::<Details>(rest).ok();
+        let is_renewal = details.is_some() && !expiry.dots.is_empty();
+        let is_sole = details.as_ref().is_some_and(|details| details.is_sole);
+        let is_rewrite = details.as_ref().is_some_and(|details| details.is_rewrite);
+        let history = match details {
+            Some(Details { at_ms: Some(at_ms), earlier, .. }) => earlier.with(at_ms, sibling.dot),
+            Some(copied) => copied.earlier,
+            None => History::unknown(sibling),
+        };
+        let lifetime = Lifetime { deadline_ms: expiry.deadline_ms, history };
+        Some(Self { dot: sibling.dot, expiry, lifetime, is_sole, is_rewrite, is_renewal })
+    }
+
+    fn covers(&self, dot: Dot) -> bool {
+        self.dot == dot || self.expiry.dots.binary_search(&dot).is_ok()
+    }
+}
+
+/// The expiries of a record.
+struct Deadlines {
+    stored: Vec<Stored>,
+}
 
 impl Deadlines {
     fn of(record: &Record) -> Self {
-        let mut deadlines = BTreeMap::new();
-        for (own, Expiry { deadline_ms, dots }) in expiries(record) {
-            for dot in dots.into_iter().chain([own]) {
-                let deadline = deadlines.entry(dot).or_insert(deadline_ms);
-                *deadline = deadline_ms.max(*deadline);
-            }
-        }
-        Self(deadlines)
+        Self { stored: field(record).into_iter().flat_map(Field::siblings).filter_map(Stored::read).collect() }
     }
 
+    /// The deadline of a value.
     fn get(&self, dot: Dot) -> u64 {
-        self.0.get(&dot).copied().unwrap_or(NEVER)
+        if let [only] = &self.stored[..] {
+            return if only.covers(dot) { only.expiry.deadline_ms } else { NEVER };
+        }
+        let applying = self.applying(dot);
+        let is_extended = |shorter: &Stored| {
+            applying.iter().any(|longer| {
+                let is_rewritten =
+                    longer.is_rewrite && longer.covers(dot) && longer.expiry.deadline_ms > shorter.expiry.deadline_ms;
+                is_rewritten || longer.lifetime.extends(&shorter.lifetime)
+            })
+        };
+        applying.iter().filter(|one| !is_extended(one)).map(|one| one.expiry.deadline_ms).min().unwrap_or(NEVER)
+    }
+
+    /// The expiries that cover a value, and the concurrent renewals that extend those.
+    fn applying(&self, dot: Dot) -> Vec<&Stored> {
+        let (mut applying, others): (Vec<_>, Vec<_>) = self.stored.iter().partition(|one| one.covers(dot));
+        let extends = |renewal: &&Stored| {
+            renewal.is_renewal && applying.iter().any(|one| one.is_sole && renewal.lifetime.extends(&one.lifetime))
+        };
+        let renewals: Vec<_> = others.into_iter().filter(extends).collect();
+        applying.extend(renewals);
+        applying
+    }
+
+    /// What a new expiry stores of those that it replaces. A lifetime that has ended is not continued.
+    fn history(&self, replaced: &[Dot], now_ms: u64) -> History {
+        let continued = self.stored.iter().filter(|one| replaced.contains(&one.dot) && one.expiry.deadline_ms > now_ms);
+        History::continuing(continued.map(|one| &one.lifetime))
     }
 }
 
@@ -214,19 +316,19 @@ impl Writes {
             .collect()
     }
 
-    /// Writes `new` instead of the expiries that cover no survivor or for which `is_replaced` holds.
-    fn replace_expiries(
+    /// Removes the expiries that apply to no survivor or for which `is_replaced` holds, and returns their dots.
+    fn remove_expiries(
         &mut self,
-        record: &Record,
+        deadlines: &Deadlines,
         survivors: &BTreeSet<Dot>,
         is_replaced: fn(&Expiry) -> bool,
-        new: Option<&Expiry>,
-    ) {
-        let covers_survivor = |own, held: &Expiry| held.dots.iter().chain([&own]).any(|dot| survivors.contains(dot));
-        let replaced = expiries(record).filter(|(own, held)| is_replaced(held) || !covers_survivor(*own, held));
-        let write = self.at(&FIELD.into());
-        write.supersedes = replaced.map(|(own, _)| own).collect();
-        write.put = new.map(Expiry::encode);
+    ) -> Vec<Dot> {
+        let needed: BTreeSet<Dot> =
+            survivors.iter().flat_map(|dot| deadlines.applying(*dot)).map(|one| one.dot).collect();
+        let removed = deadlines.stored.iter().filter(|one| is_replaced(&one.expiry) || !needed.contains(&one.dot));
+        let removed: Vec<Dot> = removed.map(|one| one.dot).collect();
+        self.at(&FIELD.into()).supersedes.clone_from(&removed);
+        removed
     }
 
     /// In order of fields, so an expiry is deleted after its values.

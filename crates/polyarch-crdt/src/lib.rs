@@ -23,6 +23,7 @@ mod dot;
 mod encoding;
 pub mod expiry;
 mod hlc;
+pub mod lifetime;
 pub mod merge;
 mod number;
 mod record;

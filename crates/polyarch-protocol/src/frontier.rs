@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, seeded_bug};
+use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, redis, seeded_bug};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
@@ -126,7 +126,12 @@ impl Frontier {
             let record = records.record_mut(&key)?;
             let field_change =
                 FieldChange { path: &change.field, supersedes: &change.supersedes, put: change.effect.value() };
+            let is_redis = change.keyspace.is_redis();
+            let hid_increments = is_redis && redis::hides_increments(record);
+            let increments = if hid_increments { redis::increments(record) } else { Vec::new() };
             let outcome = record.apply(write_set.dot, write_set.hlc, &field_change, self.heads.applied());
+            let hides_increments = is_redis && redis::hides_increments(record);
+            summary.conflicts += usize::from(hides_increments && !hid_increments && outcome.added);
             summary.conflicts += usize::from(outcome.is_conflict() && can_differ(change));
             if outcome.is_conflict() && change.keyspace.is_of_clients() {
                 summary.contested.extend(ContestedField::of(&key, change, record.siblings(&change.field)));
@@ -153,8 +158,10 @@ impl Frontier {
                 meets_shape_of_others,
                 left_alone,
                 settles_shape: settled_shapes.contains(&at),
+                increments: &increments,
             };
-            if records.ledger().is_some_and(|notes| noted.write(notes, &mut keeps_lone_value))
+            let has_increments = hid_increments || hides_increments;
+            if records.ledger().is_some_and(|notes| noted.write(notes, &mut keeps_lone_value) || has_increments)
                 && in_conflict.last() != Some(&key)
             {
                 in_conflict.push(key);

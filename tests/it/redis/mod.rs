@@ -2,6 +2,7 @@
 
 mod access;
 mod commands;
+mod deadlines;
 mod limits;
 mod sites;
 

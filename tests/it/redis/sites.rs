@@ -13,7 +13,8 @@ const OUTCOMES: &[(&str, &str, &str, &str, &str, bool)] = &[
     ("SET K 10", "INCRBY K 1", "INCRBY K 2", "GET K", "13", false),
     ("HSET K f 10", "HINCRBY K f 1", "HINCRBY K f 2", "HGET K f", "13", false),
     ("INCRBY K 15", "INCR K", "SET K 100", "GET K", "101", false),
-    ("SET K 10", "SET K abc", "INCR K", "GET K", "abc", false),
+    ("SET K 10", "SET K abc", "INCR K", "GET K", "abc", true),
+    ("HSET K f 10", "HSET K f abc", "HINCRBY K f 5", "HGET K f", "abc", true),
     ("INCRBY K 15", "INCR K", "DEL K", "GET K; TTL K", "1; -1", false),
     ("SET K 15 EXAT @10", "INCR K", "DEL K", "GET K; EXPIRETIME K", "1; @10", false),
     ("SET K x", "SET K y", "DEL K", "GET K", "y", false),
@@ -25,7 +26,9 @@ const OUTCOMES: &[(&str, &str, &str, &str, &str, bool)] = &[
     ("SADD K m n", "SREM K m", "SREM K n", "EXISTS K; TYPE K", "0; none", false),
     ("", "SET K x", "HSET K f 1", "TYPE K; HGETALL K", "hash; [f 1]", true),
     ("", "SADD K m", "HSET K f 1", "TYPE K; HGETALL K", "hash; [f 1]", true),
-    ("", "HSET K f 1", "INCR K", "TYPE K; HGETALL K", "hash; [f 1]", false),
+    ("", "HSET K f 1", "INCR K", "TYPE K; HGETALL K", "hash; [f 1]", true),
+    ("", "SET K x", "SET K y EXAT @10", "GET K; TTL K", "y; -1", true),
+    ("INCR K", "EXPIREAT K @10; DEL K", "INCR K", "GET K; EXPIRETIME K", "1; @10", false),
     ("SET K x EXAT @05", "EXPIREAT K @50", "EXPIREAT K @10", "EXPIRETIME K", "@50", false),
     ("SET K x EXAT @05", "PERSIST K", "EXPIREAT K @10", "TTL K", "-1", false),
     ("SET K x", "SET K y", "EXPIREAT K @10", "GET K; TTL K", "y; -1", false),
@@ -50,7 +53,7 @@ async fn concurrent_commands_have_the_documented_outcomes_and_a_flush_leaves_no_
     cluster.wait_until_equal(&[1, 2, 3], WITHIN);
 
     b.expect("GET new", "2");
-    assert!(a.run("POLYARCH.EXPLAIN row-17").contains("part value rule sum result nil"));
+    assert!(a.run("POLYARCH.EXPLAIN row-18").contains("part value rule sum result nil"));
     let conflicts = |id| -> BTreeSet<String> {
         let listed = cluster.at(id, "conflicts list --all --json").ok().json_lines();
         let differing = listed.iter().filter(|conflict| conflict["state"] != "benign");

@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::CommandError;
 use super::draft::{Draft, Part, decode};
-use crate::{Dot, Origin, Sibling, lww, seeded_bug};
+use super::{CommandError, hides_increments};
+use crate::{Dot, Hlc, Origin, Sibling, lww, seeded_bug};
 
 /// What an origin has added since its write set number `start`.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -64,8 +64,25 @@ impl Draft {
     }
 
     pub(super) fn reset(&mut self) {
-        self.remove(Part::Value);
-        let of_others = self.decoded::<Total>(Part::Totals).filter(|(one, _)| one.dot.origin != self.own.origin);
+        if hides_increments(&self.record) {
+            // The conflict ledger records the values that one change supersedes together.
+            let hidden: Vec<Dot> = self.get(Part::Totals).iter().map(|total| total.dot).collect();
+            hidden.into_iter().for_each(|dot| self.name_as_superseded(Part::Value, dot));
+        }
+        self.reset_if(|_| true);
+    }
+
+    /// Removes the strings and totals that a key's horizon hides.
+    pub(super) fn hide(&mut self, horizon: Option<Hlc>) {
+        if let Some(horizon) = horizon {
+            self.reset_if(|one| one.hlc <= horizon);
+        }
+    }
+
+    fn reset_if(&mut self, is_reset: impl Fn(&Sibling) -> bool) {
+        self.remove_if(Part::Value, &is_reset);
+        let totals = self.decoded::<Total>(Part::Totals).filter(|(one, _)| is_reset(one));
+        let of_others = totals.filter(|(one, _)| one.dot.origin != self.own.origin);
         let new: Vec<Mark> = of_others.map(|(one, total)| Mark { dot: one.dot, sum: total.sum }).collect();
         if !new.is_empty() && !seeded_bug("reset-without-marks") {
             let mut marks = self.marks();
@@ -73,7 +90,7 @@ impl Draft {
             self.remove(Part::Marks);
             self.put_encoded(Part::Marks, &marks.into_values().collect::<Vec<_>>());
         }
-        self.remove(Part::Totals);
+        self.remove_if(Part::Totals, is_reset);
     }
 
     /// Adds to the cell and returns its new value. `not_integer` is the error for a cell that holds other text.

@@ -10,9 +10,24 @@ use super::draft::{Draft, Part};
 use super::head::Head;
 use super::keys::PageBuilder;
 use super::{CommandError, Page, Place, Reply, SetOperator, Type};
+use crate::Hlc;
 
 /// A collection of up to this many elements is scanned in one page, as in Redis.
 const PAGE_ELEMENTS_MIN: u32 = 128;
+
+/// The visible elements of one type that a key has.
+#[derive(Clone, Copy)]
+pub(super) struct Elements<'a> {
+    pub(super) key: &'a [u8],
+    pub(super) of: Type,
+    pub(super) horizon: Option<Hlc>,
+}
+
+impl Head {
+    pub(super) fn elements(&self, of: Type) -> Elements<'_> {
+        Elements { key: &self.record_key[1..], of, horizon: self.timeline.horizon() }
+    }
+}
 
 impl<S: Source> Database<'_, S> {
     pub(super) fn element(&mut self, key: &[u8], of: Type, element: &[u8]) -> Outcome<Option<Bytes>, S> {
@@ -22,7 +37,14 @@ impl<S: Source> Database<'_, S> {
 
     fn element_of(&mut self, head: &Head, element: &[u8]) -> Result<Option<Bytes>, S::Error> {
         let Some(of) = head.of else { return Ok(None) };
-        Ok(self.draft(&Place::element(&head.key(), of, element))?.value())
+        Ok(self.element_draft(head, &Place::element(&head.key(), of, element))?.value())
+    }
+
+    /// An element's record without the values that the key's horizon hides.
+    fn element_draft(&mut self, head: &Head, record_key: &[u8]) -> Result<Draft, S::Error> {
+        let mut draft = self.draft(record_key)?;
+        draft.hide(head.timeline.horizon());
+        Ok(draft)
     }
 
     pub(super) fn get_field(&mut self, key: &[u8], field: &[u8]) -> Outcome<Reply, S> {
@@ -65,16 +87,22 @@ impl<S: Source> Database<'_, S> {
         page: &Page,
     ) -> Outcome<Reply, S> {
         let mut builder = PageBuilder::new(page.count.max(PAGE_ELEMENTS_MIN));
-        if self.collection(key, of)?.of.is_some() {
-            self.visit_elements(key, of, page.after.as_deref(), builder.expected(), |this, element, draft| {
-                let flow = builder.examine(&element);
-                if flow.is_continue() && this.is_match(pattern, &element)? {
-                    for item in [element].into_iter().chain(draft.value().filter(|_| of == Type::Hash)) {
-                        builder.push(this.reserved(item)?);
+        let head = self.collection(key, of)?;
+        if head.of.is_some() {
+            self.visit_elements(
+                head.elements(of),
+                page.after.as_deref(),
+                builder.expected(),
+                |this, element, draft| {
+                    let flow = builder.examine(&element);
+                    if flow.is_continue() && this.is_match(pattern, &element)? {
+                        for item in [element].into_iter().chain(draft.value().filter(|_| of == Type::Hash)) {
+                            builder.push(this.reserved(item)?);
+                        }
                     }
-                }
-                Ok(flow)
-            })?;
+                    Ok(flow)
+                },
+            )?;
         }
         Ok(builder.finish())
     }
@@ -120,7 +148,7 @@ impl<S: Source> Database<'_, S> {
         for (element, value) in elements {
             // Each element repeats the key.
             let record_key = self.reserved(Place::element(key, of, &element))?;
-            let mut draft = self.draft(&record_key)?;
+            let mut draft = self.element_draft(&head, &record_key)?;
             added += i64::from(!draft.has_value());
             draft.set_value(value);
             self.store(record_key, draft);
@@ -136,7 +164,7 @@ impl<S: Source> Database<'_, S> {
     pub(super) fn increment_field(&mut self, key: &[u8], field: &[u8], amount: i64) -> Outcome<Reply, S> {
         let mut head = self.collection_to_extend(key, Type::Hash)?;
         let record_key = Place::element(key, Type::Hash, field);
-        let mut draft = self.draft(&record_key)?;
+        let mut draft = self.element_draft(&head, &record_key)?;
         let sum = draft.increment(amount, CommandError::FieldNotInteger).map_err(Failure::Command)?;
         self.store(record_key, draft);
         head.mark_as(Type::Hash);
@@ -148,7 +176,7 @@ impl<S: Source> Database<'_, S> {
         let (head, mut removed) = (self.collection(key, of)?, 0);
         for element in elements.iter().filter(|_| head.of.is_some()) {
             let record_key = Place::element(key, of, element);
-            let mut draft = self.draft(&record_key)?;
+            let mut draft = self.element_draft(&head, &record_key)?;
             if draft.has_value() {
                 draft.reset();
                 self.store(record_key, draft);
@@ -158,7 +186,7 @@ impl<S: Source> Database<'_, S> {
         if removed > 0 {
             // If a collection is emptied in order, a scan from its start would skip all earlier deletes each time.
             let last = elements.last().map(|last| &last[..]);
-            match self.has_elements(key, of, last)? || self.has_elements(key, of, None)? {
+            match self.has_elements(head.elements(of), last)? || self.has_elements(head.elements(of), None)? {
                 true => self.note_modified(&head),
                 false => self.delete(head)?,
             }
@@ -170,15 +198,15 @@ impl<S: Source> Database<'_, S> {
     fn collection_to_extend(&mut self, key: &[u8], of: Type) -> Outcome<Head, S> {
         let mut head = self.collection(key, of)?;
         let has_deadline = head.draft.has(Part::Ttl) || head.draft.has(Part::Kept);
-        if head.of.is_none() || (has_deadline && !self.has_elements(key, of, None)?) {
+        if head.of.is_none() || (has_deadline && !self.has_elements(head.elements(of), None)?) {
             self.clear(&mut head)?;
         }
         Ok(head)
     }
 
-    pub(super) fn has_elements(&mut self, key: &[u8], of: Type, after: Option<&[u8]>) -> Result<bool, S::Error> {
+    pub(super) fn has_elements(&mut self, elements: Elements<'_>, after: Option<&[u8]>) -> Result<bool, S::Error> {
         let mut is_found = false;
-        self.visit_elements(key, of, after, 1, |_, _, _| {
+        self.visit_elements(elements, after, 1, |_, _, _| {
             is_found = true;
             Ok(Break(()))
         })?;
@@ -192,7 +220,7 @@ impl<S: Source> Database<'_, S> {
         mut visit: impl FnMut(&mut Self, Bytes, Bytes) -> Result<(), S::Error>,
     ) -> Result<(), S::Error> {
         let Some(of) = head.of else { return Ok(()) };
-        self.visit_elements(&head.key(), of, None, PAGE_RECORDS, |this, element, draft| {
+        self.visit_elements(head.elements(of), None, PAGE_RECORDS, |this, element, draft| {
             visit(this, element, draft.value().unwrap_or_default()).map(Continue)
         })
     }
@@ -200,17 +228,19 @@ impl<S: Source> Database<'_, S> {
     /// Visits the live elements after the element `after`.
     pub(super) fn visit_elements(
         &mut self,
-        key: &[u8],
-        of: Type,
+        Elements { key, of, horizon }: Elements<'_>,
         after: Option<&[u8]>,
         expected: usize,
         mut visit: impl FnMut(&mut Self, Bytes, &Draft) -> Result<ControlFlow<()>, S::Error>,
     ) -> Result<(), S::Error> {
         let (prefix, after) = (Place::element(key, of, b""), after.map(|after| Place::element(key, of, after)));
-        self.scan(&prefix, after, expected, |this, record_key, draft| match draft.has_value() {
+        self.scan(&prefix, after, expected, |this, record_key, mut draft| {
+            draft.hide(horizon);
+            if !draft.has_value() {
+                return Ok(Continue(()));
+            }
             // A slice would keep a copy of the key in memory for each element.
-            true => visit(this, Bytes::copy_from_slice(&record_key[prefix.len()..]), &draft),
-            false => Ok(Continue(())),
+            visit(this, Bytes::copy_from_slice(&record_key[prefix.len()..]), &draft)
         })
     }
 }

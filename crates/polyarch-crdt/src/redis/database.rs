@@ -5,11 +5,13 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 
+use super::collections::Elements;
 use super::draft::{Draft, Part};
-use super::head::Head;
+use super::head::{Clock, Head};
+use super::timeline::Timeline;
 use super::{Command, CommandError, Operation, Place, Reply, Type, glob};
 use crate::document::FieldWrite;
-use crate::{Dot, Origin, Record, lww};
+use crate::{Dot, Hlc, Origin, Record, lww};
 
 /// The most records that are requested from a [`Source`] at a time.
 pub(super) const PAGE_RECORDS: usize = 512;
@@ -61,6 +63,8 @@ pub struct SourcePage {
 pub struct Transaction {
     dot: Dot,
     pub(super) now_ms: u64,
+    /// See [`Transaction::with_histories`].
+    timestamp: Option<Hlc>,
     drafts: BTreeMap<Bytes, Draft>,
     modified: Vec<Bytes>,
     /// Bytes of write set that remain for deleting collections and databases.
@@ -73,7 +77,17 @@ impl Transaction {
     /// written yet is [`Origin::RESERVED`]. Deletes of collections and databases stop after about `delete_bytes_max`.
     pub fn new(dot: Dot, now_ms: u64, delete_bytes_max: usize) -> Self {
         let (drafts, modified) = Default::default();
-        Self { dot, now_ms, drafts, modified, delete_bytes: delete_bytes_max, is_incomplete: false }
+        Self { dot, now_ms, timestamp: None, drafts, modified, delete_bytes: delete_bytes_max, is_incomplete: false }
+    }
+
+    /// Writes deadlines with their histories, which 0.3 does not know. `timestamp` is at most that of the commit.
+    #[must_use]
+    pub fn with_histories(self, timestamp: Hlc) -> Self {
+        Self { timestamp: Some(timestamp), ..self }
+    }
+
+    fn clock(&self) -> Clock {
+        Clock { now_ms: self.now_ms, timestamp: self.timestamp }
     }
 
     /// A transaction that will not be committed.
@@ -269,32 +283,41 @@ impl<S: Source> Database<'_, S> {
 
     /// The type is that of the latest string or marker. A marker counts only while it has a live element, since
     /// concurrent removals can empty a collection.
-    pub(super) fn interpret(&mut self, record_key: Bytes, draft: Draft) -> Result<Head, S::Error> {
+    pub(super) fn interpret(&mut self, record_key: Bytes, mut draft: Draft) -> Result<Head, S::Error> {
+        let timeline = Timeline::of(&draft);
+        let horizon = timeline.horizon();
+        draft.hide(horizon);
         let latest = |of: Type| lww(draft.get(of.part())).map(|one| (one.hlc, one.dot));
         let (mut of, mut written) = (draft.has_value().then_some(Type::String), latest(Type::String));
         for collection in [Type::Hash, Type::Set] {
-            if latest(collection) > written && self.has_elements(&record_key[1..], collection, None)? {
+            if latest(collection) > written
+                && self.has_elements(Elements { key: &record_key[1..], of: collection, horizon }, None)?
+            {
                 (of, written) = (Some(collection), latest(collection));
             }
         }
-        Ok(Head::new(record_key, draft, of, self.transaction.now_ms))
+        Ok(Head::new(record_key, draft, timeline, of, self.transaction.clock()))
     }
 
     /// Deletes all that is stored of a key, including expired and hidden values. The caller stores the head.
     pub(super) fn clear(&mut self, head: &mut Head) -> Result<(), S::Error> {
-        // One element stays until the last batch, so that the key exists until then.
-        self.clear_keeping(head, 1)
+        self.delete_elements(head, 1)?;
+        head.clear();
+        Ok(())
     }
 
-    /// `inseparable` is the number of elements of each type that are deleted only together with the head.
-    pub(super) fn clear_keeping(&mut self, head: &mut Head, inseparable: usize) -> Result<(), S::Error> {
+    /// `inseparable` is the number of visible elements of each type that are deleted only together with the head. With
+    /// one, the key exists until the last batch.
+    pub(super) fn delete_elements(&mut self, head: &Head, inseparable: usize) -> Result<(), S::Error> {
+        let horizon = head.timeline.horizon();
         for of in [Type::Hash, Type::Set].into_iter().filter(|of| head.draft.has(of.part())) {
             let mut deleted = 0;
             self.scan(&Place::element(&head.key(), of, b""), None, PAGE_RECORDS, |this, record_key, mut draft| {
                 if draft.has_value() {
+                    let is_visible = Some(draft.latest_write()) > horizon;
                     draft.reset();
-                    deleted += 1;
-                    if deleted > inseparable {
+                    deleted += usize::from(is_visible);
+                    if deleted > inseparable || !is_visible {
                         return Ok(this.store_separable(record_key, draft));
                     }
                     this.store(record_key, draft);
@@ -302,7 +325,6 @@ impl<S: Source> Database<'_, S> {
                 Ok(ControlFlow::Continue(()))
             })?;
         }
-        head.clear();
         Ok(())
     }
 
@@ -314,8 +336,10 @@ impl<S: Source> Database<'_, S> {
         if draft.has_value() || draft.has(if of == Type::Hash { Part::Set } else { Part::Hash }) {
             return self.head_of(key, of);
         }
-        let of = draft.has(of.part()).then_some(of);
-        Ok(Head::new(record_key, draft, of, self.transaction.now_ms))
+        let timeline = Timeline::of(&draft);
+        let horizon = timeline.horizon();
+        let of = draft.get(of.part()).iter().any(|marker| Some(marker.hlc) > horizon).then_some(of);
+        Ok(Head::new(record_key, draft, timeline, of, self.transaction.clock()))
     }
 
     /// Visits the records with a prefix in key order. `expected` is about how many will be visited.

@@ -27,6 +27,8 @@ pub enum Part {
     Set,
     /// Deadlines.
     Ttl,
+    /// Deadlines that have passed, and hide the values that were written before them.
+    Passed,
     /// The deadline under which the total or marker with the same dot was written.
     Kept,
     /// The totals that a `SET` or `DEL` has reset.
@@ -36,7 +38,8 @@ pub enum Part {
 }
 
 impl Part {
-    const ALL: [Self; 7] = [Self::Value, Self::Hash, Self::Set, Self::Ttl, Self::Kept, Self::Marks, Self::Totals];
+    const ALL: [Self; 8] =
+        [Self::Value, Self::Hash, Self::Set, Self::Ttl, Self::Passed, Self::Kept, Self::Marks, Self::Totals];
 
     /// The field's path. Those of the three types contain each other, so the ledger records concurrent types as it
     /// records concurrent shapes of a document.
@@ -46,6 +49,7 @@ impl Part {
             Self::Hash => "/type",
             Self::Set => "/type/set",
             Self::Ttl => "ttl",
+            Self::Passed => "passed",
             Self::Kept => "kept",
             Self::Marks => "marks",
             Self::Totals => "totals",
@@ -55,6 +59,12 @@ impl Part {
     /// The part with this path.
     pub fn of(path: &FieldPath) -> Option<Self> {
         Self::ALL.into_iter().find(|part| part.path() == path.as_str())
+    }
+
+    /// The values of this part in a record.
+    pub(super) fn siblings(self, record: &Record) -> &[Sibling] {
+        let field = record.fields().iter().find(|field| field.path().as_str() == self.path());
+        field.map_or(&[], |field| field.siblings())
     }
 }
 
@@ -74,12 +84,25 @@ impl Draft {
     }
 
     pub(super) fn get(&self, part: Part) -> &[Sibling] {
-        let field = self.record.fields().iter().find(|field| field.path().as_str() == part.path());
-        field.map_or(&[], |field| field.siblings())
+        part.siblings(&self.record)
     }
 
     pub(super) fn has(&self, part: Part) -> bool {
         !self.get(part).is_empty()
+    }
+
+    /// The latest timestamp of the strings, totals and markers. That of a marker is at least those of its elements.
+    pub(super) fn latest_write(&self) -> Hlc {
+        self.written().map(|one| one.hlc).max().unwrap_or_default()
+    }
+
+    /// The timestamps of the strings, totals and markers of other transactions.
+    pub(super) fn committed_writes(&self) -> impl Iterator<Item = Hlc> {
+        self.written().filter(|one| one.dot != self.own).map(|one| one.hlc)
+    }
+
+    fn written(&self) -> impl Iterator<Item = &Sibling> {
+        [Part::Value, Part::Totals, Part::Hash, Part::Set].into_iter().flat_map(|part| self.get(part))
     }
 
     /// The readable values of a part that holds structured data.
@@ -92,6 +115,13 @@ impl Draft {
         if !dots.is_empty() {
             self.record.retain_siblings(|path, one| path.as_str() != part.path() || !dots.contains(&one.dot));
             self.superseded.extend(dots.into_iter().filter(|dot| *dot != self.own).map(|dot| (part, dot)));
+        }
+    }
+
+    /// Lists a dot among those that the change of a part supersedes, though the part has no value with it.
+    pub(super) fn name_as_superseded(&mut self, part: Part, dot: Dot) {
+        if dot != self.own {
+            self.superseded.push((part, dot));
         }
     }
 
@@ -118,6 +148,7 @@ impl Draft {
             let mut supersedes: Vec<Dot> =
                 self.superseded.iter().filter(|(of, _)| *of == part).map(|(_, dot)| *dot).collect();
             supersedes.sort_unstable();
+            supersedes.dedup();
             (put.is_some() || !supersedes.is_empty()).then(|| FieldWrite { path: part.path().into(), supersedes, put })
         })
     }

@@ -5,9 +5,10 @@ use std::ops::ControlFlow::{Break, Continue};
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
+use super::collections::Elements;
 use super::database::{Database, PAGE_RECORDS, Source};
 use super::draft::{Draft, Part};
-use super::{Type, path_of_field};
+use super::{Type, path_of_field, with_hidden_increments};
 use crate::expiry::NEVER;
 use crate::{FieldPath, Record, Sibling, lww};
 
@@ -61,11 +62,11 @@ impl<S: Source> Database<'_, S> {
     pub fn summary(&mut self, key: &[u8]) -> Result<Summary, S::Error> {
         let (head, mut record) = (self.head(key)?, Record::default());
         if let Some(of) = head.of {
-            let value = head.string().map_or_else(|| self.json(key, of), Ok)?;
+            let value = head.string().map_or_else(|| self.json(head.elements(of)), Ok)?;
             let writes = head.draft.get(of.part()).iter().chain(head.draft.get(Part::Totals));
             record.add_siblings(&FieldPath::opaque(), writes.map(|one| with_value(one, value.clone())));
         }
-        let is_conflicting = head.draft.record.contested().next().is_some();
+        let is_conflicting = with_hidden_increments(&head.draft.record).contested().next().is_some();
         Ok(Summary { of: head.of, record, is_conflicting })
     }
 
@@ -89,7 +90,7 @@ impl<S: Source> Database<'_, S> {
             result: Some(time(head.deadline_ms)),
         });
         if head.draft.has(Part::Hash) {
-            let (fields, _) = self.first_elements(key, Type::Hash)?;
+            let (fields, _) = self.first_elements(head.elements(Type::Hash))?;
             components
                 .extend(fields.iter().flat_map(|(field, draft)| cell(&path_of_field(field), draft, of == Type::Hash)));
         }
@@ -97,8 +98,9 @@ impl<S: Source> Database<'_, S> {
         Ok(components)
     }
 
-    fn json(&mut self, key: &[u8], of: Type) -> Result<Bytes, S::Error> {
-        let (elements, is_truncated) = self.first_elements(key, of)?;
+    fn json(&mut self, all: Elements<'_>) -> Result<Bytes, S::Error> {
+        let of = all.of;
+        let (elements, is_truncated) = self.first_elements(all)?;
         let text =
             |bytes: &[u8]| str::from_utf8(bytes).map_or_else(|_| bytes.escape_ascii().to_string(), str::to_owned);
         let field = |(field, draft): &(Bytes, Draft)| (text(field), text(&draft.value().unwrap_or_default()).into());
@@ -110,9 +112,9 @@ impl<S: Source> Database<'_, S> {
     }
 
     /// The first elements, and whether more follow.
-    fn first_elements(&mut self, key: &[u8], of: Type) -> Result<(Vec<Element>, bool), S::Error> {
+    fn first_elements(&mut self, all: Elements<'_>) -> Result<(Vec<Element>, bool), S::Error> {
         let (mut elements, mut bytes, mut is_truncated) = (Vec::new(), 0, false);
-        self.visit_elements(key, of, None, PAGE_RECORDS, |_, element, draft| {
+        self.visit_elements(all, None, PAGE_RECORDS, |_, element, draft| {
             is_truncated = elements.len() >= ELEMENTS_MAX || bytes >= ELEMENT_BYTES_MAX;
             if is_truncated {
                 return Ok(Break(()));

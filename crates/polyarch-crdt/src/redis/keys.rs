@@ -30,7 +30,8 @@ impl<S: Source> Database<'_, S> {
         if head.of.is_some() {
             self.note_modified(&head);
         }
-        self.clear(&mut head)?;
+        self.delete_elements(&head, 1)?;
+        head.delete();
         self.store(head.record_key, head.draft);
         Ok(())
     }
@@ -41,7 +42,8 @@ impl<S: Source> Database<'_, S> {
             if head.of.is_some() {
                 this.note_modified(&head);
             }
-            this.clear_keeping(&mut head, 0)?;
+            this.delete_elements(&head, 0)?;
+            head.delete();
             let key = head.key();
             // A head with only marks needs no delete, but a batch must not read any number of them.
             let read_bytes = if head.draft.writes().next().is_none() { CHANGE_BYTES + key.len() } else { 0 };
@@ -80,7 +82,7 @@ impl<S: Source> Database<'_, S> {
         if deadline_ms <= self.transaction.now_ms {
             return self.delete(head).map(|()| true);
         }
-        head.set_deadline(deadline_ms);
+        head.set_deadline(deadline_ms, head.history());
         self.store_head(head);
         Ok(true)
     }

@@ -10,6 +10,7 @@
 mod cell;
 mod collections;
 mod command;
+mod conflicts;
 mod database;
 mod draft;
 mod glob;
@@ -20,9 +21,11 @@ mod place;
 mod reply;
 mod strings;
 mod sweep;
+mod timeline;
 
 pub use cell::parse_integer;
 pub use command::{Command, ExpireIf, Expiry, KeyFilter, Operation, Page, SetOperator};
+pub use conflicts::{hides_increments, increments, with_hidden_increments};
 pub use database::{Database, Source, SourcePage, Transaction};
 pub use draft::Part;
 pub use glob::matches;

@@ -95,11 +95,12 @@ impl<S: Source> Database<'_, S> {
         if deadline_ms <= self.transaction.now_ms {
             return self.delete(head);
         }
+        let history = (deadline_ms != NEVER).then(|| head.history());
         self.clear(&mut head)?;
         head.draft.set_value(value);
         head.of = Some(Type::String);
-        if deadline_ms != NEVER {
-            head.set_deadline(deadline_ms);
+        if let Some(history) = history {
+            head.set_deadline(deadline_ms, history);
         }
         self.store_head(head);
         Ok(())

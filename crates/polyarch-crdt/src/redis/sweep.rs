@@ -1,10 +1,13 @@
-//! The removal of expired keys, empty heads and unused marks.
+//! The removal of expired keys and values, empty heads and unused marks.
+
+use std::ops::ControlFlow::Continue;
 
 use bytes::Bytes;
 
-use super::Place;
-use super::database::{Database, Source};
+use super::database::{Database, PAGE_RECORDS, Source};
 use super::draft::{Draft, Part};
+use super::head::Head;
+use super::{Place, Type};
 use crate::{Dot, Origin, Record, Sibling};
 
 impl<S: Source> Database<'_, S> {
@@ -19,15 +22,35 @@ impl<S: Source> Database<'_, S> {
         let mut draft = self.draft(&record_key)?;
         let is_settled = draft.record.fields().iter().flat_map(|field| field.siblings()).all(&is_stable);
         draft.remove_unused_marks(is_stable);
-        if is_settled && is_head(&record_key) {
-            let mut head = self.interpret(record_key.clone(), draft)?;
-            if head.of.is_none() {
-                self.clear_keeping(&mut head, 0)?;
+        if is_head(&record_key) {
+            let mut head = self.interpret(record_key.clone(), draft.clone())?;
+            if head.of.is_none() && is_settled {
+                self.delete_elements(&head, 0)?;
+                head.clear();
+                head.draft.remove(Part::Passed);
+                draft = head.draft;
+            } else if head.of.is_some() && head.timeline.has_past_before(self.transaction.now_ms) {
+                self.delete_hidden_elements(&head)?;
+                head.remove_horizon();
+                draft = head.draft;
             }
-            draft = head.draft;
         }
         // At the limit the transaction becomes incomplete, and the caller sweeps the record again.
         let _ = self.store_separable(record_key, draft);
+        Ok(())
+    }
+
+    fn delete_hidden_elements(&mut self, head: &Head) -> Result<(), S::Error> {
+        let Some(horizon) = head.timeline.horizon() else { return Ok(()) };
+        for of in [Type::Hash, Type::Set].into_iter().filter(|of| head.draft.has(of.part())) {
+            self.scan(&Place::element(&head.key(), of, b""), None, PAGE_RECORDS, |this, record_key, mut draft| {
+                if draft.committed_writes().all(|written| written > horizon) {
+                    return Ok(Continue(()));
+                }
+                draft.hide(Some(horizon));
+                Ok(this.store_separable(record_key, draft))
+            })?;
+        }
         Ok(())
     }
 
@@ -42,9 +65,14 @@ impl<S: Source> Database<'_, S> {
         }
         let mut draft = Draft::new(record.clone(), Dot::new(Origin::RESERVED, 1));
         draft.remove_unused_marks(|_| true);
-        let has_unused_marks = draft.writes().next().is_some();
-        Ok(has_unused_marks
-            || (is_head(record_key) && self.interpret(Bytes::copy_from_slice(record_key), draft)?.of.is_none()))
+        if draft.writes().next().is_some() {
+            return Ok(true);
+        }
+        if !is_head(record_key) {
+            return Ok(false);
+        }
+        let head = self.interpret(Bytes::copy_from_slice(record_key), draft)?;
+        Ok(head.of.is_none() || head.timeline.has_past_before(self.transaction.now_ms))
     }
 }
 

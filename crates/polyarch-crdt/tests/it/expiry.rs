@@ -1,7 +1,7 @@
 //! Expiry: convergence, the outcome of each concurrent write, and garbage.
 
 use polyarch_crdt::document::{self, FieldEdit, FieldWrite};
-use polyarch_crdt::expiry::{self, Expiry, NEVER, Update};
+use polyarch_crdt::expiry::{self, Expiry, Format, NEVER, Update};
 use polyarch_crdt::{AppliedSet, CausalContext, Dot, FieldChange, FieldPath, Hlc, Origin, Record};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -17,6 +17,8 @@ enum Op {
     Add(&'static str, u64),
     /// Writes one field, or resolves a conflict if the field is the empty one.
     Patch(&'static str),
+    /// Puts a document whose fields are all unchanged, with a deadline.
+    Rewrite(u64),
     Expire(u64),
     Delete,
     Sweep,
@@ -35,6 +37,8 @@ struct Site {
     record: Record,
     applied: AppliedSet,
     log: Vec<Write>,
+    /// `None` for the current format.
+    format: Option<Format>,
 }
 
 impl Site {
@@ -44,7 +48,9 @@ impl Site {
             let edit = FieldEdit { path: path.into(), put: put.map(Into::into) };
             document::field_writes(vec![edit], CausalContext::of(&visible).fields())
         };
-        let complete = |writes, update| expiry::complete(&self.record, now_ms, writes, update);
+        let complete = |writes, update| {
+            expiry::complete(&self.record, now_ms, writes, update, self.format.unwrap_or(Format::WithHistory))
+        };
         let fields = match op {
             Op::Put(value, NEVER) => complete(edit("", Some(value)), Update::None),
             Op::Put(value, deadline_ms) => complete(edit("", Some(value)), Update::All(deadline_ms)),
@@ -53,6 +59,7 @@ impl Site {
                 complete(vec![write], Update::Written(deadline_ms))
             }
             Op::Patch(path) => complete(edit(path, Some(path)), Update::Renew),
+            Op::Rewrite(deadline_ms) => complete(Vec::new(), Update::Rewritten(deadline_ms)),
             Op::Expire(deadline_ms) => complete(Vec::new(), Update::All(deadline_ms)),
             Op::Delete => complete(edit("", None), Update::None),
             Op::Sweep => expiry::garbage(&self.record, now_ms),
@@ -126,13 +133,49 @@ fn a_later_deadline_wins_before_the_sweep_and_loses_after_it() {
 }
 
 #[test]
-fn a_concurrent_patch_keeps_the_deadline_that_it_saw() {
+fn a_renewal_or_a_patch_after_a_concurrent_deadline_revives_nothing() {
+    for first in [Op::Expire(60), Op::Expire(NEVER)] {
+        let before = [Op::Patch("/a"), first];
+        assert_eq!(merged(&before, (1, Op::Expire(5)), (4, Op::Expire(90))).shown(50), ["/a"]);
+        assert_eq!(merged(&before, (1, Op::Expire(5)), (5, Op::Expire(90))).shown(5), NOTHING);
+        assert_eq!(merged(&before, (1, Op::Expire(5)), (9, Op::Patch("/b"))).shown(9), ["/b"]);
+        assert_eq!(merged(&before, (1, Op::Expire(5)), (9, Op::Rewrite(90))).shown(9), ["/a"]);
+    }
+}
+
+#[test]
+fn a_renewal_in_time_extends_a_concurrent_put_also_after_further_renewals_and_a_sweep() {
+    for (renewals, expected) in [(&[2, 9][..], Some(600)), (&[9], None)] {
+        let mut one = Site::default();
+        one.run(1, 0, Op::Put("one", 60));
+        let mut other = one.clone();
+        one.run(1, 1, Op::Put("two", 5));
+        renewals.iter().for_each(|now_ms| other.run(2, *now_ms, Op::Expire(600)));
+        one.pull(&other);
+        assert_eq!(expiry::deadline(&one.record, 10), expected);
+        one.run(1, 10, Op::Sweep);
+        assert_eq!(expiry::deadline(&one.record, 10), expected);
+    }
+}
+
+#[test]
+fn of_deadlines_in_the_format_of_0_3_the_latest_applies() {
+    let mut one = Site { format: Some(Format::DeadlineOnly), ..Site::default() };
+    one.run(1, 0, Op::Put("v", 60));
+    let mut other = one.clone();
+    one.run(1, 1, Op::Expire(5));
+    other.run(2, 9, Op::Expire(90));
+    one.pull(&other);
+    assert_eq!(expiry::deadline(&one.record, 10), Some(90));
+}
+
+#[test]
+fn a_concurrent_patch_keeps_the_deadline_that_it_saw_and_is_extended_with_it() {
     let outlives = merged(&[Op::Patch("/a")], (0, Op::Patch("/b")), (0, Op::Expire(10)));
     assert_eq!(outlives.shown(10), ["/b"]);
-    let goes_first = merged(&[Op::Patch("/a"), Op::Expire(10)], (0, Op::Patch("/b")), (0, Op::Expire(20)));
-    assert_eq!(goes_first.shown(9), ["/a", "/b"]);
-    assert_eq!(goes_first.shown(10), ["/a"]);
-    assert_eq!(goes_first.shown(20), NOTHING);
+    let extended = merged(&[Op::Patch("/a"), Op::Expire(10)], (0, Op::Patch("/b")), (0, Op::Expire(20)));
+    assert_eq!(extended.shown(19), ["/a", "/b"]);
+    assert_eq!(extended.shown(20), NOTHING);
 }
 
 #[test]
@@ -176,6 +219,7 @@ fn history() -> impl Strategy<Value = Vec<(usize, usize, u64, Op)>> {
         deadline().prop_map(|deadline_ms| Op::Put("put", deadline_ms)),
         deadline().prop_map(|deadline_ms| Op::Add("added", deadline_ms)),
         deadline().prop_map(Op::Expire),
+        deadline().prop_map(Op::Rewrite),
         prop::sample::select(&["", "/a", "/b"][..]).prop_map(Op::Patch),
         Just(Op::Delete),
         Just(Op::Sweep),

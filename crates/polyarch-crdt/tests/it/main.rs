@@ -15,5 +15,6 @@ mod oracle;
 mod outcomes;
 mod permutations;
 mod pieces;
+mod redis;
 mod second_oracle;
 mod views;

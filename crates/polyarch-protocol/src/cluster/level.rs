@@ -75,6 +75,8 @@ pub enum Feature {
     RedisKeyspaces,
     /// Writes to `redis` keyspaces.
     RedisWrites,
+    /// Deadlines that store when they were set, so that only an extension in time counts.
+    DeadlineHistories,
 }
 
 impl Feature {
@@ -108,6 +110,7 @@ impl Feature {
             Self::Users => (Level::V3, "user management"),
             Self::RedisKeyspaces => (Level::V3, "a `redis` keyspace"),
             Self::RedisWrites => (Level::V3, "a Redis write"),
+            Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
         }
     }
 }

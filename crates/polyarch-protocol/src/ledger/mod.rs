@@ -31,7 +31,7 @@ pub(crate) mod review;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use polyarch_crdt::redis::Place;
+use polyarch_crdt::redis::{Place, with_hidden_increments};
 use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Origin, Outcome, Record, Sibling, SiblingRef, seeded_bug};
 
 use crate::ledger::pending::{LedgerNotes, SettledField, Values};
@@ -228,6 +228,7 @@ pub struct OpenEntry {
 impl OpenEntry {
     /// Of a record in a keyspace of clients.
     pub fn of(record: &Record) -> Option<Self> {
+        let record = with_hidden_increments(record);
         let latest = record.contested().flat_map(Field::siblings).max_by_key(|sibling| (sibling.hlc, sibling.dot))?;
         Some(Self { dot: latest.dot, hlc: latest.hlc })
     }
@@ -272,6 +273,8 @@ pub(crate) struct Noted<'a> {
     pub(crate) left_alone: Option<Sibling>,
     /// Whether another change of the write set takes the place of such a shape ([`settled_shapes`]).
     pub(crate) settles_shape: bool,
+    /// The Redis increments that the record had, if the change may have superseded them together with a string.
+    pub(crate) increments: &'a [Sibling],
 }
 
 impl Noted<'_> {
@@ -360,6 +363,7 @@ impl Noted<'_> {
         let dropped = &self.outcome.dropped;
         let value = |dot: &Dot| match dropped.binary_search_by_key(dot, |sibling| sibling.dot) {
             Ok(at) => (&dropped[at]).into(),
+            Err(_) if let Some(hidden) = self.increments.iter().find(|total| total.dot == *dot) => hidden.into(),
             Err(_) => {
                 let named = SiblingRef { dot: *dot, hlc: UNKNOWN, value: &[] };
                 replaced.and_then(|replaced| replaced.find(*dot, self.key, &self.change.field)).unwrap_or(named)

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use polyarch_crdt::expiry::{Expiry, FIELD, NEVER};
-use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc};
+use polyarch_crdt::expiry::{FIELD, deadline_of_value};
+use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Record, Sibling};
 use polyarch_protocol::catalog::{KeyspaceKind, MemberStatus};
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::schema::{Quiesce, dropped_key, level_key, quiesce_key};
@@ -153,8 +153,8 @@ pub struct Value {
 pub struct Stored {
     /// The values, including expired ones.
     pub values: Vec<Value>,
-    /// The expiries, each with its write set.
-    pub expiries: Vec<(Dot, Expiry)>,
+    /// The expiries.
+    pub expiries: Vec<Sibling>,
 }
 
 impl Stored {
@@ -179,20 +179,16 @@ impl Stored {
 
     fn add(&mut self, value: Value) {
         match value.field.as_str() == FIELD {
-            true => self.expiries.push((value.dot, Expiry::decode(&value.bytes).expect("a node wrote the expiry"))),
+            true => self.expiries.push(Sibling { dot: value.dot, hlc: value.hlc, value: value.bytes }),
             false => self.values.push(value),
         }
     }
 
-    /// The latest deadline among the expiries that cover a value, or `None` if none does.
-    pub fn covered_until(&self, dot: Dot) -> Option<u64> {
-        let covering = self.expiries.iter().filter(|(own, expiry)| *own == dot || expiry.dots.contains(&dot));
-        covering.map(|(_, expiry)| expiry.deadline_ms).max()
-    }
-
-    /// The deadline of a value.
+    /// The deadline of a value. The property tests of `polyarch-crdt` check the rule for concurrent expiries.
     pub fn deadline(&self, dot: Dot) -> u64 {
-        self.covered_until(dot).unwrap_or(NEVER)
+        let mut record = Record::default();
+        record.add_siblings(&FIELD.into(), self.expiries.iter().cloned());
+        deadline_of_value(&record, dot)
     }
 
     /// The values that have not expired, in order of fields and dots.

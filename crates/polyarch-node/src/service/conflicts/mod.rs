@@ -83,6 +83,7 @@ impl Service {
     fn value_at(&self, place: &Place, dot: Dot) -> Result<Option<(Hlc, Bytes)>, Refusal> {
         let record = self.view.records.get(&place.key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let record = self.view.visible(record);
+        let record = redis::with_hidden_increments(&record);
         let live = record.siblings(&place.field).iter().find(|sibling| sibling.dot == dot).map(value);
         let found = match live {
             None => self.value_in_ledger(place, dot, usize::MAX)?,
@@ -340,7 +341,7 @@ impl Telling<'_> {
         let review_key = Review::key(&RecordKey::new(key.keyspace(), &key.logical_key()));
         let reviews = self.service.view.records.get(&review_key).map_err(unreadable)?;
         let claims = Review::claims(&reviews, now().wall_ms);
-        for field in record.contested() {
+        for field in redis::with_hidden_increments(&record).contested() {
             let Some((state, rule)) = self.state_of(key.keyspace(), field) else { continue };
             let state = if state == ConflictState::Open && !claims.is_empty() { ConflictState::Claimed } else { state };
             let conflict = ConflictView { rule, claims: claims.clone(), ..self.view(&key, field.path(), state) };

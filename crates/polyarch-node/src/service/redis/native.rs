@@ -73,7 +73,8 @@ impl Service {
         }
         let values: usize = record.siblings(&FieldPath::opaque()).iter().map(|sibling| sibling.value.len()).sum();
         stats.bytes = (place.element.map_or(place.key.len(), |(_, element)| element.len()) + values) as u64;
-        stats.conflicting_keys = u64::from(record.contested().next().is_some());
+        stats.conflicting_keys =
+            u64::from(polyarch_crdt::redis::with_hidden_increments(record).contested().next().is_some());
         Ok(stats)
     }
 

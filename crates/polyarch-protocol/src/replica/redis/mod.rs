@@ -97,7 +97,12 @@ impl<S: Storage> Replica<S> {
     }
 
     fn redis_transaction(&self, delete_bytes: usize) -> Transaction {
-        Transaction::new(self.next_dot(), self.writes.wall_ms(), delete_bytes.max(1))
+        let transaction = Transaction::new(self.next_dot(), self.writes.wall_ms(), delete_bytes.max(1));
+        if self.catalog.schema().supports(Feature::DeadlineHistories) {
+            transaction.with_histories(self.writes.next_timestamp_min())
+        } else {
+            transaction
+        }
     }
 
     /// The dot of this process's next write set, with a placeholder for an origin that is not drawn yet.

@@ -62,7 +62,8 @@ impl Watches {
             if let Some(database) = DatabaseId::named(&catalog.name_of(change.keyspace))
                 && let Some(place) = Place::parse(&change.key)
             {
-                let puts = change.effect.value().is_some() && Part::of(&change.field) != Some(Part::Marks);
+                let puts = change.effect.value().is_some()
+                    && !matches!(Part::of(&change.field), Some(Part::Marks | Part::Passed));
                 self.abort(database, &place.key.into_owned().into(), puts);
             }
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::document::FieldWrite;
-use polyarch_crdt::expiry::{self, NEVER, Update};
+use polyarch_crdt::expiry::{self, Format, NEVER, Update};
 
 use super::coordinator::system_change;
 use super::resolve::Writer;
@@ -37,18 +37,19 @@ impl<S: Storage> Replica<S> {
     }
 
     fn find_updates(&self, edits: &[Edit], expiries: &[KeyExpiry], writer: Writer) -> Result<Updates, Refusal> {
-        let (mut updates, mut put_siblings) = (Updates::new(), BTreeSet::new());
+        let mut updates = Updates::new();
+        let mut put_keys = BTreeSet::new();
         for edit in edits {
             let (keyspace, definition) = self.definition(&edit.keyspace)?;
             let key = || RecordKey::new(keyspace, &edit.key);
-            if !expiries.is_empty() && definition.kind == KeyspaceKind::Mv && matches!(edit.action, Action::Put(_)) {
-                put_siblings.insert(key());
+            if !expiries.is_empty() && matches!(edit.action, Action::Put(_)) {
+                put_keys.insert(key());
             }
             if self.catalog.schema().expiring().contains(&keyspace) {
                 let update = match (writer, &edit.action, definition.kind) {
                     (Writer::Reviewer, ..) | (_, Action::Patch(_) | Action::SetFields(_), _) => Update::Renew,
                     // The put keeps the fields that it does not change, and they must not expire either.
-                    (_, Action::Put(_), KeyspaceKind::Doc) => Update::All(NEVER),
+                    (_, Action::Put(_), KeyspaceKind::Doc) => Update::Rewritten(NEVER),
                     _ => Update::None,
                 };
                 updates.insert(key(), update);
@@ -67,8 +68,12 @@ impl<S: Storage> Replica<S> {
             }
             self.check_not_quiesced(keyspace)?;
             let key = RecordKey::new(keyspace, key);
+            let is_put = put_keys.contains(&key);
             let update = match ttl_ms.map(|ttl_ms| self.writes.wall_ms().saturating_add(ttl_ms)) {
-                Some(deadline_ms) if put_siblings.contains(&key) => Update::Written(deadline_ms),
+                Some(deadline_ms) if is_put && definition.kind == KeyspaceKind::Mv => Update::Written(deadline_ms),
+                deadline_ms if is_put && definition.kind == KeyspaceKind::Doc => {
+                    Update::Rewritten(deadline_ms.unwrap_or(NEVER))
+                }
                 deadline_ms => Update::All(deadline_ms.unwrap_or(NEVER)),
             };
             updates.insert(key, update);
@@ -88,10 +93,17 @@ impl<S: Storage> Replica<S> {
             }
         }
         let mut first_expiries: BTreeSet<KeyspaceId> = BTreeSet::new();
+        let has_histories = self.catalog.schema().supports(Feature::DeadlineHistories);
+        let format = if has_histories { Format::WithHistory } else { Format::DeadlineOnly };
         for (key, update) in updates {
             let record = self.storage.record(&key).map_err(|error| Refusal::Unreadable(error.into_reason()))?;
-            let writes =
-                expiry::complete(&record, self.writes.wall_ms(), writes.remove(&key).unwrap_or_default(), update);
+            let writes = expiry::complete(
+                &record,
+                self.writes.wall_ms(),
+                writes.remove(&key).unwrap_or_default(),
+                update,
+                format,
+            );
             let (keyspace, key) = (key.keyspace(), key.key_bytes());
             let sets_deadline = writes.last().is_some_and(|write| write.path.as_str() == expiry::FIELD);
             if sets_deadline && !self.catalog.schema().expiring().contains(&keyspace) {

@@ -27,6 +27,8 @@ pub(super) struct WritePath {
     clock: HlcClock,
     /// The wall clock as [`expiry::clock`] follows it.
     wall_ms: u64,
+    /// The wall clock as the last input had it.
+    system_ms: u64,
     /// The wall clock is far ahead of a majority of the members.
     clock_ahead: Option<ClockAhead>,
     epoch: Option<Epoch>,
@@ -49,6 +51,7 @@ impl WritePath {
         Self {
             clock: recovered_clock(frontier, Hlc::default(), config, now),
             wall_ms: now.wall_ms,
+            system_ms: now.wall_ms,
             clock_ahead: None,
             epoch: None,
             epochs_drawn: 0,
@@ -66,7 +69,13 @@ impl WritePath {
         self.clock.tick(now.wall_ms)
     }
 
+    /// A lower bound of the timestamp of the next write.
+    pub(super) fn next_timestamp_min(&self) -> Hlc {
+        self.clock.clone().tick(self.system_ms)
+    }
+
     pub(super) fn note_time(&mut self, now: Now) {
+        self.system_ms = now.wall_ms;
         self.wall_ms = expiry::clock(self.wall_ms, now.wall_ms);
     }
 

@@ -1,0 +1,127 @@
+//! Deadlines across sites, by example.
+
+use polyarch_crdt::redis::{Operation, Reply};
+
+use super::command;
+use super::site::Site;
+
+const START_MS: u64 = 1_000_000;
+const DAY_MS: u64 = 86_400_000;
+
+/// Runs steps such as `A 5 HSET f 1 + PEXPIRE 9`: the site, the time, and the commands of one transaction. In `A 5 pull`
+/// the site receives the writes of the other.
+fn play(mut sites: [Site; 2], script: &str) -> [Site; 2] {
+    for step in script.split("; ") {
+        let [name, at_ms, commands] = step.splitn(3, ' ').collect::<Vec<_>>()[..] else { panic!("{step}") };
+        let at = usize::from(name == "B");
+        let now_ms = START_MS + at_ms.parse::<u64>().unwrap();
+        match commands {
+            "pull" => {
+                let other = sites[1 - at].clone();
+                sites[at].pull(&other, now_ms);
+            }
+            "sweep" => sites[at].sweep(now_ms, now_ms),
+            _ => _ = sites[at].run(now_ms, commands.split(" + ").map(command).collect()),
+        }
+    }
+    sites
+}
+
+/// The content and the deadline at site A at the time 100, such as `f=1 g=2 until 900`.
+fn shown(sites: [Site; 2], script: &str) -> String {
+    let [site, _] = play(sites, script);
+    let content = site.content(START_MS + 100);
+    let mut words: Vec<String> = content.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    if let Reply::Integer(deadline_ms @ 0..) = site.read(START_MS + 100, Operation::Deadline) {
+        words.push(format!("until {}", deadline_ms as u64 - START_MS));
+    }
+    words.join(" ")
+}
+
+/// Also checks that a sweep after the merge changes nothing.
+#[track_caller]
+fn check(script: &str, expected: &str) {
+    for end in ["A 99 pull", "A 99 pull; A 100 sweep"] {
+        assert_eq!(shown([1, 2].map(Site::new), &format!("{script}; {end}")), expected, "{script}; {end}");
+    }
+}
+
+#[test]
+fn a_deadline_removes_what_was_written_before_it_and_nothing_later() {
+    check("A 0 HSET old 1; B 0 pull; B 1 PEXPIRE 10; A 20 HSET new 1", "new=1");
+    check("A 0 SADD old; B 0 pull; B 1 PEXPIRE 10; A 5 SADD early; A 20 SADD new", "new=");
+    check("A 0 SET 5; B 0 pull; B 1 INCRBY 1; B 2 PEXPIRE 10; A 20 INCRBY 2", "=2");
+    check("A 0 INCRBY 5; B 0 pull; B 1 PEXPIRE 10; A 20 INCRBY 2", "=7");
+    check("A 0 HSET n 5; B 0 pull; B 1 PEXPIRE 10; A 20 HINCRBY n 2", "n=2");
+}
+
+#[test]
+fn a_later_deadline_revives_nothing() {
+    check("B 0 HSET code x + PEXPIRE 10; A 20 HSET step y + PEXPIRE 900", "step=y until 920");
+    check("A 0 SET one 600; B 0 pull; B 1 PEXPIRE 10; A 20 PEXPIRE 900", "");
+    check("A 0 SET one; B 0 pull; B 1 SET two 10; A 20 PEXPIRE 900", "");
+}
+
+#[test]
+fn expired_values_stay_hidden_when_the_deadline_is_replaced() {
+    let merged = "A 0 HSET old 1; B 0 pull; B 1 PEXPIRE 10; A 20 HSET new 1; A 30 pull";
+    check(&format!("{merged}; A 40 PEXPIRE 500; A 50 PERSIST"), "new=1");
+    check(&format!("{merged}; A 40 HINCRBY old 2"), "new=1 old=2");
+    check("B 0 SADD own + PEXPIRE 10; A 5 SADD early; B 20 SADD new", "new=");
+}
+
+#[test]
+fn an_extension_in_time_counts_across_a_set_and_further_renewals() {
+    for first in ["A 0 SET one 600; B 0 pull", "B 0 SET one 600; A 0 pull"] {
+        check(&format!("{first}; A 1 SET two 30; B 2 PEXPIRE 900; B 40 PEXPIRE 900"), "=two until 940");
+        check(&format!("{first}; B 1 PEXPIRE 900; A 2 SET two 30; B 40 PEXPIRE 900"), "=two until 940");
+    }
+    check("A 0 HSET a 1 + PEXPIRE 10; B 0 pull; A 5 PEXPIRE 900; A 7 HSET b 1; B 20 HSET c 1", "b=1 c=1 until 905");
+}
+
+#[test]
+fn a_delete_leaves_its_deadline_for_concurrent_writes_only() {
+    check("A 0 INCRBY 1; B 0 pull; A 1 PEXPIRE 600; A 2 DEL; B 3 INCRBY 1", "=1 until 601");
+    check("A 0 SET 1; B 0 pull; A 1 PEXPIRE 600 + DEL; B 3 INCRBY 1", "=1 until 601");
+    check("A 0 SADD m; B 0 pull; A 1 PEXPIRE 600; A 2 SREM m; A 3 DEL; B 3 SADD n", "n= until 601");
+    check("A 0 INCRBY 1 + PEXPIRE 600; A 2 DEL; A 3 INCRBY 1", "=1");
+    check("A 0 INCRBY 1 + PEXPIRE 600; B 0 pull; A 2 DEL; B 3 SET 7", "=7");
+}
+
+#[test]
+fn a_clock_that_was_far_ahead_hides_no_later_write_and_disables_no_deadline() {
+    let ahead = format!("B {DAY_MS} HSET old 1; B 1 PEXPIRE 10; A 2 pull");
+    check(&format!("{ahead}; A 20 HSET new 1"), "new=1");
+    check(&format!("B {DAY_MS} SET v; A 1 pull; A 2 PEXPIRE 10"), "");
+    check(&format!("B {DAY_MS} DEL; B 1 INCRBY 1; B 2 PEXPIRE 10; B 3 INCRBY 1"), "");
+}
+
+#[test]
+fn deadlines_in_the_format_of_0_3_keep_its_rules() {
+    let released = || {
+        [1, 2].map(|server_id| {
+            let mut site = Site::new(server_id);
+            site.is_released = true;
+            site
+        })
+    };
+    let mut sites = play(released(), "A 0 SET x 10; B 1 HSET f 1; A 2 pull");
+    sites.iter_mut().for_each(|site| site.is_released = false);
+    assert_eq!(shown(sites.clone(), "A 20 HSET g 2; A 30 sweep"), "f=1 g=2");
+    assert_eq!(shown(sites, "A 20 PEXPIRE 500"), "f=1 until 520");
+    assert_eq!(shown(released(), "A 0 SET x; B 1 SET y 500; A 2 pull"), "=y until 501");
+}
+
+#[test]
+fn an_increment_that_a_concurrent_value_hides_is_a_conflict() {
+    for (script, field, expected) in [
+        ("A 0 SET 10; B 0 pull; A 1 SET abc; B 2 INCRBY 5", "", true),
+        ("A 1 HSET f 1; B 2 INCRBY 5", "", true),
+        ("A 1 SADD m; B 2 INCRBY 5", "", true),
+        ("A 1 HSET f abc; B 2 HINCRBY f 5", "f", true),
+        ("A 1 SET 7; B 2 INCRBY 5", "", false),
+    ] {
+        let [site, _] = play([1, 2].map(Site::new), &format!("{script}; A 3 pull"));
+        assert_eq!(site.is_in_ledger(field), expected, "{script}");
+    }
+}

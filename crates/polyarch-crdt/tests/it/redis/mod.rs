@@ -1,0 +1,37 @@
+//! The rules of `redis` keyspaces for concurrent commands.
+
+mod deadlines;
+mod histories;
+mod model;
+mod site;
+
+use bytes::Bytes;
+use polyarch_crdt::redis::{Command, ExpireIf, Expiry, Operation};
+
+use site::KEY;
+
+/// Parses a command without its key. `SET` takes an optional lifetime in milliseconds.
+fn command(text: &str) -> Command {
+    let bytes = |word: &str| Bytes::copy_from_slice(word.as_bytes());
+    let set = |value, expiry| Operation::Set {
+        value: bytes(value),
+        expiry: Some(expiry),
+        if_exists: None,
+        returns_old: false,
+    };
+    let operation = match text.split(' ').collect::<Vec<_>>()[..] {
+        ["DEL"] => return Command::Delete(vec![KEY.into()]),
+        ["SET", value] => set(value, Expiry::Never),
+        ["SET", value, ttl_ms] => set(value, Expiry::In(ttl_ms.parse().unwrap())),
+        ["INCRBY", amount] => Operation::Increment(amount.parse().unwrap()),
+        ["HSET", field, value] => Operation::SetFields(vec![(bytes(field), bytes(value))]),
+        ["HINCRBY", field, amount] => Operation::IncrementField(bytes(field), amount.parse().unwrap()),
+        ["HDEL", field] => Operation::RemoveFields(vec![bytes(field)]),
+        ["SADD", member] => Operation::AddMembers(vec![bytes(member)]),
+        ["SREM", member] => Operation::RemoveMembers(vec![bytes(member)]),
+        ["PEXPIRE", ttl_ms] => Operation::Expire(Expiry::In(ttl_ms.parse().unwrap()), ExpireIf::default()),
+        ["PERSIST"] => Operation::Expire(Expiry::Never, ExpireIf::default()),
+        _ => panic!("unknown command {text}"),
+    };
+    Command::Key(KEY.into(), operation)
+}

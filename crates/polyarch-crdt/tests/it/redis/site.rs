@@ -1,0 +1,141 @@
+//! One site's copy of a Redis database, with a clock.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use polyarch_crdt::document::FieldWrite;
+use polyarch_crdt::redis::{
+    Command, Operation, Place, Reply, Source, SourcePage, Transaction, Type, with_hidden_increments,
+};
+use polyarch_crdt::{AppliedSet, Dot, FieldChange, Hlc, HlcClock, Origin, Record};
+
+/// The key of all commands.
+pub(crate) const KEY: &[u8] = b"k";
+/// Timestamps that are further ahead do not advance a clock, as in a node.
+const AHEAD_MS_MAX: u64 = 3_600_000;
+
+#[derive(Debug, Clone)]
+pub(crate) struct WriteSet {
+    pub(crate) dot: Dot,
+    pub(crate) hlc: Hlc,
+    pub(crate) needs: AppliedSet,
+    changes: Vec<(Bytes, FieldWrite)>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Site {
+    server_id: u32,
+    pub(crate) records: BTreeMap<Bytes, Record>,
+    pub(crate) applied: AppliedSet,
+    pub(crate) log: Vec<WriteSet>,
+    clock: HlcClock,
+    /// Whether it writes the format of 0.3.
+    pub(crate) is_released: bool,
+}
+
+impl Site {
+    pub(crate) fn new(server_id: u32) -> Self {
+        Self { server_id, ..Self::default() }
+    }
+
+    pub(crate) fn next_dot(&self) -> Dot {
+        let origin = Origin::new(self.server_id, 1);
+        Dot::new(origin, self.applied.seq(origin) + 1)
+    }
+
+    /// Runs commands as one transaction. It is committed even if it changes nothing.
+    pub(crate) fn run(&mut self, now_ms: u64, commands: Vec<Command>) -> Vec<Reply> {
+        let mut transaction = Transaction::new(self.next_dot(), now_ms, usize::MAX);
+        if !self.is_released {
+            transaction = transaction.with_histories(self.clock.clone().tick(now_ms));
+        }
+        let execute = |mut command| transaction.on(&*self).execute(&mut command).unwrap();
+        let replies = commands.into_iter().map(execute).collect();
+        self.commit(&transaction, now_ms);
+        replies
+    }
+
+    /// Sweeps all records. The site must have every write that any site has made.
+    pub(crate) fn sweep(&mut self, now_ms: u64, earliest_clock_ms: u64) {
+        let mut transaction = Transaction::new(self.next_dot(), earliest_clock_ms, usize::MAX);
+        for (key, record) in &self.records {
+            if Transaction::read_only(earliest_clock_ms).on(&*self).has_garbage(key, record).unwrap() {
+                transaction.on(&*self).sweep(key.clone(), |one| one.hlc.millis() <= earliest_clock_ms).unwrap();
+            }
+        }
+        self.commit(&transaction, now_ms);
+    }
+
+    fn commit(&mut self, transaction: &Transaction, now_ms: u64) {
+        let changes = transaction.writes().map(|(key, write)| (key.clone(), write)).collect();
+        let hlc = self.clock.tick(now_ms);
+        self.apply(&WriteSet { dot: self.next_dot(), hlc, needs: self.applied.clone(), changes }, now_ms);
+    }
+
+    pub(crate) fn apply(&mut self, write_set: &WriteSet, now_ms: u64) {
+        for (key, FieldWrite { path, supersedes, put }) in &write_set.changes {
+            let change = FieldChange { path, supersedes, put: put.as_ref() };
+            let record = self.records.entry(key.clone()).or_default();
+            let _ = record.apply(write_set.dot, write_set.hlc, &change, &self.applied);
+        }
+        self.records.retain(|_, record| !record.is_empty());
+        let _ = self.clock.observe(write_set.hlc, now_ms, AHEAD_MS_MAX);
+        self.applied.reach(write_set.dot);
+        self.log.push(write_set.clone());
+    }
+
+    pub(crate) fn pull(&mut self, other: &Self, now_ms: u64) {
+        for write_set in &other.log {
+            if !self.applied.includes(write_set.dot) {
+                self.apply(write_set, now_ms);
+            }
+        }
+    }
+
+    pub(crate) fn read(&self, now_ms: u64, operation: Operation) -> Reply {
+        Transaction::read_only(now_ms).on(self).execute(&mut Command::Key(KEY.into(), operation)).unwrap()
+    }
+
+    /// The string under the name "", or each hash field with its value, or each set member with an empty value.
+    pub(crate) fn content(&self, now_ms: u64) -> BTreeMap<String, String> {
+        let text = |bytes: &Bytes| String::from_utf8(bytes.to_vec()).unwrap();
+        let members = Command::Combine(polyarch_crdt::redis::SetOperator::Union, vec![KEY.into()]);
+        let reply = match self.read(now_ms, Operation::Type) {
+            Reply::Type(Some(Type::Hash)) => self.read(now_ms, Operation::GetHash { fields: true, values: true }),
+            Reply::Type(Some(Type::Set)) => Transaction::read_only(now_ms).on(self).execute(&mut { members }).unwrap(),
+            _ => self.read(now_ms, Operation::Get),
+        };
+        match reply {
+            Reply::Value(value) => value.iter().map(|value| (String::new(), text(value))).collect(),
+            Reply::Map(items) => items.chunks(2).map(|pair| (text(&pair[0]), text(&pair[1]))).collect(),
+            Reply::Set(members) => members.iter().map(|member| (text(member), String::new())).collect(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Whether the conflict ledger lists the key's head or this hash field as open.
+    pub(crate) fn is_in_ledger(&self, field: &str) -> bool {
+        let keys = [Place::head(KEY), Place::element(KEY, Type::Hash, field.as_bytes())];
+        let mut records = keys.iter().filter_map(|key| self.records.get(key));
+        records.any(|record| with_hidden_increments(record).contested().next().is_some())
+    }
+}
+
+impl Source for &Site {
+    type Error = Infallible;
+
+    fn get(&mut self, key: &[u8]) -> Result<Record, Infallible> {
+        Ok(self.records.get(key).cloned().unwrap_or_default())
+    }
+
+    fn scan(&mut self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<SourcePage, Infallible> {
+        let mut rest = self.records.iter().filter(|(key, _)| key.starts_with(prefix) && Some(&key[..]) > after);
+        let records = rest.by_ref().take(limit).map(|(key, record)| (key.clone(), record.clone())).collect();
+        Ok(SourcePage { records, has_more: rest.next().is_some() })
+    }
+
+    fn reserve(&mut self, _: usize) -> Result<(), Infallible> {
+        Ok(())
+    }
+}
