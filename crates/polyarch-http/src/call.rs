@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{FromRequest, MatchedPath};
+use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
 use bytes::Bytes;
@@ -24,6 +24,7 @@ use polyarch_protocol::client::{Refusal, Request, Response};
 use serde::de::DeserializeOwned;
 
 use crate::logins::Logins;
+use crate::media;
 use crate::openapi::{Description, TIMEOUT, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX, TOKEN};
 use crate::problem::Problem;
 
@@ -210,12 +211,7 @@ impl Call {
         if self.body.is_empty() {
             return Ok(b"{}");
         }
-        // An HTML form cannot send this type.
-        let media_type = self.header("Content-Type")?.and_then(|text| text.split(';').next());
-        if !media_type.is_some_and(|text| text.trim().eq_ignore_ascii_case("application/json")) {
-            let detail = "send the body with `Content-Type: application/json`";
-            return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "media-type", detail));
-        }
+        media::check_json(self.headers())?;
         if count_separators(&self.body) >= JSON_VALUES_MAX {
             return Err(Problem::too_large(format!("the body has more than {JSON_VALUES_MAX} JSON values; split it")));
         }

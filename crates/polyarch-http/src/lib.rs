@@ -8,6 +8,7 @@ mod console;
 #[doc(hidden)]
 pub mod json;
 mod logins;
+mod media;
 mod openapi;
 mod problem;
 mod routes;

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use utoipa::openapi::OpenApi;
 
 use crate::json::WatchObject;
+use crate::media;
 use crate::problem::{self, Problem, ProblemObject};
 
 pub(crate) const TOKEN: &str = "Polyarch-Token";
@@ -41,6 +42,7 @@ pub(crate) struct Operation {
     method: String,
     /// Whether it needs no credentials.
     pub(crate) is_public: bool,
+    has_body: bool,
     query: Vec<String>,
     unsupported_headers: Vec<&'static str>,
 }
@@ -50,10 +52,7 @@ impl Description {
         let (mut document, mut operations) = (json!(routes), HashMap::<_, Vec<_>>::new());
         document["security"] = json!([{"token": []}]);
         document["components"]["securitySchemes"] = json!({"token": {"type": "http", "scheme": "bearer"}});
-        document["components"]["responses"] = json!({"Problem": {
-            "description": "An error. After 500 or 504 a write may have taken effect.",
-            "content": {problem::MEDIA_TYPE: {"schema": {"$ref": "#/components/schemas/ProblemObject"}}},
-        }});
+        document["components"]["responses"] = error_responses();
         for (path, methods) in members(&mut document["paths"]) {
             for (method, operation) in members(methods) {
                 complete(path, operation);
@@ -80,12 +79,13 @@ impl Operation {
         Self {
             method: method.to_ascii_uppercase(),
             is_public: operation["security"] == json!([{}]),
+            has_body: operation["requestBody"].is_object(),
             query: names("query"),
             unsupported_headers: WRITE_HEADERS.into_iter().filter(is_unsupported).collect(),
         }
     }
 
-    /// Rejects parameters that the route would ignore.
+    /// Rejects parameters and headers that the route would ignore.
     pub(crate) fn check<'a>(&self, query: impl Iterator<Item = &'a str>, headers: &HeaderMap) -> Result<(), Problem> {
         let mut seen = Vec::new();
         for name in query {
@@ -98,6 +98,9 @@ impl Operation {
             }
             seen.push(name);
         }
+        if self.has_body {
+            media::check_complete(headers)?;
+        }
         match self.unsupported_headers.iter().find(|name| headers.contains_key(**name)) {
             Some(name) => Err(Problem::malformed(format!("this route does not support the header `{name}`"))),
             None => Ok(()),
@@ -109,6 +112,30 @@ fn members(object: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {
     object.as_object_mut().into_iter().flatten()
 }
 
+fn error_responses() -> Value {
+    let content = json!({problem::MEDIA_TYPE: {"schema": {"$ref": "#/components/schemas/ProblemObject"}}});
+    let header = |description: &str| json!({"description": description, "schema": {"type": "string"}});
+    json!({
+        "Problem": {"description": "An error. After 500 or 504 a write may have taken effect.", "content": content},
+        "Malformed": {
+            "description": "A parameter or the body is invalid, or the request has `Content-Range`. Nothing was written.",
+            "content": content,
+        },
+        "Changed": {
+            "description": "A condition does not hold: the key has other values, or a new lifetime. Nothing was written.",
+            "content": content,
+        },
+        "UnsupportedMedia": {
+            "description": "The route cannot read this `Content-Type` or `Content-Encoding`. Nothing was written.",
+            "content": content,
+            "headers": {
+                "Accept-Patch": header("For the type of a patch: `application/merge-patch+json`."),
+                "Accept-Encoding": header("For a `Content-Encoding`: `identity`."),
+            },
+        },
+    })
+}
+
 fn complete(path: &str, operation: &mut Value) {
     let headers: &[&str] = match operation["operationId"].as_str().unwrap_or_default() {
         "put_key" | "patch_key" | "delete_key" | "edit_key" => &WRITE_HEADERS,
@@ -117,6 +144,7 @@ fn complete(path: &str, operation: &mut Value) {
         "next_ids" => &[CONCERN],
         _ => &[],
     };
+    let has_conditions = headers.contains(&IF_MATCH) || operation["operationId"] == "write_batch";
     let in_path = path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
     let own = operation["parameters"].as_array().into_iter().flatten().filter(|one| one["in"] != "path").cloned();
     let headers = headers.iter().chain(&[TOKEN, TIMEOUT]).map(|name| parameter(name, "header"));
@@ -127,8 +155,15 @@ fn complete(path: &str, operation: &mut Value) {
             response["description"] = "Success.".into();
         }
     }
-    for errors in ["4XX", "5XX"] {
-        operation["responses"][errors] = json!({"$ref": "#/components/responses/Problem"});
+    let mut errors = vec![("4XX", "Problem"), ("5XX", "Problem")];
+    if operation["requestBody"].is_object() {
+        errors.extend([("400", "Malformed"), ("415", "UnsupportedMedia")]);
+    }
+    if has_conditions {
+        errors.push(("412", "Changed"));
+    }
+    for (status, name) in errors {
+        operation["responses"][status] = json!({"$ref": format!("#/components/responses/{name}")});
     }
 }
 

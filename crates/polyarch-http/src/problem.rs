@@ -22,6 +22,8 @@ pub(crate) struct Problem {
     code: String,
     detail: String,
     retry_seconds: Option<u64>,
+    /// The name and value of a header that lists what the route accepts.
+    header: Option<&'static (&'static str, &'static str)>,
 }
 
 /// An error, according to RFC 9457.
@@ -42,7 +44,7 @@ impl Problem {
         let mut detail = detail.to_string();
         detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
         let retry_seconds = (status == StatusCode::SERVICE_UNAVAILABLE).then_some(1);
-        Self { status, code: code.to_owned(), detail, retry_seconds }
+        Self { status, code: code.to_owned(), detail, retry_seconds, header: None }
     }
 
     pub(crate) fn malformed(detail: impl Display) -> Self {
@@ -79,6 +81,10 @@ impl Problem {
         Self { detail: format!("{list}[{index}]: {}", self.detail), ..self }
     }
 
+    pub(crate) fn with_header(self, header: &'static (&'static str, &'static str)) -> Self {
+        Self { header: Some(header), ..self }
+    }
+
     pub(crate) fn status(&self) -> StatusCode {
         self.status
     }
@@ -97,10 +103,13 @@ impl Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let (status, retry_seconds) = (self.status, self.retry_seconds);
+        let Self { status, retry_seconds, header, .. } = self;
         let mut response = (status, [(CONTENT_TYPE, MEDIA_TYPE)], self.into_json() + "\n").into_response();
         if let Some(seconds) = retry_seconds {
             response.headers_mut().insert(RETRY_AFTER, seconds.into());
+        }
+        if let Some((name, value)) = header {
+            response.headers_mut().insert(*name, HeaderValue::from_static(value));
         }
         if status == StatusCode::UNAUTHORIZED {
             response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"polyarch\""));

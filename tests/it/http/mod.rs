@@ -1,6 +1,7 @@
 //! The HTTP API of real processes. Needs curl, jq, openssl, Python 3 and Node.js.
 
 mod api;
+mod bodies;
 mod changes;
 mod conflicts;
 mod examples;

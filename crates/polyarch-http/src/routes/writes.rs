@@ -14,6 +14,7 @@ use utoipa_axum::routes;
 use super::edits::{self, FieldInput, Place, with_value_actions};
 use super::{Raw, Reply, Written, reads, write};
 use crate::call::{Call, invalid, parse};
+use crate::media;
 use crate::openapi::{CONCERN, CONTEXT, IDEMPOTENCY, IF_MATCH, IF_NONE_MATCH};
 use crate::problem::Problem;
 
@@ -29,8 +30,9 @@ pub(super) fn router() -> OpenApiRouter {
 
 /// Put a value
 ///
-/// The body is the value, whatever its media type: JSON for a document, one element for a set, an integer for a counter.
-/// Without a context, the value replaces all values that the node has.
+/// The body is the value: JSON for a document, one element for a set, an integer for a counter. It can have any media
+/// type but that of a patch, a form upload or byte ranges. Without a context, the value replaces all values that the node
+/// has.
 #[utoipa::path(
     put, path = "/v1/keyspaces/{keyspace}/keys/{key}", tag = "keys",
     params(("ttl" = Option<u32>, Query, minimum = 1, description = "Seconds until the key expires.")),
@@ -38,10 +40,13 @@ pub(super) fn router() -> OpenApiRouter {
     responses((status = 200, body = Written)),
 )]
 async fn put_key(call: Call) -> Reply {
+    media::check_value(call.headers())?;
     write_action(&call, Action::Put(call.body.clone())).await
 }
 
 /// Apply a JSON merge patch to a document
+///
+/// Generic media types such as `application/json` are also accepted. A JSON Patch (RFC 6902) gives 415.
 #[utoipa::path(
     patch, path = "/v1/keyspaces/{keyspace}/keys/{key}", tag = "keys",
     params(("ttl" = Option<u32>, Query, minimum = 1, description = "Seconds until the key expires.")),
@@ -49,6 +54,7 @@ async fn put_key(call: Call) -> Reply {
     responses((status = 200, body = Written)),
 )]
 async fn patch_key(call: Call) -> Reply {
+    media::check_merge_patch(call.headers(), &call.body)?;
     write_action(&call, Action::Patch(call.body.clone())).await
 }
 
