@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
+pub use crate::duplicates::duplicate_name;
 use crate::{CausalContext, Dot, FieldPath, Hlc, Record, Sibling, number, seeded_bug};
 
 /// How deep a document may be nested: what a JSON parser takes.
@@ -71,6 +72,12 @@ pub enum DocumentError {
         /// The first 48 characters of the number.
         number: String,
     },
+    /// Two members of one object have the same name, so one value would be lost.
+    #[error("an object in the document has several fields named `{}`; keep one of them", name.escape_debug())]
+    DuplicateName {
+        /// The first 48 characters of the name.
+        name: String,
+    },
 }
 
 /// A change of one field of a document.
@@ -96,7 +103,8 @@ pub struct FieldWrite {
 /// Reads JSON text.
 ///
 /// # Errors
-/// [`DocumentError::NotJson`], and [`DocumentError::InexactNumber`] for a number whose value would change.
+/// [`DocumentError::NotJson`], [`DocumentError::DuplicateName`], and [`DocumentError::InexactNumber`] for a number whose
+/// value would change.
 pub fn parse(text: &[u8]) -> Result<Value, DocumentError> {
     let parsed = serde_json::from_slice(text);
     // A number that is out of range fails the first parse only.
@@ -104,6 +112,9 @@ pub fn parse(text: &[u8]) -> Result<Value, DocumentError> {
     if is_json && let Some(found) = number::first_inexact(text) {
         let number = found.text.chars().take(48).collect();
         return Err(DocumentError::InexactNumber { field: found.pointer, number });
+    }
+    if is_json && let Some(name) = duplicate_name(text) {
+        return Err(DocumentError::DuplicateName { name: name.chars().take(48).collect() });
     }
     parsed.map_err(|error| DocumentError::NotJson(error.to_string()))
 }

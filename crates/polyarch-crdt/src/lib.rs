@@ -20,6 +20,7 @@ mod context;
 pub mod counter;
 pub mod document;
 mod dot;
+mod duplicates;
 mod encoding;
 pub mod expiry;
 mod hlc;

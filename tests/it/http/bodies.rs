@@ -1,8 +1,9 @@
 //! Bodies that a route would misread.
 
+use polyarch_client::{Error, Refusal};
 use serde_json::{Value, json};
 
-use crate::http::api::Sites;
+use crate::http::api::{Sites, text};
 
 const DOCUMENT: &str = "/keyspaces/doc/keys/k";
 
@@ -63,4 +64,35 @@ fn every_route_with_a_body_rejects_a_partial_or_compressed_one() {
     api.with("Content-Range", "bytes */9").put("/keyspaces/lww/keys/k", "").fails(400, "malformed");
     api.with("Transfer-Encoding", "gzip, chunked").put(DOCUMENT, "{}").fails(400, "malformed");
     assert_eq!(api.values(DOCUMENT), [r#"{"a":1}"#]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_document_with_a_duplicate_field_name_is_rejected_on_every_path() {
+    let sites = Sites::start(2, "");
+    let api = sites.admin(1);
+    sites.partition(|| {
+        api.put(DOCUMENT, r#"{"a":1}"#).ok();
+        sites.admin(2).put(DOCUMENT, r#"{"a":2}"#).ok();
+    });
+    let before = api.get(DOCUMENT).ok();
+    let conflicts = api.get("/conflicts").ok();
+    let resolve = format!("/conflicts/{}/resolve", text(&conflicts["items"][0]["id"]));
+    let edit = format!("{DOCUMENT}/edit");
+    let client = sites.cluster.client_of(1);
+    for document in [r#"{"b":1,"b":2}"#, r#"{"x":[{"y":{"b":1,"\u0062":1}}]}"#] {
+        for reply in [
+            api.put(DOCUMENT, document),
+            api.call("PATCH", DOCUMENT, document),
+            api.post(&edit, json!({"fields": [{"path": "/f", "value": document}]})),
+            api.send("POST", &edit, format!(r#"{{"patch": {document}}}"#)),
+            api.post("/batch", json!({"edits": [{"keyspace": "doc", "key": "k", "value": document}]})),
+            api.post(&resolve, json!({"value": document, "context": before["context"]})),
+        ] {
+            assert!(reply.fails(422, "document").text().contains("several fields named `b`"));
+        }
+        let result = client.put("doc", "k", document).await;
+        assert!(matches!(result, Err(Error::Refused(Refusal::Document(_)))), "{result:?}");
+        api.put("/keyspaces/lww/keys/k", document).ok();
+    }
+    assert_eq!(api.get(DOCUMENT).ok(), before);
 }
