@@ -101,6 +101,11 @@ impl Record {
         field(self).is_some()
     }
 
+    /// The write sets of the record's expiries.
+    pub fn expiry_dots(&self) -> Vec<Dot> {
+        field(self).into_iter().flat_map(Field::siblings).map(|sibling| sibling.dot).collect()
+    }
+
     /// The record as clients see it at `now_ms`: without expired values, and without the expiries.
     pub fn visible(&self, now_ms: u64) -> Cow<'_, Self> {
         if !self.has_expiry() {

@@ -10,7 +10,7 @@ use super::database::{Database, PAGE_RECORDS, Source};
 use super::draft::{Draft, Part};
 use super::{Type, path_of_field, with_hidden_increments};
 use crate::expiry::NEVER;
-use crate::{FieldPath, Record, Sibling, lww};
+use crate::{Dot, FieldPath, Record, Sibling, lww};
 
 /// A view of a collection ends after this many elements or bytes.
 const ELEMENTS_MAX: usize = 1_000;
@@ -26,6 +26,8 @@ pub struct Summary {
     pub record: Record,
     /// Whether the head has concurrent values that differ.
     pub is_conflicting: bool,
+    /// The write sets of the deadlines that apply to the key.
+    pub expiry_dots: Vec<Dot>,
 }
 
 /// Stored values that contribute to a key.
@@ -67,7 +69,8 @@ impl<S: Source> Database<'_, S> {
             record.add_siblings(&FieldPath::opaque(), writes.map(|one| with_value(one, value.clone())));
         }
         let is_conflicting = with_hidden_increments(&head.draft.record).contested().next().is_some();
-        Ok(Summary { of: head.of, record, is_conflicting })
+        let expiry_dots = head.deadlines().map(|(sibling, _)| sibling.dot).collect();
+        Ok(Summary { of: head.of, record, is_conflicting, expiry_dots })
     }
 
     /// Lists what is stored of a key, including hidden values. Of a hash, it lists the first fields.
