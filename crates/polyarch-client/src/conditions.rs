@@ -17,7 +17,8 @@ impl Batch {
         self.check(keyspace, key, Check::Absent)
     }
 
-    /// Commits only if the key still has exactly the values of the read that returned `context`.
+    /// Commits only if the key still has exactly the values of the read that returned `context`, and its lifetime was not
+    /// set since.
     pub fn if_unchanged(self, keyspace: &str, key: impl AsRef<[u8]>, context: SealedContext) -> Self {
         self.check(keyspace, key, Check::Unchanged(context))
     }

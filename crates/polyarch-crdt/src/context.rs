@@ -10,6 +10,8 @@ use crate::{Dot, FieldPath, Record};
 const DOTS: u8 = 1;
 /// Dots, and what a document showed of its fields.
 const DOCUMENT: u8 = 2;
+/// Both of these, and the renewals.
+const RENEWED: u8 = 3;
 const MAC_BYTES: usize = 16;
 const HEADER_BYTES: usize = 1 + 4;
 
@@ -24,6 +26,9 @@ pub struct CausalContext {
     fields: BTreeMap<FieldPath, Vec<Dot>>,
     /// None of a field that another shape hid.
     shown: BTreeMap<FieldPath, ShownHash>,
+    /// Sorted. Only a context of version 3 has them, after the other fields.
+    #[serde(skip)]
+    renewals: Vec<Dot>,
 }
 
 /// The first bytes of a value's BLAKE3.
@@ -43,7 +48,26 @@ impl CausalContext {
     pub fn of(record: &Record) -> Self {
         let live = record.fields().iter().filter(|f| !f.siblings().is_empty());
         let fields = live.map(|f| (f.path().clone(), f.siblings().iter().map(|s| s.dot).collect())).collect();
-        Self { fields, shown: BTreeMap::new() }
+        Self { fields, ..Self::default() }
+    }
+
+    /// Adds the key's [renewals](Self::renewals), given the write sets of all its deadlines.
+    #[must_use]
+    pub fn with_expiries(mut self, expiry_dots: &[Dot]) -> Self {
+        // The deadlines of an absent key are only waiting to be swept.
+        let is_renewal = |dot: &Dot| !self.is_empty() && !self.iter().any(|value| value == *dot);
+        self.renewals = expiry_dots.iter().copied().filter(is_renewal).collect();
+        self.renewals.sort_unstable();
+        self
+    }
+
+    /// The write sets that set the key's lifetime without writing any of its values. Conditions compare them, and no
+    /// write supersedes them through a context.
+    ///
+    /// A deadline that was written with a value is implied by that value's dot. Leaving it out keeps the contexts of
+    /// such keys equal to those of releases that have no renewals.
+    pub fn renewals(&self) -> &[Dot] {
+        &self.renewals
     }
 
     /// The same of a client that was shown this document.
@@ -104,11 +128,19 @@ impl CausalContext {
     ///
     /// `scope` names the cluster, keyspace and key; a context opens only under the same scope.
     pub fn seal(&self, key: &ClusterKey, scope: &[&[u8]]) -> SealedContext {
-        let mut bytes = vec![if self.shown.is_empty() { DOTS } else { DOCUMENT }];
+        let version = if !self.renewals.is_empty() {
+            RENEWED
+        } else if !self.shown.is_empty() {
+            DOCUMENT
+        } else {
+            DOTS
+        };
+        let mut bytes = vec![version];
         bytes.extend_from_slice(&key.id.to_le_bytes());
-        let bytes = match self.shown.is_empty() {
-            true => postcard::to_extend(&self.fields, bytes),
-            false => postcard::to_extend(self, bytes),
+        let bytes = match version {
+            DOTS => postcard::to_extend(&self.fields, bytes),
+            DOCUMENT => postcard::to_extend(self, bytes),
+            _ => postcard::to_extend(&(self, &self.renewals), bytes),
         };
         let mut bytes = bytes.expect("a Vec takes all that is written");
         let mac = key.mac(scope, &bytes);
@@ -118,7 +150,8 @@ impl CausalContext {
 }
 
 /// A [`CausalContext`] in the opaque form that clients receive. The bytes are a version (1 byte), a key id (4, little
-/// endian), the context in postcard, and a keyed BLAKE3 MAC (16). Documents use version 2.
+/// endian), the context in postcard, and a keyed BLAKE3 MAC (16). Documents use version 2, and keys with a renewed
+/// lifetime version 3.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedContext(Vec<u8>);
 
@@ -175,7 +208,7 @@ impl SealedContext {
     /// If the context was not issued for this scope, or its key or version is unknown.
     pub fn open(&self, keys: &ClusterKeys, scope: &[&[u8]], dots_max: usize) -> Result<CausalContext, ContextError> {
         let version = *self.0.first().ok_or(ContextError::NotIssued)?;
-        if !matches!(version, DOTS | DOCUMENT) {
+        if !matches!(version, DOTS | DOCUMENT | RENEWED) {
             return Err(ContextError::UnknownVersion { version });
         }
         let (signed, mac) = self.0.split_last_chunk::<MAC_BYTES>().ok_or(ContextError::NotIssued)?;
@@ -190,8 +223,10 @@ impl SealedContext {
         let body = &signed[HEADER_BYTES..];
         let opened = match version {
             DOTS => postcard::take_from_bytes(body)
-                .map(|(fields, rest)| (CausalContext { fields, shown: BTreeMap::new() }, rest)),
-            _ => postcard::take_from_bytes(body),
+                .map(|(fields, rest)| (CausalContext { fields, ..CausalContext::default() }, rest)),
+            DOCUMENT => postcard::take_from_bytes(body),
+            _ => postcard::take_from_bytes(body)
+                .map(|((context, renewals), rest)| (CausalContext { renewals, ..context }, rest)),
         };
         let context = match opened {
             Ok((context, [])) => context,

@@ -180,7 +180,7 @@ fn parameter(name: &str, place: &str) -> Value {
         CONTEXT => "The context of a read. The write replaces the values that the read returned.",
         CONCERN => "How many members must have the write on disk: a number, `majority` or `all`.",
         IDEMPOTENCY => "A UUIDv7. The write takes effect once, however often it is sent within 10 minutes.",
-        IF_MATCH => "Write only if the key has this ETag, or with `*` if it exists.",
+        IF_MATCH => "Write only if the key has this ETag, or with `*` if it exists. A new lifetime changes the ETag.",
         IF_NONE_MATCH => "With `*`, write only if the key is absent. A read of a key with this ETag returns 304.",
         _ => unreachable!("the parameter `{name}` needs a description"),
     };

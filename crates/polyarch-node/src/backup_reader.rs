@@ -164,6 +164,6 @@ impl BackupReader {
 fn rendered(renderer: &Renderer<'_>, key: &RecordKey, record: &Record) -> (Bytes, RecordView) {
     match split_element(key.key()).filter(|_| renderer.kind == KeyspaceKind::Set) {
         Some((set, element)) => (set.into(), render::set([(element, record)])),
-        None => (key.key_bytes(), renderer.record(key, record)),
+        None => (key.key_bytes(), renderer.record(key, record, &[])),
     }
 }

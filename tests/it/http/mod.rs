@@ -6,6 +6,7 @@ mod changes;
 mod conflicts;
 mod examples;
 mod keys;
+mod lifetimes;
 mod roles;
 mod security;
 mod sites;

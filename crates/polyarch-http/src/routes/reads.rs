@@ -215,7 +215,8 @@ pub(super) fn context_text(view: &RecordView) -> Option<String> {
     view.context.as_ref().map(|context| BASE64.encode(context.as_bytes()))
 }
 
-/// The version of a key that exists. The context covers hidden values, and the values cover merge rules and counters.
+/// The version of a key that exists. The context covers hidden values and the lifetime, and the values cover merge rules
+/// and counters.
 pub(super) fn etag(view: &RecordView) -> Option<String> {
     let mut hasher = blake3::Hasher::new();
     hasher.update(view.context.as_ref().map_or(&[], |context| context.as_bytes()));

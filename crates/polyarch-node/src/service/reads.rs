@@ -111,6 +111,7 @@ impl Service {
     fn get(&self, found: &Found, key: &[u8]) -> Result<Response, Refusal> {
         let record_key = RecordKey::new(found.keyspace, key);
         let record = self.view.records.get(&record_key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
+        let expiry_dots = record.expiry_dots();
         let record = self.view.visible(record);
         // After the record, so that the token includes it, and the rules are those that the token speaks of.
         let Published { token, catalog, .. } = self.view.published();
@@ -119,7 +120,7 @@ impl Service {
             self.contested_reads.fetch_add(1, Ordering::Relaxed);
         }
         let found = Found { catalog, ..*found };
-        Ok(Response::Record { record: self.renderer(&found).record(&record_key, &record), token })
+        Ok(Response::Record { record: self.renderer(&found).record(&record_key, &record, &expiry_dots), token })
     }
 
     /// All elements of a set, as far as they fit an answer.
@@ -211,6 +212,7 @@ impl Service {
         let (mut page, mut bytes, mut last) = (Vec::new(), 0, None);
         let mut has_more = read.is_full();
         for (record_key, record) in read.records {
+            let expiry_dots = record.expiry_dots();
             let record = self.view.visible(record);
             let len = bytes_of(&record);
             if bytes + len > RESPONSE_BYTES_MAX && !page.is_empty() {
@@ -222,7 +224,7 @@ impl Service {
             // Of a set each element is an entry under the set's key.
             let (key, shown) = match split_element(record_key.key()).filter(|_| is_set) {
                 Some((set, element)) => (set.into(), render::set([(element, &*record)])),
-                None => (record_key.key_bytes(), renderer.record(&record_key, &record)),
+                None => (record_key.key_bytes(), renderer.record(&record_key, &record, &expiry_dots)),
             };
             if !shown.siblings.is_empty() {
                 bytes += record_key.key().len() + len;

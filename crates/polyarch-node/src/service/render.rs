@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use polyarch_crdt::merge::Merged;
-use polyarch_crdt::{CausalContext, FieldPath, Hlc, Record, Sibling, counter, document, lww, mv};
+use polyarch_crdt::{CausalContext, Dot, FieldPath, Hlc, Record, Sibling, counter, document, lww, mv};
+use polyarch_protocol::Feature;
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
 use polyarch_protocol::client::{RecordView, SiblingView};
 use polyarch_protocol::edit::{ExplainedField, FieldOutcome};
@@ -23,17 +24,27 @@ pub(crate) struct Renderer<'a> {
 
 impl Renderer<'_> {
     /// What the keyspace shows of a record, with a context that names all of its siblings. An element of a set is shown
-    /// by the set.
-    pub(crate) fn record(&self, record_key: &RecordKey, record: &Record) -> RecordView {
+    /// by the set. `expiry_dots` are the write sets of the key's deadlines.
+    pub(crate) fn record(&self, record_key: &RecordKey, record: &Record, expiry_dots: &[Dot]) -> RecordView {
         let siblings = record.siblings(&FieldPath::opaque());
         let shown: Vec<Sibling> = match self.kind {
             KeyspaceKind::Lww => lww(siblings).into_iter().cloned().collect(),
             KeyspaceKind::Mv | KeyspaceKind::Set => mv(siblings).to_vec(),
-            KeyspaceKind::Doc => return self.document(record_key, record),
+            KeyspaceKind::Doc => return self.document(record_key, record, expiry_dots),
             KeyspaceKind::Counter => return counted(record),
         };
-        let context = self.sealed(record_key, &CausalContext::of(record));
+        let context = self.sealed(record_key, &self.context(record, expiry_dots));
         RecordView { siblings: shown.into_iter().map(view).collect(), context }
+    }
+
+    fn context(&self, record: &Record, expiry_dots: &[Dot]) -> CausalContext {
+        let context = CausalContext::of(record);
+        // An older release cannot open a context with renewals.
+        if self.catalog.schema().supports(Feature::LifetimeConditions) {
+            context.with_expiries(expiry_dots)
+        } else {
+            context
+        }
     }
 
     fn sealed(&self, record_key: &RecordKey, context: &CausalContext) -> Option<polyarch_crdt::SealedContext> {
@@ -49,11 +60,11 @@ impl Renderer<'_> {
         document::show(record, merge)
     }
 
-    fn document(&self, record_key: &RecordKey, record: &Record) -> RecordView {
+    fn document(&self, record_key: &RecordKey, record: &Record, expiry_dots: &[Dot]) -> RecordView {
         let Some(shown) = self.shown(record) else { return RecordView::default() };
         let (hlc, dot) = shown.last;
         // One that is too deep was made by no node; its dots are enough to replace it.
-        let context = CausalContext::of(record);
+        let context = self.context(record, expiry_dots);
         let context = context.clone().with_document(&shown.value).unwrap_or(context);
         let siblings = vec![SiblingView { dot, hlc, value: document::text(&shown.value) }];
         RecordView { siblings, context: self.sealed(record_key, &context) }

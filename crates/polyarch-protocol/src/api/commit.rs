@@ -81,7 +81,8 @@ pub struct Condition {
 pub enum Check {
     /// The key has no value.
     Absent,
-    /// The key has exactly the values of the read that returned this context. Not for sets and counters.
+    /// The key has exactly the values of the read that returned this context, and its lifetime was not set since. Not
+    /// for sets and counters.
     Unchanged(SealedContext),
     /// The key has this value and no conflicting one. Documents are compared as JSON and counters as numbers. Not for
     /// sets.

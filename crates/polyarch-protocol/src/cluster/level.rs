@@ -77,6 +77,8 @@ pub enum Feature {
     RedisWrites,
     /// Deadlines that store when they were set, so that only an extension in time counts.
     DeadlineHistories,
+    /// Contexts and conditions that cover the lifetime of a key.
+    LifetimeConditions,
 }
 
 impl Feature {
@@ -111,6 +113,7 @@ impl Feature {
             Self::RedisKeyspaces => (Level::V3, "a `redis` keyspace"),
             Self::RedisWrites => (Level::V3, "a Redis write"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
+            Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
         }
     }
 }

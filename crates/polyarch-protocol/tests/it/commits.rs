@@ -35,7 +35,8 @@ fn holds(node: &mut Node, key: &str, check: Check) -> bool {
 
 fn unchanged(node: &mut Node, key: &str) -> Check {
     let record = node.record(key);
-    Check::Unchanged(node.seal(key, &CausalContext::of(&record.visible(node.now.wall_ms))))
+    let context = CausalContext::of(&record.visible(node.now.wall_ms)).with_expiries(&record.expiry_dots());
+    Check::Unchanged(node.seal(key, &context))
 }
 
 /// Milliseconds until the key expires, or `None` if it is absent.
@@ -77,14 +78,16 @@ fn values_are_compared_as_their_kind_reads_them() {
 }
 
 #[test]
-fn a_context_is_outdated_by_a_write_or_by_expiry_but_not_by_a_new_deadline() {
+fn a_context_is_outdated_by_a_write_a_new_deadline_or_expiry() {
     let mut node = node();
     for key in ["l/k", "m/k", "d/k"] {
         node.put(key, "1").expect("it is writable");
         let first = unchanged(&mut node, key);
         node.put(key, "2").expect("it is writable");
-        let second = unchanged(&mut node, key);
+        assert!(!holds(&mut node, key, first), "{key}");
+        let first = unchanged(&mut node, key);
         node.commit(expire(key, Some(100))).expect("it is writable");
+        let second = unchanged(&mut node, key);
         assert!(!holds(&mut node, key, first) && holds(&mut node, key, second.clone()), "{key}");
         node.advance(100);
         assert!(!holds(&mut node, key, second) && !holds(&mut node, key, Check::Value("2".into())), "{key}");

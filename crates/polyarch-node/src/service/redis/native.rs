@@ -80,7 +80,8 @@ impl Service {
 
     fn redis_view(&self, found: &Found, key: &[u8]) -> Result<RecordView, Refusal> {
         let summary = self.with_database(found.keyspace, |database| database.summary(key))?;
-        let view = self.renderer(found).record(&RecordKey::new(found.keyspace, key), &summary.record);
+        let view =
+            self.renderer(found).record(&RecordKey::new(found.keyspace, key), &summary.record, &summary.expiry_dots);
         check_fits(view.siblings.iter().map(|sibling| sibling.value.len()).sum()).map(|()| view)
     }
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use polyarch_crdt::CausalContext;
 use polyarch_crdt::document::FieldEdit;
 use polyarch_crdt::redis::{Command, ExpireIf, Expiry, Operation, Reply, Summary, Transaction, Type, field_of_path};
-use polyarch_crdt::{CausalContext, Record};
 
 use super::source::{Staged, Usage};
 use crate::api::commit::{Check, Condition, KeyExpiry};
@@ -90,17 +90,17 @@ impl<S: Storage> Replica<S> {
         Ok(operations.into_iter().map(|operation| Command::Key(key.clone(), operation)).collect())
     }
 
-    /// The record that a condition is checked against.
-    pub(in crate::replica) fn redis_record(
+    /// The key that a condition is checked against.
+    pub(in crate::replica) fn redis_summary(
         &mut self,
         keyspace: KeyspaceId,
         condition: &Condition,
-    ) -> Result<Record, Refusal> {
+    ) -> Result<Summary, Refusal> {
         match self.summary(keyspace, &condition.key)? {
             Summary { of: Some(Type::Hash | Type::Set), .. } if condition.check != Check::Absent => {
                 Err(unsupported(&condition.keyspace, "this condition on a hash or a set"))
             }
-            summary => Ok(summary.record),
+            summary => Ok(summary),
         }
     }
 

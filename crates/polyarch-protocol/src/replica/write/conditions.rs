@@ -6,6 +6,7 @@ use polyarch_crdt::{CausalContext, Dot, FieldPath, Record, counter, document, lw
 use crate::api::Refusal;
 use crate::api::commit::{Check, Condition};
 use crate::cluster::catalog::KeyspaceKind;
+use crate::cluster::level::Feature;
 use crate::model::keyspace::{KeyspaceId, RecordKey, elements_prefix};
 use crate::replica::Replica;
 use crate::storage::Storage;
@@ -22,12 +23,19 @@ impl<S: Storage> Replica<S> {
             let (keyspace, definition) = self.definition(&condition.keyspace)?;
             let kind = definition.kind;
             let record_key = RecordKey::new(keyspace, &condition.key);
-            let record = match kind {
-                KeyspaceKind::Set => self.any_element(keyspace, &condition.key)?,
-                _ if keyspace.is_redis() => self.redis_record(keyspace, condition)?,
-                _ => self.visible_record(&record_key)?,
+            let (record, expiry_dots) = match kind {
+                KeyspaceKind::Set => (self.any_element(keyspace, &condition.key)?, Vec::new()),
+                _ if keyspace.is_redis() => {
+                    let summary = self.redis_summary(keyspace, condition)?;
+                    (summary.record, summary.expiry_dots)
+                }
+                _ => {
+                    let stored = self.staged_record(&record_key)?;
+                    let expiry_dots = stored.expiry_dots();
+                    (self.visible_part(stored), expiry_dots)
+                }
             };
-            if !self.holds(condition, kind, &record_key, &record)? && !seeded_bug("conditions-ignored") {
+            if !self.holds(condition, kind, &record_key, &record, &expiry_dots)? && !seeded_bug("conditions-ignored") {
                 self.coordination.counters.conditions_failed += 1;
                 let (keyspace, key) = (condition.keyspace.clone(), condition.key.clone());
                 return Err(Refusal::Changed { keyspace, key, dots: current_dots(&record, kind) });
@@ -42,12 +50,17 @@ impl<S: Storage> Replica<S> {
         kind: KeyspaceKind,
         record_key: &RecordKey,
         record: &Record,
+        expiry_dots: &[Dot],
     ) -> Result<bool, Refusal> {
         let siblings = record.siblings(&FieldPath::opaque());
         Ok(match (&condition.check, kind) {
             (Check::Absent, _) => current_dots(record, kind).is_empty(),
             (Check::Unchanged(context), KeyspaceKind::Lww | KeyspaceKind::Mv | KeyspaceKind::Doc) => {
-                self.open_context(context, record_key, usize::MAX)?.fields() == CausalContext::of(record).fields()
+                let read = self.open_context(context, record_key, usize::MAX)?;
+                let current = CausalContext::of(record).with_expiries(expiry_dots);
+                // Until the upgrade is finished, no context has renewals.
+                let has_lifetimes = self.catalog.schema().supports(Feature::LifetimeConditions);
+                read.fields() == current.fields() && (read.renewals() == current.renewals() || !has_lifetimes)
             }
             (Check::Value(value), KeyspaceKind::Lww) => lww(siblings).is_some_and(|winner| winner.value == *value),
             (Check::Value(value), KeyspaceKind::Mv) => {

@@ -119,7 +119,11 @@ impl<S: Storage> Replica<S> {
     /// The staged record without its expired values.
     pub(super) fn visible_record(&mut self, key: &RecordKey) -> Result<Record, Refusal> {
         let record = self.staged_record(key)?;
-        Ok(if record.has_expiry() { record.visible(self.writes.wall_ms()).into_owned() } else { record })
+        Ok(self.visible_part(record))
+    }
+
+    pub(super) fn visible_part(&self, record: Record) -> Record {
+        if record.has_expiry() { record.visible(self.writes.wall_ms()).into_owned() } else { record }
     }
 
     /// Finds out which siblings of an opaque value a change supersedes.
