@@ -13,7 +13,7 @@ use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::schema::{Quiesce, dropped_key, level_key, quiesce_key};
 use polyarch_protocol::{KeyspaceId, RecordKey};
 
-use super::workload::Request;
+use super::workload::{Read, Request};
 use crate::history::{History, NodeHistory};
 use crate::registers::{FieldKey, Registers, Seen, Written};
 
@@ -117,8 +117,8 @@ pub struct Handled {
     pub keyspace: Option<(KeyspaceId, KeyspaceKind)>,
     /// Whether that keyspace was quiesced.
     pub is_quiesced: bool,
-    /// The values of the read whose context the request has.
-    pub read: Vec<Value>,
+    /// The read whose context the request has.
+    pub read: Option<Read>,
     /// The requested key before the request.
     pub before: Stored,
     /// The requested key after the request.
@@ -194,6 +194,15 @@ impl Stored {
     /// The values that have not expired, in order of fields and dots.
     pub fn visible(&self, clock_ms: u64) -> Vec<Value> {
         self.values.iter().filter(|value| self.deadline(value.dot) > clock_ms).cloned().collect()
+    }
+
+    /// The expiries of an existing key that were not written with one of its visible values, in order.
+    pub fn renewals(&self, clock_ms: u64) -> Vec<Dot> {
+        let visible = self.visible(clock_ms);
+        let mut dots: Vec<Dot> = self.expiries.iter().map(|(dot, _)| *dot).collect();
+        dots.retain(|dot| !visible.is_empty() && visible.iter().all(|value| value.dot != *dot));
+        dots.sort_unstable();
+        dots
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use polyarch_crdt::SealedContext;
+use polyarch_crdt::{Dot, SealedContext};
 use polyarch_protocol::admin::{Command, Release};
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{Response, Supersede};
@@ -102,6 +102,8 @@ pub struct Read {
     pub context: SealedContext,
     /// The visible values.
     pub values: Vec<Value>,
+    /// The renewals that the context covers.
+    pub renewals: Vec<Dot>,
 }
 
 /// What a client knows when it takes a step.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use polyarch_crdt::CausalContext;
 use polyarch_protocol::peer::PeerVersion;
-use polyarch_protocol::{RecordKey, RequestTag, context_scope};
+use polyarch_protocol::{Feature, RecordKey, RequestTag, context_scope};
 
 use super::{CONNECTION, Queued};
 use crate::coordination::Outcome;
@@ -51,7 +51,7 @@ impl World {
             unique: step.to_string(),
             read,
         };
-        let (request, read) = (turn.request(operation), read.map(|read| read.values.clone()).unwrap_or_default());
+        let (request, read) = (turn.request(operation), read.cloned());
         let words = request.as_ref().map_or_else(|| format!("{operation:?} {name}"), Request::to_string);
         self.has_happened(Drawn::Step(step), format!("client {client}, node {}: {words}", at + 1));
         self.report.operations += 1;
@@ -66,8 +66,8 @@ impl World {
         }
     }
 
-    /// Queues a request. `read` are the values of the read whose context it may have.
-    pub(super) fn submit(&mut self, at: usize, request: Request, read: Vec<Value>) {
+    /// Queues a request. `read` is the read whose context it may have.
+    pub(super) fn submit(&mut self, at: usize, request: Request, read: Option<Read>) {
         self.requests_made += 1;
         let (id, server_id) = (self.requests_made, self.nodes[at].server_id);
         self.note(format_args!("request {id} to node {server_id}: {request}"));
@@ -92,6 +92,8 @@ impl World {
         let (record_key, clock_ms) = (RecordKey::new(id, &key), self.coordination.model.nodes[at].clock_ms);
         let record = process.reader.get(&record_key);
         let record = record.map_err(|error| Violation::new(deadlines_follow_requests::NAME, error.to_string()))?;
+        let has_lifetimes = catalog.schema().supports(Feature::LifetimeConditions);
+        let expiry_dots = if has_lifetimes { record.expiry_dots() } else { Vec::new() };
         let record = record.visible(clock_ms);
         let mut values = Vec::new();
         for field in record.fields() {
@@ -103,10 +105,13 @@ impl World {
                 bytes: s.value.clone(),
             }));
         }
-        let expected = Stored::of(self.history.node(at).published(), &record_key).visible(clock_ms);
+        let stored = Stored::of(self.history.node(at).published(), &record_key);
+        let expected = stored.visible(clock_ms);
+        let renewals = if has_lifetimes { stored.renewals(clock_ms) } else { Vec::new() };
         deadlines_follow_requests::check_read(at as u32 + 1, &values, &expected)?;
-        let context = CausalContext::of(&record).seal(secret, &context_scope(&CLUSTER.to_bytes(), &record_key));
-        self.coordination.reads.insert((name.to_owned(), key), Read { context, values });
+        let context = CausalContext::of(&record).with_expiries(&expiry_dots);
+        let context = context.seal(secret, &context_scope(&CLUSTER.to_bytes(), &record_key));
+        self.coordination.reads.insert((name.to_owned(), key), Read { context, values, renewals });
         Ok(())
     }
 }

@@ -42,7 +42,7 @@ impl World {
                 false => Some(Command::FinishUpgrade),
             };
             if let Some(command) = next.filter(|_| self.coordination.waiting_at(at as u32 + 1).is_none()) {
-                self.submit(at, Request::Administer(command), Vec::new());
+                self.submit(at, Request::Administer(command), None);
             }
         }
     }

@@ -14,7 +14,7 @@ use super::World;
 use crate::coordination::Outcome;
 use crate::coordination::invariants::one_name_is_one_keyspace::Schemas;
 use crate::coordination::invariants::quiesce_proof_is_true::Proofs;
-use crate::coordination::model::{Handled, Model, NodeModel, Value};
+use crate::coordination::model::{Handled, Model, NodeModel};
 use crate::coordination::workload::{Read, Request};
 
 /// The connection of all requests of a coordination scenario.
@@ -44,7 +44,7 @@ pub(super) struct Coordination {
 struct Queued {
     server_id: u32,
     request: Request,
-    read: Vec<Value>,
+    read: Option<Read>,
 }
 
 impl Coordination {

@@ -197,7 +197,7 @@ impl World {
         match answer {
             Ok(response) if self.phase == Phase::Safety => {
                 let next = handled.request.follow_up(response, &mut self.rng);
-                next.into_iter().for_each(|request| self.submit(at, request, Vec::new()));
+                next.into_iter().for_each(|request| self.submit(at, request, None));
             }
             Ok(_) => self.note_closing_success(at, &handled),
             Err(_) => {}
