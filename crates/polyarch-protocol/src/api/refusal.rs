@@ -388,14 +388,14 @@ pub enum Refusal {
     },
     /// The member that must run the request is unreachable. Retryable.
     #[error(
-        "the owner, member {owner}, is unreachable, so nothing was written. Retry later, or give the range to another member with `polyarch ranges move --force`"
+        "member {owner} must run this write and is unreachable, so nothing was written. Retry later. If that member owns the key, `polyarch ranges move --force` gives its range to another"
     )]
     OwnerUnreachable {
         /// The owner of the keys, or the home of the idempotency key.
         owner: u32,
     },
     /// The member that must run the request accepts no writes. Retryable.
-    #[error("the owner, member {owner}, rejected the write, so nothing was written: {reason}")]
+    #[error("member {owner} must run this write and rejected it, so nothing was written: {reason}")]
     OwnerUnavailable {
         /// The owner of the keys, or the home of the idempotency key.
         owner: u32,
