@@ -193,8 +193,8 @@ impl From<polyarch_client::Error> for Failure {
                 Self::refused(&error).hint("`polyarch upgrade status` shows the members that need the upgrade")
             }
             Error::Refused(Refusal::OwnerUnreachable { .. }) => Self::refused(&error).hint(
-                "`polyarch node list` shows the owners. With --idempotency-key, a key without an owner needs the member with \
-                 the lowest server id",
+                "`polyarch node list` shows the owners. With --idempotency-key, a key without an owner needs the deciding \
+                 member; for a new idempotency key, --deciding-member selects a reachable one",
             ),
             Error::Refused(Refusal::SeveralOwners { .. }) => {
                 Self::refused(&error).hint("`polyarch node list` shows the ranges of each member")

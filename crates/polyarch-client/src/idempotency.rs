@@ -25,8 +25,17 @@ impl Batch {
     ///
     /// The key must be a UUIDv7 of the last ten minutes, and is private to the client's name. Unless the keys have an
     /// owner, the member with the lowest server id runs the batch, and must be reachable.
+    /// [`Batch::idempotency_key_decided_by`] selects another member.
     pub fn idempotency_key(mut self, key: Uuid) -> Self {
         self.options.idempotency = Some(Idempotency { key: key.as_u128(), home: None, is_retry: true });
+        self
+    }
+
+    /// Like [`Batch::idempotency_key`], but the member `server_id` runs the batch unless the keys have an owner.
+    ///
+    /// Every attempt with this key must name the same member. Otherwise the batch can take effect twice.
+    pub fn idempotency_key_decided_by(mut self, key: Uuid, server_id: u32) -> Self {
+        self.options.idempotency = Some(Idempotency { key: key.as_u128(), home: Some(server_id), is_retry: true });
         self
     }
 }

@@ -16,13 +16,14 @@ pub(crate) const CONTEXT: &str = "Polyarch-Context";
 pub(crate) const CONCERN: &str = "Polyarch-Write-Concern";
 pub(crate) const TIMEOUT: &str = "Polyarch-Timeout-Ms";
 pub(crate) const IDEMPOTENCY: &str = "Idempotency-Key";
+pub(crate) const DECIDING_MEMBER: &str = "Polyarch-Deciding-Member";
 pub(crate) const IF_MATCH: &str = "If-Match";
 pub(crate) const IF_NONE_MATCH: &str = "If-None-Match";
 pub(crate) const TIMEOUT_MS_DEFAULT: u32 = 5_000;
 pub(crate) const TIMEOUT_MS_MAX: u32 = 60_000;
 
 /// A route that changes something must not ignore these.
-const WRITE_HEADERS: [&str; 5] = [CONCERN, IDEMPOTENCY, CONTEXT, IF_MATCH, IF_NONE_MATCH];
+const WRITE_HEADERS: [&str; 6] = [CONCERN, IDEMPOTENCY, DECIDING_MEMBER, CONTEXT, IF_MATCH, IF_NONE_MATCH];
 
 /// The document without its routes.
 #[derive(utoipa::OpenApi)]
@@ -140,7 +141,7 @@ fn complete(path: &str, operation: &mut Value) {
     let headers: &[&str] = match operation["operationId"].as_str().unwrap_or_default() {
         "put_key" | "patch_key" | "delete_key" | "edit_key" => &WRITE_HEADERS,
         "get_key" => &[IF_NONE_MATCH],
-        "write_batch" => &[CONCERN, IDEMPOTENCY],
+        "write_batch" => &[CONCERN, IDEMPOTENCY, DECIDING_MEMBER],
         "next_ids" => &[CONCERN],
         _ => &[],
     };
@@ -180,12 +181,16 @@ fn parameter(name: &str, place: &str) -> Value {
         CONTEXT => "The context of a read. The write replaces the values that the read returned.",
         CONCERN => "How many members must have the write on disk: a number, `majority` or `all`.",
         IDEMPOTENCY => "A UUIDv7. The write takes effect once, however often it is sent within 10 minutes.",
+        DECIDING_MEMBER => {
+            "The server id of the member that decides the idempotency key for keys without an owner. Every attempt must \
+             name the same member. Default: the lowest server id."
+        }
         IF_MATCH => "Write only if the key has this ETag, or with `*` if it exists. A new lifetime changes the ETag.",
         IF_NONE_MATCH => "With `*`, write only if the key is absent. A read of a key with this ETag returns 304.",
         _ => unreachable!("the parameter `{name}` needs a description"),
     };
     let schema = match name {
-        "server_id" => json!({"type": "integer", "minimum": 1, "maximum": u32::MAX}),
+        "server_id" | DECIDING_MEMBER => json!({"type": "integer", "minimum": 1, "maximum": u32::MAX}),
         TIMEOUT => json!({"type": "integer", "minimum": 1, "maximum": TIMEOUT_MS_MAX, "default": TIMEOUT_MS_DEFAULT}),
         CONCERN => json!({"type": "string", "pattern": "^([1-9][0-9]*|majority|all)$"}),
         IDEMPOTENCY => json!({"type": "string", "format": "uuid"}),

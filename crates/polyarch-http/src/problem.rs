@@ -81,6 +81,10 @@ impl Problem {
         Self { detail: format!("{list}[{index}]: {}", self.detail), ..self }
     }
 
+    pub(crate) fn with_detail(self, detail: String) -> Self {
+        Self { detail, ..self }
+    }
+
     pub(crate) fn with_header(self, header: &'static (&'static str, &'static str)) -> Self {
         Self { header: Some(header), ..self }
     }

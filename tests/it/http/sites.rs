@@ -3,7 +3,8 @@
 use polyarch_client::Uuid;
 use serde_json::json;
 
-use crate::http::api::Sites;
+use crate::http::api::{Api, Sites};
+use crate::support::{EQUAL_MAX, eventually};
 
 #[test]
 fn a_token_and_a_write_concern_wait_for_replication() {
@@ -37,6 +38,43 @@ fn a_retry_at_another_node_takes_effect_once() {
     add(1, 6).fails(422, "idempotency-mismatch");
     sites.converge();
     assert_eq!(sites.admin(2).values("/keyspaces/counter/keys/k"), ["5"]);
+}
+
+#[test]
+fn a_named_member_decides_a_retry_while_the_lowest_is_down() {
+    let mut sites = Sites::start(3, "");
+    let (two, three) = (sites.admin(2), sites.admin(3));
+    let path = "/keyspaces/counter/keys/k";
+    let add =
+        |api: &Api, key: &str| api.with("Idempotency-Key", key).post(&format!("{path}/edit"), json!({"increment": 5}));
+    let new_key = || Uuid::now_v7().to_string();
+    let member = two.get("/me").ok()["server_id"].to_string();
+    let [named_two, named_three] = [&two, &three].map(|api| api.with("Polyarch-Deciding-Member", &member));
+    // This write also waits until member 2 is confirmed.
+    add(&named_two, &new_key()).ok();
+    sites.converge();
+    sites.cluster.node(1).stop();
+
+    let hasty = two.with("Polyarch-Timeout-Ms", "100");
+    let unnamed = eventually("member 1 to be unreachable", EQUAL_MAX, || {
+        Some(add(&hasty, &new_key())).filter(|reply| reply.json()["code"] == "owner-unreachable")
+    });
+    let detail = unnamed.is(503).text();
+    assert!(detail.contains("Polyarch-Deciding-Member") && !detail.contains("range"), "{detail}");
+    let key = new_key();
+    assert_eq!(add(&named_three, &key).ok(), add(&named_two, &key).ok());
+
+    let increment = |more: &str| {
+        let line = format!("increment counter k 5 --json --node {} {more}", sites.cluster.address(3));
+        sites.cluster.polyarch(line.split(' '))
+    };
+    increment(&format!("--idempotency-key {} --timeout 10s", new_key())).exits(3).says("--deciding-member");
+    let flags = format!("--idempotency-key {} --deciding-member 2", new_key());
+    assert_eq!(increment(&flags).ok().json()["gtid"], increment(&flags).ok().json()["gtid"]);
+    assert_eq!(two.values(path), ["15"]);
+
+    named_two.put(path, "1").fails(400, "malformed");
+    add(&two.with("Polyarch-Deciding-Member", "0"), &new_key()).fails(400, "malformed");
 }
 
 #[test]

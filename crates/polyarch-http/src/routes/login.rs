@@ -24,10 +24,12 @@ struct Caller {
     role: &'static str,
     anonymous: bool,
     grants: Vec<GrantObject>,
+    /// The member that responded.
+    server_id: u32,
 }
 
 impl Caller {
-    fn of(principal: &Principal) -> Self {
+    fn of(call: &Call, principal: &Principal) -> Self {
         let permissions = principal.permissions();
         let grants = permissions.grants();
         let global = grants.iter().filter(|grant| grant.keyspace == "*" && grant.prefix.is_empty());
@@ -37,6 +39,7 @@ impl Caller {
             role: permissions.role().map_or(access, |role| role.as_str()),
             anonymous: principal.is_anonymous(),
             grants: grants.into_iter().map(GrantObject::from).collect(),
+            server_id: call.client.gateway.connector.server_id(),
         }
     }
 }
@@ -44,7 +47,7 @@ impl Caller {
 /// Get the caller's name and permissions
 #[utoipa::path(get, path = "/v1/me", tag = "users", responses((status = 200, body = Caller)))]
 async fn get_caller(call: Call) -> Reply {
-    json(&Caller::of(call.caller()?))
+    json(&Caller::of(&call, call.caller()?))
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -66,7 +69,7 @@ async fn log_in(call: Call) -> Reply {
     let (input, gateway) = (call.json::<LoginInput>()?, &call.client.gateway);
     let login = Login::Secret { user: &input.name, secret: input.password.as_bytes() };
     let principal = gateway.connector.authenticate(login, call.client.address).await?;
-    let body = json(&Caller::of(&principal))?;
+    let body = json(&Caller::of(&call, &principal))?;
     Ok(([(SET_COOKIE, gateway.logins.begin(principal, call.headers())?)], body).into_response())
 }
 

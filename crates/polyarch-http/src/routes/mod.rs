@@ -4,6 +4,7 @@ mod changes;
 mod cluster;
 mod conflicts;
 mod edits;
+mod idempotency;
 mod keyspaces;
 mod login;
 mod ranges;
@@ -116,7 +117,7 @@ fn created(reply: Reply) -> Reply {
 
 /// Sends a request that changes something.
 async fn write(call: &Call, request: Request) -> Reply {
-    match call.send(request).await? {
+    match call.send(request).await.map_err(|refusal| idempotency::explain(call, refusal))? {
         Response::Written(written) => {
             json(&Written { gtid: written.dot.map(|dot| dot.to_string()), hlc: written.hlc.map(|hlc| hlc.to_string()) })
         }

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use axum::http::StatusCode;
 use polyarch_protocol::client::{Request, Supersede};
-use polyarch_protocol::commit::{Check, Commit, Condition, Idempotency, KeyExpiry, WriteConcern};
+use polyarch_protocol::commit::{Check, Commit, Condition, KeyExpiry, WriteConcern};
 use polyarch_protocol::edit::{Action, Edit, EditRequest};
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -12,7 +12,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::edits::{self, FieldInput, Place, with_value_actions};
-use super::{Raw, Reply, Written, reads, write};
+use super::{Raw, Reply, Written, idempotency, reads, write};
 use crate::call::{Call, invalid, parse};
 use crate::media;
 use crate::openapi::{CONCERN, CONTEXT, IDEMPOTENCY, IF_MATCH, IF_NONE_MATCH};
@@ -265,14 +265,7 @@ fn request(commit: Commit) -> Request {
 fn new_commit(call: &Call) -> Result<Commit, Problem> {
     let mut commit = Commit::default();
     (commit.concern, commit.timeout_ms) = (concern(call)?, call.timeout_ms);
-    if let Some(text) = call.header(IDEMPOTENCY)? {
-        let key = uuid::Uuid::try_parse(text.trim_matches('"')).ok().filter(|key| key.get_version_num() == 7);
-        let key = key.ok_or_else(|| {
-            invalid(IDEMPOTENCY, "expected a UUID of version 7; `polyarch id next --scheme uuid7` prints one")
-        })?;
-        // An earlier attempt may have gone to any node.
-        commit.idempotency = Some(Idempotency { key: key.as_u128(), home: None, is_retry: true });
-    }
+    commit.idempotency = idempotency::of(call)?;
     Ok(commit)
 }
 

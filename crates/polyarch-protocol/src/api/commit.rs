@@ -43,7 +43,7 @@ pub struct Commit {
 pub struct Idempotency {
     /// A UUIDv7. It is valid for ten minutes after its time, and belongs to the client's name.
     pub key: u128,
-    /// The server that received the first attempt. `None` selects the member with the lowest server id.
+    /// The server that received the first attempt, or that the application named. `None` selects the member with the lowest server id.
     pub home: Option<u32>,
     /// Whether an earlier attempt may have taken effect. The deciding member must then be confirmed.
     pub is_retry: bool,

@@ -41,6 +41,7 @@ pub(crate) struct Delete {
     /// Delete all keys that begin with this
     #[arg(long, allow_negative_numbers = true)]
     #[arg(conflicts_with_all = ["key", "context", "if_absent", "if_unchanged", "if_value", "local", "idempotency_key"])]
+    #[arg(conflicts_with = "deciding_member")]
     prefix: Option<OsString>,
     /// Confirm an empty --prefix, which deletes every key
     #[arg(long, conflicts_with = "key")]

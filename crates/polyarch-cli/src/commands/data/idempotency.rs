@@ -7,16 +7,20 @@ use polyarch_client::{Batch, Uuid};
 #[derive(Debug, Args)]
 pub(super) struct IdempotencyArguments {
     /// Apply the write once, however often it is repeated with this key within 10 minutes; `polyarch id next --scheme
-    /// uuid7` prints a new key. Keys without an owner then need the member with the lowest server id
+    /// uuid7` prints a new key. Keys without an owner then need the deciding member
     #[arg(long, value_name = "UUID", value_parser = parse_key)]
     idempotency_key: Option<Uuid>,
+    /// The member that decides the idempotency key; name the same one in every attempt [default: the lowest server id]
+    #[arg(long, value_name = "ID", requires = "idempotency_key", value_parser = clap::value_parser!(u32).range(1..))]
+    deciding_member: Option<u32>,
 }
 
 impl IdempotencyArguments {
     pub(super) fn add_to(&self, batch: Batch) -> Batch {
-        match self.idempotency_key {
-            Some(key) => batch.idempotency_key(key),
-            None => batch,
+        match (self.idempotency_key, self.deciding_member) {
+            (Some(key), Some(server_id)) => batch.idempotency_key_decided_by(key, server_id),
+            (Some(key), None) => batch.idempotency_key(key),
+            (None, _) => batch,
         }
     }
 }

@@ -1,0 +1,43 @@
+//! The headers that make a write safe to retry.
+
+use std::num::NonZeroU32;
+
+use polyarch_protocol::client::Refusal;
+use polyarch_protocol::commit::Idempotency;
+
+use crate::call::{Call, invalid, parse};
+use crate::openapi::{DECIDING_MEMBER, IDEMPOTENCY};
+use crate::problem::Problem;
+
+pub(super) fn of(call: &Call) -> Result<Option<Idempotency>, Problem> {
+    let member = call.header(DECIDING_MEMBER)?.map(|text| parse::<NonZeroU32>(DECIDING_MEMBER, text.as_bytes()));
+    let home = member.transpose()?.map(NonZeroU32::get);
+    let Some(text) = call.header(IDEMPOTENCY)? else {
+        if home.is_some() {
+            return Err(invalid(DECIDING_MEMBER, format!("it needs an `{IDEMPOTENCY}`")));
+        }
+        return Ok(None);
+    };
+    let key = uuid::Uuid::try_parse(text.trim_matches('"')).ok().filter(|key| key.get_version_num() == 7);
+    let key = key.ok_or_else(|| {
+        invalid(IDEMPOTENCY, "expected a UUID of version 7; `polyarch id next --scheme uuid7` prints one")
+    })?;
+    // An earlier attempt may have gone to any node.
+    Ok(Some(Idempotency { key: key.as_u128(), home, is_retry: true }))
+}
+
+/// The problem of a rejected write. With an idempotency key, the member that it needs may own no range.
+pub(super) fn explain(call: &Call, refusal: Refusal) -> Problem {
+    let cause = match &refusal {
+        _ if !call.headers().contains_key(IDEMPOTENCY) => return refusal.into(),
+        Refusal::OwnerUnreachable { owner } => format!("member {owner} decides this write and is unreachable"),
+        Refusal::OwnerUnavailable { owner, reason } => {
+            format!("member {owner} decides this write and rejected it ({reason})")
+        }
+        _ => return refusal.into(),
+    };
+    Problem::from(refusal).with_detail(format!(
+        "{cause}, so this attempt wrote nothing. Retry later with the same headers. With a new `{IDEMPOTENCY}`, \
+         `{DECIDING_MEMBER}` selects another member for keys without an owner"
+    ))
+}
