@@ -17,6 +17,7 @@ mod diff;
 mod disk_full;
 mod durability;
 mod fire;
+mod half_close;
 mod http;
 mod import;
 mod kinds;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::{BufMut, BytesMut};
 use polyarch_gateway::Stream;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::Gateway;
 use crate::memory::Reservation;
@@ -28,6 +28,8 @@ const READ_BYTES_MAX: usize = 64 << 10;
 const OUTPUT_BYTES_MAX: usize = 32 << 20;
 /// How long a client can stall within a request, with replies unread, or before it authenticates.
 const STALL_MAX: Duration = Duration::from_secs(30);
+/// How long a `WAIT` continues after the end of the input. The client may have closed only its side, or be gone.
+const CLOSED_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How long input is discarded before a close. Unread input would reset the connection and lose the last reply.
 const LINGER: Duration = Duration::from_millis(500);
 
@@ -153,13 +155,15 @@ impl Connection<'_> {
 
     async fn wait(&mut self, wait: Wait) -> io::Result<()> {
         let mut waiting = pin!(wait.run());
+        let mut abandonment = None;
         let result = poll_fn(|context| {
             let _ = self.poll_send(context)?;
             while !self.is_input_closed && self.input.len() < READ_BYTES_MAX && self.poll_receive(context)?.is_ready() {
             }
             match waiting.as_mut().poll(context) {
                 Poll::Pending if self.is_input_closed => {
-                    Poll::Ready(Err(io::Error::from(io::ErrorKind::UnexpectedEof)))
+                    let timer = abandonment.get_or_insert_with(|| Box::pin(sleep(CLOSED_WAIT_MAX)));
+                    timer.as_mut().poll(context).map(|()| Err(io::Error::from(io::ErrorKind::UnexpectedEof)))
                 }
                 result => result.map(Ok),
             }

@@ -15,7 +15,8 @@ use crate::call::{Call, invalid};
 use crate::json::{WatchObject, cursor_text, parse_cursor};
 use crate::problem::Problem;
 
-/// An idle stream sends its position this often, which also keeps proxies from closing it.
+/// An idle stream sends its position this often, which also keeps proxies from closing it and detects a client that is
+/// gone.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
 pub(super) fn router() -> OpenApiRouter {

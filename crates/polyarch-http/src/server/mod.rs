@@ -70,6 +70,9 @@ impl Server {
             let mut http = http1::Builder::new();
             http.timer(TokioTimer::new()).header_read_timeout(STALL_MAX);
             http.max_header_size(HEAD_BYTES_MAX).max_buf_size(2 * HEAD_BYTES_MAX);
+            // A client may close its side after the request. One that is gone is noticed by the next write, which a
+            // change stream makes with every heartbeat.
+            http.half_close(true);
             let mut served = pin!(http.serve_connection(TokioIo::new(&mut stream), service));
             // Errors are the client's, and it must not be able to fill the log.
             tokio::select! {

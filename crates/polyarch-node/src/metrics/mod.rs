@@ -94,7 +94,7 @@ async fn exchange(stream: TcpStream, collector: Arc<Collector>, has_asked: Arc<A
         async move { Ok::<_, Infallible>(answer(page, &collector).await) }
     });
     let mut http = http1::Builder::new();
-    http.keep_alive(false).max_buf_size(HEAD_BYTES_MAX);
+    http.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES_MAX);
     // What goes wrong here is wrong at the other end, and a stranger is not to fill the log.
     let _ = timeout(EXCHANGE_MAX, http.serve_connection(TokioIo::new(stream), service)).await;
 }
