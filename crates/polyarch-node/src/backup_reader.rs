@@ -5,9 +5,10 @@ use std::sync::{Arc, mpsc};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use polyarch_crdt::Record;
+use polyarch_crdt::redis::{Command, Reply, Source, SourcePage, Transaction};
+use polyarch_crdt::{FieldPath, Record, expiry};
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
-use polyarch_protocol::client::RecordView;
+use polyarch_protocol::client::{RecordView, SiblingView};
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{KeyspaceId, RecordKey, split_element};
 use polyarch_store::files::Directory;
@@ -22,7 +23,8 @@ use crate::service::merge::Merging;
 use crate::service::render::{self, Renderer};
 
 /// The records that are in memory at a time.
-const PAGE: ScanBudget = ScanBudget::new(1_000, 1 << 20);
+const PAGE: ScanBudget = ScanBudget::new(1_000, PAGE_BYTES);
+const PAGE_BYTES: usize = 1 << 20;
 
 /// The records of a backup, as a node restored from it would return them. From [`NodeBuilder::read_backup`].
 pub struct BackupReader {
@@ -56,7 +58,7 @@ pub enum BackupReadError {
         known: Vec<String>,
     },
     /// The keyspace has the kind `redis`, whose keys are not single records.
-    #[error("keyspace `{0}` has the kind redis, and an export would lose its types and deadlines")]
+    #[error("keyspace `{0}` has the kind redis, whose keys can be read only with Redis commands")]
     Redis(String),
     /// The backup's snapshot file cannot be read.
     #[error(transparent)]
@@ -134,31 +136,110 @@ impl BackupReader {
         keyspace: &str,
         mut visit: impl FnMut(&[u8], &RecordView) -> Result<(), E>,
     ) -> Result<(), E> {
+        self.scan_with_deadlines(keyspace, |key, record, _| visit(key, record))
+    }
+
+    /// Like [`scan`](Self::scan), and also passes the deadline of each sibling in Unix milliseconds. The deadline of a
+    /// document is that of its last field to expire.
+    ///
+    /// # Errors
+    /// As for [`scan`](Self::scan).
+    pub fn scan_with_deadlines<E: From<BackupReadError>>(
+        &self,
+        keyspace: &str,
+        mut visit: impl FnMut(&[u8], &RecordView, &[Option<u64>]) -> Result<(), E>,
+    ) -> Result<(), E> {
         let renderer = self.renderer(keyspace)?;
-        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let now_ms = now_ms();
         for entry in self.store.reader().iter(ScanRange::prefix(renderer.keyspace, b""), PAGE) {
             let (key, record) = entry.map_err(BackupReadError::State)?;
             let (key, view) = rendered(&renderer, &key, &record.visible(now_ms));
+            let deadlines: Vec<_> =
+                view.siblings.iter().map(|sibling| deadline_of(sibling, &record, renderer.kind, now_ms)).collect();
             if !view.siblings.is_empty() {
-                visit(&key, &view)?;
+                visit(&key, &view, &deadlines)?;
             }
         }
         Ok(())
     }
 
+    /// Whether the backup has a keyspace of kind `redis` with this name or id.
+    pub fn is_redis(&self, keyspace: &str) -> bool {
+        self.catalog.keyspace(keyspace).is_some_and(|(id, _)| id.is_redis())
+    }
+
+    /// Runs Redis commands on a keyspace of kind `redis`, at this machine's time. Their writes are discarded.
+    ///
+    /// # Errors
+    /// [`BackupReadError::UnknownKeyspace`] if there is no such keyspace of that kind, and [`BackupReadError::State`].
+    pub fn redis(&self, keyspace: &str, commands: Vec<Command>) -> Result<Vec<Reply>, BackupReadError> {
+        let found = self.catalog.keyspace(keyspace).filter(|(id, _)| id.is_redis());
+        let (keyspace, _) = found.ok_or_else(|| self.unknown_keyspace(keyspace))?;
+        let mut transaction = Transaction::read_only(now_ms());
+        let mut database = transaction.on(StoredRecords { store: &self.store, keyspace });
+        commands.into_iter().map(|mut command| Ok(database.execute(&mut command)?)).collect()
+    }
+
+    fn unknown_keyspace(&self, name: &str) -> BackupReadError {
+        let mut known: Vec<String> =
+            self.catalog.keyspaces().map(|(_, definition, _)| definition.name.clone()).collect();
+        known.sort_unstable();
+        BackupReadError::UnknownKeyspace { name: name.to_owned(), known }
+    }
+
     fn renderer(&self, name: &str) -> Result<Renderer<'_>, BackupReadError> {
         let Self { catalog, merging, cluster_id, .. } = self;
-        let (keyspace, definition) = catalog.keyspace(name).ok_or_else(|| {
-            let mut known: Vec<String> =
-                catalog.keyspaces().map(|(_, definition, _)| definition.name.clone()).collect();
-            known.sort_unstable();
-            BackupReadError::UnknownKeyspace { name: name.to_owned(), known }
-        })?;
+        let (keyspace, definition) = catalog.keyspace(name).ok_or_else(|| self.unknown_keyspace(name))?;
         if keyspace.is_redis() {
             return Err(BackupReadError::Redis(name.to_owned()));
         }
         Ok(Renderer { catalog, merging, cluster_id: *cluster_id, keyspace, kind: definition.kind })
     }
+}
+
+/// One keyspace as the source of Redis commands.
+struct StoredRecords<'a> {
+    store: &'a DiskStore,
+    keyspace: KeyspaceId,
+}
+
+impl Source for StoredRecords<'_> {
+    type Error = StateError;
+
+    fn get(&mut self, key: &[u8]) -> Result<Record, StateError> {
+        self.store.reader().get(&RecordKey::new(self.keyspace, key)).map(Arc::unwrap_or_clone)
+    }
+
+    fn scan(&mut self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<SourcePage, StateError> {
+        let range = ScanRange::prefix_after(self.keyspace, prefix, after);
+        self.store.reader().scan(&range, ScanBudget::new(limit, PAGE_BYTES)).map(SourcePage::from)
+    }
+
+    fn reserve(&mut self, _bytes: usize) -> Result<(), StateError> {
+        Ok(())
+    }
+}
+
+fn now_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+}
+
+/// The deadline of a value that was rendered from `record`. `None` if the value does not expire.
+fn deadline_of(shown: &SiblingView, record: &Record, kind: KeyspaceKind, now_ms: u64) -> Option<u64> {
+    if !record.has_expiry() {
+        return None;
+    }
+    let deadline_ms = if kind == KeyspaceKind::Doc {
+        expiry::deadline(record, now_ms)
+    } else {
+        let values = FieldPath::opaque();
+        let expiries = FieldPath::from(expiry::FIELD);
+        let mut alone = Record::default();
+        alone.add_siblings(&values, record.siblings(&values).iter().filter(|one| one.dot == shown.dot).cloned());
+        alone.add_siblings(&expiries, record.siblings(&expiries).iter().cloned());
+        expiry::deadline(&alone, now_ms)
+    };
+    deadline_ms.filter(|deadline_ms| *deadline_ms != expiry::NEVER)
 }
 
 fn rendered(renderer: &Renderer<'_>, key: &RecordKey, record: &Record) -> (Bytes, RecordView) {
