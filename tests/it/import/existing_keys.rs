@@ -13,7 +13,7 @@ fn a_key_with_another_value_is_left_alone_without_replace() {
         node.run(&format!("put {kind} other 30"), "").ok();
         let mut expected = json!({
             "records": 4, "put": 1, "unchanged": 1, "newer": 0, "skipped": 2, "replaced": 0,
-            "invalid_contexts": 0, "repeated": 0, "dropped": 0, "dry_run": true
+            "invalid_contexts": 0, "repeated": 0, "dropped": 0, "expired": 0, "dry_run": true
         });
         assert_eq!(node.run(&format!("import {kind} - --json --dry-run"), file).ok().json(), expected);
         node.run(&format!("import {kind} - --replace --dry-run"), file)

@@ -72,7 +72,7 @@ fn an_error_names_the_line_and_the_cause() {
     let compressed = gzip("{\"key\":\"a\",\"value\":1}\n");
     let cases: &[(&str, &[u8], &[&str])] = &[
         ("lww -", b"SET a one\n", &["line 1: unknown format: `SET a one`", "{\"key\": \"a\", \"value\": \"one\"}"]),
-        ("lww -", b"key,value\r\na,1\r\nb,caf\xe9 noir\r\n", &["line 3: the file is not UTF-8"]),
+        ("lww -", b"key,value\r\na,\xc3\xa9\r\nb,caf\xe9 noir\r\n", &["line 3: the file is not UTF-8"]),
         ("lww -", b"// dump\n{\"key\":\"a\",\"value\":1}", &["line 1: `// dump` precedes the JSON"]),
         ("lww -", b"key\na\n", &["no header has both `key` and `value`; this row has `key`"]),
         ("lww -", b"BZh91AY&SY\xc5", &["bzip2"]),

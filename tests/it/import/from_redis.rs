@@ -7,7 +7,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use crate::import::redis_fixture::{PASSWORD, Redis, RedisServer, cluster, run};
-use crate::support::{Cluster, START_MAX, command, eventually, finish};
+use crate::support::{Cluster, START_MAX, command, eventually, finish, gateways};
 
 fn import(cluster: &Cluster, url: &str, options: &str) -> Value {
     run(cluster, &format!("import --from-redis {url} --json {options}")).ok().json()
@@ -86,6 +86,60 @@ fn other_types_and_oversized_keys_are_left_out_completely_and_reported() {
     }
     assert_eq!(Redis::of(&cluster, 1).query::<Vec<String>>("KEYS *"), ["fits"]);
     run(&cluster, &format!("import --from-redis {}", server.url())).ok().says("`scores` (`zset` in database 0)");
+}
+
+#[test]
+fn a_key_that_cannot_be_imported_completely_replaces_nothing() {
+    let limits = "[limits]\nkey_bytes_max = 3500\nvalue_bytes_max = 2000\nchanges_max = 500\n";
+    let cluster = Cluster::start_with(1, &(gateways::settings("redis", "anonymous_role = 'write'") + limits));
+    let (server, mut source) = RedisServer::start();
+    let mut target = Redis::of(&cluster, 1);
+    let many = words(6_000);
+    let name = "n".repeat(3_600);
+    let value = "v".repeat(2_001);
+    // Redis scans a collection in random order, so the oversized element is in a late chunk of some of these.
+    for index in 0..3 {
+        source.script(&format!("HSET value{index} {many} f{index} {value}; SADD member{index} {many} {name}{index}"));
+    }
+    source.script(&format!("HSET field {many} {name} 1; HSET small f {value}; SET text {value}; RPUSH list 1"));
+    source.script(&format!("HSET default {many} f {}; SETRANGE huge 30000000 x", "v".repeat(1_100_000)));
+    let keys: Vec<String> = source.query("KEYS *");
+    keys.iter().for_each(|key| target.script(&format!("HSET {key} old 1")));
+    // This hash is too large to delete in one write, and has the oversized field too.
+    for letter in ["x", "y", "z"] {
+        target.script(&format!("HSET wide {}", words(800).replace('w', &letter.repeat(1_500))));
+    }
+    target.script("HSET wide a 1 b 1");
+    source.script(&format!("HSET wide b {value}; SADD fits {many}"));
+    target.script("SET fits old");
+
+    let replace = format!("import --from-redis {} --replace --json", server.url());
+    let summary = run(&cluster, &replace).exits(3).says("cannot replace 13 keys").json();
+    assert_eq!(["put", "too_large", "unsupported", "not_replaced"].map(|name| &summary[name]), [1, 12, 1, 13]);
+    for key in keys {
+        assert_eq!(target.query::<Vec<String>>(&format!("HGETALL {key}")), ["old", "1"], "{key}");
+    }
+    assert_eq!(["HLEN wide", "SCARD fits"].map(|line| target.query::<u64>(line)), [1_202, 6_000]);
+    run(&cluster, &format!("{replace} --dry-run")).exits(3).says("cannot replace 3 keys");
+}
+
+#[test]
+fn a_shard_or_an_unsynchronized_replica_is_reported_to_a_user_who_can_only_read() {
+    let cluster = cluster(1);
+    let import_as_reader = |server: &RedisServer, source: &mut Redis, more: &str| {
+        source.script(&format!("ACL SETUSER reader on >{PASSWORD} ~* +@read +select {more}"));
+        run(&cluster, &format!("import --from-redis redis://reader:{PASSWORD}@{}", server.ports.address(2)))
+    };
+    let (shard, mut source) = RedisServer::start_with(|port| format!("--cluster-enabled yes --cluster-port {port}"));
+    import_as_reader(&shard, &mut source, "").ok().says("one node of a Redis Cluster");
+
+    let (replica, mut source) = RedisServer::start_with(|port| format!("--replicaof 127.0.0.1 {port}"));
+    import_as_reader(&replica, &mut source, "").exits(3).says("may never have synchronized");
+    source.script("CONFIG SET replica-read-only no; SET old 1");
+    import_as_reader(&replica, &mut source, "").ok().says("is a replica").says("+info");
+    import_as_reader(&replica, &mut source, "+info").ok().says("not connected to its primary");
+    source.script("REPLICAOF NO ONE");
+    assert!(!import_as_reader(&replica, &mut source, "-info").ok().stderr.contains("replica"));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! `import`, `export`, `batch` and documents, with files as other programs write them.
 
 mod batch;
+mod deadlines;
 mod documents;
 mod existing_keys;
 mod export;
@@ -8,7 +9,9 @@ mod fixture;
 mod formats;
 mod from_redis;
 mod limits;
-mod redis_fixture;
+mod other_programs;
+mod redis_export;
+pub(crate) mod redis_fixture;
 mod redis_keyspaces;
 mod signals;
 mod tables;

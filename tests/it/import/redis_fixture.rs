@@ -51,10 +51,15 @@ pub(crate) struct RedisServer {
 
 impl RedisServer {
     pub(crate) fn start() -> (Self, Redis) {
+        Self::start_with(|_| String::new())
+    }
+
+    /// `more` returns further arguments, given the fourth port, which is unused.
+    pub(crate) fn start_with(more: impl Fn(u16) -> String) -> (Self, Redis) {
         let (ports, directory) = (ReservedPorts::reserve(4).unwrap(), TempDir::new().unwrap());
         let command = |program: &str, arguments: &str| {
             let mut command = Command::new(program);
-            command.args(arguments.split(' ')).current_dir(directory.path());
+            command.args(arguments.split_whitespace()).current_dir(directory.path());
             command
         };
         let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem -out cert.pem \
@@ -63,7 +68,8 @@ impl RedisServer {
         let [plain, tls] = [2, 3].map(|index| ports.address(index).port());
         let settings = format!(
             "--bind 127.0.0.1 --port {plain} --tls-port {tls} --tls-cert-file cert.pem --tls-key-file key.pem \
-             --tls-auth-clients no --databases 20 --requirepass {PASSWORD}"
+             --tls-auth-clients no --databases 20 --requirepass {PASSWORD} {}",
+            more(ports.address(4).port())
         );
         let process = command("redis-server", &settings).stdout(Stdio::null()).spawn().expect("install redis-server");
         let server = Self { process, ports, directory };

@@ -133,7 +133,7 @@ fn a_cache_database_raises_no_conflict_alarm() {
 }
 
 #[test]
-fn a_database_can_be_created_and_listed_but_not_exported() {
+fn a_database_can_be_created_and_listed() {
     let cluster = cluster(1);
     run(&cluster, "keyspace create cache --kind redis").exits(2).says("redis-0 to redis-15");
     run(&cluster, "keyspace create redis-0 --kind redis --certified").exits(2);
@@ -143,13 +143,6 @@ fn a_database_can_be_created_and_listed_but_not_exported() {
     assert_eq!(run(&cluster, "keyspace list --json").ok().json()["kind"], "redis");
     Redis::of(&cluster, 1).script("HSET a f 1 g 2");
     assert_eq!(run(&cluster, "keyspace stats redis-0 --json").ok().json()["keys"], 1);
-
-    let (backup, file) = (cluster.directory().join("backup"), cluster.directory().join("export"));
-    run(&cluster, &format!("backup {} --node {}", backup.display(), cluster.address(1))).ok();
-    for options in [String::new(), format!("--from-backup {}", backup.display())] {
-        run(&cluster, &format!("export redis-0 {} {options}", file.display())).exits(3).says("polyarch backup");
-        assert!(!file.exists());
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

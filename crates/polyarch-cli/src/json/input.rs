@@ -9,9 +9,10 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use polyarch_client::{Action, Check, Dot, Hlc, SealedContext, Supersede};
 use serde::de::{Error as _, IgnoredAny, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
+use super::redis::RedisPage;
 use super::scanner::{cause_of, compact, quoted};
 use crate::connection::parse_duration;
 
@@ -70,8 +71,8 @@ impl Content {
 }
 
 /// An array of at most [`LIST_ITEMS_MAX`] items. A short item takes far more memory than text.
-#[derive(Debug)]
-struct List<T>(Vec<T>);
+#[derive(Debug, Serialize)]
+pub(super) struct List<T>(pub(super) Vec<T>);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for List<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -314,6 +315,7 @@ struct ImportSibling<'a> {
     value_base64: Option<String>,
     gtid: Option<String>,
     hlc: Option<String>,
+    deadline_ms: Option<u64>,
     #[serde(rename = "server_id")]
     _server_id: Option<IgnoredAny>,
 }
@@ -322,12 +324,39 @@ struct ImportSibling<'a> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
     Plain { key: Bytes, content: Content, context: Option<SealedContext> },
-    Siblings(ImportRecord),
+    Siblings(InputRecord),
+    Redis(RedisPage),
+}
+
+/// An [`ImportRecord`] whose values can have deadlines.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct InputRecord {
+    pub(crate) key: Bytes,
+    pub(crate) values: Vec<InputValue>,
+    pub(crate) context: Option<SealedContext>,
+}
+
+/// An [`ImportValue`] with its deadline.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct InputValue {
+    pub(crate) value: Bytes,
+    pub(crate) gtid: Option<Dot>,
+    pub(crate) hlc: Option<Hlc>,
+    /// In Unix milliseconds.
+    pub(crate) deadline_ms: Option<u64>,
 }
 
 impl Entry {
     pub(crate) fn new(key: Bytes, content: Content) -> Self {
         Self::Plain { key, content, context: None }
+    }
+
+    pub(crate) fn key(&self) -> &Bytes {
+        match self {
+            Self::Plain { key, .. } | Self::Siblings(InputRecord { key, .. }) | Self::Redis(RedisPage { key, .. }) => {
+                key
+            }
+        }
     }
 }
 
@@ -348,8 +377,8 @@ impl ImportLine<'_> {
             }
             Some(List(siblings)) if siblings.is_empty() => Err("the record has no siblings".to_owned()),
             Some(List(siblings)) => {
-                let values = siblings.into_iter().map(ImportValue::of).collect::<Result<_, _>>()?;
-                Ok(Entry::Siblings(ImportRecord { key, values, context }))
+                let values = siblings.into_iter().map(InputValue::of).collect::<Result<_, _>>()?;
+                Ok(Entry::Siblings(InputRecord { key, values, context }))
             }
         }
     }
@@ -381,20 +410,26 @@ impl ImportRecord {
     /// Parses a line of `import`. A value that is not a JSON string becomes its compact JSON text.
     ///
     /// # Errors
-    /// A description of the problem, if the line is invalid.
+    /// A description of the problem, if the line is invalid, has a deadline or is a Redis key.
     pub fn parse(line: &[u8]) -> Result<Self, String> {
-        Ok(match parse::<ImportLine<'_>>(line)?.into_entry()? {
+        let InputRecord { key, values, context } = match parse::<ImportLine<'_>>(line)?.into_entry()? {
             Entry::Plain { key, content, context } => {
-                Self { key, values: vec![ImportValue::plain(content.into_bytes())], context }
+                InputRecord { key, values: vec![InputValue::plain(content.into_bytes())], context }
             }
             Entry::Siblings(record) => record,
-        })
+            Entry::Redis(_) => return Err("the line is a Redis key".to_owned()),
+        };
+        if values.iter().any(|value| value.deadline_ms.is_some()) {
+            return Err("the line has a deadline".to_owned());
+        }
+        let values = values.into_iter().map(|InputValue { value, gtid, hlc, .. }| ImportValue { value, gtid, hlc });
+        Ok(Self { key, values: values.collect(), context })
     }
 }
 
-impl ImportValue {
+impl InputValue {
     pub(crate) fn plain(value: Bytes) -> Self {
-        Self { value, gtid: None, hlc: None }
+        Self { value, gtid: None, hlc: None, deadline_ms: None }
     }
 
     fn of(sibling: ImportSibling<'_>) -> Result<Self, String> {
@@ -403,6 +438,7 @@ impl ImportValue {
             value: content_of("value", sibling.value, sibling.value_base64)?.into_bytes(),
             gtid: sibling.gtid.map(|text| text.parse().map_err(|_| invalid(text))).transpose()?,
             hlc: sibling.hlc.as_deref().map(hlc_of).transpose()?,
+            deadline_ms: sibling.deadline_ms,
         })
     }
 }

@@ -71,10 +71,19 @@ impl LifetimeObject {
 pub(crate) struct RecordObject {
     #[serde(flatten)]
     key: Key,
-    siblings: Vec<SiblingObject>,
+    siblings: Vec<TimedSiblingObject>,
     context: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<String>,
+}
+
+/// A sibling, in an export with its deadline in Unix milliseconds.
+#[derive(Debug, Serialize)]
+struct TimedSiblingObject {
+    #[serde(flatten)]
+    sibling: SiblingObject,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deadline_ms: Option<u64>,
 }
 
 impl RecordObject {
@@ -97,8 +106,17 @@ impl RecordObject {
         Self { context, ..Self::of(key, &view.siblings) }
     }
 
+    /// Adds a deadline to each sibling.
+    pub(crate) fn with_deadlines(mut self, deadlines_ms: impl IntoIterator<Item = Option<u64>>) -> Self {
+        for (sibling, deadline_ms) in self.siblings.iter_mut().zip(deadlines_ms) {
+            sibling.deadline_ms = deadline_ms;
+        }
+        self
+    }
+
     fn of(key: &[u8], siblings: &[SiblingView]) -> Self {
-        let siblings = siblings.iter().map(SiblingObject::from).collect();
+        let siblings =
+            siblings.iter().map(|one| TimedSiblingObject { sibling: one.into(), deadline_ms: None }).collect();
         Self { key: Key::of(key), siblings, context: None, token: None }
     }
 }

@@ -6,6 +6,7 @@ use clap::Args;
 use polyarch_client::{Action, Batch, Check, Client, Edit, KeyspaceKind, Supersede};
 use polyarch_protocol::limits::{Limits, wire};
 
+use super::decoder::Charset;
 use super::idempotency::IdempotencyArguments;
 use super::rejected_change::locate;
 use super::text::{self, kind_of};
@@ -104,7 +105,8 @@ fn add_step(mut batch: Batch, BatchStep { keyspace, key, action, supersede, chec
 /// Reads all changes, and stops at the first one that exceeds a limit of the protocol.
 fn read_changes(place: &Place) -> Result<Vec<Change>, Failure> {
     let name = place.name();
-    let input = text::open(place.open()?.0).map_err(|error| Failure::usage(format_args!("{name}: {error}")))?;
+    let input = text::open(place.open()?.0, Charset::Unicode)
+        .map_err(|error| Failure::usage(format_args!("{name}: {error}")))?;
     let (mut changes, mut size) = (Vec::new(), Size::default());
     let read = Scanner::new(input).items(|piece| {
         let line: BatchLine<'_> = piece.parse()?;

@@ -8,17 +8,20 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use polyarch_client::{Client, Error, Refusal};
-use polyarch_node::{BackupReadError, NodeBuilder};
-use tokio::runtime::Builder;
+use polyarch_client::redis::DatabaseId;
+use polyarch_client::{Client, Error, KeyspaceKind, KeyspaceView, Lifetime, Refusal};
+use polyarch_node::{BackupReadError, BackupReader, NodeBuilder};
+use tokio::runtime::{Builder, Handle};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::destination::Destination;
-use crate::commands::data::text::is_redis;
+use super::{database, deadlines};
+use crate::commands::data::text::view_of;
 use crate::connection::{ConnectionArguments, ReadArguments};
 use crate::failure::Failure;
 use crate::json::RecordObject;
+use crate::json::redis::{RedisLine, RedisPage};
 use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::counted;
 use crate::terminal::{Place, note};
@@ -29,10 +32,16 @@ const STALLED_WAIT: Duration = Duration::from_secs(1);
 /// Write all records of a keyspace as JSON Lines
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each line is a record: {\"key\", \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}], \"context\"}
+Each line is a record: {\"key\", \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\", \"deadline_ms\"}], \"context\"}
 Keys and values that are not UTF-8 are written as \"key_base64\" and \"value_base64\". A document is exported as a read \
 returns it, without the concurrent values of its fields. A set has one line per element. Expired values are \
-omitted, and deadlines are not exported. A keyspace of kind redis cannot be exported; use `polyarch backup`.
+omitted, and only a value that expires has a \"deadline_ms\", in Unix milliseconds. From a node, concurrent values \
+all get the latest of their deadlines.
+
+A keyspace of kind redis has these lines, where \"more\" means that the next line continues the key:
+  {\"key\", \"redis_type\": \"string\", \"deadline_ms\", \"value\"}
+  {\"key\", \"redis_type\": \"hash\", \"deadline_ms\", \"elements\": [{\"name\", \"value\"}], \"more\"}
+  {\"key\", \"redis_type\": \"set\", \"deadline_ms\", \"elements\": [{\"name\"}], \"more\"}
 
 A regular file is replaced atomically, and symbolic links are followed. A pipe or a device is written to directly.
 
@@ -84,16 +93,16 @@ async fn from_node(client: &Client, keyspace: &str, mut exporter: Exporter) -> R
         false => None,
     };
     let exported = async {
-        match is_redis(client, keyspace).await {
-            Ok(true) => return Err(BackupReadError::Redis(keyspace.to_owned()).into()),
-            // The scan reports whether an unlisted keyspace is absent or not granted.
-            Ok(false) | Err(Error::Refused(Refusal::UnknownKeyspace(_))) => {}
-            Err(error) => return Err(error.into()),
-        }
         // In a session no page is older than the previous one.
-        let mut scan = client.session().scan(keyspace, "");
-        while let Some((key, record)) = scan.next().await? {
-            exporter.write(&RecordObject::exported(&key, &record))?;
+        let session = client.session();
+        match view_of(client, keyspace).await {
+            Ok(view) if view.id.is_redis() => export_database(&session, &view, &mut exporter).await?,
+            Ok(view) => export_records(&session, keyspace, can_expire(client, &view).await, &mut exporter).await?,
+            // The scan reports whether an unlisted keyspace is absent or not granted.
+            Err(Error::Refused(Refusal::UnknownKeyspace(_))) => {
+                export_records(&session, keyspace, true, &mut exporter).await?;
+            }
+            Err(error) => return Err(error.into()),
         }
         exporter.finish()
     };
@@ -102,6 +111,65 @@ async fn from_node(client: &Client, keyspace: &str, mut exporter: Exporter) -> R
         ended = exported => ended,
         signal = stop_signals.next() => Err(stopped(signal)),
     }
+}
+
+/// Whether the keyspace can have deadlines. Reading them takes one request for each key.
+async fn can_expire(client: &Client, view: &KeyspaceView) -> bool {
+    !matches!(view.kind, KeyspaceKind::Counter | KeyspaceKind::Set)
+        && !client.certification().await.is_ok_and(|certification| certification.keyspaces.contains(&view.id))
+}
+
+async fn export_records(
+    client: &Client,
+    keyspace: &str,
+    can_expire: bool,
+    exporter: &mut Exporter,
+) -> Result<(), Failure> {
+    let mut scan = client.scan(keyspace, "");
+    while let Some(page) = scan.next_page().await? {
+        let lifetimes = if can_expire {
+            deadlines::lifetimes(client, keyspace, &page.records).await?
+        } else {
+            vec![Lifetime::Unlimited; page.records.len()]
+        };
+        for ((key, record), lifetime) in page.records.iter().zip(lifetimes) {
+            let deadline_ms = match lifetime {
+                // The key has expired or was deleted since the scan.
+                Lifetime::Absent => continue,
+                Lifetime::Unlimited => None,
+                Lifetime::Limited { deadline_ms, .. } => Some(deadline_ms),
+            };
+            exporter.write(&RecordObject::exported(key, record).with_deadlines(std::iter::repeat(deadline_ms)))?;
+        }
+    }
+    Ok(())
+}
+
+async fn export_database(client: &Client, view: &KeyspaceView, exporter: &mut Exporter) -> Result<(), Failure> {
+    let database = DatabaseId::named(&view.name).filter(|_| view.by_name).ok_or_else(|| {
+        Failure::refused(format_args!("Redis commands do not reach keyspace {}, so a node cannot export it", view.id))
+            .hint("make a backup, and export the keyspace with --from-backup")
+    })?;
+    let run = async |commands| Ok(client.redis(database, commands).await?.replies);
+    database::export::export(run, |page| exporter.write_redis(page)).await
+}
+
+/// Blocks, and calls `check_running` before each line.
+fn export_backup(
+    reader: &BackupReader,
+    keyspace: &str,
+    exporter: &mut Exporter,
+    check_running: impl Fn() -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    if reader.is_redis(keyspace) {
+        let run = async |commands| Ok(reader.redis(keyspace, commands)?);
+        let write = |page: &RedisPage| check_running().and_then(|()| exporter.write_redis(page));
+        return Handle::current().block_on(database::export::export(run, write));
+    }
+    reader.scan_with_deadlines(keyspace, |key, record, deadlines_ms| {
+        check_running()?;
+        exporter.write(&RecordObject::exported_view(key, record).with_deadlines(deadlines_ms.iter().copied()))
+    })
 }
 
 fn from_backup(node: NodeBuilder, backup: PathBuf, keyspace: String, mut exporter: Exporter) -> Result<(), Failure> {
@@ -115,10 +183,8 @@ fn from_backup(node: NodeBuilder, backup: PathBuf, keyspace: String, mut exporte
         let mut working = spawn_blocking(move || {
             let proceeds = || !stop.load(Ordering::Relaxed);
             let reader = node.read_backup(&backup, &directory, |_| proceeds())?;
-            reader.scan(&keyspace, |key, record| match proceeds() {
-                true => exporter.write(&RecordObject::exported_view(key, record)),
-                false => Err(stopped(StopSignal::Interrupt)),
-            })?;
+            let check_running = || if proceeds() { Ok(()) } else { Err(stopped(StopSignal::Interrupt)) };
+            export_backup(&reader, &keyspace, &mut exporter, check_running)?;
             exporter.finish()
         });
         let signal = tokio::select! {
@@ -174,9 +240,6 @@ impl From<BackupReadError> for Failure {
             BackupReadError::Verify(_) => {
                 Self::usage(error).hint("--from-backup needs a directory from `polyarch backup`")
             }
-            BackupReadError::Redis(_) => {
-                Self::refused(error).hint("`polyarch backup` and `polyarch restore` keep all of it")
-            }
             BackupReadError::Snapshot(error) => error.into(),
             BackupReadError::Damaged { .. } | BackupReadError::UnknownKeyspace { .. } => Self::refused(error),
             _ => Self::usage(error).hint("the backup is unpacked into $TMPDIR, which needs enough free space"),
@@ -206,6 +269,11 @@ impl Exporter {
     fn write(&mut self, record: &RecordObject) -> Result<(), Failure> {
         self.progress.inc(1);
         self.destination.write(record)
+    }
+
+    fn write_redis(&mut self, page: &RedisPage) -> Result<(), Failure> {
+        self.progress.inc(u64::from(!page.has_more));
+        self.destination.write(&RedisLine::of(page))
     }
 
     fn finish(self) -> Result<(), Failure> {

@@ -3,11 +3,13 @@
 use std::io::{self, BufRead, Cursor, Read};
 
 use clap::ValueEnum;
+use encoding_rs::Encoding;
 
 use super::json_records::{self, ID_FIELDS};
 use super::source::{Dialect, Selection, Sink};
 use super::table;
 use crate::json::input::ImportLine;
+use crate::json::redis::RedisLine;
 use crate::json::scanner::{InputError, RECORD_BYTES_MAX, Scanner, quoted};
 
 /// A single object with more members than this is a map, whatever their names.
@@ -28,19 +30,21 @@ pub(super) enum Format {
     Tsv,
     Etcd,
     Couchdb,
+    Consul,
 }
 
 /// How to read a file.
 #[derive(Debug, Default)]
 pub(super) struct ReadOptions {
     pub(super) format: Option<Format>,
+    pub(super) encoding: Option<&'static Encoding>,
     pub(super) dialect: Dialect,
     pub(super) selection: Selection,
 }
 
 /// Passes all records of UTF-8 text to `sink`.
 pub(super) fn read(input: impl BufRead, options: &ReadOptions, sink: &mut impl Sink) -> Result<(), InputError> {
-    let ReadOptions { format, dialect, selection } = options;
+    let ReadOptions { format, dialect, selection, .. } = options;
     let mut lookahead = Lookahead { input, seen: Vec::new(), position: 0 };
     let format = match format {
         None if *dialect != Dialect::default() => Format::Csv,
@@ -60,6 +64,7 @@ pub(super) fn read(input: impl BufRead, options: &ReadOptions, sink: &mut impl S
         )),
         Format::Map => json_records::map(Scanner::new(input), sink),
         Format::Etcd => json_records::etcd(Scanner::new(input), sink),
+        Format::Consul => json_records::consul(Scanner::new(input), sink),
         Format::Couchdb => json_records::couchdb(Scanner::new(input), sink),
     }
 }
@@ -81,7 +86,7 @@ fn recognize(input: &mut Lookahead<impl BufRead>, selection: &Selection, is_json
         Ok(())
     });
     // Looking past a record would delay it until a slow producer sends the next one.
-    if first.has_key_field || first.is_record() {
+    if first.has_key_field || first.is_record() || first.is_redis_key() {
         return Ok(Format::Jsonl);
     }
     let next = scanned.and_then(|()| scanner.peek());
@@ -142,6 +147,10 @@ impl FirstObject {
     fn is_record(&self) -> bool {
         self.named(&ImportLine::MAIN_FIELDS).is_some()
             && self.has_only(&[&ImportLine::MAIN_FIELDS[..], &ImportLine::OTHER_FIELDS].concat())
+    }
+
+    fn is_redis_key(&self) -> bool {
+        self.named(&[RedisLine::TYPE_FIELD]).is_some() && self.named(&["key", "key_base64"]).is_some()
     }
 
     fn format(&self, is_alone: bool, selection: &Selection) -> Result<Format, InputError> {

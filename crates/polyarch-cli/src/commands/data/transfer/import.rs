@@ -4,8 +4,10 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args;
+use encoding_rs::Encoding;
 use indicatif::{ProgressBar, ProgressStyle};
-use polyarch_client::{Client, KeyspaceKind};
+use polyarch_client::redis::DatabaseId;
+use polyarch_client::{Client, Error, KeyspaceKind, Refusal};
 
 use super::format::{Format, ReadOptions};
 use super::from_redis::{self, Options};
@@ -13,14 +15,25 @@ use super::pipeline::{Pipeline, read_ahead};
 use super::source::{Dialect, Selection};
 use super::summary::Summary;
 use super::target::Target;
-use crate::commands::data::text::kind_of;
+use crate::commands::data::code_page::parse_encoding;
+use crate::commands::data::text::view_of;
 use crate::connection::ConnectionArguments;
 use crate::failure::{Failure, Status};
 use crate::signals::StopSignals;
 use crate::terminal::{Output, Place, note};
 
-const FILE_ARGUMENTS: [&str; 9] =
-    ["keyspace", "file", "format", "key_field", "value_field", "delimiter", "header_line", "no_quotes", "quotes"];
+const FILE_ARGUMENTS: [&str; 10] = [
+    "keyspace",
+    "file",
+    "format",
+    "encoding",
+    "key_field",
+    "value_field",
+    "delimiter",
+    "header_line",
+    "no_quotes",
+    "quotes",
+];
 
 /// Load records from a JSON, CSV or TSV file, or from a Redis server
 #[derive(Debug, Args)]
@@ -28,7 +41,8 @@ const FILE_ARGUMENTS: [&str; 9] =
     override_usage = "polyarch import [OPTIONS] <KEYSPACE> <FILE>\n       polyarch import [OPTIONS] --from-redis <URL>"
 )]
 #[command(after_help = "\
-The format is recognized from the content. The file can be UTF-8 or UTF-16, and compressed with gzip.
+The format is recognized from the content. The file can be compressed with gzip. UTF-8, UTF-16 and Windows-1252 \
+are recognized; use --encoding for other encodings.
   jsonl     {\"key\": \"a\", \"value\": \"one\"} on each line, or the output of `polyarch export`
   array     [{\"key\": \"a\", \"value\": \"one\"}, ..]
   map       {\"a\": \"one\", \"b\": \"two\"}
@@ -36,18 +50,20 @@ The format is recognized from the content. The file can be UTF-8 or UTF-16, and 
   csv, tsv  a table whose header has the columns `key` and `value`
   etcd      the output of `etcdctl get \"\" --prefix --write-out json`
   couchdb   the response to `_all_docs?include_docs=true`
+  consul    the output of `consul kv export`
 For other tables and objects, use --key-field.
 
 A document is a JSON object, a counter is an integer, and a set is an array or one element per record.
 
 A record is written if its key does not exist. If the key has another value, the record is skipped and reported, \
 unless you use --replace. This includes counters: an import sets a counter and never adds to it. Elements are always \
-added to a set. A record from `polyarch export` has a context, and never replaces a value written after the export.
+added to a set. A record from `polyarch export` has a context, and never replaces a value written after the export. \
+It keeps its deadline, and is omitted if the deadline has passed.
 
 An import is not atomic. After an error it reports the number of imported records, and it is safe to repeat.
 
 With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"replaced\", \"invalid_contexts\", \"repeated\", \
-\"dropped\", \"dry_run\"}
+\"dropped\", \"expired\", \"dry_run\"}
   records           the sum of the next four counts; for a set, they count elements
   put               written
   unchanged         the key has this value already
@@ -57,16 +73,19 @@ With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"rep
   invalid_contexts  exported elsewhere, and treated as records without a context
   repeated          overwritten by a later record of the file with the same key
   dropped           siblings that the keyspace cannot store
+  expired           values whose deadline has passed
 
 --from-redis copies the strings, hashes, sets and deadlines of database N to the keyspace redis-N. It reads the \
 database in the URL, or else all databases. Missing fields and members are added to existing keys, and --replace \
-replaces whole keys. The password can be in $REDISCLI_AUTH, and the CA certificate for rediss:// in $SSL_CERT_FILE.
+replaces whole keys. A key that cannot be imported completely replaces nothing; if it exists, the exit status is 3. \
+The password can be in $REDISCLI_AUTH, and the CA certificate for rediss:// in $SSL_CERT_FILE.
 
 With --from-redis and --json: {\"records\", \"put\", \"unchanged\", \"skipped\", \"unsupported\", \"too_large\", \
-\"other_databases\", \"left_out\": [{\"database\", \"key\", \"reason\"}], \"dry_run\"}
+\"not_replaced\", \"other_databases\", \"left_out\": [{\"database\", \"key\", \"reason\"}], \"dry_run\"}
   records           the keys that were read: the sum of the next five counts
   unsupported       keys of other types, such as lists
   too_large         keys with a name, value or element over the limits
+  not_replaced      with --replace, the unsupported and too large keys that keep their old value
   other_databases   keys in databases above 15, which are not read
   left_out          the first 1,000 skipped, unsupported and too large keys each
 
@@ -89,6 +108,9 @@ pub(crate) struct Import {
     /// The file's format [default: recognized from the content]
     #[arg(long, ignore_case = true)]
     format: Option<Format>,
+    /// The file's encoding, such as windows-1251, shift_jis or utf-16le [default: recognized from the content]
+    #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
+    encoding: Option<&'static Encoding>,
     /// The column or field with the key; each row or object is imported as a JSON document
     #[arg(long, value_name = "NAME")]
     key_field: Option<String>,
@@ -139,7 +161,7 @@ impl Import {
             let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
             let target = self.target(&connection.bulk_client(), keyspace).await?;
             let (session, progress) = (target.client.clone(), progress_bar(file_bytes));
-            let mut messages = read_ahead(progress.wrap_read(input), place.name(), self.options(), target.kind);
+            let mut messages = read_ahead(progress.wrap_read(input), place.name(), self.options(), &target);
             let mut pipeline = Pipeline::new(target, place.name(), progress);
             let (summary, mut ended) = tokio::select! {
                 ended = pipeline.run(&mut messages) => pipeline.finish(ended).await,
@@ -157,21 +179,33 @@ impl Import {
 
     async fn target(&self, client: &Client, keyspace: &str) -> Result<Target, Failure> {
         let client = Client::clone(&client.session());
-        let kind = kind_of(&client, keyspace).await?;
+        let (kind, database) = match (view_of(&client, keyspace).await, DatabaseId::named(keyspace)) {
+            (Ok(view), _) => (view.kind, DatabaseId::named(&view.name).filter(|_| view.id.is_redis() && view.by_name)),
+            // The first Redis command creates the keyspace.
+            (Err(Error::Refused(Refusal::UnknownKeyspace(_))), Some(database)) => (KeyspaceKind::Lww, Some(database)),
+            (Err(error), _) => return Err(error.into()),
+        };
         if matches!(kind, KeyspaceKind::Counter | KeyspaceKind::Set) && self.options().selection.value_name().is_none()
         {
             let kind = kind.as_str();
             return Err(Failure::usage(format_args!("--key-field produces documents, but this is a {kind} keyspace"))
                 .hint("select the column or field with the values with --value-field NAME"));
         }
-        Ok(Target { client, keyspace: keyspace.to_owned(), kind, replaces: self.replace, is_dry_run: self.dry_run })
+        Ok(Target {
+            client,
+            keyspace: keyspace.to_owned(),
+            kind,
+            database,
+            replaces: self.replace,
+            is_dry_run: self.dry_run,
+        })
     }
 
     fn options(&self) -> ReadOptions {
         let selection = Selection { key: self.key_field.clone(), value: self.value_field.clone() };
         let has_quotes = (self.quotes || self.no_quotes).then_some(self.quotes);
         let dialect = Dialect { delimiter: self.delimiter, has_quotes, header_line: self.header_line };
-        ReadOptions { format: self.format, dialect, selection }
+        ReadOptions { format: self.format, encoding: self.encoding, dialect, selection }
     }
 
     fn report(&self, summary: &Summary, ended: Result<(), Failure>) -> Result<(), Failure> {

@@ -5,20 +5,28 @@ use std::io::BufRead;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::consul::ConsulReader;
+use super::mongodb::unwrapped_key;
 use super::source::{Selection, Sink};
 use crate::json::input::{Content, Entry, ImportLine, checked_key, from_base64};
+use crate::json::redis::RedisLine;
 use crate::json::scanner::{InputError, Piece, Scanner, quoted};
 use crate::terminal::counted;
 
 /// Common names of the field that identifies a document.
 pub(super) const ID_FIELDS: [&str; 4] = ["_id", "id", "Id", "ID"];
 
-/// Reads JSON Lines or an array.
+const CONSUL_AS_OBJECTS: &str = "the file looks like a Consul export, but its values are not decoded from Base64; \
+    omit --key-field and --value-field to decode them";
+
+/// Reads JSON Lines or an array. The first object shows whether the file is a Consul export.
 pub(super) fn objects(
     mut scanner: Scanner<impl BufRead>,
     selection: &Selection,
     sink: &mut impl Sink,
 ) -> Result<(), InputError> {
+    let mut is_first = true;
+    let mut consul = None;
     scanner.items(|piece| {
         if !piece.bytes.starts_with(b"{") {
             let found = quoted(&piece.bytes);
@@ -26,14 +34,39 @@ pub(super) fn objects(
                 piece.error(format_args!("expected an object such as {{\"key\": .., \"value\": ..}}, found {found}"))
             );
         }
-        let entry = if selection.is_default() { record(&piece)? } else { selected(&piece, selection)? };
-        sink.record(piece.line, entry)
-    })
+        if std::mem::take(&mut is_first) && ConsulReader::recognizes(&piece) {
+            if selection.is_default() {
+                consul = Some(ConsulReader::new(sink));
+            } else {
+                sink.note(CONSUL_AS_OBJECTS.to_owned());
+            }
+        }
+        match &mut consul {
+            Some(consul) => consul.read(&piece, sink),
+            None if selection.is_default() => sink.record(piece.line, record(&piece)?),
+            None => sink.record(piece.line, selected(&piece, selection)?),
+        }
+    })?;
+    if let Some(consul) = consul {
+        consul.finish(sink);
+    }
+    Ok(())
+}
+
+/// Reads the output of `consul kv export`.
+pub(super) fn consul(mut scanner: Scanner<impl BufRead>, sink: &mut impl Sink) -> Result<(), InputError> {
+    let mut reader = ConsulReader::new(sink);
+    scanner.items(|piece| reader.read(&piece, sink))?;
+    reader.finish(sink);
+    Ok(())
 }
 
 fn record(piece: &Piece) -> Result<Entry, InputError> {
     match piece.parse::<ImportLine<'_>>() {
         Ok(line) => line.into_entry().map_err(|cause| piece.error(cause)),
+        Err(_) if member(piece, RedisLine::TYPE_FIELD).is_ok_and(|found| found.is_some()) => {
+            piece.parse::<RedisLine>()?.into_page().map(Entry::Redis).map_err(|cause| piece.error(cause))
+        }
         Err(mut error) if error.cause.starts_with("unknown field") => {
             error.cause.truncate(error.cause.rfind(", expected one of").unwrap_or(error.cause.len()));
             let is_there = |name: &&str| member(piece, name).is_ok_and(|found| found.is_some());
@@ -56,7 +89,7 @@ fn selected(piece: &Piece, selection: &Selection) -> Result<Entry, InputError> {
         }
         None => Err(piece.error(format_args!("the object has no field {}", quoted(name)))),
     };
-    let key = checked_key(object_id(field(selection.key_name())?)).map_err(|cause| piece.error(cause))?;
+    let key = checked_key(unwrapped_key(field(selection.key_name())?)).map_err(|cause| piece.error(cause))?;
     let value = match selection.value_name() {
         Some(name) => literal(field(name)?),
         None => Content::of(object).map_err(|cause| piece.error(cause))?,
@@ -69,22 +102,6 @@ fn literal(content: Content) -> Content {
     match content {
         Content::Text(text) => Content::String(text),
         other => other,
-    }
-}
-
-/// Unwraps the `{"$oid": ".."}` in which MongoDB exports an id.
-fn object_id(key: Content) -> Content {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct ObjectId {
-        #[serde(rename = "$oid")]
-        hex: String,
-    }
-    match &key {
-        Content::Json(json) if json.starts_with(b"{") => {
-            serde_json::from_slice(json).map_or(key, |ObjectId { hex }| Content::Text(hex.into()))
-        }
-        _ => key,
     }
 }
 

@@ -2,16 +2,20 @@
 //!
 //! An import reads its file on one thread and writes from another, in these stages:
 //!
-//! - `format`: recognizes the format and starts its reader, `json_records` or `table` (with `header` and `rows`).
+//! - `format`: recognizes the format and starts its reader, `json_records` (with `consul` and `mongodb`) or `table`
+//!   (with `header` and `rows`).
 //! - `shape`: converts each record for the kind of the keyspace.
 //! - `pipeline`: keeps a bounded number of records in flight, in file order for each key.
 //! - `target`: the rules for keys that already exist.
 //! - `summary`: counts and reports the outcomes.
 //!
-//! `from_redis` imports from a Redis server instead.
+//! `from_redis` imports from a Redis server instead. Redis keys from both sources are written by `database`.
 //!
 //! An export reads a node or a backup, and writes to a `destination`.
 
+mod consul;
+mod database;
+mod deadlines;
 mod destination;
 mod export;
 mod format;
@@ -19,6 +23,7 @@ mod from_redis;
 mod header;
 mod import;
 mod json_records;
+mod mongodb;
 mod pipeline;
 mod rows;
 mod shape;

@@ -7,20 +7,25 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use polyarch_client::{Error, KeyspaceKind};
+use polyarch_client::KeyspaceKind;
+use polyarch_client::redis::DatabaseId;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 
+use super::database::Deadline;
+use super::database::lines::{JoinedKey, Joiner};
+use super::deadlines;
 use super::format::{self, ReadOptions};
 use super::shape::{Shaped, exceeds_default_limits, shape};
 use super::source::Sink;
 use super::summary::Summary;
 use super::target::{ELEMENTS_PER_WRITE, Outcome, Target};
+use crate::commands::data::decoder::Charset;
 use crate::commands::data::text;
 use crate::failure::Failure;
-use crate::json::ImportRecord;
-use crate::json::input::Entry;
+use crate::json::input::{Entry, InputRecord};
+use crate::json::redis::RedisPage;
 use crate::json::scanner::{InputError, quoted};
 use crate::terminal::note;
 
@@ -40,6 +45,12 @@ pub(super) enum Message {
         job: Job,
         dropped: u64,
     },
+    /// The number of values of a record whose deadline has passed.
+    Expired {
+        values: u64,
+        line: u64,
+        key: Bytes,
+    },
     Note(String),
     Failed(Failure),
     End,
@@ -47,7 +58,9 @@ pub(super) enum Message {
 
 /// A record on its way to the node. Consecutive elements of a set share one job.
 pub(super) struct Job {
-    record: ImportRecord,
+    record: InputRecord,
+    /// The content of a Redis key, whose record has no values.
+    redis: Option<Box<JoinedKey>>,
     first_line: u64,
     last_line: u64,
     memory: OwnedSemaphorePermit,
@@ -58,14 +71,26 @@ pub(super) fn read_ahead(
     input: impl BufRead + Send + 'static,
     name: String,
     options: ReadOptions,
-    kind: KeyspaceKind,
+    target: &Target,
 ) -> mpsc::Receiver<Message> {
     let (sender, receiver) = mpsc::channel(READ_AHEAD_RECORDS);
-    let mut queue = Queue { sender, kind, memory: Arc::new(Semaphore::new(BUFFER_BYTES)), runtime: Handle::current() };
+    let mut queue = Queue {
+        sender,
+        kind: target.kind,
+        database: target.database,
+        joiner: Joiner::default(),
+        memory: Arc::new(Semaphore::new(BUFFER_BYTES)),
+        runtime: Handle::current(),
+    };
     // Not `spawn_blocking`: at its shutdown the runtime would wait for a read that may never return.
     std::thread::spawn(move || {
-        let read = match text::open(input) {
-            Ok(text) => format::read(text, &options, &mut queue).map_err(|error| error.in_file(&name)),
+        let notes = queue.sender.clone();
+        let report = Box::new(move |note| drop(notes.blocking_send(Message::Note(note))));
+        let charset = options.encoding.map_or(Charset::UnicodeOrWestern(report), Charset::Named);
+        let read = match text::open(input, charset) {
+            Ok(text) => format::read(text, &options, &mut queue)
+                .and_then(|()| queue.joiner.check_is_finished())
+                .map_err(|error| error.in_file(&name)),
             Err(error) => Err(Failure::usage(format_args!("{name}: {error}"))),
         };
         // Sending fails if the import has already stopped.
@@ -77,21 +102,66 @@ pub(super) fn read_ahead(
 struct Queue {
     sender: mpsc::Sender<Message>,
     kind: KeyspaceKind,
+    database: Option<DatabaseId>,
+    joiner: Joiner,
     memory: Arc<Semaphore>,
     runtime: Handle,
 }
 
-impl Sink for Queue {
-    fn record(&mut self, line: u64, entry: Entry) -> Result<(), InputError> {
+impl Queue {
+    fn send_record(&mut self, line: u64, mut entry: Entry) -> Result<(), InputError> {
+        self.joiner.check_is_finished()?;
+        if let Entry::Siblings(InputRecord { key, values, .. }) = &mut entry {
+            let expired = values.extract_if(.., |value| value.deadline_ms.is_some_and(has_passed)).count() as u64;
+            if expired > 0 {
+                self.send(line, Message::Expired { values: expired, line, key: key.clone() })?;
+            }
+            if values.is_empty() {
+                return Ok(());
+            }
+        }
         let Shaped { record, dropped } = shape(entry, self.kind).map_err(|cause| InputError::new(line, cause))?;
         let value_bytes: usize = record.values.iter().map(|value| value.value.len() + VALUE_OVERHEAD_BYTES).sum();
         let context_bytes = record.context.as_ref().map_or(0, |context| context.as_bytes().len());
-        let bytes = (record.key.len() + value_bytes + context_bytes).min(BUFFER_BYTES) as u32;
-        let memory = self.runtime.block_on(Arc::clone(&self.memory).acquire_many_owned(bytes));
-        let memory = memory.expect("the semaphore is never closed");
-        let job = Job { record, first_line: line, last_line: line, memory };
-        let sent = self.sender.blocking_send(Message::Record { job, dropped });
-        sent.map_err(|_| InputError::new(line, "the import has stopped"))
+        let memory = self.reserve(record.key.len() + value_bytes + context_bytes);
+        let job = Job { record, redis: None, first_line: line, last_line: line, memory };
+        self.send(line, Message::Record { job, dropped })
+    }
+
+    fn send_redis_key(&mut self, line: u64, database: DatabaseId, page: RedisPage) -> Result<(), InputError> {
+        let Some(joined) = self.joiner.push(database, line, page)? else { return Ok(()) };
+        let key = joined.key.name.clone();
+        let first_line = joined.first_line;
+        if matches!(joined.key.deadline, Deadline::At(deadline_ms) if has_passed(deadline_ms)) {
+            return self.send(line, Message::Expired { values: 1, line: first_line, key });
+        }
+        let memory = self.reserve(key.len() + joined.elements.memory_bytes());
+        let record = InputRecord { key, values: Vec::new(), context: None };
+        let job = Job { record, redis: Some(Box::new(joined)), first_line, last_line: line, memory };
+        self.send(line, Message::Record { job, dropped: 0 })
+    }
+
+    /// Waits until the buffer has room.
+    fn reserve(&self, bytes: usize) -> OwnedSemaphorePermit {
+        let permit = Arc::clone(&self.memory).acquire_many_owned(bytes.min(BUFFER_BYTES) as u32);
+        self.runtime.block_on(permit).expect("the semaphore is never closed")
+    }
+
+    fn send(&self, line: u64, message: Message) -> Result<(), InputError> {
+        self.sender.blocking_send(message).map_err(|_| InputError::new(line, "the import has stopped"))
+    }
+}
+
+fn has_passed(deadline_ms: u64) -> bool {
+    deadlines::remaining(deadline_ms).is_none()
+}
+
+impl Sink for Queue {
+    fn record(&mut self, line: u64, entry: Entry) -> Result<(), InputError> {
+        match (entry, self.database) {
+            (Entry::Redis(page), Some(database)) => self.send_redis_key(line, database, page),
+            (entry, _) => self.send_record(line, entry),
+        }
     }
 
     fn note(&mut self, message: String) {
@@ -105,7 +175,7 @@ struct Done {
     key: Bytes,
     lines: (u64, u64),
     records: u64,
-    outcome: Result<(Outcome, bool), Error>,
+    outcome: Result<(Outcome, bool), Failure>,
 }
 
 /// The writes of a running import.
@@ -153,6 +223,7 @@ impl Pipeline {
             };
             match message.expect("the reading thread sends `End` or `Failed` before it exits") {
                 Message::Record { job, dropped } => self.accept(job, dropped).await,
+                Message::Expired { values, line, key } => self.summary.expired.add(values, line, &key),
                 Message::Note(message) => self.progress.suspend(|| note(&message)),
                 Message::Failed(failure) => return Err(failure),
                 Message::End => break,
@@ -213,8 +284,11 @@ impl Pipeline {
         self.keys_in_flight.insert(job.record.key.clone());
         let target = Arc::clone(&self.target);
         self.jobs.spawn(async move {
-            let Job { record, first_line, last_line, memory } = job;
-            let outcome = target.import(&record).await;
+            let Job { record, redis, first_line, last_line, memory } = job;
+            let outcome = match redis {
+                Some(joined) => target.import_redis(*joined).await.map(|outcome| (outcome, false)),
+                None => target.import(&record).await.map_err(Failure::from),
+            };
             drop(memory);
             let records = if target.kind == KeyspaceKind::Set { record.values.len() as u64 } else { 1 };
             let outcome = outcome.map(|(outcome, is_foreign)| match outcome {
@@ -226,9 +300,9 @@ impl Pipeline {
     }
 
     /// Accounts for an earlier record with the same key, which the node does not show to a dry run or to `--replace`.
-    fn outcome_if_repeated(&mut self, Job { record, first_line, .. }: &Job) -> Option<Outcome> {
+    fn outcome_if_repeated(&mut self, Job { record, redis, first_line, .. }: &Job) -> Option<Outcome> {
         let Target { kind, replaces, is_dry_run, .. } = *self.target;
-        if kind == KeyspaceKind::Set || !(replaces || (is_dry_run && record.context.is_none())) {
+        if kind == KeyspaceKind::Set || redis.is_some() || !(replaces || (is_dry_run && record.context.is_none())) {
             return None;
         }
         Some(match (self.earlier.has_equal(record, replaces)?, replaces) {
@@ -264,9 +338,9 @@ impl Pipeline {
         }
     }
 
-    fn failure(&self, error: Error, key: &[u8], (first, last): (u64, u64)) -> Failure {
+    fn failure(&self, error: Failure, key: &[u8], (first, last): (u64, u64)) -> Failure {
         let lines = if first == last { format!("line {first}") } else { format!("lines {first} to {last}") };
-        Failure::from(error).after(format_args!("{}, {lines}: key {}", self.file_name, quoted(key)))
+        error.after(format_args!("{}, {lines}: key {}", self.file_name, quoted(key)))
     }
 }
 
@@ -279,7 +353,7 @@ struct EarlierRecords {
 
 impl EarlierRecords {
     /// Whether the earlier record with this key has the same values; `None` if there is no such record.
-    fn has_equal(&mut self, record: &ImportRecord, replaces: bool) -> Option<bool> {
+    fn has_equal(&mut self, record: &InputRecord, replaces: bool) -> Option<bool> {
         if self.values.len() == KEYS_REMEMBERED_MAX {
             self.values.clear();
         }

@@ -6,23 +6,22 @@ use polyarch_crdt::counter::NUMBER_MAX;
 use polyarch_crdt::document::{self, DocumentError};
 use polyarch_protocol::limits::{Limits, wire};
 
+use super::mongodb::unwrapped_number;
 use crate::json::duplicates::check_unique_names;
-use crate::json::input::{Content, Entry};
+use crate::json::input::{Content, Entry, InputRecord, InputValue};
 use crate::json::scanner::quoted;
-use crate::json::{ImportRecord, ImportValue};
 
 /// A record that is ready to be written.
 pub(super) struct Shaped {
     /// For a set, the values are its elements.
-    pub(super) record: ImportRecord,
+    pub(super) record: InputRecord,
     /// The number of siblings that the keyspace cannot store.
     pub(super) dropped: u64,
 }
 
 /// Validates a record, and gives documents and counters the form in which a node returns them.
 pub(super) fn shape(entry: Entry, kind: KeyspaceKind) -> Result<Shaped, String> {
-    let (Entry::Plain { key, .. } | Entry::Siblings(ImportRecord { key, .. })) = &entry;
-    let key = key.clone();
+    let key = entry.key().clone();
     let shaped = convert(entry, kind).and_then(|shaped| check_size(&shaped.record).map(|()| shaped));
     shaped.map_err(|cause| format!("key {}: {cause}", quoted(key)))
 }
@@ -34,20 +33,30 @@ fn convert(entry: Entry, kind: KeyspaceKind) -> Result<Shaped, String> {
                 KeyspaceKind::Set => content.into_elements()?,
                 _ => vec![single_value(content, kind)?],
             };
-            let values = values.into_iter().map(ImportValue::plain).collect();
-            Ok(Shaped { record: ImportRecord { key, values, context }, dropped: 0 })
+            let values = values.into_iter().map(InputValue::plain).collect();
+            Ok(Shaped { record: InputRecord { key, values, context }, dropped: 0 })
+        }
+        Entry::Redis(_) => Err("a Redis key can be imported only into the keyspaces redis-0 to redis-15".to_owned()),
+        Entry::Siblings(record)
+            if has_deadline(&record) && matches!(kind, KeyspaceKind::Counter | KeyspaceKind::Set) =>
+        {
+            Err(format!("a {} keyspace has no expiry; remove `deadline_ms` from the record", kind.as_str()))
         }
         Entry::Siblings(record) if matches!(kind, KeyspaceKind::Mv | KeyspaceKind::Set) => {
             Ok(Shaped { record, dropped: 0 })
         }
-        Entry::Siblings(ImportRecord { key, mut values, context }) => {
+        Entry::Siblings(InputRecord { key, mut values, context }) => {
             values.sort_by_key(|value| (value.hlc, value.gtid));
             let newest = values.pop().expect("a record has at least one sibling");
             let dropped = values.iter().filter(|older| older.value != newest.value).count() as u64;
             let value = single_value(Content::Text(newest.value), kind)?;
-            Ok(Shaped { record: ImportRecord { key, values: vec![ImportValue { value, ..newest }], context }, dropped })
+            Ok(Shaped { record: InputRecord { key, values: vec![InputValue { value, ..newest }], context }, dropped })
         }
     }
+}
+
+fn has_deadline(record: &InputRecord) -> bool {
+    record.values.iter().any(|value| value.deadline_ms.is_some())
 }
 
 fn single_value(content: Content, kind: KeyspaceKind) -> Result<Bytes, String> {
@@ -56,7 +65,7 @@ fn single_value(content: Content, kind: KeyspaceKind) -> Result<Bytes, String> {
             Content::String(text) => Ok(document::text(&String::from_utf8_lossy(&text).into())),
             other => canonical_document(other.into_bytes()),
         },
-        KeyspaceKind::Counter => match content.integer()? {
+        KeyspaceKind::Counter => match unwrapped_number(content).integer()? {
             number if number.unsigned_abs() <= NUMBER_MAX.unsigned_abs() => Ok(number.to_string().into()),
             number => Err(format!("{number} exceeds a counter's limit of 2^126")),
         },
@@ -82,7 +91,7 @@ fn canonical_document(text: Bytes) -> Result<Bytes, String> {
 }
 
 /// Applies the limits of the protocol. A node has its own, lower limits.
-fn check_size(record: &ImportRecord) -> Result<(), String> {
+fn check_size(record: &InputRecord) -> Result<(), String> {
     let (key_bytes, value_bytes) = (record.key.len(), longest_value(record));
     if key_bytes > wire::KEY_BYTES_MAX {
         return Err(format!("the key has {key_bytes} bytes, the limit is {}", wire::KEY_BYTES_MAX));
@@ -94,7 +103,7 @@ fn check_size(record: &ImportRecord) -> Result<(), String> {
 }
 
 /// Whether a node with the default limits would reject the record for its size.
-pub(super) fn exceeds_default_limits(record: &ImportRecord, kind: KeyspaceKind) -> bool {
+pub(super) fn exceeds_default_limits(record: &InputRecord, kind: KeyspaceKind) -> bool {
     let limits = Limits::default();
     match kind {
         KeyspaceKind::Set => record.key.len() + longest_value(record) > limits.key_bytes_max,
@@ -102,6 +111,6 @@ pub(super) fn exceeds_default_limits(record: &ImportRecord, kind: KeyspaceKind) 
     }
 }
 
-fn longest_value(record: &ImportRecord) -> usize {
+fn longest_value(record: &InputRecord) -> usize {
     record.values.iter().map(|value| value.value.len()).max().unwrap_or(0)
 }

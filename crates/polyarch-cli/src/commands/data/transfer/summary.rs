@@ -54,6 +54,8 @@ pub(super) struct Summary {
     pub(super) repeated: Cases,
     /// Siblings that the keyspace cannot store.
     pub(super) dropped: Cases,
+    /// Values and Redis keys whose deadline has passed.
+    pub(super) expired: Cases,
     /// Counted in a dry run only; a real import has the node's verdict.
     #[serde(skip)]
     pub(super) oversized: Cases,
@@ -117,6 +119,7 @@ impl Summary {
                 .note("record", |n| format!("{n} skipped because the key has another value (--replace overwrites it)")),
             self.repeated.note("record", |n| format!("{n} overwritten by a later record with the same key")),
             self.dropped.note("older value", |n| format!("{n} dropped because the keyspace stores one value per key")),
+            self.expired.note("value", |n| format!("{n} omitted because the deadline has passed")),
             self.oversized.note("record", |n| format!("{n} too large for a node with the default limits")),
         ];
         notes.into_iter().flatten()

@@ -1,11 +1,15 @@
 //! The keyspace that an import writes to, and the rules for keys that already exist.
 
+use polyarch_client::redis::DatabaseId;
 use polyarch_client::{
-    Action, Client, Edit, Error, FieldEdit, FieldPath, KeyspaceKind, Record, Refusal, SealedContext, SiblingView,
-    Supersede,
+    Action, Batch, Client, Edit, Error, FieldEdit, FieldPath, KeyspaceKind, Record, Refusal, SealedContext,
+    SiblingView, Supersede,
 };
 
-use crate::json::{ImportRecord, ImportValue};
+use super::database::lines::JoinedKey;
+use super::{database, deadlines};
+use crate::failure::Failure;
+use crate::json::input::{InputRecord, InputValue};
 
 /// The most elements of a set in one write.
 pub(super) const ELEMENTS_PER_WRITE: usize = 500;
@@ -15,6 +19,8 @@ pub(super) struct Target {
     pub(super) client: Client,
     pub(super) keyspace: String,
     pub(super) kind: KeyspaceKind,
+    /// The Redis database that the keyspace stores, if any.
+    pub(super) database: Option<DatabaseId>,
     pub(super) replaces: bool,
     pub(super) is_dry_run: bool,
 }
@@ -35,7 +41,7 @@ pub(super) enum Outcome {
 
 impl Target {
     /// Returns the outcome, and whether the node rejected the record's context.
-    pub(super) async fn import(&self, record: &ImportRecord) -> Result<(Outcome, bool), Error> {
+    pub(super) async fn import(&self, record: &InputRecord) -> Result<(Outcome, bool), Error> {
         if self.kind == KeyspaceKind::Set {
             return Ok((self.add(record).await?, false));
         }
@@ -57,7 +63,7 @@ impl Target {
                 merged => return Ok((merged?, false)),
             }
         }
-        let has_bytes = |value: &ImportValue| siblings.iter().any(|sibling| sibling.value == value.value);
+        let has_bytes = |value: &InputValue| siblings.iter().any(|sibling| sibling.value == value.value);
         let outcome = match siblings {
             // A value that is written after the read remains as a sibling, where the kind has siblings.
             [] => match self.put(record, record.values.iter(), Supersede::Nothing).await {
@@ -70,7 +76,23 @@ impl Target {
         Ok((outcome, is_context_invalid))
     }
 
-    async fn add(&self, record: &ImportRecord) -> Result<Outcome, Error> {
+    /// Imports a key from the export of a Redis database.
+    pub(super) async fn import_redis(&self, joined: JoinedKey) -> Result<Outcome, Failure> {
+        use database::target::Outcome as Redis;
+        let JoinedKey { key, of, elements, .. } = joined;
+        let Self { replaces, is_dry_run, .. } = *self;
+        let target = database::target::Target { client: self.client.clone(), replaces, is_dry_run };
+        match target.import(&key, of, elements).await? {
+            Redis::Put if replaces && is_dry_run && target.exists(&key).await? => Ok(Outcome::Replaced),
+            Redis::Put => Ok(Outcome::Put),
+            Redis::Unchanged => Ok(Outcome::Unchanged),
+            Redis::Skipped => Ok(Outcome::Skipped),
+            Redis::TooLarge => Err(Failure::refused("its name, its value or an element is over the size limits")
+                .hint("raise the node's [limits], or remove the key from the file")),
+        }
+    }
+
+    async fn add(&self, record: &InputRecord) -> Result<Outcome, Error> {
         for chunk in record.values.chunks(ELEMENTS_PER_WRITE).filter(|_| !self.is_dry_run) {
             self.client.add(&self.keyspace, &record.key, chunk.iter().map(|element| element.value.clone())).await?;
         }
@@ -80,11 +102,11 @@ impl Target {
     /// Writes the missing values of an exported record. They replace only the values that the export read.
     async fn merge(
         &self,
-        record: &ImportRecord,
+        record: &InputRecord,
         context: &SealedContext,
         siblings: &[SiblingView],
     ) -> Result<Outcome, Error> {
-        let missing: Vec<&ImportValue> = record.values.iter().filter(|value| !is_present(value, siblings)).collect();
+        let missing: Vec<&InputValue> = record.values.iter().filter(|value| !is_present(value, siblings)).collect();
         let is_newer = |sibling: &SiblingView| missing.iter().all(|value| Some(sibling.hlc) > value.hlc);
         match self.kind {
             _ if missing.is_empty() => Ok(Outcome::Unchanged),
@@ -106,13 +128,15 @@ impl Target {
     }
 
     /// Writes all fields of a deleted document. A put with a context would write only the fields that differ from it.
-    async fn recreate(&self, record: &ImportRecord, context: &SealedContext) -> Result<Outcome, Error> {
+    async fn recreate(&self, record: &InputRecord, context: &SealedContext) -> Result<Outcome, Error> {
         if !self.is_dry_run {
-            let put = record.values.first().map(|document| document.value.clone());
+            let document = &record.values[0];
+            let put = Some(document.value.clone());
             let (keyspace, key) = (self.keyspace.clone(), record.key.clone());
             let action = Action::SetFields(vec![FieldEdit { path: FieldPath::from(""), put }]);
             let supersede = Supersede::Shown(context.clone());
-            self.client.batch().edit(Edit { keyspace, key, action, supersede }).commit().await?;
+            let batch = self.client.batch().edit(Edit { keyspace, key, action, supersede });
+            self.with_deadline(batch, record, document).commit().await?;
         }
         Ok(Outcome::Put)
     }
@@ -120,22 +144,34 @@ impl Target {
     /// The first value replaces what `supersede` selects, and the others become its siblings.
     async fn put<'a>(
         &self,
-        record: &ImportRecord,
-        values: impl Iterator<Item = &'a ImportValue>,
+        record: &InputRecord,
+        values: impl Iterator<Item = &'a InputValue>,
         mut supersede: Supersede,
     ) -> Result<Outcome, Error> {
         if self.is_dry_run {
             return Ok(Outcome::Put);
         }
         for value in values {
-            self.client.put_with(&self.keyspace, &record.key, value.value.clone(), supersede).await?;
+            let bytes = value.value.clone();
+            if value.deadline_ms.is_some() {
+                let batch = self.client.batch().put_with(&self.keyspace, &record.key, bytes, supersede);
+                self.with_deadline(batch, record, value).commit().await?;
+            } else {
+                self.client.put_with(&self.keyspace, &record.key, bytes, supersede).await?;
+            }
             supersede = Supersede::Nothing;
         }
         Ok(Outcome::Put)
     }
+
+    /// A deadline that has passed since the record was read becomes a time to live of zero.
+    fn with_deadline(&self, batch: Batch, record: &InputRecord, value: &InputValue) -> Batch {
+        let Some(deadline_ms) = value.deadline_ms else { return batch };
+        batch.expire(&self.keyspace, &record.key, deadlines::remaining(deadline_ms).unwrap_or_default())
+    }
 }
 
 /// Whether the key has the exported write itself, or an equal value from another write.
-fn is_present(value: &ImportValue, siblings: &[SiblingView]) -> bool {
+fn is_present(value: &InputValue, siblings: &[SiblingView]) -> bool {
     siblings.iter().any(|sibling| Some(sibling.dot) == value.gtid || sibling.value == value.value)
 }

@@ -1,20 +1,21 @@
 //! `polyarch import --from-redis`: a thread reads batches of keys from the `server`, and the keys of each batch are
-//! written to the `target` concurrently.
+//! written concurrently.
 
 mod reader;
+mod role;
 mod server;
 mod summary;
-mod target;
 
 use futures_util::{StreamExt, stream};
 use indicatif::ProgressBar;
-use polyarch_client::WriteConcern;
+use polyarch_client::{Client, WriteConcern};
 use tokio::sync::mpsc::Receiver;
 
-use self::reader::{Message, SourceKey};
+use self::reader::{Content, Message, SourceKey};
 use self::server::Address;
-use self::summary::Summary;
-use self::target::Target;
+use self::summary::{Imported, Summary, Verdict};
+use super::database::Key;
+use super::database::target::{Outcome, Target};
 use super::import::progress_bar;
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
@@ -37,7 +38,8 @@ pub(super) fn run(url: &str, options: Options, mut connection: ConnectionArgumen
     let concern = connection.take_write_concern().filter(|_| !options.is_dry_run);
     connection.run(async |connection| {
         let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
-        let target = Target { session: connection.bulk_client().session(), options };
+        let client = Client::clone(&connection.bulk_client().session());
+        let target = Target { client, replaces: options.replaces, is_dry_run: options.is_dry_run };
         let mut transfer = Transfer { target, summary: Summary::new(options), progress: ProgressBar::hidden() };
         let ended = tokio::select! {
             ended = transfer.run(reader::spawn(address), concern) => ended,
@@ -59,9 +61,7 @@ impl Transfer {
         loop {
             match messages.recv().await.expect("the reading thread sends `End` before it exits") {
                 Message::Start(survey) => {
-                    if survey.is_cluster {
-                        note("this server is one node of a Redis Cluster; run the import for each primary");
-                    }
+                    survey.role.check(survey.keys)?.iter().for_each(|warning| note(warning));
                     self.summary.other_databases = survey.keys_in_other_databases;
                     self.progress = progress_bar(Some(survey.keys));
                 }
@@ -70,7 +70,7 @@ impl Transfer {
             }
         }
         if let Some(concern) = concern {
-            self.target.session.await_replication(concern).await?;
+            self.target.client.await_replication(concern).await?;
         }
         Ok(())
     }
@@ -78,11 +78,11 @@ impl Transfer {
     async fn import(&mut self, keys: Vec<SourceKey>) -> Result<(), Failure> {
         let target = &self.target;
         let imports = stream::iter(keys)
-            .map(|SourceKey { key, content }| async move { (target.import(&key, content).await, key) });
+            .map(|SourceKey { key, content }| async move { (import_key(target, &key, content).await, key) });
         let mut imports = imports.buffer_unordered(IN_FLIGHT_MAX);
         while let Some((outcome, key)) = imports.next().await {
             let place = || format!("database {}, key {}", key.database.index(), quoted(&key.name));
-            self.summary.count(&key, &outcome.map_err(|error| Failure::from(error).after(place()))?);
+            self.summary.count(&key, &outcome.map_err(|error| error.after(place()))?);
             self.progress.inc(1);
         }
         self.progress.set_message(counted(self.progress.position(), "key"));
@@ -90,12 +90,13 @@ impl Transfer {
     }
 }
 
-/// Splits items into runs of at most `bytes_max`. A larger item is a run of its own.
-fn chunks<T>(mut items: &[T], bytes_max: usize, bytes_of: impl Fn(&T) -> usize) -> impl Iterator<Item = &[T]> {
-    std::iter::from_fn(move || {
-        let fitting =
-            items.iter().scan(bytes_max, |left, item| left.checked_sub(bytes_of(item)).map(|rest| *left = rest));
-        let count = fitting.count().max(1);
-        items.split_off(..count)
-    })
+async fn import_key(target: &Target, key: &Key, content: Content) -> Result<Imported, Failure> {
+    let verdict = match content {
+        Content::Elements(of, elements) => Verdict::Supported(target.import(key, of, *elements).await?),
+        Content::TooLarge => Verdict::Supported(Outcome::TooLarge),
+        Content::Unsupported(name) => Verdict::Unsupported(name),
+    };
+    let is_left_out = matches!(verdict, Verdict::Supported(Outcome::TooLarge) | Verdict::Unsupported(_));
+    let is_not_replaced = target.replaces && is_left_out && target.exists(key).await?;
+    Ok(Imported { verdict, is_not_replaced })
 }

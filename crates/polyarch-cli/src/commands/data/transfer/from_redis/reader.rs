@@ -3,15 +3,17 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use polyarch_client::redis::{DatabaseId, Expiry, Type};
+use polyarch_client::redis::{DatabaseId, Type};
 use redis::{Cmd, ErrorKind, FromRedisValue, RedisResult, Value, cmd, from_redis_value};
 use tokio::sync::mpsc::{self, Receiver, Sender};
 
 use super::server::{Address, Server, Survey};
+use crate::commands::data::transfer::database::elements::Elements;
+use crate::commands::data::transfer::database::export::elements_of;
+use crate::commands::data::transfer::database::{Deadline, Key, VALUE_BYTES_MAX, chunks};
 use crate::failure::Failure;
+use crate::json::redis::Element;
 
-/// Longer values are not imported, whatever the node's limits.
-pub(super) const VALUE_BYTES_MAX: usize = 4 << 20;
 /// About how many keys or elements, and how many bytes, one round trip reads.
 const PAGE_ITEMS: usize = 1_000;
 const PAGE_BYTES: usize = 4 << 20;
@@ -30,28 +32,11 @@ pub(super) struct SourceKey {
     pub(super) content: Content,
 }
 
-pub(super) struct Key {
-    pub(super) database: DatabaseId,
-    pub(super) name: Bytes,
-    /// The time to live in milliseconds, and when it was read. An absolute time would depend on the server's clock.
-    ttl: Option<(i64, Instant)>,
-}
-
 pub(super) enum Content {
-    /// The first page, and the remaining pages of a large collection.
-    Elements(Type, Vec<Element>, Option<Receiver<Vec<Element>>>),
+    Elements(Type, Box<Elements>),
     /// Another type, by name.
     Unsupported(String),
     TooLarge,
-}
-
-/// A name and a value. A string is one element without a name, and a set member has no value.
-pub(super) type Element = (Bytes, Bytes);
-
-impl Key {
-    pub(super) fn expiry(&self) -> Expiry {
-        self.ttl.map_or(Expiry::Never, |(ms, read)| Expiry::In(ms - read.elapsed().as_millis() as i64))
-    }
 }
 
 /// Not `spawn_blocking`: after a signal, the runtime would wait for a server that may not respond.
@@ -100,7 +85,7 @@ impl Reader<'_> {
             let (next, names) = scan_page(self.server.call(cmd("SCAN").arg(cursor).arg("COUNT").arg(PAGE_ITEMS))?)?;
             let typed = self.read_types(names)?;
             let measured = self.measure(typed)?;
-            super::chunks(&measured, PAGE_BYTES, |key| key.bytes).try_for_each(|keys| self.read_values(keys))?;
+            chunks(&measured, PAGE_BYTES, |key| key.bytes).try_for_each(|keys| self.read_values(keys))?;
             if next == 0 {
                 return Ok(());
             }
@@ -153,39 +138,36 @@ impl Reader<'_> {
         for (measured, [page, ttl_ms]) in keys.iter().zip(replies) {
             // PTTL returns -1 for a key without a deadline, and -2 for an absent key.
             let (Some(page), ttl_ms @ -1..) = (unless_deleted(page)?, parse::<i64>(ttl_ms)?) else { continue };
-            let key = Key {
-                database: self.database,
-                name: measured.name.clone(),
-                ttl: (ttl_ms >= 0).then_some((ttl_ms, now)),
-            };
-            match measured.elements(page)? {
-                (0, elements) => batch.push(SourceKey { key, content: Content::Elements(measured.of, elements, None) }),
-                (cursor, elements) => unfinished.push((measured, key, cursor, elements)),
+            let deadline = if ttl_ms >= 0 { Deadline::After { ttl_ms, read: now } } else { Deadline::Never };
+            let key = Key { database: self.database, name: measured.name.clone(), deadline };
+            let mut elements = Box::default();
+            match measured.add_page(page, &mut elements)? {
+                0 => batch.push(SourceKey { key, content: Content::Elements(measured.of, elements) }),
+                cursor => unfinished.push((measured, key, cursor, elements)),
             }
         }
         send(self.sender, Message::Keys(batch))?;
-        for (measured, key, cursor, elements) in unfinished {
-            let (pages, rest) = mpsc::channel(1);
-            let content = Content::Elements(measured.of, elements, Some(rest));
-            send(self.sender, Message::Keys(vec![SourceKey { key, content }]))?;
-            self.read_rest(measured, cursor, &pages)?;
+        for (measured, key, cursor, mut elements) in unfinished {
+            if self.read_rest(measured, cursor, &mut elements)? {
+                let content = Content::Elements(measured.of, elements);
+                send(self.sender, Message::Keys(vec![SourceKey { key, content }]))?;
+            }
         }
         Ok(())
     }
 
-    fn read_rest(&mut self, key: &Measured, mut cursor: u64, pages: &Sender<Vec<Element>>) -> RedisResult<()> {
-        while cursor != 0
-            && let Some(page) = unless_deleted(self.server.call(&key.read_command(cursor)))?
-        {
-            let (next, elements) = key.elements(page)?;
-            // The target closes the channel if it leaves the key out.
-            cursor = if pages.blocking_send(elements).is_ok() { next } else { 0 };
+    /// Returns false if the key was deleted meanwhile, since a part of a collection would pass for all of it.
+    fn read_rest(&mut self, key: &Measured, mut cursor: u64, elements: &mut Elements) -> RedisResult<bool> {
+        while cursor != 0 {
+            let Some(page) = unless_deleted(self.server.call(&key.read_command(cursor)))? else { return Ok(false) };
+            cursor = key.add_page(page, elements)?;
         }
-        Ok(())
+        // The scan of an absent key ends like a complete one.
+        Ok(parse::<String>(self.server.call(&on_key("TYPE", &key.name)))? == key.of.as_str())
     }
 
     fn leave_out(&self, name: Bytes, content: Content) -> RedisResult<()> {
-        let key = Key { database: self.database, name, ttl: None };
+        let key = Key { database: self.database, name, deadline: Deadline::Never };
         send(self.sender, Message::Keys(vec![SourceKey { key, content }]))
     }
 }
@@ -201,17 +183,22 @@ impl Measured {
         scan
     }
 
+    /// Adds the elements of a reply, and returns the next cursor.
+    fn add_page(&self, reply: Value, elements: &mut Elements) -> RedisResult<u64> {
+        let (cursor, page) = self.elements(reply)?;
+        let buffered = elements.extend(page);
+        buffered
+            .map_err(|error| (ErrorKind::Client, "cannot buffer a large collection in $TMPDIR", error.to_string()))?;
+        Ok(cursor)
+    }
+
     /// The next cursor and the elements in a reply to [`Measured::read_command`].
     fn elements(&self, reply: Value) -> RedisResult<(u64, Vec<Element>)> {
         if self.of == Type::String {
             return Ok((0, vec![(Bytes::new(), from_redis_value::<Vec<u8>>(reply)?.into())]));
         }
         let (cursor, items) = scan_page(reply)?;
-        let elements = match self.of {
-            Type::Hash => items.as_chunks().0.iter().map(|[field, value]| (field.clone(), value.clone())).collect(),
-            _ => items.into_iter().map(|member| (member, Bytes::new())).collect(),
-        };
-        Ok((cursor, elements))
+        Ok((cursor, elements_of(self.of, items)))
     }
 }
 

@@ -1,5 +1,6 @@
 //! The connection to the Redis server. No message contains the URL, which can have a password.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use polyarch_client::redis::DatabaseId;
@@ -8,6 +9,7 @@ use redis::{
     cmd,
 };
 
+use super::role::Role;
 use crate::failure::Failure;
 use crate::terminal::{printable_line, shortened};
 
@@ -31,7 +33,7 @@ pub(super) struct Survey {
     pub(super) keys: u64,
     /// Keys in databases above 15.
     pub(super) keys_in_other_databases: u64,
-    pub(super) is_cluster: bool,
+    pub(super) role: Role,
 }
 
 impl Address {
@@ -135,7 +137,12 @@ impl Server {
             Err(error) if error.code().is_some() => String::new(),
             info => info?,
         };
-        survey.is_cluster = info.lines().any(|line| line == "cluster_enabled:1");
+        // Every user may send HELLO, but servers before Redis 6 do not have it.
+        let hello = match cmd("HELLO").arg(2).query(&mut self.connection) {
+            Err(error) if error.code().is_some() => HashMap::new(),
+            hello => hello?,
+        };
+        survey.role = Role::of(&hello, &info);
         if only.is_none() {
             survey.keys_in_other_databases =
                 info.lines().filter_map(keys_in_other_database).fold(0, u64::saturating_add);

@@ -3,8 +3,8 @@
 use serde::Serialize;
 
 use super::Options;
-use super::reader::Key;
-use super::target::Outcome;
+use crate::commands::data::transfer::database::Key;
+use crate::commands::data::transfer::database::target::Outcome;
 use crate::failure::Failure;
 use crate::json::redis::LeftOutObject;
 use crate::json::scanner::quoted;
@@ -16,6 +16,19 @@ const LISTED_MAX: u64 = 1_000;
 /// Longer keys are truncated in the JSON object.
 const LISTED_KEY_BYTES_MAX: usize = 8 << 10;
 
+/// The result of importing one key.
+pub(super) struct Imported {
+    pub(super) verdict: Verdict,
+    /// Whether the key has kept its old value in spite of `--replace`.
+    pub(super) is_not_replaced: bool,
+}
+
+pub(super) enum Verdict {
+    Supported(Outcome),
+    /// Another type, by name.
+    Unsupported(String),
+}
+
 /// The result of an import; also the object that `--json` prints.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Summary {
@@ -25,6 +38,7 @@ pub(super) struct Summary {
     skipped: Cases,
     unsupported: Cases,
     too_large: Cases,
+    not_replaced: Cases,
     pub(super) other_databases: u64,
     left_out: Vec<LeftOutObject>,
     dry_run: bool,
@@ -43,19 +57,20 @@ impl Summary {
         Self { dry_run: options.is_dry_run, ..Self::default() }
     }
 
-    pub(super) fn count(&mut self, Key { database, name, .. }: &Key, outcome: &Outcome) {
+    pub(super) fn count(&mut self, Key { database, name, .. }: &Key, imported: &Imported) {
+        let example = |detail: &str| format!("{} ({detail}database {})", quoted(name), database.index());
         self.records += 1;
-        let (cases, reason, detail) = match outcome {
-            Outcome::Put => return self.put += 1,
-            Outcome::Unchanged => return self.unchanged += 1,
-            Outcome::Skipped => (&mut self.skipped, "skipped", String::new()),
-            Outcome::TooLarge => (&mut self.too_large, "too_large", String::new()),
-            Outcome::Unsupported(of) => (&mut self.unsupported, of.as_str(), format!("{} in ", quoted(of))),
-        };
-        cases.count += 1;
-        if cases.count <= EXAMPLES_MAX {
-            cases.examples.push(format!("{} ({detail}database {})", quoted(name), database.index()));
+        if imported.is_not_replaced {
+            self.not_replaced.add(example(""));
         }
+        let (cases, reason, detail) = match &imported.verdict {
+            Verdict::Supported(Outcome::Put) => return self.put += 1,
+            Verdict::Supported(Outcome::Unchanged) => return self.unchanged += 1,
+            Verdict::Supported(Outcome::Skipped) => (&mut self.skipped, "skipped", String::new()),
+            Verdict::Supported(Outcome::TooLarge) => (&mut self.too_large, "too_large", String::new()),
+            Verdict::Unsupported(of) => (&mut self.unsupported, of.as_str(), format!("{} in ", quoted(of))),
+        };
+        cases.add(example(&detail));
         if cases.count <= LISTED_MAX {
             self.left_out.push(LeftOutObject::new(*database, &name[..name.len().min(LISTED_KEY_BYTES_MAX)], reason));
         }
@@ -71,17 +86,31 @@ impl Summary {
         match ended {
             Ok(()) if json => {
                 let mut output = Output::stdout();
-                output.json(self).and_then(|()| output.flush())
+                output.json(self).and_then(|()| output.flush())?;
+                self.check_all_replaced()
             }
             Ok(()) => {
                 note(&self.total());
-                Ok(())
+                self.check_all_replaced()
             }
             Err(failure) => {
                 let stopped = format!("the import stopped after {}", counted(self.records, "key"));
                 Err(failure.after(stopped).or_hint("the import is safe to repeat"))
             }
         }
+    }
+
+    fn check_all_replaced(&self) -> Result<(), Failure> {
+        let Cases { count, examples } = &self.not_replaced;
+        if *count == 0 {
+            return Ok(());
+        }
+        let keys = counted(*count, "key");
+        let more = if *count > EXAMPLES_MAX { ", ..." } else { "" };
+        let message = format!("cannot replace {keys}, whose old value stays: {}{more}", examples.join(", "));
+        Err(Failure::refused(message).hint(
+            "raise the node's [limits] or change the keys in Redis, and repeat the import; or delete the old keys",
+        ))
     }
 
     fn total(&self) -> String {
@@ -97,6 +126,13 @@ impl Summary {
 }
 
 impl Cases {
+    fn add(&mut self, example: String) {
+        self.count += 1;
+        if self.count <= EXAMPLES_MAX {
+            self.examples.push(example);
+        }
+    }
+
     fn note(&self, which: &str) {
         if self.count > 0 {
             let more = if self.count > EXAMPLES_MAX { ", ... (--json lists more)" } else { "" };
