@@ -3,6 +3,7 @@
 mod access;
 mod commands;
 mod deadlines;
+mod differential;
 mod limits;
 mod sites;
 
