@@ -72,8 +72,17 @@ need() {
 # Installs what `cargo test --workspace` needs.
 prepare_tests() {
     command -v cargo > /dev/null || fail 'cargo is missing: install the Rust version that Cargo.toml names'
+    # Debian installs nginx there.
+    export PATH=$PATH:/usr/sbin
+    local nginx_before
+    nginx_before=$(command -v nginx || true)
     need cc:gcc c++:g++ git:git openssl:openssl redis-server:redis-server redis-cli:redis-tools curl:curl jq:jq \
-        python3:python3 node:nodejs kill:procps
+        python3:python3 node:nodejs kill:procps nginx:nginx-light
+    # The package enables a service on port 80. The tests start their own nginx.
+    if [ -z "$nginx_before" ]; then
+        invoke-rc.d nginx stop || true
+        update-rc.d nginx disable
+    fi
     [ -e /usr/include/stdio.h ] || install_packages libc6-dev
     # The tests of full disks mount file systems in their own namespaces.
     if ! unshare -rm mount -t tmpfs tmpfs /tmp && ! unshare -m mount -t tmpfs tmpfs /tmp; then

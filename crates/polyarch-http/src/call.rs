@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{FromRequest, MatchedPath};
-use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
 use bytes::Bytes;
@@ -78,17 +78,16 @@ impl Client {
     /// The caller of a request: by its bearer token, else by its cookie, else by the connection.
     pub(crate) async fn authenticate(&self, request: &HeaderMap) -> Result<Principal, Problem> {
         const NEEDED: &str = "log in, or send a user's token as `Authorization: Bearer TOKEN`";
-        let Some(authorization) = request.get(AUTHORIZATION) else {
+        const ONLY_BASIC: &str = "this node ignores `Authorization: Basic`, which may be meant for a proxy; log in, or \
+                                  send a user's token as `Authorization: Bearer TOKEN`";
+        let given = request.get(AUTHORIZATION);
+        // A proxy that asks for a password passes the header on.
+        let Some(authorization) = given.filter(|value| credentials(value, "Basic ").is_none()) else {
             let caller = self.gateway.logins.find(request).or_else(|| self.default.clone().filter(Principal::is_valid));
-            return caller.ok_or_else(|| Problem::unauthenticated(NEEDED));
+            return caller.ok_or_else(|| Problem::unauthenticated(if given.is_some() { ONLY_BASIC } else { NEEDED }));
         };
-        match authorization.as_bytes().split_at_checked("Bearer ".len()) {
-            Some((scheme, token)) if scheme.eq_ignore_ascii_case(b"Bearer ") => {
-                let login = Login::Token { user: None, token: token.trim_ascii() };
-                Ok(self.gateway.connector.authenticate(login, self.address).await?)
-            }
-            _ => Err(Problem::unauthenticated(NEEDED)),
-        }
+        let token = credentials(authorization, "Bearer ").ok_or_else(|| Problem::unauthenticated(NEEDED))?;
+        Ok(self.gateway.connector.authenticate(Login::Token { user: None, token }, self.address).await?)
     }
 
     fn connection(&self, caller: &Principal) -> LocalConnection {
@@ -229,6 +228,12 @@ pub(crate) fn invalid(name: &str, reason: impl Display) -> Problem {
 pub(crate) fn parse<T: FromStr<Err: Display>>(name: &str, bytes: &[u8]) -> Result<T, Problem> {
     let text = std::str::from_utf8(bytes).map_err(|_| invalid(name, "it is not UTF-8"))?;
     text.parse().map_err(|error| invalid(name, error))
+}
+
+/// The rest of an `Authorization` header that begins with `scheme`.
+fn credentials<'a>(header: &'a HeaderValue, scheme: &str) -> Option<&'a [u8]> {
+    let (start, rest) = header.as_bytes().split_at_checked(scheme.len())?;
+    start.eq_ignore_ascii_case(scheme.as_bytes()).then(|| rest.trim_ascii())
 }
 
 fn number(name: &str, text: &str, range: &RangeInclusive<u32>) -> Result<u32, Problem> {

@@ -159,7 +159,8 @@ impl Reply {
 
     #[track_caller]
     pub(crate) fn header(&self, name: &str) -> &str {
-        self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).expect(&self.head)
+        let mut headers = self.head.lines().filter_map(|line| line.split_once(": "));
+        headers.find(|(other, _)| other.eq_ignore_ascii_case(name)).expect(&self.head).1
     }
 
     pub(crate) fn text(&self) -> String {

@@ -1,4 +1,4 @@
-//! The HTTP API of real processes. Needs curl, jq, openssl, Python 3 and Node.js.
+//! The HTTP API of real processes. Needs curl, jq, nginx, openssl, Python 3 and Node.js.
 
 mod api;
 mod bodies;
@@ -7,6 +7,7 @@ mod conflicts;
 mod examples;
 mod keys;
 mod lifetimes;
+mod nginx;
 mod roles;
 mod security;
 mod sites;

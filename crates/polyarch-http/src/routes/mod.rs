@@ -69,7 +69,8 @@ async fn console_file(uri: Uri) -> Reply {
 }
 
 async fn unknown_route() -> Problem {
-    let detail = "there is no such route; /v1/openapi.json lists the routes. Encode a `/` in a key as %2F";
+    let detail = "there is no such route; /v1/openapi.json lists the routes. Encode a `/` in a key as %2F, and \
+                  check that no proxy decodes it";
     Problem::new(StatusCode::NOT_FOUND, "unknown-route", detail)
 }
 

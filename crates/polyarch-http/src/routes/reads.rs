@@ -87,7 +87,7 @@ async fn get_key(call: Call) -> Reply {
     let (place, explains) = (Place::of_path(&call)?, call.flag("explain")?);
     let view = get(&call, &place, call.flag("stale")?).await?;
     let Some(etag) = etag(&view) else { return Err(Problem::not_found("the key does not exist on this node")) };
-    let response = if call.header(IF_NONE_MATCH)?.is_some_and(|tags| matches(&tags.replace("W/", ""), &etag)) {
+    let response = if call.header(IF_NONE_MATCH)?.is_some_and(|tags| matches(tags, &etag)) {
         StatusCode::NOT_MODIFIED.into_response()
     } else if call.header("Accept")?.is_some_and(|accept| quality(accept, RAW) > quality(accept, JSON)) {
         raw(&view.siblings).into_response()
@@ -227,8 +227,10 @@ pub(super) fn etag(view: &RecordView) -> Option<String> {
 }
 
 /// Whether the list in a conditional header includes an ETag.
+///
+/// A proxy that compresses a response marks its ETag as weak. The tag still names exactly one version of the key.
 pub(super) fn matches(tags: &str, etag: &str) -> bool {
-    tags == "*" || tags.split(',').any(|tag| tag.trim() == etag)
+    tags == "*" || tags.split(',').any(|tag| tag.trim().trim_start_matches("W/") == etag)
 }
 
 /// The weight that an `Accept` header gives to a media type by name.

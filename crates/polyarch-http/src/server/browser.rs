@@ -18,18 +18,30 @@ pub(super) fn check_site(request: &HeaderMap, allowed_hosts: &[String]) -> Resul
         let detail = format!("this node does not serve the host `{host}`; add it to [http] allowed_hosts");
         return Err(Problem::new(StatusCode::FORBIDDEN, "foreign-host", detail));
     }
+    request.get_all(ORIGIN).iter().try_for_each(|origin| check_origin(origin, &authority, request))
+}
+
+fn check_origin(origin: &HeaderValue, host: &Authority, request: &HeaderMap) -> Result<(), Problem> {
     // A proxy may terminate TLS, so the scheme is not compared.
-    let is_own = |origin: &HeaderValue| {
-        let parts = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
-        matches!(parts, Some(("http" | "https", site)) if authority == site)
+    let site = match origin.to_str().ok().and_then(|origin| origin.split_once("://")) {
+        Some(("http" | "https", site)) => Authority::try_from(site).ok(),
+        _ => None,
     };
-    match request.get_all(ORIGIN).iter().all(is_own) {
-        true => Ok(()),
-        false => {
-            let detail = "`Origin` differs from `Host`, and pages of other sites cannot use this API";
-            Err(Problem::new(StatusCode::FORBIDDEN, "foreign-origin", detail))
-        }
+    if site.as_ref() == Some(host) {
+        return Ok(());
     }
+    let is_port_missing = host.port().is_none() && site.is_some_and(|site| *host == site.host());
+    // A page on another port of this host sends the same `Origin` and `Host`, but cannot set this header.
+    if is_port_missing && request.get("sec-fetch-site").is_some_and(|value| value == "same-origin") {
+        return Ok(());
+    }
+    let cause =
+        if is_port_missing { "`Origin` has a port and `Host` has none" } else { "`Origin` differs from `Host`" };
+    let detail = format!(
+        "{cause}, and pages of other sites cannot use this API. A reverse proxy must pass `Host` unchanged, with its \
+         port; in nginx, use `proxy_set_header Host $http_host`"
+    );
+    Err(Problem::new(StatusCode::FORBIDDEN, "foreign-origin", detail))
 }
 
 /// Keeps a browser from running, embedding or storing a response. The console's files have their own policy.
