@@ -230,6 +230,7 @@ impl<S: Storage> Replica<S> {
             false => self.advance_coordination(now),
         }
         self.follow_catalog();
+        self.finish_loading_if_caught_up();
         self.note_regained(now);
         self.plan_links(now);
         self.gossip(now);

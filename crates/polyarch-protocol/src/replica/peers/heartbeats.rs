@@ -71,6 +71,9 @@ impl<S: Storage> Replica<S> {
         }
         self.peers.gossip.heard = true;
         self.note_lags(link, now);
+        let was_loading = self.is_loading();
+        self.finish_loading_if_caught_up();
+        let is_caught_up = if was_loading { !self.is_loading() } else { is_caught_up };
         self.announce_member(is_caught_up, now);
     }
 
@@ -114,7 +117,7 @@ impl<S: Storage> Replica<S> {
     fn own_heartbeat(&self, now: Now) -> Heartbeat {
         Heartbeat {
             applied: self.durable.applied.clone(),
-            digest: self.durable.digest,
+            digest: self.durable.digest.filter(|_| !self.is_loading()),
             clock_ms: now.wall_ms,
             paused: self.peers.paused.keys().copied().collect(),
         }

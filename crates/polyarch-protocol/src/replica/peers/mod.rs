@@ -5,6 +5,7 @@ mod digest_diff;
 mod feeds;
 mod heartbeats;
 mod links;
+mod loading;
 mod lost_writes;
 pub(super) mod progress;
 mod quarantine;
@@ -61,6 +62,8 @@ pub(super) struct Peers {
     lost_writes: LostWrites,
     cut: BTreeSet<u32>,
     gossip: Gossip,
+    /// Whether this node began with an empty data directory, and has not caught up since.
+    is_loading: bool,
 }
 
 impl Peers {
@@ -72,6 +75,7 @@ impl Peers {
         progress.retain(members);
         Self {
             sessions: BTreeMap::new(),
+            is_loading: false,
             feed_plan: FeedPlan::default(),
             lags: BTreeMap::new(),
             link_states,
