@@ -215,7 +215,8 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "not-joined",
-        meaning: "The node has joined a cluster but has not received anything from a member since. It rejects writes.",
+        meaning: "The node has joined a cluster but is missing its data, and no member is sending it. It rejects \
+            reads, writes and logins.",
         risk: "Nothing.",
         action: "Check that a member in the node's `peers` is running and that UDP passes in both directions. The node \
             logs why it cannot connect.",
@@ -350,7 +351,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "told-removed",
-        meaning: "Another member reports that this node was removed from the cluster. The node rejects writes and has \
+        meaning: "Another member reports that this node was removed from the cluster. The node serves no data and has \
             no links.",
         risk: "Writes that only this node has are unavailable to the others until it is readmitted.",
         action: "If the removal was intended, stop the node. Otherwise run `polyarch node rejoin ID --node ADDRESS` \

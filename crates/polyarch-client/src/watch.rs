@@ -96,7 +96,7 @@ impl Watch {
     pub fn is_transient(error: &Error) -> bool {
         // A rejected certificate, such as a revoked one, stays rejected.
         (error.is_unreachable() && error.obstacle() != Some(crate::Obstacle::Refused))
-            || matches!(error.refusal(), Some(Refusal::Behind { .. } | Refusal::Stopping))
+            || matches!(error.refusal(), Some(Refusal::Behind { .. } | Refusal::Stopping | Refusal::NotJoined))
     }
 }
 

@@ -11,6 +11,7 @@ use polyarch_transport::tcp::ClientCertificate;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use crate::availability::{Availability, SharedAvailability};
 use crate::config::gateway::Gateway;
 use crate::config::settings::NodeSettings;
 use crate::host::descriptors;
@@ -35,6 +36,7 @@ struct Shared {
     clients: Arc<Clients>,
     passwords: Arc<Passwords>,
     catalog: watch::Receiver<Arc<Catalog>>,
+    availability: SharedAvailability,
     credentials: ReloadableCredentials,
     settings: Arc<NodeSettings>,
     running: watch::Receiver<()>,
@@ -76,6 +78,7 @@ impl Connector {
             clients: service.clients.clone(),
             passwords: service.passwords.clone(),
             catalog: service.view.catalog(),
+            availability: service.view.availability.clone(),
             credentials: service.certificates.credentials(),
             settings,
             running,
@@ -86,8 +89,13 @@ impl Connector {
     /// Verifies a credential. Failed password attempts are limited for each user and address `from`.
     ///
     /// # Errors
-    /// If the credential is invalid, or the limit is reached.
+    /// If the credential is invalid, or the limit is reached. A node that serves no data accepts only certificates.
     pub async fn authenticate(&self, login: Login<'_>, from: IpAddr) -> Result<Principal, AuthError> {
+        if !matches!(login, Login::Certificate(_))
+            && let Some(refusal) = self.availability().refusal()
+        {
+            return Err(AuthError::Unavailable(refusal));
+        }
         let principal = match login {
             Login::Token { user, token } => tokens::hash(token).and_then(|hash| self.token_holder(user, hash)),
             Login::Secret { user, secret } if let Some(hash) = tokens::hash(secret) => {
@@ -117,6 +125,11 @@ impl Connector {
             Some(service) => LocalConnection::open(service, principal.clone(), &self.0.runtime),
             None => LocalConnection::closed(principal.client.clone()),
         }
+    }
+
+    /// The requests that the node serves now.
+    pub fn availability(&self) -> Availability {
+        self.0.availability.get()
     }
 
     /// The node's server id.

@@ -6,6 +6,7 @@
 //! - `peers`: the links to other members, with their feeds and snapshots.
 //! - `channels`: the messages between the driver and those tasks.
 //! - `view`: the published state that reads see.
+//! - `availability`: whether the node may serve data.
 //! - `certificates`: reload, revocation and expiry of certificates.
 //! - `reload`: the reload of the configuration file.
 //! - `metrics`: the Prometheus and health endpoints.
@@ -24,6 +25,7 @@
 //! # }
 //! ```
 
+mod availability;
 mod backup_reader;
 mod buckets;
 mod certificates;
@@ -43,6 +45,7 @@ mod reload;
 mod service;
 mod view;
 
+pub use availability::Availability;
 pub use backup_reader::{BackupReadError, BackupReader};
 pub use config::gateway::{Gateway, GatewayConfig};
 pub use config::settings::{CertificatesConfig, ClusterConfig, NetworkConfig, NodeSettings, RestartCheck, WatchConfig};
@@ -57,6 +60,7 @@ pub use lifecycle::convert::{ConvertDataError, convert};
 pub use lifecycle::init::{Founded, NodeIdentity, init, join, restore_is_unfinished};
 pub use lifecycle::repair::{RepairDataError, abandon_salvage, repair, resume_repair, survey};
 pub use lifecycle::restore::{RestoreError, RestoreSource, Restored, restore};
+pub use metrics::serve_probes_while_joining;
 pub use node::{Node, NodeBuilder};
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, RegisterError};
 pub use polyarch_store::state::StateBackend;

@@ -26,6 +26,7 @@ use crate::error::StartError;
 use crate::events::EventLog;
 use crate::host::{Host, LineCounter, descriptors};
 use crate::latency::Latencies;
+use crate::lifecycle::availability_files::AvailabilityFiles;
 use crate::lifecycle::init::{NodeIdentity, identified};
 use crate::lifecycle::markers::Markers;
 use crate::metrics::{self, Collector};
@@ -168,6 +169,9 @@ impl Node {
         let mut replica = Replica::open(replica_config, store, frontier, now()).map_err(StartError::Storage)?;
         replica.set_cache_databases(settings.redis.cache_databases.clone());
         markers.raise_format(&replica);
+        let salvage = Salvage::open(&config.data_dir).map_err(|error| error.to_string());
+        let has_salvage = !matches!(salvage, Ok(None));
+        let mut availability_files = AvailabilityFiles::open(&config.data_dir, &mut replica, has_salvage)?;
         let published = Published::new(
             replica.durable_applied().clone(),
             replica.catalog().clone(),
@@ -183,11 +187,10 @@ impl Node {
             Endpoint::bind_with(credentials, config.listen, transport_config(config), network.congestion_control)?;
         let address = endpoint.local_address().map_err(StartError::Address)?;
 
-        let view = Arc::new(View::new(records, published));
+        let view = Arc::new(View::new(records, published, availability_files.update(&replica)));
         let (targets_sender, targets) = watch::channel(Targets::default());
         let latencies = Arc::new(Latencies::default());
         let events = EventLog::open(&config.data_dir);
-        let salvage = Salvage::open(&config.data_dir).map_err(|error| error.to_string());
         let alarms = events.alarm_count();
         let committer = Committer::new(
             replica,
@@ -198,7 +201,7 @@ impl Node {
             latencies.clone(),
             markers,
         );
-        let runs = Driver::new(committer, inbox, targets_sender, cluster_id, settings, salvage);
+        let runs = Driver::new(committer, inbox, targets_sender, cluster_id, settings, salvage, availability_files);
         let (running_sender, running) = watch::channel(());
         let driver_thread = std::thread::Builder::new()
             .name("driver".to_owned())
@@ -246,7 +249,7 @@ impl Node {
         });
         let monitoring = listener.map(|listener| {
             let collector = Collector::new(service.clone(), cluster.clone(), alarms);
-            tokio::spawn(metrics::serve(listener, collector))
+            tokio::spawn(metrics::serve(listener, Some(collector)))
         });
         let dialling = tokio::spawn(links.clone().dial());
         let accepting = tokio::spawn(accept(endpoint.clone(), links, service.clone()));

@@ -13,6 +13,7 @@ use polyarch_protocol::catalog::Catalog;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::Reader;
+use crate::availability::{Availability, SharedAvailability};
 
 /// How far the published state is.
 #[derive(Debug, Clone, Default)]
@@ -40,6 +41,7 @@ impl Published {
 /// are, so the two never come apart.
 pub(crate) struct View {
     pub(crate) records: Reader,
+    pub(crate) availability: SharedAvailability,
     published: RwLock<Published>,
     advanced: watch::Sender<u64>,
     catalog: watch::Sender<Arc<Catalog>>,
@@ -51,13 +53,14 @@ pub(crate) struct View {
 }
 
 impl View {
-    pub(crate) fn new(records: Reader, published: Published) -> Self {
+    pub(crate) fn new(records: Reader, published: Published, availability: Availability) -> Self {
         // At least two, so that one slow scan does not delay all others.
         let scans = Arc::new(Semaphore::new(available_parallelism().map_or(1, usize::from).max(2)));
         Self {
             routes_writes: AtomicBool::new(published.catalog.routes_writes()),
             catalog: watch::Sender::new(published.catalog.clone()),
             records,
+            availability: SharedAvailability::new(availability),
             published: RwLock::new(published),
             advanced: watch::Sender::new(0),
             scans,

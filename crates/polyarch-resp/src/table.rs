@@ -117,6 +117,7 @@ pub(crate) static COMMANDS: &[Spec] = {
         spec("rename", 3, Write(TWO, |a| Ok(Command::Rename { keys: [a.at(1), a.at(2)], if_absent: false }.into()))),
         spec("renamenx", 3, Write(TWO, |a| Ok(Command::Rename { keys: [a.at(1), a.at(2)], if_absent: true }.into()))),
         spec("reset", 1, Control(Reset)),
+        spec("role", 1, Local(server::role)),
         spec("sadd", -3, write(|a| Ok(a.on_key(Op::AddMembers(a.rest(2)))))),
         spec("scan", -2, Read(NONE, scans::keys)),
         spec("scard", 2, read(|a| Ok(a.on_key(Op::CountMembers)))),

@@ -5,6 +5,7 @@ use std::fmt::{Display, Write as _};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use polyarch_crdt::redis::CommandError;
+use polyarch_protocol::catalog::MemberStatus;
 use polyarch_protocol::client::Refusal;
 
 /// A reply. Clients' bytes appear only in [`Value::Bulk`], whose length is announced, or escaped in an [`Error`].
@@ -85,6 +86,11 @@ impl Error {
         Self(format!("{code} {message}").into())
     }
 
+    /// The error of a node that serves no data. Redis uses `MASTERDOWN` for a replica that does not serve stale data.
+    pub(crate) fn unavailable(refusal: Refusal) -> Self {
+        Self::with_code(if refusal == Refusal::NotJoined { "LOADING" } else { "MASTERDOWN" }, refusal)
+    }
+
     pub(crate) fn arity(command: &str) -> Self {
         Self::new(format_args!("wrong number of arguments for '{command}' command"))
     }
@@ -104,6 +110,7 @@ impl From<Refusal> for Error {
             Refusal::Forbidden { .. } => "NOPERM",
             Refusal::NotJoined | Refusal::Joining => "LOADING",
             Refusal::DiskFull { .. } => "OOM",
+            Refusal::MemberIs(MemberStatus::Removed) => "MASTERDOWN",
             Refusal::MemberIs(_)
             | Refusal::Quiesced { .. }
             | Refusal::Twin { .. }

@@ -22,7 +22,7 @@ const COMMANDS: &[(Level, &str)] = &[
     (
         Level::Login,
         "ping; echo x; hello; select 0; time; info; command count; config get save; client id; multi; exec; discard; \
-         unwatch; polyarch.token; polyarch.after x 1",
+         role; unwatch; polyarch.token; polyarch.after x 1",
     ),
     (Level::List, "keys *; scan 0; dbsize"),
     (

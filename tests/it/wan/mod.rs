@@ -5,6 +5,7 @@ mod coordination;
 mod idle;
 mod interruptions;
 mod links;
+mod loading;
 mod media_types;
 mod redis;
 mod relay;

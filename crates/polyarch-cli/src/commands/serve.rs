@@ -199,7 +199,12 @@ async fn serve(node: NodeBuilder, settings: NodeSettings, options: &Serve) -> Re
 
 async fn start(node: NodeBuilder, settings: NodeSettings, may_join: bool) -> Result<Node, Failure> {
     if may_join && polyarch_node::check(&settings)?.identity.is_none() {
-        join(&settings.config).await?;
+        tokio::select! {
+            // An address that is in use must fail the start before the directory is initialized.
+            biased;
+            Err(error) = polyarch_node::serve_probes_while_joining(&settings.config) => return Err(error.into()),
+            joined = join(&settings.config) => joined?,
+        }
     }
     // Opening the data reads the log and may take long.
     let started = spawn_blocking(move || node.start_with(&settings)).await;

@@ -24,6 +24,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use polyarch_crdt::Dot;
+use polyarch_protocol::catalog::MemberStatus;
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::peer::{ClusterId, PeerMessage};
 use polyarch_protocol::{Durability, Event, Input, Output, RequestTag};
@@ -31,10 +32,12 @@ use polyarch_store::Salvage;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use crate::availability::Availability;
 use crate::channels::ToDriver;
 use crate::channels::answers::Outbox;
 use crate::channels::link::{Control, Targets};
 use crate::config::settings::NodeSettings;
+use crate::lifecycle::availability_files::AvailabilityFiles;
 use background_scans::BackgroundScans;
 use chain_hash::chain_hash;
 use checkpoints::Checkpoints;
@@ -68,6 +71,7 @@ pub(crate) struct Driver {
     digest_scan: DigestScan,
     background_scans: BackgroundScans,
     voter: Voter,
+    availability_files: AvailabilityFiles,
 }
 
 impl Driver {
@@ -79,6 +83,7 @@ impl Driver {
         cluster_id: ClusterId,
         settings: &NodeSettings,
         salvage: Result<Option<Salvage>, String>,
+        availability_files: AvailabilityFiles,
     ) -> Self {
         let storage = &settings.config.storage;
         let retention = Retention::of(storage);
@@ -105,6 +110,7 @@ impl Driver {
             snapshots: Snapshots::new(Handle::current(), cluster_id, floor_bytes),
             digest_scan: DigestScan::default(),
             background_scans: BackgroundScans::default(),
+            availability_files,
         }
     }
 
@@ -247,8 +253,20 @@ impl Driver {
             }
         }
         self.committer.update_markers();
+        self.publish_availability();
         self.perform();
         self.snapshots.go_on_with_snapshots(&mut self.committer, self.checkpoints.is_running());
+    }
+
+    /// Call it after the records are published, so that a node that has finished loading shows all of them.
+    fn publish_availability(&mut self) {
+        let availability = self.availability_files.update(&self.committer.replica);
+        let view = &self.committer.view;
+        if view.availability.get() != availability {
+            view.availability.set(availability);
+            // Waiting watches must move to another node.
+            view.wake();
+        }
     }
 
     fn perform(&mut self) {
@@ -290,6 +308,14 @@ impl Driver {
         if let Ok(Response::Status(status)) = &mut result {
             (status.counters.link_bytes_sent, status.counters.link_bytes_received) = self.links.bytes();
             status.counters.checkpoints = self.checkpoints.count();
+            // The replica does not know of a removal that an earlier process learned of.
+            let availability = self.committer.view.availability.get();
+            if availability == Availability::Removed {
+                status.status = Some(MemberStatus::Removed);
+            }
+            if status.writes_refused.is_none() {
+                status.writes_refused = availability.refusal().map(|refusal| refusal.to_string());
+            }
         }
         if let Ok(Response::Condition(condition)) = &mut result {
             condition.snapshot = self.snapshots.snapshot_view(&self.committer);

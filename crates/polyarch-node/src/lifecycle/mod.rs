@@ -1,5 +1,6 @@
 //! Operations on the data directory of a stopped node: init, join, restore and repair.
 
+pub(crate) mod availability_files;
 pub(crate) mod check;
 pub(crate) mod convert;
 pub(crate) mod init;

@@ -32,6 +32,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use crate::config::NodeConfig;
 use crate::error::StartError;
 use crate::host::descriptors;
 
@@ -60,11 +61,24 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::from_std(listener)
 }
 
+/// Answers `/healthz` with 200 and `/readyz` with 503 at the metrics address, for a node that is waiting for
+/// [`join`](crate::join). Drop the future before the node starts, which frees the address.
+///
+/// # Errors
+/// It completes only if the address cannot be bound.
+pub async fn serve_probes_while_joining(config: &NodeConfig) -> Result<Infallible, StartError> {
+    if let Some(address) = config.metrics.listen {
+        serve(listen(address)?, None).await;
+    }
+    std::future::pending().await
+}
+
 /// Answers whoever connects, until its task is aborted, which ends all connections too.
 ///
 /// A connection over the limit ends the oldest one without a request, so that idle connections cannot block a health check.
-pub(crate) async fn serve(listener: TcpListener, collector: Collector) {
-    let (collector, connections_max) = (Arc::new(collector), descriptors::for_metrics());
+/// A node that has not joined has no collector.
+pub(crate) async fn serve(listener: TcpListener, collector: Option<Collector>) {
+    let (collector, connections_max) = (collector.map(Arc::new), descriptors::for_metrics());
     let (mut connections, mut silent) = (JoinSet::new(), VecDeque::<(AbortHandle, Arc<AtomicBool>)>::new());
     loop {
         tokio::select! {
@@ -87,11 +101,11 @@ pub(crate) async fn serve(listener: TcpListener, collector: Collector) {
 }
 
 /// Takes one request and answers it.
-async fn exchange(stream: TcpStream, collector: Arc<Collector>, has_asked: Arc<AtomicBool>) {
+async fn exchange(stream: TcpStream, collector: Option<Arc<Collector>>, has_asked: Arc<AtomicBool>) {
     let service = service_fn(move |request: Request<Incoming>| {
         has_asked.store(true, Ordering::Relaxed);
         let (page, collector) = (Page::of(request.method(), request.uri().path()), collector.clone());
-        async move { Ok::<_, Infallible>(answer(page, &collector).await) }
+        async move { Ok::<_, Infallible>(answer(page, collector.as_deref()).await) }
     });
     let mut http = http1::Builder::new();
     http.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES_MAX);
@@ -123,10 +137,16 @@ impl Page {
     }
 }
 
-async fn answer(page: Result<Page, StatusCode>, collector: &Collector) -> Response<String> {
+async fn answer(page: Result<Page, StatusCode>, collector: Option<&Collector>) -> Response<String> {
     let page = match page {
         Ok(page) => page,
         Err(status) => return response(status, format!("{status}\n")),
+    };
+    let Some(collector) = collector else {
+        if page == Page::Health {
+            return response(StatusCode::OK, "ok\n".to_owned());
+        }
+        return response(StatusCode::SERVICE_UNAVAILABLE, "this node is waiting to join its cluster\n".to_owned());
     };
     let Some(collected) = collector.collect().await else {
         return response(StatusCode::SERVICE_UNAVAILABLE, "the node is not responding\n".to_owned());

@@ -100,7 +100,7 @@ impl LocalConnection {
         let (service, permissions) = self.direct.as_ref().filter(|_| is_read && !self.requests.is_closed())?;
         // Only the pipeline knows which forwarded writes a read must wait for.
         let service = service.upgrade().filter(|service| !service.view.routes_writes())?;
-        permissions.lock().current().check(request).ok()?;
+        service.authorize(permissions.lock().current(), request).ok()?;
         let (Request::Commands(commands), since) = (request, Instant::now()) else { return None };
         service.read_commands_now(commands).inspect(|_| service.latencies.reads.note(since.elapsed()))
     }

@@ -224,7 +224,7 @@ impl<T: Transport> Pipeline<T> {
             Received::Request(request, room) => (request, room),
             Received::Rejected(id, refusal) => return self.reject(id, refusal),
         };
-        if let Err(refusal) = self.permissions.current().check(&request.request) {
+        if let Err(refusal) = self.service.authorize(self.permissions.current(), &request.request) {
             return self.reject(request.id, refusal);
         }
         match request.token.as_deref().map(SessionToken::from_bytes).transpose() {
@@ -249,7 +249,7 @@ impl<T: Transport> Pipeline<T> {
     fn release_held(&mut self) -> bool {
         let Some(mut held) = self.held.take() else { return false };
         match &held.token {
-            _ if let Err(refusal) = self.permissions.current().check(&held.request.request) => {
+            _ if let Err(refusal) = self.service.authorize(self.permissions.current(), &held.request.request) => {
                 self.reject(held.request.id, refusal);
             }
             Some((token, until)) if !self.has_reached(token) => {
@@ -459,7 +459,7 @@ impl<T: Transport> Pipeline<T> {
             return Ok(Err(Refusal::Stopping));
         }
         // Access may have been revoked while the request waited.
-        if let Err(refusal) = self.permissions.current().check(&request) {
+        if let Err(refusal) = self.service.authorize(self.permissions.current(), &request) {
             return Ok(Err(refusal));
         }
         if !is_record_read(&request) {

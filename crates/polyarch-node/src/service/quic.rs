@@ -13,7 +13,6 @@ use tracing::warn;
 use super::Service;
 use super::access::principal::Principal;
 use super::admission::{Client, Room};
-use super::authorize::Verb;
 use super::pipeline::{End, Pipeline, Received, Transport};
 use crate::peers::snapshots::give_up;
 
@@ -60,7 +59,7 @@ impl Service {
 
     /// Sends a snapshot of this node to an administrator.
     async fn back_up(&self, client: &Principal, frame: &[u8], mut writer: FrameWriter) {
-        match client.permissions().require_role(Verb::Administer) {
+        match self.authorize_backup(&client.permissions()) {
             Ok(()) => self.donor.clone().serve(frame, writer, format!("client {}", client.name())).await,
             Err(refusal) => give_up(&mut writer, refusal.to_string()).await,
         }

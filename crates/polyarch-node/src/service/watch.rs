@@ -42,6 +42,9 @@ impl Service {
                 WatchStep::Again => yield_now().await,
                 WatchStep::Idle => _ = timeout_at(until, advanced.changed()).await,
             }
+            if let Some(refusal) = self.view.availability.get().refusal() {
+                return Err(refusal);
+            }
             // A change of a user is a write, so it also ends the wait.
             let permissions = permissions.current();
             permissions.check_watch(request)?;

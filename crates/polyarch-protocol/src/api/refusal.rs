@@ -82,8 +82,11 @@ pub enum Refusal {
         /// The limit.
         max: u64,
     },
-    /// The node has not yet contacted the cluster that it is joining.
-    #[error("this node has not yet contacted a member of its cluster, and rejects writes until it has")]
+    /// The node has not yet received the data of the cluster that it is joining. Retryable.
+    #[error(
+        "this node has not yet received its cluster's data, and rejects reads, writes and logins until it has. Retry, or \
+         use another node"
+    )]
     NotJoined,
     /// A write or sync of the log failed, and the node rejects writes until it is restarted. The outcome of *this*
     /// write is unknown.
@@ -138,10 +141,11 @@ pub enum Refusal {
         /// The limit.
         max: u64,
     },
-    /// The member's status does not allow writes.
+    /// The member's status does not allow writes. A member that is removed, or is down and has no link, also rejects reads.
     #[error(
         "this member is {0} and rejects writes; use another node, or readmit this one by running `polyarch node \
-         rejoin` against another member"
+         rejoin` against another member{more}",
+        more = without_link(*.0)
     )]
     MemberIs(MemberStatus),
     /// Another running process has this server id.
@@ -568,6 +572,14 @@ pub(crate) fn unconfirmed(node: &str, missing: &[u32]) -> String {
         "{node} is not confirmed since it started or became an owner, because {cause}. Plain writes continue. Restore the \
          connection, or run `polyarch confirm --without {ids}` on {node} if the missing member has no writes that {node} needs"
     )
+}
+
+fn without_link(status: MemberStatus) -> &'static str {
+    match status {
+        MemberStatus::Removed => ". It also rejects reads and logins",
+        MemberStatus::Down => ". While it has no link, it also rejects reads and logins",
+        _ => "",
+    }
 }
 
 fn exhausted(keyspace: &str, server_id: u32, is_snowflake: bool) -> String {

@@ -10,6 +10,12 @@ use crate::value::{Error, Value, echoed};
 
 impl Session<'_> {
     pub(super) fn check_login(&self, spec: &Spec) -> Result<(), Error> {
+        // `NOAUTH` would hide the cause, because no client can log in. Load balancers probe with `PING`.
+        if let Some(refusal) = self.gateway.connector.availability().refusal()
+            && (matches!(spec.handler, Handler::Read(..) | Handler::Write(..)) || spec.name == "ping")
+        {
+            return Err(Error::unavailable(refusal));
+        }
         match spec.handler {
             Handler::Control(Control::Auth | Control::Hello | Control::Quit | Control::Reset) => Ok(()),
             // The node checks the credentials of its requests.
@@ -48,6 +54,7 @@ impl Session<'_> {
         let principal = self.gateway.connector.authenticate(login, self.client.peer.ip()).await;
         self.log_in(Some(principal.map_err(|error| match error {
             AuthError::Rejected => Error::fixed("WRONGPASS invalid username-password pair or user is disabled."),
+            AuthError::Unavailable(refusal) => Error::unavailable(refusal),
             error => Error::new(error),
         })?));
         Ok(())
@@ -78,7 +85,7 @@ impl Session<'_> {
             ("proto", Value::Integer(self.client.protocol())),
             ("id", Value::Integer(self.client.id)),
             ("mode", Value::bulk("standalone")),
-            ("role", Value::bulk("master")),
+            ("role", Value::bulk(if self.client.is_master() { "master" } else { "replica" })),
             ("modules", Value::Array(Vec::new())),
         ]))
     }

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use polyarch_crdt::redis::matches;
+use polyarch_node::Availability;
 use polyarch_protocol::redis::DatabaseId;
 
 use crate::Gateway;
@@ -43,6 +44,11 @@ impl Client {
 
     pub(super) fn protocol(&self) -> i64 {
         if self.is_resp3 { 3 } else { 2 }
+    }
+
+    /// Load balancers send writes to a master, so a node that rejects them reports itself as a replica.
+    pub(super) fn is_master(&self) -> bool {
+        self.gateway.connector.availability() == Availability::ReadWrite
     }
 
     fn describe(&self) -> String {
@@ -125,13 +131,19 @@ pub(crate) fn info(client: &mut Client, arguments: &Arguments<'_>) -> Result<Val
         client.local.port(),
         started.elapsed().as_secs(),
     );
+    let availability = connector.availability();
+    let replication = match availability {
+        Availability::ReadWrite => "role:master connected_slaves:0",
+        Availability::ReadOnly => "role:slave master_link_status:up connected_slaves:0",
+        _ => "role:slave master_link_status:down connected_slaves:0",
+    };
     let sections: [(&str, &str); _] = [
         ("Server", &server),
         ("Clients", &format!("connected_clients:{} maxclients:{}", connections.open(), connections.max())),
         ("Memory", "maxmemory:0 maxmemory_policy:noeviction"),
-        ("Persistence", "loading:0 aof_enabled:1"),
+        ("Persistence", &format!("loading:{} aof_enabled:1", u8::from(availability == Availability::Loading))),
         ("Stats", &format!("total_connections_received:{}", accepted.load(Ordering::Relaxed))),
-        ("Replication", "role:master connected_slaves:0"),
+        ("Replication", replication),
         ("Cluster", "cluster_enabled:0"),
     ];
     let is_named = |name: &str| arguments.all[1..].iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
@@ -140,6 +152,20 @@ pub(crate) fn info(client: &mut Client, arguments: &Arguments<'_>) -> Result<Val
     let texts: Vec<String> =
         selected.map(|(name, fields)| format!("# {name}\r\n{}\r\n", fields.replace(' ', "\r\n"))).collect();
     Ok(Value::Text(texts.join("\r\n")))
+}
+
+/// A node has no single master and no replication offset, so those fields are empty.
+pub(crate) fn role(client: &mut Client, _: &Arguments<'_>) -> Result<Value, Error> {
+    let state = match client.gateway.connector.availability() {
+        Availability::ReadWrite => {
+            return Ok(Value::Array(vec![Value::bulk("master"), Value::Integer(0), Value::Array(Vec::new())]));
+        }
+        Availability::ReadOnly => "connected",
+        Availability::Loading => "sync",
+        _ => "connect",
+    };
+    let fields = vec![Value::bulk("slave"), Value::bulk(""), Value::Integer(0), Value::bulk(state), Value::Integer(0)];
+    Ok(Value::Array(fields))
 }
 
 /// Without `COMMAND DOCS`, `redis-cli` uses its built-in help.

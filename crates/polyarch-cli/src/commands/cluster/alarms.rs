@@ -8,7 +8,7 @@ use std::io;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use clap::builder::styling::{AnsiColor, Style};
-use polyarch_client::{AlarmView, FeedView, MemberStatus, PeerView, StatusView};
+use polyarch_client::{AlarmView, FeedView, MemberStatus, PeerView, Refusal, StatusView};
 
 use crate::advice::{explain_command, section};
 use crate::alarm_guide::{self, AlarmGuide, GUIDES};
@@ -147,7 +147,9 @@ fn compared(statuses: &[&StatusView]) -> Vec<(u32, AlarmView)> {
 }
 
 fn not_joined(status: &StatusView) -> Option<AlarmView> {
-    let why = status.writes_refused.clone().filter(|_| status.status.is_none())?;
+    let is_stalled =
+        |why: &String| *why == Refusal::NotJoined.to_string() && !status.peers.iter().any(|peer| peer.linked);
+    let why = status.writes_refused.clone().filter(|why| status.status.is_none() || is_stalled(why))?;
     Some(alarm(NOT_JOINED, why))
 }
 

@@ -25,11 +25,11 @@ pub(crate) enum NodeCommand {
     /// List the members that a node knows of
     #[command(after_help = "\
 Member statuses:
-  joining    new or rejoining, and still catching up; accepts writes
+  joining    new or rejoining, and still catching up; a new member serves no data until it has
   active     accepts writes
   draining   rejects writes and hands off its write sets
   down       another member has all its write sets; safe to stop
-  removed    no longer a member; has no links
+  removed    no longer a member; has no links and serves no data
 
 Each line has the server id, name, status, reachability from the responding node, addresses, and the key ranges \
 that the member owns. With --json:
@@ -63,7 +63,7 @@ Example:
     },
     /// Remove a drained member from the cluster
     #[command(after_help = "\
-The member's replicated writes are kept. The other members close their links to it, and it rejects writes once it \
+The member's replicated writes are kept. The other members close their links to it, and it serves no data once it \
 learns of the removal.
 
 Example:
@@ -227,7 +227,10 @@ fn list(connection: ConnectionArguments, json: bool) -> Result<(), Failure> {
     connection.run(async |connection| {
         let (node, status) = connection.client.status_with_node().await?;
         let own_addresses = [node.as_str().to_owned()];
-        let keyspaces = ranges_by_keyspace(&connection.client.only(&node)).await?;
+        // The client would wait for a loading node until its timeout.
+        let is_loading = status.writes_refused == Some(Refusal::NotJoined.to_string());
+        let keyspaces =
+            if is_loading { Vec::new() } else { ranges_by_keyspace(&connection.client.only(&node)).await? };
         let mut output = Output::stdout();
         for member in MemberObject::all(&status, &own_addresses, &keyspaces) {
             match json {

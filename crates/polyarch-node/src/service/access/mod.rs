@@ -5,6 +5,7 @@ pub(crate) mod passwords;
 pub(crate) mod permissions;
 pub(crate) mod principal;
 pub(crate) mod tokens;
+mod unavailable;
 
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::users::{Secret, UserChange, UserUpdate};

@@ -44,6 +44,9 @@ pub enum AuthError {
         /// The time until the next attempt is allowed, in whole seconds.
         retry_after: Duration,
     },
+    /// The credential was not checked, because the node's users are incomplete or outdated.
+    #[error(transparent)]
+    Unavailable(Refusal),
 }
 
 pub(crate) struct Passwords {
