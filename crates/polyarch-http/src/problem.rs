@@ -128,6 +128,7 @@ impl From<AuthError> for Problem {
             AuthError::RateLimited { retry_after } => {
                 Self::new(StatusCode::TOO_MANY_REQUESTS, "rate-limited", error).retry_after(retry_after)
             }
+            AuthError::Unavailable(refusal) => refusal.into(),
             _ => Self::unauthenticated(error),
         }
     }

@@ -47,6 +47,9 @@ impl Caller {
 /// Get the caller's name and permissions
 #[utoipa::path(get, path = "/v1/me", tag = "users", responses((status = 200, body = Caller)))]
 async fn get_caller(call: Call) -> Reply {
+    if let Some(refusal) = call.client.gateway.connector.availability().refusal() {
+        return Err(refusal.into());
+    }
     json(&Caller::of(&call, call.caller()?))
 }
 
