@@ -111,7 +111,8 @@ const SCRIPTS: &[Script] = &[
         script: "a drain c; rest; c put carts/k=1; c get carts/k; c rejoin c; rest; c put carts/k=2; c get carts/k",
         prints: &[
             "c carts/k=1: this member is down and rejects writes; use another node, or readmit this one by \
-             running `polyarch node rejoin` against another member",
+             running `polyarch node rejoin` against another member. While it has no link, it also rejects reads \
+             and logins",
             "c carts/k: nothing",
             "c carts/k: 2",
         ],
@@ -125,7 +126,7 @@ const SCRIPTS: &[Script] = &[
         prints: &[
             "a carts/k: nothing",
             "c carts/k=3: this member is removed and rejects writes; use another node, or readmit this one by \
-             running `polyarch node rejoin` against another member",
+             running `polyarch node rejoin` against another member. It also rejects reads and logins",
             "a carts/k: 1, 2",
             "digests: equal",
             "links: a-b a-c b-c",
