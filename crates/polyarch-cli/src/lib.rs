@@ -12,6 +12,7 @@
 //! - `demo`: a scripted tour of replication and conflicts.
 //! - `local_cluster`: files, ports and node processes of a cluster on this machine, for `dev`, `demo` and `bench`.
 //! - `connection`: creation of a client from the profile and the flags.
+//! - `permission`: reports that need a role.
 //! - `fan_out`: a status request to every member of the cluster.
 //! - `waiting`: polling until nodes reach a state.
 //! - `signals`: signals that stop a command gracefully.
@@ -50,6 +51,7 @@ mod json;
 mod local_cluster;
 mod log_queue;
 mod logging;
+mod permission;
 mod signals;
 mod terminal;
 mod waiting;

@@ -44,6 +44,36 @@ async fn grants_reach_a_certificate_at_another_node_and_a_revocation_outlasts_a_
     assert_eq!(run(&cluster, &format!("user list --node {two}")).ok().text(), "shop\n  no access\n");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_user_with_only_grants_is_shown_what_is_granted_or_the_missing_role() {
+    let cluster = Cluster::start(2);
+    drop(shop(&cluster));
+    for line in
+        ["keyspace create carts --kind mv", "keyspace create other --kind mv", "user add shop --write carts:eu/"]
+    {
+        cluster.at(1, line).ok();
+    }
+    let profile = cluster.directory().join("shop.toml");
+    let as_shop = |line: &str| cluster.polyarch(line.split(' ').chain(["--profile", profile.to_str().unwrap()]));
+
+    let listed = as_shop("keyspace list --json").ok().says("role `operate`").json();
+    assert_eq!((&listed["name"], &listed["certified"]), (&json!("carts"), &json!(null)));
+    let statuses = as_shop("status --all").ok().says("role `operate`").text();
+    assert!(statuses.contains("node 2 (") && !statuses.contains("NO RESPONSE"), "{statuses}");
+    assert_eq!(as_shop("status --json").ok().json()["server_id"], 1);
+    assert_eq!(as_shop("node list --json").ok().json_lines().len(), 2);
+    let diagnosis = as_shop("doctor").ok().says("role `operate`").text();
+    assert!(diagnosis.starts_with("no completely granted keyspace"), "{diagnosis}");
+    for line in ["upgrade status", "certify status", "alarms", "events", "quarantine list"] {
+        assert_eq!(as_shop(line).exits(3).says("not permitted").says("role `operate`").text(), "", "{line}");
+    }
+    as_shop("user list").exits(3).says("role `admin`");
+
+    cluster.at(1, "user remove shop").ok();
+    let statuses = as_shop("status --all").exits(3).says("not permitted").text();
+    assert!(statuses.contains("rejected the request") && !statuses.contains("respon"), "{statuses}");
+}
+
 #[test]
 fn users_are_managed_from_the_command_line_and_no_secret_is_stored() {
     let mut cluster = Cluster::start(1);

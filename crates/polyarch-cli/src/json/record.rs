@@ -163,11 +163,12 @@ pub(crate) struct KeyspaceObject<'a> {
     id: String,
     /// Whether the name answers to this one; if not, an older keyspace has it, and this one is reached by its id.
     by_name: bool,
-    certified: bool,
+    /// `None` if the client is not permitted to know.
+    certified: Option<bool>,
 }
 
 impl<'a> KeyspaceObject<'a> {
-    pub(crate) fn new(view: &'a KeyspaceView, certified: bool) -> Self {
+    pub(crate) fn new(view: &'a KeyspaceView, certified: Option<bool>) -> Self {
         Self { name: &view.name, kind: view.kind_name(), id: view.id.to_string(), by_name: view.by_name, certified }
     }
 }

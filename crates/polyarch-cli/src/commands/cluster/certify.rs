@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
-use futures_util::future::join_all;
+use futures_util::future::try_join_all;
 use polyarch_client::{CertificationView, Client, Refusal, VoterRole};
 
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::fan_out::FanOut;
 use crate::json::certify::{CertifyObject, VoterObject, VotersObject};
+use crate::permission::is_forbidden;
 use crate::terminal::{Output, note, printable_line};
 
 /// Set and inspect the voters behind certified keyspaces.
@@ -102,11 +103,16 @@ async fn status(connection: &Connection, json: bool) -> Result<(), Failure> {
 }
 
 async fn collect(fan_out: &FanOut) -> Result<CertifyObject, Failure> {
-    let requests =
-        fan_out.answered.iter().map(async |(id, member)| Some((*id, member.client.certification().await.ok()?)));
-    let views: BTreeMap<u32, CertificationView> = join_all(requests).await.into_iter().flatten().collect();
+    let requests = fan_out.answered.iter().map(async |(id, member)| match member.client.certification().await {
+        Ok(view) => Ok(Some((*id, view))),
+        Err(error) if is_forbidden(&error) => Err(error),
+        Err(_) => Ok(None),
+    });
+    let views: BTreeMap<u32, CertificationView> = try_join_all(requests).await?.into_iter().flatten().collect();
     let leads = |view: &CertificationView| view.voter.role == VoterRole::Leader && view.has_leader;
-    let best = views.iter().max_by_key(|(_, view)| (leads(view), view.group.is_some(), view.term));
+    // A removed or loading member has an outdated view, and does not list its keyspaces.
+    let is_current = |id: &u32| fan_out.answered[id].status.writes_refused.is_none();
+    let best = views.iter().max_by_key(|(id, view)| (leads(view), is_current(id), view.group.is_some(), view.term));
     let (source, view) = best.ok_or_else(|| Failure::unreachable("no node responded"))?;
     let names = fan_out.answered[source].client.keyspaces().await?.into_iter();
     let mut keyspaces: Vec<_> = names.filter(|held| view.keyspaces.contains(&held.id)).map(|held| held.name).collect();

@@ -19,7 +19,8 @@ use crate::fan_out::{FanOut, cause};
 use crate::json::certificates::CertificatesObject;
 use crate::json::coordination::CoordinationObject;
 use crate::json::{NoStatusObject, StatusObject};
-use crate::terminal::{Output, counted, moment};
+use crate::permission::if_permitted;
+use crate::terminal::{Output, counted, moment, note};
 
 /// Show the status of a node: applied writes, links, replication lag and counters
 #[derive(Debug, Args)]
@@ -89,6 +90,7 @@ impl Status {
         let mut answers: BTreeMap<u32, _> = join_all(answers).await.into_iter().collect();
         let (mut statuses, mut missing, mut first_error) = (Vec::new(), Vec::new(), None);
         let (mut output, mut unreported) = (Output::stdout(), silent.iter().collect::<Vec<_>>());
+        let mut rejection = None;
         for (node, outcome) in attempts {
             let (member, error) = match outcome.map(|server_id| (server_id, answers.remove(&server_id))) {
                 Ok((_, Some(Ok(answer)))) => {
@@ -107,6 +109,11 @@ impl Status {
                 },
             };
             unreported.retain(|silent| Some(silent.server_id) != member);
+            if error.is_refusal() {
+                self.print_rejection(node.as_str(), member, &error, &mut output)?;
+                rejection.get_or_insert(error);
+                continue;
+            }
             missing.push(self.print_missing(node.as_str(), member, &cause(&error), &mut output)?);
             if connection.nodes.contains(&node) {
                 first_error.get_or_insert(error);
@@ -116,16 +123,33 @@ impl Status {
             let node = member.addresses.first().map_or("", NodeAddress::as_str);
             missing.push(self.print_missing(node, Some(member.server_id), &member.why, &mut output)?);
         }
-        if !self.json {
+        // A node that rejected the request is running, and whether it has converged is unknown.
+        if !self.json && rejection.is_none() {
             output.line(verdict(&statuses, &missing))?;
         }
         output.flush()?;
+        if let Some(error) = rejection {
+            return Err(error.into());
+        }
         match first_error {
             None => Ok(()),
             // These errors have their own exit status and hint.
             Some(error) if statuses.is_empty() || error.obstacle() != Some(Obstacle::NoAnswer) => Err(error.into()),
             _ => Err(Failure::unreachable(format_args!("no response from {}", missing.join(", ")))),
         }
+    }
+
+    fn print_rejection(
+        &self,
+        node: &str,
+        member: Option<u32>,
+        error: &Error,
+        output: &mut Output,
+    ) -> Result<(), Failure> {
+        if self.json {
+            return output.json(&NoStatusObject { node, member, error: &error.to_string() });
+        }
+        output.line(format_args!("{node} rejected the request\n  {error}\n"))
     }
 
     /// Reports a node that did not respond, and returns its name for the last line.
@@ -224,7 +248,22 @@ struct Answer {
 impl Answer {
     /// Requests the rest, given the node's status.
     async fn with(status: StatusView, client: &Client) -> Result<Self, Error> {
-        let (condition, conflict_rates) = (client.condition().await?, client.conflict_rates().await?);
+        let conflict_rates = client.conflict_rates().await?;
+        let Some(condition) = if_permitted(client.condition().await)? else {
+            note(&format!(
+                "node {}: not permitted to show quarantines, quiesces, certificates and disk use; they need the role \
+                 `operate`",
+                status.server_id
+            ));
+            return Ok(Self {
+                status,
+                condition: None,
+                conflict_rates,
+                coordination: None,
+                certificates: None,
+                disk: None,
+            });
+        };
         let (coordination, certificates, disk) =
             tokio::try_join!(client.coordination(), client.certificates(), client.disk())?;
         Ok(Self { status, condition, conflict_rates, coordination, certificates, disk })

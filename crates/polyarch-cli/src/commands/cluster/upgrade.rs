@@ -1,7 +1,7 @@
 //! `polyarch upgrade`: show and finish a rolling upgrade.
 
 use clap::Subcommand;
-use futures_util::future::join_all;
+use futures_util::future::try_join_all;
 use polyarch_client::{Error, Refusal, WriteConcern};
 
 use crate::commands::print_written;
@@ -9,6 +9,7 @@ use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::fan_out::{Answered, FanOut};
 use crate::json::coordination::{UpgradeMemberObject, UpgradeObject};
+use crate::permission::is_forbidden;
 use crate::terminal::{Output, note};
 
 const FINISHED: &str = "finished";
@@ -79,7 +80,7 @@ async fn status(connection: &Connection, json: bool) -> Result<(), Failure> {
     let fan_out = FanOut::of(&connection.whole_cluster()).await?;
     let outdated = outdated(&fan_out);
     let FanOut { answered, silent, .. } = fan_out;
-    let mut members = join_all(answered.into_values().map(|member| member_state(member, &outdated))).await;
+    let mut members = try_join_all(answered.into_values().map(|member| member_state(member, &outdated))).await?;
     let unreachable = |server_id| UpgradeMemberObject { server_id, version: None, state: UNREACHABLE };
     members.extend(silent.iter().map(|member| unreachable(member.server_id)));
     members.sort_by_key(|member| member.server_id);
@@ -113,13 +114,14 @@ fn release(version: &str) -> Vec<u32> {
     version.split('.').take(2).map_while(|number| number.parse().ok()).collect()
 }
 
-async fn member_state(Answered { client, status }: Answered, outdated: &[u32]) -> UpgradeMemberObject {
+async fn member_state(Answered { client, status }: Answered, outdated: &[u32]) -> Result<UpgradeMemberObject, Error> {
     let state = match client.coordination().await {
+        Err(error) if is_forbidden(&error) => return Err(error),
         _ if outdated.contains(&status.server_id) => OLD,
         Ok(Some(view)) if view.is_upgraded => FINISHED,
         Ok(Some(_)) => READY,
         Ok(None) => OLD,
         Err(_) => UNREACHABLE,
     };
-    UpgradeMemberObject { server_id: status.server_id, version: Some(status.version), state }
+    Ok(UpgradeMemberObject { server_id: status.server_id, version: Some(status.version), state })
 }

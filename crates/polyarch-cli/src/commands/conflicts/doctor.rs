@@ -16,6 +16,7 @@ use crate::diagnosis::Diagnosis;
 use crate::failure::Failure;
 use crate::fan_out::FanOut;
 use crate::json::ConflictRateObject;
+use crate::permission::if_permitted;
 use crate::terminal::{Output, escaped, note};
 
 /// The alarm of too many conflicts.
@@ -71,11 +72,16 @@ impl Doctor {
             for silent in &fan_out.silent {
                 note(&format!("member {} does not respond: {}", silent.server_id, silent.why));
             }
-            self.print(&rates)
+            let first = fan_out.answered.values().next().expect("a node responded");
+            let covers_all = if_permitted(first.client.condition().await)?.is_some();
+            if !covers_all {
+                note("only keyspaces that are granted completely are covered; the others need the role `operate`");
+            }
+            self.print(&rates, covers_all)
         })
     }
 
-    fn print(&self, rates: &[Diagnosis]) -> Result<(), Failure> {
+    fn print(&self, rates: &[Diagnosis], covers_all: bool) -> Result<(), Failure> {
         let mut output = Output::stdout();
         if self.json {
             for diagnosis in rates {
@@ -87,7 +93,8 @@ impl Doctor {
             output.line(described(&diagnosis))?;
         }
         if rates.is_empty() {
-            output.line("no keyspace has had a conflict since the nodes started")?;
+            let scope = if covers_all { "keyspace" } else { "completely granted keyspace" };
+            output.line(format_args!("no {scope} has had a conflict since the nodes started"))?;
         }
         output.flush()
     }

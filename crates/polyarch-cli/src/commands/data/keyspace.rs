@@ -10,7 +10,8 @@ use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::json::KeyspaceObject;
 use crate::json::coordination::{AlterPlanObject, StatsObject};
-use crate::terminal::{Output, counted};
+use crate::permission::if_permitted;
+use crate::terminal::{Output, counted, note};
 
 /// Create, list, change and remove keyspaces.
 #[derive(Debug, Subcommand)]
@@ -46,7 +47,8 @@ pub(crate) enum Keyspace {
     /// List the keyspaces, sorted by name
     #[command(
         after_help = "With --json, one line per keyspace: {\"name\", \"kind\", \"id\", \"by_name\", \"certified\"}\n\
-        If \"by_name\" is false, an older keyspace has the same name, and this one must be addressed by its id."
+        If \"by_name\" is false, an older keyspace has the same name, and this one must be addressed by its id. \
+        \"certified\" is null for a user without the role `operate`."
     )]
     List {
         /// Print JSON lines
@@ -266,12 +268,16 @@ impl Keyspace {
                 let mut keyspaces = connection.client.keyspaces().await?;
                 // The keyspace that the name resolves to comes first.
                 keyspaces.sort_by(|a, b| (&a.name, !a.by_name, a.id).cmp(&(&b.name, !b.by_name, b.id)));
-                let (certified, mut output) = (connection.client.certification().await?.keyspaces, Output::stdout());
+                let certification = if_permitted(connection.client.certification().await)?;
+                if certification.is_none() {
+                    note("only granted keyspaces are listed; showing which are certified needs the role `operate`");
+                }
+                let mut output = Output::stdout();
                 for keyspace in &keyspaces {
-                    let is_certified = certified.contains(&keyspace.id);
+                    let is_certified = certification.as_ref().map(|view| view.keyspaces.contains(&keyspace.id));
                     match json {
                         true => output.json(&KeyspaceObject::new(keyspace, is_certified))?,
-                        false => output.line(described(keyspace, is_certified))?,
+                        false => output.line(described(keyspace, is_certified == Some(true)))?,
                     }
                 }
                 output.flush()

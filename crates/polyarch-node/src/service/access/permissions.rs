@@ -107,7 +107,9 @@ impl Permissions {
                 (None, _) => Ok(()),
             },
             Request::Status | Request::ListKeyspaces | Request::ConflictRates => Ok(()),
-            request if is_operation(request) => self.demand(self.role().is_some(), || "operate the cluster".to_owned()),
+            request if is_operation(request) => self.demand(self.role().is_some(), || {
+                "inspect or operate the cluster, which needs the role `operate`".to_owned()
+            }),
             _ => self.require_role(verb),
         }
     }
@@ -141,7 +143,10 @@ impl Permissions {
     }
 
     pub(crate) fn require_role(&self, verb: Verb) -> Result<(), Refusal> {
-        self.demand(self.has(verb), || verb.to_string())
+        self.demand(self.has(verb), || match verb {
+            Verb::Administer => format!("{verb}, which needs the role `admin`"),
+            Verb::Read | Verb::Write => verb.to_string(),
+        })
     }
 
     pub(crate) fn require(&self, keyspace: &str, key: &[u8], access: Access) -> Result<(), Refusal> {
