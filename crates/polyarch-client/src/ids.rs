@@ -63,7 +63,7 @@ impl Client {
         self.administer(Command::Create { name: name.to_owned(), kind, sequence }, written).await
     }
 
-    /// Returns `count` new ids. Ids can have gaps.
+    /// Returns `count` new ids. Ids can have gaps. Sequence ids need write access to the whole keyspace.
     ///
     /// If the node's disk is later restored from an image, a sequence id is issued again only if no other member had its
     /// reservation. A [write concern](Client::with_write_concern) of 2 prevents that.

@@ -94,7 +94,12 @@ impl Permissions {
                 .commands
                 .iter()
                 .try_for_each(|(database, command)| self.check_command(database.keyspace(), command)),
-            Request::NextIds(ids) => self.require_some(&ids.keyspace, Access::Write),
+            Request::NextIds(ids) if ids.is_snowflake => self.require_some(&ids.keyspace, Access::Write),
+            // All writers of a keyspace share its sequence, which can be exhausted.
+            Request::NextIds(ids) => self.demand(self.allows(&ids.keyspace, b"", Access::Write), || {
+                let keyspace = quoted(ids.keyspace.as_bytes());
+                format!("take sequence ids, which needs write access to all keys of keyspace {keyspace}")
+            }),
             Request::Scan(scan) | Request::StaleScan(scan) => self.require_some(&scan.keyspace, Access::Read),
             Request::GetFieldRules { keyspace } | Request::Ranges { keyspace } => {
                 self.require_some(keyspace, Access::Read)
