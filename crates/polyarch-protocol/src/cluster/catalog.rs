@@ -171,8 +171,8 @@ pub struct Member {
 ///      │           └──────rejoin──────┘         │                  │
 ///      └────────────────rejoin──────────────────┴──────────────────┘
 /// ```
-/// A member makes the unlabelled transitions itself: when it has caught up, and when a remaining
-/// member has all write sets that it had when it learned of the drain.
+/// A member makes the unlabelled transitions itself: when it has caught up with an active member that
+/// knows it, and when a remaining member has all write sets that it had when it learned of the drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberStatus {
     /// Accepts writes and has caught up with the cluster.

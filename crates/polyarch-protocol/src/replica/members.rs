@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, seeded_bug};
 
+use super::introduction::Witnesses;
 use super::write::coordinator::system_change;
 use super::{Now, Replica};
 use crate::api::event::Event;
@@ -65,6 +66,8 @@ pub(super) struct Membership {
     unaware: BTreeMap<u32, AppliedSet>,
     /// While this member is draining: what it had when it heard of that.
     drain: Option<Drain>,
+    /// While this member is joining: the members that have its record.
+    pub(super) witnesses: Witnesses,
     /// Write sets of a repair wait beside the replica.
     salvage_waits: bool,
 }
@@ -146,11 +149,12 @@ impl<S: Storage> Replica<S> {
             return;
         }
         let is_handed_over = self.is_handed_over();
+        let is_introduced = self.own_record_is(MemberStatus::Joining) && self.is_introduced();
         let held = self.catalog.member(self.config.server_id);
         let status = match held.map(|member| member.status) {
             None => MemberStatus::Joining,
             Some(_) if !caught_up => return,
-            Some(MemberStatus::Joining) if !seeded_bug("stays-joining") => MemberStatus::Active,
+            Some(MemberStatus::Joining) if is_introduced && !seeded_bug("stays-joining") => MemberStatus::Active,
             Some(MemberStatus::Draining) if is_handed_over || seeded_bug("down-at-once") => MemberStatus::Down,
             Some(status) => status,
         };
@@ -243,6 +247,7 @@ impl<S: Storage> Replica<S> {
             return;
         }
         self.note_drain();
+        self.membership.witnesses = Witnesses::default();
         if after == Some(MemberStatus::Removed) {
             // Who holds it for removed is right again.
             self.membership.unaware.clear();

@@ -15,6 +15,7 @@ mod config;
 mod conflicts;
 mod coordination;
 mod faults;
+mod introduction;
 mod io;
 mod members;
 mod outputs;

@@ -2,7 +2,7 @@
 
 use polyarch_crdt::SessionToken;
 use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::KeyspaceKind;
+use polyarch_protocol::catalog::{KeyspaceKind, MemberStatus};
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::commit::{Commit, Idempotency};
 use polyarch_protocol::edit::Action;
@@ -196,4 +196,24 @@ fn a_sweeper_with_a_fast_clock_causes_no_second_effect() {
     let result = cluster.commit(1, retry(&first));
     assert!(matches!(result, Ok(_) | Err(Refusal::RetryTooLate)), "{result:?}");
     assert_eq!(cluster.nodes[1].shown("c/k"), ["1"]);
+}
+
+#[test]
+fn a_member_that_no_owner_has_heard_of_repeats_no_write() {
+    let mut cluster = cluster();
+    cluster.nodes.push(Node::new(4));
+    cluster.stalled.insert(3);
+    cluster.link(3, 0);
+    cluster.run_ms(2_000);
+    assert_eq!(cluster.nodes[3].sees(4), MemberStatus::Joining, "it has caught up, but no member has its record");
+    cluster.isolate(&[3]);
+    cluster.command(0, pin("c", 2)).expect("it is a member");
+    let first = increment(&cluster.nodes[3]);
+    let result = cluster.commit(3, first.clone());
+    cluster.commit(1, retry(&first)).expect("the owner is confirmed by all members that it knows");
+    cluster.stalled.clear();
+    cluster.heal();
+    assert_eq!(cluster.nodes[0].shown("c/k"), ["1"]);
+    assert!(matches!(result, Err(Refusal::IdempotencyUnavailable(_))), "a client then sends a plain write");
+    assert_eq!(cluster.nodes[0].sees(4), MemberStatus::Active);
 }

@@ -28,6 +28,8 @@ pub(crate) struct Cluster {
     pub(crate) older_version: PeerVersion,
     /// Nodes that do not run now.
     pub(crate) stopped: BTreeSet<usize>,
+    /// Nodes whose write sets are not sent now. Their heartbeats and calls are.
+    pub(crate) stalled: BTreeSet<usize>,
     /// Pairs of nodes that cannot reach each other, each both ways.
     broken: BTreeSet<(usize, usize)>,
     next_link: u64,
@@ -92,6 +94,7 @@ impl Cluster {
             older: BTreeSet::new(),
             older_version: PeerVersion::V1,
             stopped: BTreeSet::new(),
+            stalled: BTreeSet::new(),
             broken: BTreeSet::new(),
             next_link: 0,
             fetched: BTreeMap::new(),
@@ -390,7 +393,9 @@ impl Cluster {
         for at in 0..self.nodes.len() {
             any |= self.nodes[at].settle();
             self.post(at);
-            self.serve(at);
+            if !self.stalled.contains(&at) {
+                self.serve(at);
+            }
         }
         any
     }

@@ -170,14 +170,6 @@ impl Model {
         self.assignments.iter().filter(|(of, written)| *of == keyspace && is_seen(written.dot)).count()
     }
 
-    /// Whether `seen` includes an assignment in a keyspace that was made without knowing that a server had joined.
-    pub fn is_assigned_without(&self, keyspace: KeyspaceId, seen: &Seen, server_id: u32) -> bool {
-        let knows_server = |written: &Written| written.saw.iter().any(|dot| dot.origin.server_id == server_id);
-        self.assignments
-            .iter()
-            .any(|(of, written)| *of == keyspace && seen.includes(written.dot) && !knows_server(written))
-    }
-
     /// Whether a disk was restored by this time.
     pub fn was_restored(&self, by_us: u64) -> bool {
         self.restores_us.first().is_some_and(|at_us| *at_us <= by_us)

@@ -13,6 +13,7 @@ use crate::api::conflict::{ReviewAction, ReviewRequest};
 use crate::api::forward::Work;
 use crate::api::ranges::RoutingCounts;
 use crate::api::redis::{Commands, Mode};
+use crate::cluster::catalog::MemberStatus;
 use crate::cluster::ownership::{Ownership, Tenure};
 use crate::frontier::ContestedField;
 use crate::model::keyspace::KeyspaceId;
@@ -198,9 +199,11 @@ impl<S: Storage> Replica<S> {
     }
 
     fn run_here(&mut self, queued: &Queued, owners: &Owners, needs: Needs, now: Now) -> Result<Route, Refusal> {
-        // An earlier owner that has not learned of the boundary would run a retry of this attempt again.
+        // An earlier owner that has not learned of the boundary would run a retry of this attempt again. So would an
+        // owner that has not learned of this member, while this member has not learned of the boundary.
+        let is_joining = !self.own_record_is(MemberStatus::Active);
         let is_first_attempt = needs.idempotency.is_some_and(|key| !key.is_retry)
-            && !owners.tenures.is_empty()
+            && (is_joining || !owners.tenures.is_empty())
             && !seeded_bug("first-attempt-unconfirmed");
         if !(needs.confirmation || is_first_attempt) || self.coordination.confirmation.covers(&owners.tenures) {
             return Ok(Route::Here);
@@ -210,14 +213,14 @@ impl<S: Storage> Replica<S> {
         if needs.confirmation {
             return if has_time { Ok(Route::Wait) } else { Err(self.reject_unconfirmed()) };
         }
-        // The client can send the write without its key, so it waits only briefly, and never for keys without an owner.
-        match has_time && !owners.servers.is_empty() && self.coordination.confirmation.is_prompt(now) {
-            true => Ok(Route::Wait),
-            false => Err(Refusal::IdempotencyUnavailable(format!(
-                "member {} is not confirmed since it started or since the ranges changed",
-                self.config.server_id
-            ))),
+        // The client can send the write without its key, so it waits only briefly, and on an active member never for
+        // keys without an owner.
+        if has_time && (is_joining || !owners.servers.is_empty()) && self.coordination.confirmation.is_prompt(now) {
+            return Ok(Route::Wait);
         }
+        let state =
+            if is_joining { "still joining" } else { "not confirmed since it started or since the ranges changed" };
+        Err(Refusal::IdempotencyUnavailable(format!("member {} is {state}", self.config.server_id)))
     }
 
     /// The member that decides an idempotency key for keys without an owner.
