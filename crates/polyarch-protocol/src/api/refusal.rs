@@ -303,8 +303,10 @@ pub enum Refusal {
         /// The requested kind.
         to: KeyspaceKind,
     },
-    /// The member cannot create a keyspace before it has caught up. Retryable.
-    #[error("this node is still joining the cluster and cannot create a keyspace yet. Retry, or use another node")]
+    /// The member cannot create or drop a keyspace before it has caught up. Retryable.
+    #[error(
+        "this node is still joining the cluster and cannot create or drop a keyspace yet. Retry, or use another node"
+    )]
     Joining,
     /// **The write stands**, but its write concern was not met in time. It continues to replicate.
     #[error(
@@ -365,8 +367,8 @@ pub enum Refusal {
     /// The cursor is of another cluster or keyspace.
     #[error("the cursor belongs to another cluster or keyspace. Start the watch without a cursor")]
     ForeignCursor,
-    /// The watched keyspace no longer exists.
-    #[error("keyspace `{0}` was dropped or truncated, so the watch has ended")]
+    /// The keyspace was dropped during a watch, a rename or a change of kind.
+    #[error("keyspace `{0}` was dropped or truncated, which ended this request; check `polyarch keyspace list`")]
     KeyspaceDropped(String),
     /// The ranges or the sequence settings cannot be used.
     #[error("{0}; nothing was changed")]
