@@ -90,3 +90,19 @@ fn ids_are_distinct_and_a_write_with_a_key_is_applied_once() {
     increment(6).exits(3).says("already used for a different write");
     assert_eq!(run("get k a").ok().text(), "5");
 }
+
+#[test]
+fn concurrent_range_maps_without_a_common_boundary_raise_an_alarm() {
+    let cluster = Cluster::start(2);
+    at(&cluster, 1, "keyspace create k --kind lww --write-concern all").ok();
+    cluster.cut(1, 2);
+    at(&cluster, 1, "ranges set k --integer 1-1000=1 --timeout 2s").exits(5);
+    at(&cluster, 2, "ranges set k --integer 400-600=2 --timeout 2s").exits(5);
+    cluster.mend(1, 2);
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    for id in [1, 2] {
+        assert!(at(&cluster, id, "alarms").exits(1).text().contains("ranges-lost"));
+    }
+    at(&cluster, 2, "ranges set k --integer 1-1000=1").ok();
+    assert!(!at(&cluster, 1, "alarms").text().contains("ranges-lost"));
+}

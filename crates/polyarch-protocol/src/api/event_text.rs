@@ -87,8 +87,8 @@ impl fmt::Display for Event {
             ),
             Self::RangesLost { keyspace, dot } => write!(
                 f,
-                "a change of the ranges or the policy of keyspace `{keyspace}` ({dot}) lost against a concurrent one. Check \
-                 `polyarch ranges list {keyspace}`, and set them again"
+                "a change of the ranges or the policy of keyspace `{keyspace}` ({dot}) was concurrent with another, and \
+                 may not hold. Check `polyarch ranges list {keyspace}`, and set them again"
             ),
             Self::NameShared { name, hidden } => write!(
                 f,

@@ -109,6 +109,8 @@ pub enum SystemRecord {
     Revocation(Revocation),
     /// A user's permissions, password or token.
     User(UserRecord),
+    /// A hash of all assignments of a keyspace's owners. Different siblings show that changes were concurrent.
+    Assignment([u8; 16]),
 }
 
 /// The merge rules of a document keyspace.
@@ -405,6 +407,9 @@ impl Catalog {
                         let insert = |held: &mut Ownership| _ = held.boundaries.insert(start, (winner.dot, owner));
                         catalog.read_ownership(keyspace, key, winner, siblings, insert);
                     }
+                }
+                Ok(SystemRecord::Assignment(hash)) if let Some(id) = named_by(key, "range-assignment/") => {
+                    catalog.read_ownership(id, key, winner, siblings, |held| held.assignment = hash);
                 }
                 Ok(SystemRecord::Routing(policy)) if let Some(id) = named_by(key, "routing/") => {
                     catalog.read_ownership(id, key, winner, siblings, |held| held.policy = policy);

@@ -79,6 +79,10 @@ pub enum Feature {
     DeadlineHistories,
     /// Contexts and conditions that cover the lifetime of a key.
     LifetimeConditions,
+    /// Records of users that list withdrawals, so that concurrent grants all hold.
+    AccountHistory,
+    /// The record that detects any change of ranges that is concurrent with an assignment.
+    RangeAssignments,
 }
 
 impl Feature {
@@ -114,6 +118,8 @@ impl Feature {
             Self::RedisWrites => (Level::V3, "a Redis write"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
+            Self::AccountHistory => (Level::V4, "merging concurrent grants"),
+            Self::RangeAssignments => (Level::V4, "detecting concurrent assignments of ranges"),
         }
     }
 }

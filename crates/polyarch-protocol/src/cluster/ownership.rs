@@ -43,6 +43,11 @@ pub fn order_key(id: KeyspaceId) -> Bytes {
     format!("range-order/{id}").into()
 }
 
+/// The key of the hash of a keyspace's assignments.
+pub(crate) fn assignment_key(id: KeyspaceId) -> Bytes {
+    format!("range-assignment/{id}").into()
+}
+
 /// The key of a keyspace's [`RoutingPolicy`].
 pub fn routing_key(id: KeyspaceId) -> Bytes {
     format!("routing/{id}").into()
@@ -76,6 +81,8 @@ pub struct Ownership {
     pub(super) order: Option<(Dot, KeyOrder)>,
     pub(super) policy: RoutingPolicy,
     pub(super) boundaries: BTreeMap<Bytes, (Dot, Owner)>,
+    /// The hash of all changes of the boundaries, except handovers by the present owner.
+    pub(super) assignment: [u8; 16],
     /// The settings that lost against a concurrent one, by the key of their record.
     pub(super) losers: BTreeMap<Bytes, Dot>,
 }
@@ -87,6 +94,7 @@ impl Ownership {
             order: None,
             policy: RoutingPolicy::default(),
             boundaries: BTreeMap::new(),
+            assignment: [0; 16],
             losers: BTreeMap::new(),
         }
     }
@@ -120,6 +128,10 @@ impl Ownership {
     /// The owner from each boundary on.
     pub(crate) fn owners(&self) -> BTreeMap<Bytes, Owner> {
         self.boundaries.iter().map(|(start, (_, owner))| (start.clone(), *owner)).collect()
+    }
+
+    pub(crate) fn assignment(&self) -> [u8; 16] {
+        self.assignment
     }
 
     pub(crate) fn losers(&self) -> &BTreeMap<Bytes, Dot> {

@@ -219,3 +219,36 @@ fn a_truncate_keeps_the_ranges_and_a_drop_removes_them() {
     node.command(Command::Drop { keyspace: "l".into() }).expect("it exists");
     assert!(!node.replica.catalog().has_ranges());
 }
+
+/// Two members with the map `1-2000=1`, after each has made one change without the other.
+fn changed_concurrently(one: Command, other: Command) -> Cluster {
+    let mut cluster = Cluster::upgraded(2);
+    cluster.command(0, set(Integer, &[("1-2000", 1)])).expect("it is valid");
+    cluster.isolate(&[0]);
+    cluster.command(0, one).expect("it is valid");
+    cluster.command(1, other).expect("it is valid");
+    cluster.heal();
+    cluster
+}
+
+#[test]
+fn concurrent_changes_that_share_no_boundary_are_an_alarm_until_the_ranges_are_set_again() {
+    let moved = |text, to| Command::MoveRange { keyspace: "l".into(), range: range(text, Integer), to, force: true };
+    for (one, other) in [
+        (set(Integer, &[("1-1000", 1)]), set(Integer, &[("1-399", 1), ("400-600", 2), ("601-2000", 1)])),
+        (moved("400-600", 2), set(Integer, &[("1-2000", 2)])),
+        (moved("100-500", 2), moved("400-600", 2)),
+        (moved("400-600", 2), pin("l", 2)),
+    ] {
+        let mut cluster = changed_concurrently(one, other);
+        cluster.nodes.iter().for_each(|node| assert_eq!(node.alarms(), ["ranges-lost"]));
+        cluster.command(0, set(Integer, &[("1-1000", 1)])).expect("it is valid");
+        assert_eq!(cluster.nodes[1].alarms(), [""; 0]);
+    }
+}
+
+#[test]
+fn concurrent_settings_of_the_same_map_are_no_alarm() {
+    let map = set(Integer, &[("1-1000", 1), ("1001-3000", 2)]);
+    assert_eq!(changed_concurrently(map.clone(), map).nodes[0].alarms(), [""; 0]);
+}

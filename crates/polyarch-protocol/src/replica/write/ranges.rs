@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use polyarch_crdt::append_encoded;
 
 use super::coordinator::system_change;
 use crate::api::event::Event;
@@ -10,7 +11,7 @@ use crate::api::ranges::RangesView;
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{Catalog, SystemRecord};
 use crate::cluster::level::Feature;
-use crate::cluster::ownership::{Boundary, Ownership, order_key, routing_key};
+use crate::cluster::ownership::{Boundary, Ownership, assignment_key, order_key, routing_key};
 use crate::model::keyspace::KeyspaceId;
 use crate::model::range::{KeyOrder, KeyRange, Owner, RoutingPolicy};
 use crate::model::write_set::Change;
@@ -22,6 +23,15 @@ const BOUNDARIES_MAX: usize = 1_024;
 
 /// The owner from each position on.
 type Owners = BTreeMap<Bytes, Owner>;
+
+/// How keys get their new owners.
+#[derive(Clone, Copy)]
+enum Transfer {
+    /// Their present owner gives them away. Concurrent handovers concern different keys, so they all hold.
+    Handover,
+    /// Any other change. Merged with a concurrent one, it can give a map that no operator has set.
+    Assignment,
+}
 
 impl<S: Storage> Replica<S> {
     /// Gives each range to its server, and all other keys to nobody.
@@ -50,7 +60,7 @@ impl<S: Storage> Replica<S> {
         owners.insert(Bytes::new(), Owner::Nobody);
         owners.values_mut().for_each(|owner| *owner = Owner::Nobody);
         ranges.iter().for_each(|(range, server_id)| assign(&mut owners, range, Owner::Server(*server_id)));
-        self.write_owners(keyspace, Some(order), &owners, now)
+        self.write_owners(keyspace, Some(order), &owners, Transfer::Assignment, now)
     }
 
     /// Gives all keys to one server, or with `None` to anyone.
@@ -62,7 +72,7 @@ impl<S: Storage> Replica<S> {
             owners.insert(Bytes::new(), Owner::Anyone);
         }
         owners.values_mut().for_each(|owner| *owner = to.map_or(Owner::Anyone, Owner::Server));
-        self.write_owners(keyspace, self.ownership(keyspace).order(), &owners, now)
+        self.write_owners(keyspace, self.ownership(keyspace).order(), &owners, Transfer::Assignment, now)
     }
 
     /// Gives one range to a server. If the present owner runs this, the write set depends on all its earlier writes, so
@@ -76,8 +86,12 @@ impl<S: Storage> Replica<S> {
     ) -> Result<Written, Refusal> {
         let (keyspace, range) = self.check_move(name, range, to)?;
         let mut owners = self.ownership(keyspace).owners();
+        let mut kept = owners.clone();
+        assign(&mut kept, &range, Owner::Server(self.config.server_id));
+        let is_owner = kept.iter().all(|(start, owner)| owner_at(&owners, start) == *owner);
+        let transfer = if is_owner { Transfer::Handover } else { Transfer::Assignment };
         assign(&mut owners, &range, Owner::Server(to));
-        self.write_owners(keyspace, Some(range.order), &owners, now)
+        self.write_owners(keyspace, Some(range.order), &owners, transfer, now)
     }
 
     pub(in crate::replica) fn check_move(
@@ -138,6 +152,7 @@ impl<S: Storage> Replica<S> {
         keyspace: KeyspaceId,
         order: Option<KeyOrder>,
         owners: &Owners,
+        transfer: Transfer,
         now: Now,
     ) -> Result<Written, Refusal> {
         let ownership = self.ownership(keyspace);
@@ -157,6 +172,15 @@ impl<S: Storage> Replica<S> {
             if !is_current(&boundary.key(), held.get(start) == Some(owner)) {
                 records.push((boundary.key(), SystemRecord::Boundary(boundary)));
             }
+        }
+        let key = assignment_key(keyspace);
+        if self.catalog.schema().supports(Feature::RangeAssignments) && !is_current(&key, records.is_empty()) {
+            // A handover writes the record too, so that it becomes a sibling of a concurrent assignment.
+            let hash = match transfer {
+                Transfer::Handover => ownership.assignment(),
+                Transfer::Assignment => assignment_hash(ownership.assignment(), order, owners),
+            };
+            records.push((key, SystemRecord::Assignment(hash)));
         }
         let mut changes = Vec::new();
         for (key, record) in records {
@@ -199,11 +223,21 @@ fn boundary(keyspace: KeyspaceId, order: Option<KeyOrder>, start: &Bytes, owner:
     Boundary { keyspace, order: order.filter(|_| !start.is_empty()), start: start.clone(), owner }
 }
 
+/// The hash after an assignment. Members that concurrently set the same map compute the same hash.
+fn assignment_hash(previous: [u8; 16], order: Option<KeyOrder>, owners: &Owners) -> [u8; 16] {
+    let mut bytes = Vec::new();
+    append_encoded(&(previous, order, owners), &mut bytes);
+    *blake3::hash(&bytes).as_bytes().first_chunk().expect("a BLAKE3 hash has 32 bytes")
+}
+
+fn owner_at(owners: &Owners, position: &Bytes) -> Owner {
+    owners.range(..=position.clone()).next_back().map_or(Owner::Anyone, |(_, owner)| *owner)
+}
+
 /// Gives a range to `owner`, and leaves all other keys with their owners.
 fn assign(owners: &mut Owners, range: &KeyRange, owner: Owner) {
     if let Some(end) = &range.end {
-        let next_owner = owners.range(..=end.clone()).next_back().map_or(Owner::Anyone, |(_, owner)| *owner);
-        owners.insert(end.clone(), next_owner);
+        owners.insert(end.clone(), owner_at(owners, end));
     }
     owners.insert(range.start.clone(), owner);
     let inside = owners

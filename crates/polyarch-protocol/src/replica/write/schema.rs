@@ -11,7 +11,7 @@ use crate::cluster::catalog::{
     self, Catalog, FieldRules, KeyspaceDefinition, KeyspaceKind, MemberStatus, SystemRecord,
 };
 use crate::cluster::level::Feature;
-use crate::cluster::ownership::sequence_key;
+use crate::cluster::ownership::{assignment_key, sequence_key};
 use crate::cluster::schema::{dropped_key, expiring_key};
 use crate::model::keyspace::KeyspaceId;
 use crate::model::sequence::Sequence;
@@ -122,7 +122,7 @@ impl<S: Storage> Replica<S> {
         let dropped = system_change(dropped_key(id), Vec::new(), &SystemRecord::Dropped(definition.name.clone()));
         let settings = [catalog::keyspace_key(id), catalog::field_rules_key(id), expiring_key(id), sequence_key(id)];
         let ranges = self.ownership_records(id, id).into_iter().map(|record| record.key);
-        let mut changes = self.system_deletes(settings.into_iter().chain(ranges))?;
+        let mut changes = self.system_deletes(settings.into_iter().chain(ranges).chain([assignment_key(id)]))?;
         changes.push(dropped);
         Ok(changes)
     }
