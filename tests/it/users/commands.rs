@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use polyarch_client::{Client, Profile, Refusal, StreamExt};
+use polyarch_client::{Client, IdScheme, Profile, Refusal, StreamExt};
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -113,4 +113,37 @@ fn users_are_managed_from_the_command_line_and_no_secret_is_stored() {
         ["user/ops/password", "long enough", token["secret"].as_str().unwrap()].map(is_stored),
         [true, false, false]
     );
+}
+
+#[test]
+fn concurrent_grants_to_one_user_both_hold_and_a_concurrent_revocation_too() {
+    let cluster = Cluster::start(2);
+    cluster.at(1, "user add shop --read products").ok();
+    cluster.cut(1, 2);
+    cluster.at(1, "user grant shop --write carts --timeout 2s").exits(5);
+    cluster.at(2, "user grant shop --write orders --timeout 2s").exits(5);
+    cluster.at(2, "user revoke shop --read products --timeout 2s").exits(5);
+    cluster.mend(1, 2);
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    for id in [1, 2] {
+        let listed = cluster.at(id, "user list").ok().text();
+        assert_eq!(listed, "shop\n  grant     write carts\n  grant     write orders\n");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_user_with_a_prefix_cannot_exhaust_the_sequence_of_a_keyspace() {
+    let cluster = Cluster::start(2);
+    let shop = shop(&cluster);
+    cluster.at(1, "keyspace create orders --kind lww --id-span 1000").ok();
+    cluster.at(1, "user add shop --write orders:1").ok();
+    let taken = shop.next_ids("orders", IdScheme::Sequence, 999).await.map(drop);
+    let inserted = shop.insert("orders", IdScheme::Sequence, "v").await.map(drop);
+    for result in [taken, inserted] {
+        assert!(result.unwrap_err().to_string().contains("write access to all keys"));
+    }
+    shop.next_id("orders", IdScheme::Snowflake).await.unwrap();
+    assert_eq!(cluster.at(2, "insert orders v").ok().text(), "1001\n");
+    cluster.at(1, "user grant shop --write orders").ok();
+    shop.insert("orders", IdScheme::Sequence, "v").await.unwrap();
 }

@@ -5,7 +5,9 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::api::Written;
-pub use crate::cluster::users::{ANONYMOUS, Account, PasswordHash, Token, User, UserPart, UserRecord, Users};
+pub use crate::cluster::users::{
+    ANONYMOUS, Account, AccountHistory, PasswordHash, Token, User, UserPart, UserRecord, Users,
+};
 use crate::codec;
 pub use crate::model::grant::{Access, Grant, Role};
 

@@ -1,5 +1,6 @@
 //! Cluster state: the catalog, the topology, and the link state and progress of each member.
 
+pub(crate) mod account;
 pub(crate) mod bases;
 pub mod catalog;
 pub mod certification;

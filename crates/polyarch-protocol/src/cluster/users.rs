@@ -4,15 +4,14 @@
 //! the user's *generation*, which increases when a removed name is added again. A credential that was created concurrently
 //! with a removal therefore never becomes valid again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use polyarch_crdt::Sibling;
+use polyarch_crdt::{Dot, Sibling};
 use serde::{Deserialize, Serialize};
 
+pub use crate::cluster::account::{Account, AccountHistory};
 use crate::cluster::catalog::SystemRecord;
-use crate::codec;
-use crate::model::grant::{Grant, Role};
 
 /// The name of clients without credentials. No user can have it.
 pub const ANONYMOUS: &str = "anonymous";
@@ -35,16 +34,8 @@ pub enum UserPart {
     Password(Option<PasswordHash>),
     /// A token. Revoking it deletes the record, which no other write creates again.
     Token(Token),
-}
-
-/// A user's permissions.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Account {
-    /// The cluster-wide role.
-    pub role: Option<Role>,
-    /// The grants, in order.
-    #[serde(deserialize_with = "codec::changes")]
-    pub grants: Vec<Grant>,
+    /// The user's permissions with their withdrawals. It has the key of [`UserPart::Account`].
+    History(AccountHistory),
 }
 
 /// An Argon2id hash (version 19, 19 MiB, two passes, one lane). Other parameters need a new [`UserPart`].
@@ -82,6 +73,7 @@ pub struct User {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Users {
     by_name: BTreeMap<String, User>,
+    histories: BTreeMap<String, AccountHistory>,
     /// The generation of each user, and for a removed name that of its next user.
     generations: BTreeMap<String, u32>,
     token_holders: BTreeMap<[u8; 32], String>,
@@ -107,6 +99,11 @@ impl Users {
         self.generations.get(name).copied().unwrap_or(0)
     }
 
+    /// The history of a user's account, which is empty if there is no such user.
+    pub(crate) fn history(&self, name: &str) -> AccountHistory {
+        self.histories.get(name).cloned().unwrap_or_default()
+    }
+
     /// Reads one record; an account sorts before its credentials. Returns `None`, and grants nothing, if any sibling is
     /// unreadable.
     pub(super) fn read(&mut self, key: &[u8], siblings: &[Sibling]) -> Option<()> {
@@ -119,25 +116,45 @@ impl Users {
         };
         let by_time: BTreeMap<_, _> = siblings.iter().map(decode).collect::<Option<_>>()?;
         let generation = by_time.values().map(|record| record.generation).max()?;
-        let current = by_time.into_values().filter(|record| record.generation == generation);
-        self.insert(name, generation, current.map(|record| record.part).reduce(UserPart::merge)?);
+        let current = by_time.into_iter().filter(|(_, record)| record.generation == generation);
+        let parts: Vec<_> = current.map(|((_, dot), record)| (dot, record.part)).collect();
+        match parts.last()? {
+            (_, UserPart::Account(_) | UserPart::History(_)) => self.read_account(name, generation, parts),
+            _ if self.generation(name) != generation => {}
+            // The removal of a password wins, and otherwise the later one.
+            _ if parts.iter().any(|(_, part)| *part == UserPart::Password(None)) => {}
+            (_, credential) => self.read_credential(name, credential),
+        }
         Some(())
     }
 
-    fn insert(&mut self, name: &str, generation: u32, part: UserPart) {
-        let is_current = self.generation(name) == generation;
-        match (part, self.by_name.get_mut(name).filter(|_| is_current)) {
-            (UserPart::Account(account), _) => {
-                self.generations.insert(name.to_owned(), generation.saturating_add(account.is_none().into()));
-                let user = account.map(|account| User { account, password: None, tokens: Vec::new() });
-                self.by_name.extend(user.map(|user| (name.to_owned(), user)));
-            }
-            (UserPart::Password(password), Some(user)) => user.password = password,
-            (UserPart::Token(token), Some(user)) => {
+    fn read_account(&mut self, name: &str, generation: u32, parts: Vec<(Dot, UserPart)>) {
+        let history = |(dot, part)| match part {
+            UserPart::Account(Some(account)) => Some(AccountHistory::unknown(account, dot)),
+            UserPart::History(history) => Some(history),
+            _ => None,
+        };
+        // A removal wins.
+        let Some(siblings) = parts.into_iter().map(history).collect::<Option<Vec<_>>>() else {
+            self.generations.insert(name.to_owned(), generation.saturating_add(1));
+            return;
+        };
+        let history = AccountHistory::merge(&siblings);
+        let user = User { account: history.account().clone(), password: None, tokens: Vec::new() };
+        self.generations.insert(name.to_owned(), generation);
+        self.by_name.insert(name.to_owned(), user);
+        self.histories.insert(name.to_owned(), history);
+    }
+
+    fn read_credential(&mut self, name: &str, credential: &UserPart) {
+        let Some(user) = self.by_name.get_mut(name) else { return };
+        match credential {
+            UserPart::Password(password) => user.password = *password,
+            UserPart::Token(token) => {
                 self.token_holders.insert(token.hash, name.to_owned());
-                user.tokens.push(token);
+                user.tokens.push(token.clone());
             }
-            (_, None) => {}
+            UserPart::Account(_) | UserPart::History(_) => {}
         }
     }
 }
@@ -146,34 +163,10 @@ impl UserPart {
     /// The key of the record in the system keyspace.
     pub fn key(&self, name: &str) -> Bytes {
         match self {
-            Self::Account(_) => format!("user/{name}").into(),
+            Self::Account(_) | Self::History(_) => format!("user/{name}").into(),
             Self::Password(_) => format!("user/{name}/password").into(),
             Self::Token(token) => token.key(name),
         }
-    }
-
-    /// Merges concurrent values: a removal wins, accounts intersect, and the later of two passwords wins.
-    fn merge(self, later: Self) -> Self {
-        match (self, later) {
-            (Self::Account(one), Self::Account(other)) => {
-                Self::Account(one.zip(other).map(|(one, other)| one.intersection(&other)))
-            }
-            (Self::Password(None), _) => Self::Password(None),
-            (_, later) => later,
-        }
-    }
-}
-
-impl Account {
-    /// The lower role, and the grants of either account that both cover.
-    fn intersection(&self, other: &Self) -> Self {
-        let all = self.grants.iter().chain(&other.grants);
-        let common: BTreeSet<&Grant> = all.filter(|grant| self.covers(grant) && other.covers(grant)).collect();
-        Self { role: self.role.min(other.role), grants: common.into_iter().cloned().collect() }
-    }
-
-    fn covers(&self, grant: &Grant) -> bool {
-        self.grants.iter().any(|own| own.covers(grant))
     }
 }
 

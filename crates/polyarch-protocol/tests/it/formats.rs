@@ -219,6 +219,16 @@ fn calls_since_peer_protocol_3() {
 }
 
 #[test]
+fn system_records_since_peer_protocol_4() {
+    // The user has one grant, and the GTID 1-00000002:3 has withdrawn everything, the role and that grant.
+    let history = "5301 14 02 03 00 01 0161 00 01 03 010203 00 010203 01 010203 02 0161 00 01";
+    for frozen in [history.replace(' ', ""), format!("530115{}", "07".repeat(16))] {
+        let record = SystemRecord::decode(&unhex(&frozen)).expect("it reads");
+        assert_eq!(hex(&record.encode()), frozen);
+    }
+}
+
+#[test]
 fn system_records_since_peer_protocol_3() {
     let fixture = include_str!("../fixtures/system_record.v3.hex");
     check(fixture, &coordination_samples::system_records(), |r| r.encode().to_vec(), SystemRecord::decode);

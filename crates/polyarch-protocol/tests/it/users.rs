@@ -53,16 +53,51 @@ fn merged(one: &[UserUpdate], other: &[UserUpdate]) -> Option<User> {
     first
 }
 
-#[test]
-fn of_concurrent_permissions_the_narrower_hold() {
-    let one = set(Some(Role::Admin), &[Grant::new(Write, "r*", ""), Grant::new(Read, "a", "")]);
-    let grants = vec![Grant::new(Read, "redis-*", "p")];
-    let user = merged(&[one], &[set(Some(Role::Operate), &grants)]).unwrap();
-    assert_eq!(user.account, Account { role: Some(Role::Operate), grants });
+fn grant(role: Option<Role>, grants: &[Grant]) -> UserUpdate {
+    Change(UserChange::Grant { role, grants: grants.to_vec() })
+}
 
-    let revoke = Change(UserChange::Revoke { role: None, grants: vec![Grant::new(Write, "a", "")] });
-    let widen = Change(UserChange::Grant { role: Some(Role::Admin), grants: vec![Grant::new(Write, "*", "")] });
-    assert_eq!(merged(&[revoke], &[widen.clone(), widen]).unwrap().account, Account::default());
+fn revoke(role: Option<Role>, grants: &[Grant]) -> UserUpdate {
+    Change(UserChange::Revoke { role, grants: grants.to_vec() })
+}
+
+fn writes(keyspaces: &[&str]) -> Vec<Grant> {
+    keyspaces.iter().map(|keyspace| Grant::new(Write, *keyspace, "")).collect()
+}
+
+#[test]
+fn concurrent_grants_all_hold() {
+    let expected = Account { role: Some(Role::Operate), grants: writes(&["a", "b", "c"]) };
+    let granted = merged(&[grant(Some(Role::Operate), &writes(&["b"]))], &[grant(None, &writes(&["c"]))]);
+    assert_eq!(granted.unwrap().account, expected);
+    let replaced = merged(&[set(Some(Role::Operate), &writes(&["a", "b"]))], &[set(None, &writes(&["a", "c"]))]);
+    assert_eq!(replaced.unwrap().account, expected);
+}
+
+#[test]
+fn a_revocation_wins_over_what_would_undo_it_and_leaves_other_grants() {
+    let revocation = [revoke(None, &writes(&["a"]))];
+    for undoing in [writes(&["a"]), writes(&["*"]), vec![Grant::new(Read, "a", "p")]] {
+        let other = [grant(Some(Role::Admin), &undoing), grant(None, &writes(&["b"]))];
+        assert_eq!(merged(&revocation, &other).unwrap().account, Account { role: None, grants: writes(&["b"]) });
+    }
+    let regranted = [revocation[0].clone(), grant(None, &writes(&["a"]))];
+    assert_eq!(merged(&revocation, &regranted).unwrap().account.grants, []);
+    assert_eq!(merged(&regranted, &[grant(None, &writes(&["b"]))]).unwrap().account.grants, writes(&["a", "b"]));
+
+    let operate = || grant(Some(Role::Operate), &[]);
+    let demoted = [grant(Some(Role::Admin), &[]), operate()];
+    assert_eq!(merged(&demoted, &[grant(Some(Role::Admin), &[])]).unwrap().account.role, Some(Role::Operate));
+    assert_eq!(merged(&[operate(), revoke(Some(Role::Operate), &[])], &[operate()]).unwrap().account.role, None);
+}
+
+#[test]
+fn a_revocation_wins_after_more_revocations_than_a_record_lists() {
+    let mut many = vec![revoke(None, &writes(&["a"]))];
+    for _ in 0..40 {
+        many.extend([grant(None, &writes(&["x"])), revoke(None, &writes(&["x"]))]);
+    }
+    assert_eq!(merged(&many, &[grant(None, &writes(&["a"]))]).unwrap().account.grants, []);
 }
 
 #[test]

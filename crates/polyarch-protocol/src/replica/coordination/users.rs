@@ -32,7 +32,13 @@ impl<S: Storage> Replica<S> {
         let generation = self.catalog.users().generation(name);
         let (put, deleted) = plan(self.catalog.users(), name, update)?;
         let mut changes = self.system_deletes(deleted)?;
-        if let Some(part) = put {
+        if let Some(mut part) = put {
+            if let UserPart::Account(Some(account)) = &part
+                && self.catalog.schema().supports(Feature::AccountHistory)
+            {
+                let dot = self.dot_of_next_write(now);
+                part = UserPart::History(self.catalog.users().history(name).changed(account.clone(), dot));
+            }
             let key = part.key(name);
             let held = self.held(&key).map_err(|error| Refusal::StorageFailed(error.into_reason()))?;
             changes.push(system_change(key, held, &SystemRecord::User(UserRecord { generation, part })));

@@ -247,12 +247,8 @@ impl<S: Storage> Replica<S> {
         now: Now,
         changes: impl FnOnce(Dot, Hlc) -> Vec<Change>,
     ) -> Result<Written, Refusal> {
-        let origin = match &self.writes.epoch {
-            Some(epoch) => epoch.origin,
-            None => self.open_epoch(now),
-        };
-        let seq = self.frontier.heads.applied().seq(origin) + 1;
-        let (dot, hlc) = (Dot::new(origin, seq), self.writes.clock.tick(now.wall_ms));
+        let dot = self.dot_of_next_write(now);
+        let hlc = self.writes.clock.tick(now.wall_ms);
         let write_set = WriteSet { dot, hlc, dependencies: self.dependencies(dot), changes: changes(dot, hlc) };
         debug_assert_eq!(write_set.check(), Ok(()), "what is written here is read everywhere");
         let bytes = write_set.encode();
@@ -269,6 +265,15 @@ impl<S: Storage> Replica<S> {
             }
         }
         Ok(Written { dot: Some(dot), hlc: Some(hlc), token: SessionToken::bytes_of_write(dot).into() })
+    }
+
+    /// The GTID of this process's next write set.
+    pub(in crate::replica) fn dot_of_next_write(&mut self, now: Now) -> Dot {
+        let origin = match &self.writes.epoch {
+            Some(epoch) => epoch.origin,
+            None => self.open_epoch(now),
+        };
+        Dot::new(origin, self.frontier.heads.applied().seq(origin) + 1)
     }
 
     fn dependencies(&mut self, dot: Dot) -> Dependencies {
