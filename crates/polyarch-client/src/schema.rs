@@ -28,10 +28,13 @@ impl Client {
         self.administer(Command::Truncate { keyspace: keyspace.to_owned() }, written).await
     }
 
-    /// Changes a keyspace's name. Its id, data and watches are not affected.
+    /// Changes a keyspace's name. Its id, data and watches are not affected. When the call succeeds, every member has the
+    /// new name.
     ///
     /// # Errors
-    /// As for [`Client::put`].
+    /// [`Refusal::MembersMissing`](crate::Refusal::MembersMissing) if a member is unreachable, and nothing was changed.
+    /// [`Refusal::Unreplicated`](crate::Refusal::Unreplicated) if the rename stands but has not reached every member.
+    /// [`Refusal::KeyspaceDropped`](crate::Refusal::KeyspaceDropped), and the errors of [`Client::put`].
     pub async fn rename_keyspace(&self, keyspace: &str, name: &str) -> Result<Written, Error> {
         self.administer(Command::Rename { keyspace: keyspace.to_owned(), name: name.to_owned() }, written).await
     }

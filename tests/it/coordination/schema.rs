@@ -126,3 +126,24 @@ fn deleting_a_document_concurrently_with_a_patch_leaves_the_patched_fields() {
     cluster.end_partition();
     assert_eq!(cluster.at(2, "get users ada").ok().json(), json!({"city": "Paris"}));
 }
+
+#[test]
+fn a_rename_needs_every_member_so_that_no_drop_of_the_old_name_deletes_the_keyspace() {
+    let cluster = ring("");
+    cluster.partition();
+    for id in [1, 3] {
+        cluster.at(id, "keyspace create staging --kind lww").ok();
+    }
+    cluster.at(1, "put staging a v").ok();
+    for old in ["staging", "k"] {
+        cluster.at(1, &format!("keyspace rename {old} orders --timeout 2s")).exits(4).says("did not respond");
+    }
+    cluster.end_partition();
+    cluster.at(1, "keyspace rename staging orders").ok();
+    cluster.partition();
+    for command in ["drop", "truncate"] {
+        cluster.at(3, &format!("keyspace {command} staging --yes")).exits(3).says("does not exist");
+    }
+    cluster.end_partition();
+    ALL.iter().for_each(|id| assert_eq!(cluster.keys(*id, "orders"), ["a"]));
+}

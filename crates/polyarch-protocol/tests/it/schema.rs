@@ -2,7 +2,7 @@
 
 use polyarch_protocol::admin::{Command, Release};
 use polyarch_protocol::catalog::KeyspaceKind::{self, Counter, Doc, Lww, Mv, Set};
-use polyarch_protocol::catalog::{FieldRule, FieldRules};
+use polyarch_protocol::catalog::{FieldRule, FieldRules, MemberChange};
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::commit::Commit;
 use polyarch_protocol::{Event, Input, KeyspaceId};
@@ -42,6 +42,14 @@ fn parted() -> Cluster {
     let mut cluster = Cluster::upgraded(2);
     cluster.part(&[0]);
     cluster
+}
+
+/// Renames a keyspace in [`parted`] without the other member, as a member of 0.3.0 does.
+fn rename_alone(cluster: &mut Cluster, at: usize, keyspace: &str, name: &str) {
+    let other = cluster.nodes[1 - at].config.server_id;
+    cluster.nodes[at].change_member(other, MemberChange::Remove { force: true }).expect("it is a member");
+    cluster.command(at, rename(keyspace, name)).expect("no other member is left");
+    cluster.nodes[at].change_member(other, MemberChange::Rejoin).expect("it was removed");
 }
 
 #[test]
@@ -152,7 +160,7 @@ fn concurrent_creations_and_concurrent_truncates_yield_one_keyspace() {
 fn a_rename_outranks_a_later_concurrent_creation() {
     let mut cluster = parted();
     cluster.nodes[0].create_keyspace("old", Mv).expect("the name is free");
-    cluster.nodes[0].command(rename("old", "new")).expect("the name is free");
+    rename_alone(&mut cluster, 0, "old", "new");
     cluster.run_ms(1_000);
     cluster.nodes[1].create_keyspace("old", Mv).expect("the name is free");
     cluster.nodes[1].put("old/k", "v").expect("it is writable");
@@ -187,7 +195,7 @@ fn a_drop_wins_over_a_rename_and_late_writes_are_reported_once_and_swept() {
     cluster.run_ms(3_000);
     let dot = cluster.nodes[1].put("m/k", "late").expect("it is writable").dot.expect("it is a write");
     cluster.nodes[1].put("m/other", "late").expect("it is writable");
-    cluster.nodes[1].command(rename("m", "renamed")).expect("the name is free");
+    rename_alone(&mut cluster, 1, "m", "renamed");
     cluster.heal();
     cluster.heal();
     cluster.assert_equal();
@@ -217,7 +225,7 @@ fn a_creation_concurrent_with_a_drop_is_dropped_and_reported() {
 fn a_rename_that_a_concurrent_drop_overtakes_is_reported_under_the_new_name() {
     let mut cluster = parted();
     cluster.nodes.iter_mut().for_each(|node| _ = node.create_keyspace("stage", Mv).expect("the name is free"));
-    cluster.nodes[0].command(rename("stage", "live")).expect("it exists");
+    rename_alone(&mut cluster, 0, "stage", "live");
     cluster.nodes[1].command(truncate("stage")).expect("it exists");
     cluster.heal();
     for node in &cluster.nodes {
@@ -232,7 +240,7 @@ fn a_rename_that_a_concurrent_drop_overtakes_is_reported_under_the_new_name() {
 fn a_creation_concurrent_with_a_rename_is_reported() {
     let mut cluster = parted();
     cluster.nodes[0].create_keyspace("x", Mv).expect("the name is free");
-    cluster.nodes[0].command(rename("x", "y")).expect("it exists");
+    rename_alone(&mut cluster, 0, "x", "y");
     let dot = cluster.nodes[1].create_keyspace("x", Mv).expect("the name is free").dot.expect("it is a write");
     cluster.nodes[1].put("x/k", "v").expect("it exists");
     cluster.heal();
@@ -248,4 +256,64 @@ fn the_quiesce_of_a_dropped_keyspace_is_not_listed() {
     cluster.nodes[0].command(quiesce(Some("m"))).expect("it exists");
     cluster.nodes[0].command(drop_of("m")).expect("it exists");
     assert_eq!(cluster.nodes[0].coordination().quiesces, []);
+}
+
+#[test]
+fn a_rename_is_rejected_while_a_member_is_unreachable_and_writes_nothing() {
+    let mut cluster = parted();
+    assert_eq!(cluster.command(0, rename("m", "new")), Err(Refusal::MembersMissing { missing: vec![2] }));
+    cluster.heal();
+    assert!(cluster.nodes.iter().all(|node| node.replica.catalog().keyspace("new").is_none()));
+    cluster.command(0, rename("m", "new")).expect("both members are reachable");
+    assert_eq!(cluster.nodes[1].command(drop_of("m")), Err(Refusal::UnknownKeyspace("m".into())));
+}
+
+#[test]
+fn a_rename_fails_if_a_member_drops_the_keyspace_before_or_during_it() {
+    for removal in [drop_of("m"), truncate("m")] {
+        for is_during in [false, true] {
+            let mut cluster = Cluster::upgraded(2);
+            cluster.heal();
+            let request = cluster.nodes[0].ask_command(rename("m", "new"));
+            if is_during {
+                cluster.stalled.insert(0);
+                cluster.settle();
+                assert!(cluster.nodes[0].replica.catalog().keyspace("new").is_some());
+            }
+            cluster.nodes[1].command(removal.clone()).expect("it has the old name");
+            cluster.stalled.clear();
+            assert_eq!(cluster.response(0, request), Err(Refusal::KeyspaceDropped("m".into())));
+            assert!(cluster.nodes[0].replica.catalog().keyspace("new").is_none());
+        }
+    }
+}
+
+#[test]
+fn a_rename_that_does_not_reach_every_member_in_time_reports_that_it_stands() {
+    let mut cluster = Cluster::upgraded(2);
+    cluster.heal();
+    cluster.stalled.insert(0);
+    let result = cluster.command(0, rename("m", "new"));
+    assert!(matches!(result, Err(Refusal::Unreplicated { gtid: Some(_), missing, .. }) if missing == [2]));
+}
+
+#[test]
+fn a_rename_and_a_concurrent_change_of_kind_both_hold() {
+    for is_alter_later in [false, true] {
+        let mut cluster = Cluster::upgraded(2);
+        cluster.heal();
+        cluster.command(0, quiesce(Some("l"))).expect("it exists");
+        cluster.settle();
+        cluster.stalled.insert(0);
+        cluster.nodes[usize::from(is_alter_later)].advance(100);
+        let renamed = cluster.nodes[0].ask_command(rename("l", "new"));
+        cluster.settle();
+        let altered = cluster.nodes[1].ask_command(alter("l", Mv, false));
+        cluster.stalled.clear();
+        cluster.response(0, renamed).expect("both members are reachable");
+        cluster.response(1, altered).expect("both members are reachable");
+        for node in &cluster.nodes {
+            assert_eq!(node.replica.catalog().keyspace("new").map(|(_, definition)| definition.kind), Some(Mv));
+        }
+    }
 }

@@ -111,7 +111,9 @@ fn a_cursor_follows_a_rename_and_fits_no_other_keyspace_or_cluster() {
     let foreign = Watcher::new(&request("m", Some(&cursor)), ClusterId(1), node.replica.catalog(), &node.applied());
     assert_eq!(foreign.err(), Some(Refusal::ForeignCursor));
     assert!(matches!(watch(&Node::new(2), "m", Some(&cursor)), Err(Refusal::Behind { .. })));
-    node.command(Command::Rename { keyspace: "m".into(), name: "n".into() }).expect("the name is free");
+    let request = node.ask_command(Command::Rename { keyspace: "m".into(), name: "n".into() });
+    node.run_ms(200);
+    node.written(request).expect("the name is free");
     node.put("n/k", "v").expect("it is writable");
     assert_eq!(keys(watch(&node, "m", Some(&cursor))), ["k"]);
     node.command(Command::Truncate { keyspace: "n".into() }).expect("it exists");

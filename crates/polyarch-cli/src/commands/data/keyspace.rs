@@ -95,7 +95,9 @@ Example:
     },
     /// Change the name of a keyspace
     #[command(after_help = "\
-The keyspace keeps its id, data and watches. The old name stops working on each member when the change arrives there.
+The keyspace keeps its id, data and watches. The command needs every member, so that none can still drop the keyspace \
+under its old name. If one is unreachable, nothing changes and the exit status is 4. If one stops responding during the \
+command, the rename stands and the status is 5.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}
 

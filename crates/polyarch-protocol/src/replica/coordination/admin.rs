@@ -54,10 +54,11 @@ impl<S: Storage> Replica<S> {
             }
             Command::Drop { keyspace } => self.drop_keyspace(&keyspace, now).map(Some),
             Command::Truncate { keyspace } => self.truncate_keyspace(&keyspace, now).map(Some),
-            Command::Rename { keyspace, name } => self.rename_keyspace(&keyspace, name, now).map(Some),
-            Command::Alter { keyspace, kind, is_dry_run } => {
-                self.alter_keyspace(&keyspace, kind, is_dry_run, now).map(Some)
+            Command::Rename { keyspace, name } => self.start_rename(tag, &keyspace, name, deadline_ms, now),
+            Command::Alter { keyspace, kind, is_dry_run: true } => {
+                self.alter_keyspace(&keyspace, kind, true, now).map(Some)
             }
+            Command::Alter { keyspace, kind, .. } => self.start_alter(tag, &keyspace, kind, deadline_ms, now),
             Command::Quiesce { keyspace, for_ms } => self.quiesce(keyspace.as_deref(), for_ms, now).map(Some),
             Command::Create { name, kind, sequence } => self.create_keyspace(name, kind, sequence, now).map(Some),
             Command::CreateDatabase(database) => self.create_database(database, now).map(Some),

@@ -27,6 +27,8 @@ pub(super) enum Purpose {
     Report(RequestTag),
     FinishUpgrade(RequestTag),
     StartGroup(RequestTag),
+    /// A rename or a change of kind continues.
+    Redefine(RequestTag),
     Confirmation,
     Sweep,
 }
@@ -89,10 +91,15 @@ impl<S: Storage> Replica<S> {
         now: Now,
     ) -> Result<(), Refusal> {
         self.check_administrable()?;
+        self.check_barrier_limit()?;
+        self.start_barrier(purpose, report, deadline_ms, now);
+        Ok(())
+    }
+
+    pub(super) fn check_barrier_limit(&self) -> Result<(), Refusal> {
         if self.coordination.barriers.0.len() >= BARRIERS_MAX {
             return Err(Refusal::Busy);
         }
-        self.start_barrier(purpose, report, deadline_ms, now);
         Ok(())
     }
 
@@ -155,6 +162,7 @@ impl<S: Storage> Replica<S> {
                 self.answer_when_durable(tag, result.map(Response::Written));
             }
             Purpose::StartGroup(tag) => self.continue_start(tag, missing, now),
+            Purpose::Redefine(tag) => self.continue_redefinition(tag, missing, now),
             Purpose::Confirmation => self.confirm_process(now),
             Purpose::Sweep => self.sweep_after_barrier(&reports, missing.is_empty()),
         }
@@ -162,8 +170,15 @@ impl<S: Storage> Replica<S> {
 
     pub(super) fn abandon_barriers(&mut self, refusal: &Refusal) {
         for barrier in std::mem::take(&mut self.coordination.barriers.0).into_values() {
-            if let Purpose::Report(tag) | Purpose::FinishUpgrade(tag) | Purpose::StartGroup(tag) = barrier.purpose {
-                self.answer(tag, Err(refusal.clone()));
+            match barrier.purpose {
+                Purpose::Report(tag) | Purpose::FinishUpgrade(tag) | Purpose::StartGroup(tag) => {
+                    self.answer(tag, Err(refusal.clone()));
+                }
+                Purpose::Redefine(tag) => {
+                    let missing = barrier.missing(self.frontier.heads.applied());
+                    self.abandon_redefinition(tag, missing, refusal);
+                }
+                Purpose::Confirmation | Purpose::Sweep => {}
             }
         }
     }

@@ -12,6 +12,7 @@ mod concern;
 mod confirmation;
 mod forwarding;
 mod quiesce;
+mod redefinition;
 mod responder;
 mod revocation;
 mod routing;
@@ -36,6 +37,7 @@ use certification::Certifier;
 use concern::Concerns;
 use confirmation::Confirmation;
 use forwarding::Served;
+use redefinition::Redefinitions;
 use responder::Responder;
 use streams::Streams;
 use sweeper::Sweeper;
@@ -52,6 +54,7 @@ pub(super) struct Coordination {
     is_busy: bool,
     responder: Responder,
     barriers: Barriers,
+    redefinitions: Redefinitions,
     concerns: Concerns,
     confirmation: Confirmation,
     sweeper: Sweeper,
@@ -69,6 +72,7 @@ impl Coordination {
             is_busy: false,
             responder: Responder::default(),
             barriers: Barriers::default(),
+            redefinitions: Redefinitions::default(),
             concerns: Concerns::default(),
             confirmation: Confirmation::new(config, catalog),
             sweeper: Sweeper::new(catalog),

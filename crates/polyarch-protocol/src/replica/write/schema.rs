@@ -112,6 +112,10 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn drop_keyspace(&mut self, name: &str, now: Now) -> Result<Written, Refusal> {
         self.check_feature(Feature::Drop)?;
         self.check_writable()?;
+        // The barrier of a rename can miss a joining member.
+        if !self.own_record_is(MemberStatus::Active) {
+            return Err(Refusal::Joining);
+        }
         let changes = self.drop_changes(name)?;
         self.write_or_propose(self.is_certified(name), now, |_, _| changes)
     }
@@ -157,12 +161,20 @@ impl<S: Storage> Replica<S> {
         new: String,
         now: Now,
     ) -> Result<Written, Refusal> {
-        self.check_writable()?;
-        let (id, definition) = self.definition(name)?;
-        let kind = definition.kind;
-        self.check_name_is_free(&new)?;
+        let (id, kind) = self.check_rename(name, &new)?;
         // A new timestamp, so that a keyspace that was created with this name concurrently keeps it if it is older.
         self.redefine(id, now, |created| KeyspaceDefinition { name: new, kind, created })
+    }
+
+    pub(in crate::replica) fn check_rename(
+        &self,
+        name: &str,
+        new: &str,
+    ) -> Result<(KeyspaceId, KeyspaceKind), Refusal> {
+        self.check_writable()?;
+        let (id, definition) = self.definition(name)?;
+        self.check_name_is_free(new)?;
+        Ok((id, definition.kind))
     }
 
     pub(in crate::replica) fn alter_keyspace(

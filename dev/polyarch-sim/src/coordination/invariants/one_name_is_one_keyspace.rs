@@ -1,5 +1,6 @@
 //! Members that create one name and kind, and know the same earlier keyspaces of that name and kind, create the same
-//! keyspace. A new keyspace is empty and exists until it is dropped. A rename outranks a concurrent creation.
+//! keyspace. A new keyspace is empty and exists until it is dropped. A rename outranks a concurrent creation. No
+//! member drops a keyspace concurrently with a rename that succeeds.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +11,9 @@ use polyarch_protocol::catalog::{Catalog, KeyspaceKind, SystemRecord};
 
 use crate::coordination::model::Handled;
 use crate::coordination::workload::Request;
+use crate::history::History;
 use crate::invariants::{Checked, Violation, require};
-use crate::registers::{Meant, Registers, Seen};
+use crate::registers::{Meant, Registers, Seen, Written};
 
 /// The invariant's name.
 pub const NAME: &str = "one_name_is_one_keyspace";
@@ -73,6 +75,30 @@ impl Schemas {
         Ok(twin.is_some())
     }
 
+    /// Records a write set that followed a barrier, if it is a rename or a repeated change of kind.
+    pub fn note_deferred(&mut self, written: &Written) {
+        for change in &written.changes {
+            let record = change.put.as_ref().and_then(|value| SystemRecord::decode(value).ok());
+            if let Some(SystemRecord::Keyspace(definition) | SystemRecord::Redefined(definition)) = record
+                && let Some(id) = defined_id(change)
+            {
+                self.redefinitions.push((written.dot, id, definition.name));
+            }
+        }
+    }
+
+    /// Checks a successful rename. `members` are those that it had to wait for and that have kept their disks.
+    pub fn check_renamed(&self, id: KeyspaceId, rename: Dot, members: &BTreeSet<u32>, history: &History) -> Checked {
+        let drops =
+            self.drops.iter().filter(|(dot, dropped)| *dropped == id && members.contains(&dot.origin.server_id));
+        for (dot, _) in drops {
+            let is_kept = history.node(dot.origin.server_id as usize - 1).staged().seen().includes(*dot);
+            let is_later = history.written(*dot).is_some_and(|written| written.saw.includes(rename));
+            require(NAME, is_later || !is_kept, || format!("the rename {rename} succeeds, and {dot} drops {id}"))?;
+        }
+        Ok(())
+    }
+
     fn is_dropped(&self, id: KeyspaceId, seen: &Seen) -> bool {
         self.drops.iter().any(|(dot, dropped)| *dropped == id && seen.includes(*dot))
     }
@@ -98,5 +124,9 @@ impl Schemas {
 
 fn created_id(change: &Meant) -> Option<KeyspaceId> {
     let SystemRecord::Keyspace(_) = SystemRecord::decode(change.put.as_ref()?).ok()? else { return None };
+    defined_id(change)
+}
+
+fn defined_id(change: &Meant) -> Option<KeyspaceId> {
     std::str::from_utf8(change.place.key.key()).ok()?.strip_prefix("keyspace/")?.parse().ok()
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use polyarch_crdt::Dot;
 use polyarch_protocol::admin::{BarrierView, Command};
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::commit::Commit;
@@ -114,6 +115,7 @@ impl World {
             self.observe_request(at, &handled)?;
             self.coordination.handled.insert(id, handled);
         }
+        own.iter().for_each(|written| self.coordination.schemas.note_deferred(written));
         match has_applied {
             true => self.observe_applied(at)?,
             false => self.observe_confirmation(at)?,
@@ -156,7 +158,6 @@ impl World {
                 self.coordination.model.quiesces.insert(written.dot, Quiesce { keyspace, until_ms });
             }
             Command::Drop { .. } | Command::Truncate { .. } => self.count_outcome(Outcome::Dropped),
-            Command::Rename { .. } => self.count_outcome(Outcome::Renamed),
             Command::Alter { .. } => self.count_outcome(Outcome::Altered),
             _ => {}
         }
@@ -191,6 +192,9 @@ impl World {
             (_, Err(Refusal::Quiesced { .. })) => self.count_outcome(Outcome::WritePaused),
             (_, Err(Refusal::MembersMissing { .. })) => self.count_outcome(Outcome::BarrierFailed),
             (_, Ok(Response::Barrier(view))) => self.observe_barrier(at, &handled, view)?,
+            (Request::Administer(Command::Rename { .. }), Ok(Response::Written(written))) => {
+                self.observe_rename(at, &handled, written.dot)?;
+            }
             (Request::Commit(commit), _) => self.observe_commit(at, &handled, commit, answer)?,
             _ => {}
         }
@@ -203,6 +207,14 @@ impl World {
             Err(_) => {}
         }
         Ok(())
+    }
+
+    fn observe_rename(&mut self, at: usize, handled: &Handled, gtid: Option<Dot>) -> Checked {
+        self.count_outcome(Outcome::Renamed);
+        let (Some((id, _)), Some(gtid), true) = (handled.keyspace, gtid, handled.is_upgraded) else { return Ok(()) };
+        let mut members = self.coordination.model.nodes[at].members_since(handled.at_us);
+        members.retain(|member| handled.on_disk.contains_key(member));
+        self.coordination.schemas.check_renamed(id, gtid, &members, &self.history)
     }
 
     fn observe_barrier(&mut self, at: usize, handled: &Handled, view: &BarrierView) -> Checked {
