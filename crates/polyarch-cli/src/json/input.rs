@@ -407,10 +407,11 @@ pub struct ImportValue {
 }
 
 impl ImportRecord {
-    /// Parses a line of `import`. A value that is not a JSON string becomes its compact JSON text.
+    /// Parses a line of `import`. A value that is not a JSON string becomes its compact JSON text. Deadlines are
+    /// omitted.
     ///
     /// # Errors
-    /// A description of the problem, if the line is invalid, has a deadline or is a Redis key.
+    /// A description of the problem, if the line is invalid or is a Redis key.
     pub fn parse(line: &[u8]) -> Result<Self, String> {
         let InputRecord { key, values, context } = match parse::<ImportLine<'_>>(line)?.into_entry()? {
             Entry::Plain { key, content, context } => {
@@ -419,9 +420,6 @@ impl ImportRecord {
             Entry::Siblings(record) => record,
             Entry::Redis(_) => return Err("the line is a Redis key".to_owned()),
         };
-        if values.iter().any(|value| value.deadline_ms.is_some()) {
-            return Err("the line has a deadline".to_owned());
-        }
         let values = values.into_iter().map(|InputValue { value, gtid, hlc, .. }| ImportValue { value, gtid, hlc });
         Ok(Self { key, values: values.collect(), context })
     }
