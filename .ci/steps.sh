@@ -29,8 +29,9 @@ end_step() {
     current=
 }
 
+# print_summary STATUS
 print_summary() {
-    local status=$?
+    local status=$1
     if [ -n "$current" ]; then
         current="$current (FAILED)"
         end_step
@@ -44,7 +45,7 @@ print_summary() {
         printf '\nFailed with status %d.\n' "$status"
     fi
 }
-trap print_summary EXIT
+trap 'print_summary $?' EXIT
 
 fail() {
     printf 'error: %s\n' "$*" >&2
@@ -81,7 +82,7 @@ prepare_tests() {
     # The package enables a service on port 80. The tests start their own nginx.
     if [ -z "$nginx_before" ]; then
         invoke-rc.d nginx stop || true
-        update-rc.d nginx disable
+        update-rc.d nginx disable || true
     fi
     [ -e /usr/include/stdio.h ] || install_packages libc6-dev
     # The tests of full disks mount file systems in their own namespaces.
