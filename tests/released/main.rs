@@ -102,7 +102,7 @@ fn use_gated_features(cluster: &Cluster, name: &str) {
     ];
     let key = cluster.polyarch(["id", "next", "--scheme", "uuid7"]).ok().text();
     for command in commands {
-        cluster.polyarch(command.replace("NAME", name).replace("KEY", key.trim()).split(' ')).ok();
+        cluster.at(1, &command.replace("NAME", name).replace("KEY", key.trim())).ok();
     }
     cluster.redis(1).expect(&format!("SELECT {}; SET {name} v EX 60", name.len()), "OK; OK");
 }

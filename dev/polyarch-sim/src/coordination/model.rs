@@ -199,7 +199,7 @@ impl Stored {
     /// The expiries of an existing key that were not written with one of its visible values, in order.
     pub fn renewals(&self, clock_ms: u64) -> Vec<Dot> {
         let visible = self.visible(clock_ms);
-        let mut dots: Vec<Dot> = self.expiries.iter().map(|(dot, _)| *dot).collect();
+        let mut dots: Vec<Dot> = self.expiries.iter().map(|expiry| expiry.dot).collect();
         dots.retain(|dot| !visible.is_empty() && visible.iter().all(|value| value.dot != *dot));
         dots.sort_unstable();
         dots
