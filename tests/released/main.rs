@@ -9,6 +9,7 @@ mod support;
 
 mod messages;
 mod openapi;
+mod redis_upgrade;
 mod upgrade;
 
 use std::ffi::OsString;
@@ -93,8 +94,8 @@ fn use_gated_features(cluster: &Cluster, name: &str) {
         "ranges set NAME --integer 1-1000=1",
         "confirm",
         "quiesce NAME",
-        "quiesce --release",
         "keyspace alter NAME --kind mv",
+        "quiesce --release",
         "keyspace truncate NAME --yes",
         "keyspace drop NAME --yes",
         "keyspace create NAME-certified --kind lww --certified",

@@ -25,7 +25,7 @@ const NOW: Now = Now { wall_ms: 1_764_950_400_000, mono_ms: 1_000 };
 // Processes.
 
 /// The older version, if one is named; otherwise the one under test takes its place.
-fn older() -> PathBuf {
+pub(crate) fn older() -> PathBuf {
     std::env::var_os("POLYARCH_OLD_BINARY").map_or_else(|| PathBuf::from(BINARY), PathBuf::from)
 }
 

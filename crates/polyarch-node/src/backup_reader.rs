@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use polyarch_crdt::redis::{Command, Reply, Source, SourcePage, Transaction};
-use polyarch_crdt::{FieldPath, Record, expiry};
+use polyarch_crdt::{Dot, Record, expiry};
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
 use polyarch_protocol::client::{RecordView, SiblingView};
 use polyarch_protocol::peer::ClusterId;
@@ -153,7 +153,7 @@ impl BackupReader {
         let now_ms = now_ms();
         for entry in self.store.reader().iter(ScanRange::prefix(renderer.keyspace, b""), PAGE) {
             let (key, record) = entry.map_err(BackupReadError::State)?;
-            let (key, view) = rendered(&renderer, &key, &record.visible(now_ms));
+            let (key, view) = rendered(&renderer, &key, &record.visible(now_ms), &record.expiry_dots());
             let deadlines: Vec<_> =
                 view.siblings.iter().map(|sibling| deadline_of(sibling, &record, renderer.kind, now_ms)).collect();
             if !view.siblings.is_empty() {
@@ -232,19 +232,14 @@ fn deadline_of(shown: &SiblingView, record: &Record, kind: KeyspaceKind, now_ms:
     let deadline_ms = if kind == KeyspaceKind::Doc {
         expiry::deadline(record, now_ms)
     } else {
-        let values = FieldPath::opaque();
-        let expiries = FieldPath::from(expiry::FIELD);
-        let mut alone = Record::default();
-        alone.add_siblings(&values, record.siblings(&values).iter().filter(|one| one.dot == shown.dot).cloned());
-        alone.add_siblings(&expiries, record.siblings(&expiries).iter().cloned());
-        expiry::deadline(&alone, now_ms)
+        Some(expiry::deadline_of_value(record, shown.dot))
     };
     deadline_ms.filter(|deadline_ms| *deadline_ms != expiry::NEVER)
 }
 
-fn rendered(renderer: &Renderer<'_>, key: &RecordKey, record: &Record) -> (Bytes, RecordView) {
+fn rendered(renderer: &Renderer<'_>, key: &RecordKey, record: &Record, expiry_dots: &[Dot]) -> (Bytes, RecordView) {
     match split_element(key.key()).filter(|_| renderer.kind == KeyspaceKind::Set) {
         Some((set, element)) => (set.into(), render::set([(element, record)])),
-        None => (key.key_bytes(), renderer.record(key, record, &[])),
+        None => (key.key_bytes(), renderer.record(key, record, expiry_dots)),
     }
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::draft::{Draft, Part, decode};
 use crate::expiry::NEVER;
 use crate::lifetime::{History, Lifetime};
-use crate::{Dot, Hlc, Sibling};
+use crate::{Dot, Hlc, Sibling, seeded_bug};
 
 /// The most deadlines in [`Part::Passed`]. An older one matters only if all of these turn out to be extended.
 const PASSED_MAX: usize = 4;
@@ -136,7 +136,9 @@ impl Timeline {
 
     fn classify(deadlines: Vec<(Deadline, Source)>, latest_write: Hlc) -> Self {
         let state = |(deadline, source): &(Deadline, Source)| {
-            if deadlines.iter().any(|(other, _)| other.lifetime.extends(&deadline.lifetime)) {
+            // If clocks differ, a longer lifetime can be over before a write that the shorter one covers.
+            let covers_as_much = |other: &Deadline| other.cutoff >= deadline.cutoff.min(latest_write);
+            if deadlines.iter().any(|(other, _)| covers_as_much(other) && other.lifetime.extends(&deadline.lifetime)) {
                 State::Extended
             } else if *source == Source::Passed || deadline.cutoff < latest_write {
                 State::Past
@@ -209,7 +211,7 @@ impl Timeline {
         passed.dedup();
         passed.drain(..passed.len().saturating_sub(PASSED_MAX));
         self.remove_past(draft);
-        if !passed.is_empty() {
+        if !passed.is_empty() && !seeded_bug("deadline-not-kept") {
             draft.put_encoded(Part::Passed, &passed);
         }
         self.0.extend(passed.into_iter().map(|deadline| Entry {
@@ -240,7 +242,7 @@ impl Timeline {
     }
 
     fn is_obsolete(&self, entry: &Entry) -> bool {
-        let ends_no_later = |past: &Deadline| entry.deadline.lifetime.deadline_ms <= past.lifetime.deadline_ms;
+        let ends_no_later = |past: &Deadline| entry.deadline.cutoff <= past.cutoff;
         match entry.state {
             State::Past => true,
             State::Extended => entry.source == Source::Passed || self.in_state(State::Past).any(ends_no_later),

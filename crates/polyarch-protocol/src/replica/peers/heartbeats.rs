@@ -32,7 +32,7 @@ impl Peers {
     pub(in crate::replica) fn applied_sets_mut(&mut self) -> impl Iterator<Item = &mut AppliedSet> {
         self.sessions.values_mut().flat_map(|session| {
             let heard = session.heartbeat.as_mut().map(|heartbeat| &mut heartbeat.applied);
-            heard.into_iter().chain(&mut session.first_applied)
+            heard.into_iter().chain(&mut session.first_applied).chain(&mut session.load_target)
         })
     }
 

@@ -33,12 +33,11 @@ impl<S: Storage> Replica<S> {
             let Some(heartbeat) = &session.heartbeat else { continue };
             // A new member of release 0.3 sends digests, and only its status shows that it is still catching up.
             let status = self.catalog.member(session.server_id).map(|member| member.status);
-            if heartbeat.digest.is_none() || matches!(status, None | Some(MemberStatus::Joining)) {
-                session.first_applied = None;
-                continue;
+            // The target stays, because a busy member also sends heartbeats without a digest.
+            if heartbeat.digest.is_some() && !matches!(status, None | Some(MemberStatus::Joining)) {
+                session.load_target.get_or_insert_with(|| heartbeat.applied.clone());
             }
-            let target = session.first_applied.get_or_insert_with(|| heartbeat.applied.clone());
-            if self.durable.applied.includes_all(target) {
+            if session.load_target.as_ref().is_some_and(|target| self.durable.applied.includes_all(target)) {
                 self.peers.is_loading = false;
                 self.peers.gossip.changed = true;
             }

@@ -46,6 +46,8 @@ pub(in crate::replica) struct PeerSession {
     pub(super) base: Option<Arc<Base>>,
     /// What the peer had when the link came up: with that applied, this node has caught up.
     pub(in crate::replica) first_applied: Option<AppliedSet>,
+    /// While this node is loading: what the peer had when it first showed that it has the cluster's data.
+    pub(super) load_target: Option<AppliedSet>,
     /// What this node had when the link came up.
     own_first_applied: AppliedSet,
     pub(in crate::replica) clock: ClockOffset,
@@ -86,6 +88,7 @@ impl PeerSession {
             heartbeat: None,
             base: None,
             first_applied: None,
+            load_target: None,
             own_first_applied: AppliedSet::new(),
             clock: ClockOffset::default(),
             equal: None,
