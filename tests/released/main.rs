@@ -99,7 +99,7 @@ fn use_gated_features(cluster: &Cluster, name: &str) {
         "keyspace truncate NAME --yes",
         "keyspace drop NAME --yes",
         "keyspace create NAME-certified --kind lww --certified",
-        "user add NAME --role read",
+        "user add NAME --role operate",
     ];
     let key = cluster.polyarch(["id", "next", "--scheme", "uuid7"]).ok().text();
     for command in commands {
