@@ -89,7 +89,7 @@ impl Head {
     pub(super) fn delete(&mut self) {
         let can_be_added_to = self.string().is_none_or(|value| parse_integer(&value).is_some());
         let has_deadline = !self.timeline.is_released_format() && self.timeline.deadline_ms() != Some(NEVER);
-        if can_be_added_to && has_deadline && !seeded_bug("deadline-not-kept") {
+        if can_be_added_to && has_deadline {
             self.clear_values();
         } else {
             self.clear();

@@ -105,7 +105,8 @@ impl Deadline {
 
 impl Timeline {
     pub(super) fn of(draft: &Draft) -> Self {
-        if draft.record.fields().len() == 1 && draft.has(Part::Value) {
+        // With the seeded bug, the rules of 0.3 apply, under which only the kept copy protects a deadline.
+        if (draft.record.fields().len() == 1 && draft.has(Part::Value)) || seeded_bug("deadline-not-kept") {
             return Self::default();
         }
         let mut deadlines = Vec::new();
@@ -211,7 +212,7 @@ impl Timeline {
         passed.dedup();
         passed.drain(..passed.len().saturating_sub(PASSED_MAX));
         self.remove_past(draft);
-        if !passed.is_empty() && !seeded_bug("deadline-not-kept") {
+        if !passed.is_empty() {
             draft.put_encoded(Part::Passed, &passed);
         }
         self.0.extend(passed.into_iter().map(|deadline| Entry {
