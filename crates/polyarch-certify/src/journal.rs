@@ -16,7 +16,8 @@ use polyarch_store::log::{Log, LogConfig, LogError};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::types::{Entry, LogId, StoredMembership, Summary, Vote, decode, encode};
+use crate::format::{self, decode, encode};
+use crate::types::{Entry, LogId, StoredMembership, Summary, Vote};
 use crate::{Host, VoterConfig};
 
 /// What an entry counts for in addition to its write sets.
@@ -28,13 +29,16 @@ const JOBS_MAX: usize = 1_024;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(crate) group: Option<Dot>,
+    #[serde(with = "format")]
     pub(crate) vote: Option<Vote>,
+    #[serde(with = "format")]
     pub(crate) purged: Option<LogId>,
     pub(crate) snapshot: Option<Summary>,
     /// Whether the log has every entry that this server has ever acknowledged, unless the disk was restored.
     pub(crate) is_verified: bool,
     /// A committed entry that follows all committed entries which the last invitation removed from this log. A candidate
     /// must have it to get this voter's support.
+    #[serde(with = "format")]
     pub(crate) floor: Option<LogId>,
 }
 
@@ -42,7 +46,7 @@ pub(crate) struct Header {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Record {
     Header(Header),
-    Entry(Entry),
+    Entry(#[serde(with = "format")] Entry),
     /// Removes the entries from this index on.
     Truncate(u64),
     /// Removes all entries and replaces the header, atomically.

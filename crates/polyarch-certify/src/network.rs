@@ -18,10 +18,11 @@ use polyarch_protocol::voter::FromVoter;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
+use crate::format::{self, decode, encode};
 use crate::journal::entry_bytes;
 use crate::machine::Snapshot;
 use crate::restart::Report;
-use crate::types::{LogId, Outbox, Summary, Types, Vote, decode, encode, server_id};
+use crate::types::{LogId, Outbox, Summary, Types, Vote, server_id};
 
 /// The transfer rate that a first attempt allows for: 8 Mbit/s. It halves with each timeout, down to 1/32.
 const BYTES_PER_MS: u64 = 1_000;
@@ -36,11 +37,11 @@ pub(crate) enum Message {
 /// Variants are appended only.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
-    Append(AppendEntriesRequest<Types>),
-    Vote(VoteRequest<Types>),
-    PreVote(VoteRequest<Types>),
-    Snapshot(Vote, Summary),
-    Transfer(TransferLeaderRequest<Types>),
+    Append(#[serde(with = "format")] AppendEntriesRequest<Types>),
+    Vote(#[serde(with = "format")] VoteRequest<Types>),
+    PreVote(#[serde(with = "format")] VoteRequest<Types>),
+    Snapshot(#[serde(with = "format")] Vote, Summary),
+    Transfer(#[serde(with = "format")] TransferLeaderRequest<Types>),
     /// Requests the recipient's state on disk.
     Report,
     /// Makes a member that is not in the group start with an empty log.
@@ -50,6 +51,7 @@ pub(crate) enum Request {
         /// The version of the configuration that does not have the recipient yet.
         version: Option<(u64, u64)>,
         /// An entry that the sender has committed since that report.
+        #[serde(with = "format")]
         floor: LogId,
     },
 }
@@ -59,10 +61,10 @@ pub(crate) enum Request {
 pub(crate) enum Response {
     /// The recipient cannot serve the request now.
     Unavailable,
-    Append(AppendEntriesResponse<Types>),
-    Vote(VoteResponse<Types>),
-    Snapshot(SnapshotResponse<Types>),
-    Transfer(TransferLeaderResponse<Types>),
+    Append(#[serde(with = "format")] AppendEntriesResponse<Types>),
+    Vote(#[serde(with = "format")] VoteResponse<Types>),
+    Snapshot(#[serde(with = "format")] SnapshotResponse<Types>),
+    Transfer(#[serde(with = "format")] TransferLeaderResponse<Types>),
     Report(Report),
     Invited,
 }

@@ -1,5 +1,4 @@
-//! The Raft messages and log records of 0.3.0. Their layout comes from `openraft`'s types, so an update of that crate
-//! could change it unnoticed.
+//! The Raft messages and log records of 0.3.0.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -15,10 +14,11 @@ use polyarch_crdt::{Dot, Origin};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::format::{decode, encode};
 use crate::journal::{Header, Record};
 use crate::network::{Message, Request, Response};
 use crate::restart::Report;
-use crate::types::{Batch, Entry, LogId, StoredMembership, Summary, Types, Vote, decode, encode, voter_set};
+use crate::types::{Batch, Entry, LogId, StoredMembership, Summary, Types, Vote, voter_set};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released/fixtures/0.3.0/messages");
 

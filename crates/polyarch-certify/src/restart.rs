@@ -16,6 +16,7 @@ use polyarch_protocol::certification::VoterSet;
 use polyarch_protocol::voter::Group;
 use serde::{Deserialize, Serialize};
 
+use crate::format;
 use crate::journal::Contents;
 use crate::types::{LogId, voter_set};
 
@@ -25,6 +26,7 @@ pub(crate) struct Report {
     /// Identifies the member's process and its last invitation.
     pub(crate) nonce: u64,
     pub(crate) term: u64,
+    #[serde(with = "format")]
     pub(crate) last: Option<LogId>,
     /// The newest configuration that the member knows.
     pub(crate) voters: VoterSet,

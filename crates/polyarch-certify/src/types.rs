@@ -12,9 +12,9 @@ use openraft_rt::deterministic_rng::DeterministicRng;
 use polyarch_crdt::Dot;
 use polyarch_protocol::certification::VoterSet;
 use polyarch_protocol::voter::FromVoter;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::format;
 use crate::machine::Machine;
 
 pub(crate) type Runtime = DeterministicRng<TokioRuntime>;
@@ -38,9 +38,6 @@ pub(crate) type StoredMembership = StoredMembershipOf<Types>;
 
 /// Passes a message to the replica.
 pub(crate) type Outbox = Arc<dyn Fn(FromVoter) + Send + Sync>;
-
-/// The first byte of every message and log record.
-const VERSION: u8 = 1;
 
 /// The content of a log entry: consecutive write sets of one leadership.
 #[derive(Clone, Serialize, Deserialize)]
@@ -73,7 +70,9 @@ impl fmt::Debug for Batch {
 /// What committed entries add up to. It is also the whole content of a Raft snapshot, because the replica has the data.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Summary {
+    #[serde(with = "format")]
     pub(crate) log_id: Option<LogId>,
+    #[serde(with = "format")]
     pub(crate) membership: StoredMembership,
     /// The last write set that took effect.
     pub(crate) last: Option<Dot>,
@@ -89,17 +88,4 @@ pub(crate) fn voter_set(stored: &StoredMembership) -> VoterSet {
     let nodes: BTreeSet<u32> = stored.membership().nodes().map(|(id, _)| server_id(*id)).collect();
     let version = stored.log_id().map(|log_id| (log_id.leader_id.term, log_id.index));
     VoterSet { version, learners: &nodes - &voters, voters }
-}
-
-pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
-    let mut bytes = vec![VERSION];
-    polyarch_crdt::append_encoded(value, &mut bytes);
-    bytes
-}
-
-pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    match postcard::take_from_bytes(bytes.strip_prefix(&[VERSION])?) {
-        Ok((value, [])) => Some(value),
-        _ => None,
-    }
 }
