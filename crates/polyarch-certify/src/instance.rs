@@ -9,19 +9,25 @@ use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics, ServerState, SnapshotPolicy};
 use polyarch_protocol::voter::{Group, VoterLag, VoterRole, VoterStatus};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::VoterConfig;
 use crate::journal::Journal;
 use crate::leader::leading_term;
 use crate::machine::Machine;
-use crate::network::{Network, Request, Response};
+use crate::messages::{Request, Response};
+use crate::network::Network;
+use crate::peer::Peers;
 use crate::restart::{Report, Reports};
 use crate::types::{LogId, Raft, Types, server_id, voter_set};
 
 /// A follower takes no more entries while its log has this many bytes, which happens if its replica stores nothing.
 const LOG_BYTES_MAX: usize = 128 << 20;
-/// The time between attempts to hand over the leadership, and to pass write sets to a stalled replica.
+/// A leader stops sending entries to the voters that keep its log from being purged, once the log has this many times
+/// [`VoterConfig::log_bytes`]. They catch up by feeds and a snapshot.
+const LAG_FACTOR_MAX: usize = 8;
+/// The time between attempts to pass write sets to a stalled replica.
 const RETRY: Duration = Duration::from_secs(1);
 
 pub(crate) struct Instance {
@@ -35,6 +41,12 @@ pub(crate) struct Instance {
     invited_at: Option<(u64, u64)>,
     /// When the leader's last message arrived.
     contact: Option<Instant>,
+    /// The contact after which this voter last stood for election early.
+    early_election: Option<Instant>,
+    /// The commit index in the leader's last message, and its value at the last tick.
+    leader_commit: Option<LogId>,
+    catch_up_target: Option<LogId>,
+    horizon: watch::Sender<Option<LogId>>,
     /// For each follower: a log index that it has not reached, and since when.
     goals: BTreeMap<u64, (Option<u64>, Instant)>,
     retried: Instant,
@@ -51,6 +63,8 @@ fn raft_config(config: &VoterConfig) -> openraft::Config {
         // Elections and compaction are controlled by `Instance::tick`.
         enable_elect: false,
         enable_leader_restore: Some(false),
+        // An undetected restore of a follower must not stop the leader.
+        allow_log_reversion: Some(true),
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::from(u32::MAX),
         ..openraft::Config::default()
@@ -67,9 +81,24 @@ impl Instance {
         invited_at: Option<(u64, u64)>,
     ) -> Result<Self, String> {
         let raft_config = Arc::new(raft_config(config).validate().map_err(|error| error.to_string())?);
-        let raft = Raft::new(config.server_id.into(), raft_config, network, journal.clone(), machine.clone()).await;
-        let (raft, config, retried) = (raft.map_err(|error| error.to_string())?, config.clone(), Instant::now());
-        Ok(Self { raft, machine, journal, config, reports, invited_at, contact: None, goals: BTreeMap::new(), retried })
+        let horizon = watch::Sender::new(None);
+        let peers = Peers { network, horizon: horizon.subscribe() };
+        let raft = Raft::new(config.server_id.into(), raft_config, peers, journal.clone(), machine.clone()).await;
+        Ok(Self {
+            raft: raft.map_err(|error| error.to_string())?,
+            machine,
+            journal,
+            config: config.clone(),
+            reports,
+            invited_at,
+            contact: None,
+            early_election: None,
+            leader_commit: None,
+            catch_up_target: None,
+            horizon,
+            goals: BTreeMap::new(),
+            retried: Instant::now(),
+        })
     }
 
     /// Handles a request of another voter's `openraft`. The future yields `None` if it is not served.
@@ -77,12 +106,13 @@ impl Instance {
         let is_served = match &request {
             Request::Append(append) => {
                 self.contact = Some(Instant::now());
+                self.leader_commit = self.leader_commit.max(append.leader_commit);
                 append.entries.is_empty() || self.journal.contents().bytes < LOG_BYTES_MAX
             }
             Request::Vote(vote) | Request::PreVote(vote) => vote.last_log_id >= self.floor(group),
-            Request::Snapshot(_, summary) => self.machine.has_data_of(summary),
+            Request::Snapshot(_, summary) => self.machine.has_data_of(summary) && !self.is_applying(),
             Request::Transfer(transfer) => transfer.to_node_id() != self.raft.node_id() || self.may_campaign(group),
-            Request::Report | Request::Invite { .. } => false,
+            Request::Report | Request::Invite { .. } | Request::Evidence => false,
         };
         let raft = self.raft.clone();
         let response = async move {
@@ -95,10 +125,16 @@ impl Instance {
                     raft.install_full_snapshot(vote, summary.into_snapshot()).await.ok().map(Response::Snapshot)
                 }
                 Request::Transfer(transfer) => raft.handle_transfer_leader(transfer).await.ok().map(Response::Transfer),
-                Request::Report | Request::Invite { .. } => None,
+                Request::Report | Request::Invite { .. } | Request::Evidence => None,
             }
         };
         response.boxed()
+    }
+
+    /// A snapshot would purge the entries that the state machine is about to read.
+    fn is_applying(&self) -> bool {
+        let metrics = self.metrics();
+        metrics.last_applied < metrics.local_committed
     }
 
     /// Replaces a report of the restart check. Entries that were never committed can vanish with a restored disk, and no
@@ -120,7 +156,7 @@ impl Instance {
         self.reports.is_none() && last >= self.floor(group) && group.can_lead
     }
 
-    fn metrics(&self) -> RaftMetrics<Types> {
+    pub(crate) fn metrics(&self) -> RaftMetrics<Types> {
         self.raft.metrics().borrow_watched().clone()
     }
 
@@ -138,17 +174,18 @@ impl Instance {
         let metrics = self.metrics();
         metrics.running_state.as_ref().map_err(ToString::to_string)?;
         let last = self.journal.contents().last_log_id();
-        if self.reports.take_if(|reports| last >= reports.floor(group)).is_some() {
+        if self.reports.take_if(|reports| reports.are_met(last, group)).is_some() {
             self.journal.update_header(|header| header.is_verified = true).await.map_err(|error| error.to_string())?;
+        }
+        if self.is_election_due(&metrics, group) {
+            self.early_election = self.contact;
+            self.raft.trigger().elect(true).await.map_err(|error| error.to_string())?;
         }
         self.raft.runtime_config().elect(self.may_campaign(group));
         self.compact(&metrics).await.map_err(|error| error.to_string())?;
         if self.retried.elapsed() >= RETRY {
             self.retried = Instant::now();
             self.machine.repeat_if_stalled();
-            if let Some(successor) = successor(&metrics).filter(|_| !group.can_lead) {
-                self.raft.trigger().transfer_leader(successor).await.map_err(|error| error.to_string())?;
-            }
         }
         let mut status = self.status(&metrics);
         if let Some(reports) = self.reports.as_ref().filter(|_| !status.has_leader) {
@@ -157,11 +194,39 @@ impl Instance {
         Ok(status)
     }
 
+    /// `openraft` waits for the lease and then for an election timeout. The first attempt needs only the lease to end.
+    /// The voters take turns, so that they do not split the vote.
+    fn is_election_due(&self, metrics: &RaftMetrics<Types>, group: &Group) -> bool {
+        let is_before = |voter: &u64| *voter < metrics.id && Some(*voter) != metrics.current_leader;
+        let turn = metrics.membership_config.voter_ids().filter(is_before).count() as u32;
+        let delay = self.config.lease() + self.config.heartbeat / 20 + self.config.heartbeat * 2 * turn / 5;
+        metrics.state == ServerState::Follower
+            && metrics.vote.committed
+            && self.contact != self.early_election
+            && self.contact.is_some_and(|at| at.elapsed() >= delay)
+            && self.may_campaign(group)
+            && self.journal.slow_sync().is_none()
+    }
+
+    /// Whether this voter votes without restriction, and has what its leader had committed at the previous call.
+    pub(crate) fn has_caught_up(&mut self) -> bool {
+        let metrics = self.metrics();
+        let target = std::mem::replace(&mut self.catch_up_target, self.leader_commit);
+        let is_current = target.is_some() && metrics.last_applied >= target && self.reports.is_none();
+        is_current || leading_term(&metrics, self.config.lease()).is_some()
+    }
+
     /// Purges only up to the snapshot before the last, so that a follower that is slightly behind needs none.
     async fn compact(&self, metrics: &RaftMetrics<Types>) -> Result<(), openraft::errors::Fatal<Types>> {
         let bytes = self.journal.contents().bytes;
         match metrics.snapshot.filter(|_| metrics.snapshot > metrics.purged) {
-            Some(snapshot) if bytes >= 2 * self.config.log_bytes => self.raft.trigger().purge_log(snapshot.index).await,
+            Some(snapshot) if bytes >= 2 * self.config.log_bytes => {
+                self.raft.trigger().purge_log(snapshot.index).await?;
+                if bytes >= LAG_FACTOR_MAX * self.config.log_bytes {
+                    self.horizon.send_replace(Some(snapshot));
+                }
+                Ok(())
+            }
             None if bytes >= self.config.log_bytes && metrics.last_applied > metrics.snapshot => {
                 self.raft.trigger().snapshot().await
             }
@@ -201,11 +266,4 @@ impl Instance {
         lag.lag_ms = goal.1.elapsed().max(overdue).as_millis() as u64;
         lag
     }
-}
-
-/// The other voter that has most of this leader's log.
-fn successor(metrics: &RaftMetrics<Types>) -> Option<u64> {
-    let matched = metrics.replication.as_ref()?;
-    let others = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id);
-    others.max_by_key(|id| (matched.get(id).copied(), metrics.heartbeat.as_ref().map(|acks| acks.get(id).copied())))
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::EntryPayload;
 use parking_lot::{Mutex, MutexGuard};
@@ -16,7 +17,9 @@ use polyarch_store::log::{Log, LogConfig, LogError};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::evidence::{Position, Seen};
 use crate::format::{self, decode, encode};
+use crate::sync_timer::SyncTimer;
 use crate::types::{Entry, LogId, StoredMembership, Summary, Vote};
 use crate::{Host, VoterConfig};
 
@@ -51,6 +54,8 @@ pub(crate) enum Record {
     Truncate(u64),
     /// Removes all entries and replaces the header, atomically.
     Reset(Header),
+    /// Replaces the evidence. Every header is followed by one, so its segment need not be kept.
+    Evidence(Seen),
 }
 
 impl Record {
@@ -61,6 +66,7 @@ impl Record {
             Self::Entry(entry) => 0..entry.log_id.index,
             Self::Truncate(index) => 0..*index,
             Self::Reset(_) => 0..0,
+            Self::Evidence(_) => 0..u64::MAX,
         }
     }
 }
@@ -86,13 +92,19 @@ pub(crate) struct Contents {
     pub(crate) entries: BTreeMap<u64, Entry>,
     /// The size of the entries.
     pub(crate) bytes: usize,
+    pub(crate) evidence: Seen,
 }
 
 impl Contents {
     fn apply(&mut self, record: Record) {
         trim(&mut self.entries, &record.kept(), |entry| self.bytes -= entry_bytes(&entry));
         match record {
-            Record::Header(header) | Record::Reset(header) => self.header = header,
+            Record::Header(header) => self.header = header,
+            Record::Reset(header) => {
+                self.header = header;
+                self.evidence.clear();
+            }
+            Record::Evidence(evidence) => self.evidence = evidence,
             Record::Entry(entry) => {
                 self.bytes += entry_bytes(&entry);
                 self.entries.insert(entry.log_id.index, entry);
@@ -103,6 +115,20 @@ impl Contents {
 
     pub(crate) fn last_log_id(&self) -> Option<LogId> {
         self.entries.last_key_value().map(|(_, entry)| entry.log_id).or(self.header.purged)
+    }
+
+    pub(crate) fn term(&self) -> u64 {
+        self.header.vote.map_or(0, |vote| vote.leader_id.term)
+    }
+
+    /// The last entry of the log or of the snapshot.
+    pub(crate) fn last_known(&self) -> Option<LogId> {
+        self.last_log_id().max(self.header.snapshot.as_ref().and_then(|snapshot| snapshot.log_id))
+    }
+
+    /// The floor counts, so that an invitation does not lower the position.
+    pub(crate) fn position(&self) -> Position {
+        Position::new(self.term(), self.last_known().max(self.header.floor))
     }
 
     /// The newest configuration, committed or not.
@@ -128,6 +154,7 @@ enum Job {
 pub(crate) struct Journal {
     contents: Arc<Mutex<Contents>>,
     jobs: mpsc::UnboundedSender<Job>,
+    timer: Arc<Mutex<SyncTimer>>,
 }
 
 impl Journal {
@@ -145,8 +172,14 @@ impl Journal {
         let open = move || opener.open_files(create)?.map(|files| Writer::open(files, log_config)).transpose();
         let Some((writer, contents)) = host.run_blocking(open).await.ok_or_else(closed)?? else { return Ok(None) };
         let (jobs, queue) = mpsc::unbounded_channel();
-        tokio::spawn(writer.run(host.clone(), queue));
-        Ok(Some(Self { contents: Arc::new(Mutex::new(contents)), jobs }))
+        let timer = Arc::<Mutex<SyncTimer>>::default();
+        tokio::spawn(writer.run(host.clone(), queue, timer.clone()));
+        Ok(Some(Self { contents: Arc::new(Mutex::new(contents)), jobs, timer }))
+    }
+
+    /// The duration of a recent sync, if the disk is slow.
+    pub(crate) fn slow_sync(&self) -> Option<Duration> {
+        self.timer.lock().slow_sync()
     }
 
     pub(crate) fn contents(&self) -> MutexGuard<'_, Contents> {
@@ -177,9 +210,18 @@ impl Journal {
         let changed = |contents: &Contents| {
             let mut header = contents.header.clone();
             change(&mut header);
-            vec![Record::Header(header)]
+            let mut records = vec![Record::Header(header)];
+            if !contents.evidence.is_empty() {
+                records.push(Record::Evidence(contents.evidence.clone()));
+            }
+            records
         };
         self.write(changed).await
+    }
+
+    /// Waits until all earlier changes are on disk.
+    pub(crate) fn synced(&self) -> impl Future<Output = io::Result<()>> + Send + use<> {
+        self.write(|_| Vec::new())
     }
 
     /// Returns when the files are no longer written.
@@ -226,7 +268,7 @@ impl<F: Files> Writer<F> {
         match record {
             Record::Header(_) | Record::Reset(_) => self.header_at = at,
             Record::Entry(entry) => _ = self.entries_at.insert(entry.log_id.index, at),
-            Record::Truncate(_) => {}
+            Record::Truncate(_) | Record::Evidence(_) => {}
         }
     }
 
@@ -244,7 +286,12 @@ impl<F: Files> Writer<F> {
     }
 
     /// Writes until the journal is closed or a write fails.
-    async fn run<H: Host>(mut self, host: Arc<H>, mut queue: mpsc::UnboundedReceiver<Job>) {
+    async fn run<H: Host>(
+        mut self,
+        host: Arc<H>,
+        mut queue: mpsc::UnboundedReceiver<Job>,
+        timer: Arc<Mutex<SyncTimer>>,
+    ) {
         let (mut jobs, mut is_closed) = (Vec::new(), false);
         while !is_closed && queue.recv_many(&mut jobs, JOBS_MAX).await > 0 {
             let (mut records, mut waiting) = (Vec::new(), Vec::new());
@@ -257,8 +304,16 @@ impl<F: Files> Writer<F> {
                     Job::Close => is_closed = true,
                 }
             }
+            // Without records there is no sync, which says nothing about the disk.
+            let is_timed = !records.is_empty();
+            if is_timed {
+                timer.lock().begin();
+            }
             let Some((result, writer)) = host.run_blocking(move || (self.write(&records), self)).await else { return };
             self = writer;
+            if is_timed {
+                timer.lock().end();
+            }
             is_closed |= result.is_err();
             let result = || result.as_ref().copied().map_err(|error| io::Error::other(error.to_string()));
             waiting.into_iter().for_each(|done| done(result()));

@@ -9,17 +9,25 @@
 //! **Architecture Invariant:** this crate reaches disks and peers only through its [`Host`], and draws all randomness
 //! from [`VoterConfig::seed`]. On a paused single-threaded runtime it is deterministic.
 
+mod evidence;
 mod format;
+mod handover;
+mod health;
+mod inquiries;
 mod instance;
 mod journal;
 mod leader;
 mod log_store;
 mod machine;
 mod membership;
+mod messages;
 mod network;
+mod peer;
+mod pipeline;
 #[cfg(test)]
 mod released_formats;
 mod restart;
+mod sync_timer;
 mod types;
 mod voter;
 
@@ -53,6 +61,18 @@ pub trait Host: Send + Sync + 'static {
     fn send(&self, group: Dot, message: FromVoter);
 }
 
+/// Whom a voter that has a Raft log waits for after a start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RestartRule {
+    /// A majority, unless a member has evidence of a restore. The default.
+    Majority,
+    /// All other voters.
+    AllVoters,
+    /// No other voter.
+    TrustDisk,
+}
+
 /// A voter's settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -62,10 +82,10 @@ pub struct VoterConfig {
     /// A random number that is new for each process.
     pub seed: u64,
     /// The time between a leader's heartbeats, which must exceed the round-trip time between voters. An election starts
-    /// after 4 to 5.2 times this without a heartbeat. Default 500 ms.
+    /// after about 3 times this without a heartbeat. Default 500 ms.
     pub heartbeat: Duration,
-    /// Whether a restart skips the check with the other voters. Default false.
-    pub trusts_disk: bool,
+    /// Whom the voter waits for after a restart.
+    pub restart_rule: RestartRule,
     /// The Raft log is compacted to about this size when it has twice as much. Default 4 MiB.
     pub log_bytes: usize,
 }
@@ -73,7 +93,13 @@ pub struct VoterConfig {
 impl VoterConfig {
     /// The default settings.
     pub fn new(server_id: u32, seed: u64) -> Self {
-        Self { server_id, seed, heartbeat: Duration::from_millis(500), trusts_disk: false, log_bytes: 4 << 20 }
+        Self {
+            server_id,
+            seed,
+            heartbeat: Duration::from_millis(500),
+            restart_rule: RestartRule::Majority,
+            log_bytes: 4 << 20,
+        }
     }
 
     /// How long a follower supports its leader without a heartbeat, and a leader leads without a majority's response.

@@ -9,7 +9,8 @@ use polyarch_protocol::certification::VoterSet;
 use polyarch_protocol::voter::{FromVoter, VoterChange};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::network::{Network, Request, Response};
+use crate::messages::{Request, Response};
+use crate::network::Network;
 use crate::types::{Outbox, Raft, server_id, voter_set};
 
 const POLL: Duration = Duration::from_millis(20);

@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 
 use crate::format::{decode, encode};
 use crate::journal::{Header, Record};
-use crate::network::{Message, Request, Response};
+use crate::messages::{Message, Request, Response};
 use crate::restart::Report;
 use crate::types::{Batch, Entry, LogId, StoredMembership, Summary, Types, Vote, voter_set};
 

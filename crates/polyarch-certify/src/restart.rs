@@ -1,20 +1,23 @@
 //! The restart check.
 //!
-//! Raft assumes that a voter never forgets a vote or an entry, but a process cannot distinguish a restart from a start on
-//! an old disk image. At each start a voter therefore:
+//! Raft assumes that a voter never forgets a vote or an entry, which a start on an old disk image violates. A voter that
+//! *may have been restored* therefore:
 //!
 //! 1. stays out of Raft until all other voters have reported their term and their last entry;
 //! 2. stores the greatest term plus one, which voids its old votes and deposes a leader that counts on its old entries;
 //! 3. supports no candidate, itself included, whose last entry is below the greatest that was reported.
 //!
-//! Rejected: reports from a majority. The restored voter was itself part of the majority that had an entry.
+//! A voter against which there is no [evidence](crate::evidence) needs only a majority, and starts no new term. Members can
+//! lose their newest evidence in a crash, so it still applies step 3 for a limited time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use polyarch_crdt::seeded_bug;
 use polyarch_protocol::certification::VoterSet;
 use polyarch_protocol::voter::Group;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use crate::format;
 use crate::journal::Contents;
@@ -34,11 +37,11 @@ pub(crate) struct Report {
 
 impl Report {
     pub(crate) fn of(contents: &Contents, group: &Group, nonce: u64) -> Self {
-        let (header, logged) = (&contents.header, voter_set(&contents.membership()));
+        let logged = voter_set(&contents.membership());
         Self {
             nonce,
-            term: header.vote.map_or(0, |vote| vote.leader_id.term),
-            last: contents.last_log_id().max(header.snapshot.as_ref().and_then(|snapshot| snapshot.log_id)),
+            term: contents.term(),
+            last: contents.last_known(),
             voters: if logged.version >= group.voters.version { logged } else { group.voters.clone() },
         }
     }
@@ -46,36 +49,71 @@ impl Report {
 
 /// The reports that a voter has received since its start, including its own.
 #[derive(Debug, Default)]
-pub(crate) struct Reports(BTreeMap<u32, Report>);
+pub(crate) struct Reports {
+    reports: BTreeMap<u32, Report>,
+    /// Since when a majority of the voters has reported.
+    majority_since: Option<Instant>,
+    /// When the floor ceases to apply. `None` if the voter may have been restored.
+    expires: Option<Instant>,
+}
 
 impl Reports {
     pub(crate) fn insert(&mut self, server_id: u32, report: Report) {
-        self.0.insert(server_id, report);
+        self.reports.insert(server_id, report);
     }
 
-    /// The members whose report is still needed.
+    fn newest_voters<'a>(&'a self, group: &'a Group) -> &'a VoterSet {
+        let known = self.reports.values().map(|report| &report.voters).chain([&group.voters]);
+        known.max_by_key(|voters| voters.version).unwrap_or(&group.voters)
+    }
+
+    /// Whether a majority has reported, and the other voters have had `grace` to do so too.
+    pub(crate) fn has_majority(&mut self, group: &Group, grace: Duration) -> bool {
+        let voters = &self.newest_voters(group).voters;
+        let reported = voters.iter().filter(|voter| self.reports.contains_key(voter)).count();
+        if 2 * reported <= voters.len() || seeded_bug("restarted-voter-awaits-all") {
+            self.majority_since = None;
+            return false;
+        }
+        self.majority_since.get_or_insert_with(Instant::now).elapsed() >= grace
+    }
+
+    /// Limits the floor in time. It can name uncommitted entries of a voter that has stopped since.
+    pub(crate) fn expire_after(&mut self, duration: Duration) {
+        self.expires = Some(Instant::now() + duration);
+    }
+
+    /// Whether the floor no longer restricts a voter whose last entry is `last`.
+    pub(crate) fn are_met(&self, last: Option<LogId>, group: &Group) -> bool {
+        last >= self.floor(group) || self.expires.is_some_and(|expires| Instant::now() >= expires)
+    }
+
+    /// The members that have not reported.
     pub(crate) fn awaited(&self, group: &Group) -> BTreeSet<u32> {
-        let known = self.0.values().map(|report| &report.voters).chain([&group.voters]);
-        let nodes = known.max_by_key(|voters| voters.version).map(VoterSet::nodes).unwrap_or_default();
+        let nodes = self.newest_voters(group).nodes();
         // The image of a sole voter may be older than the other voters, and then only other members know of them.
         let asked = if nodes.len() > 1 { nodes } else { &nodes | &group.members };
-        asked.into_iter().filter(|member| !self.0.contains_key(member) && !group.excused.contains(member)).collect()
+        asked
+            .into_iter()
+            .filter(|member| !self.reports.contains_key(member) && !group.excused.contains(member))
+            .collect()
     }
 
     /// The members that reported entries after `last`, without which this voter cannot be elected.
     pub(crate) fn ahead_of(&self, last: Option<LogId>, group: &Group) -> Vec<u32> {
-        let ahead = self.0.iter().filter(|(member, report)| report.last > last && !group.excused.contains(member));
+        let ahead =
+            self.reports.iter().filter(|(member, report)| report.last > last && !group.excused.contains(member));
         ahead.map(|(member, _)| *member).collect()
     }
 
-    /// A term in which this server has certainly not voted.
-    pub(crate) fn unused_term(&self) -> u64 {
-        self.0.values().map(|report| report.term).max().unwrap_or(0) + 1
+    /// The greatest term in which this server can have voted for a member that has reported.
+    pub(crate) fn term(&self) -> u64 {
+        self.reports.values().map(|report| report.term).max().unwrap_or(0)
     }
 
     /// The least last entry that a candidate must have.
     pub(crate) fn floor(&self, group: &Group) -> Option<LogId> {
-        let counted = self.0.iter().filter(|(member, _)| !group.excused.contains(member));
+        let counted = self.reports.iter().filter(|(member, _)| !group.excused.contains(member));
         counted.filter_map(|(_, report)| report.last).max().filter(|_| !seeded_bug("restored-voter-votes-for-anyone"))
     }
 }
@@ -96,7 +134,15 @@ mod tests {
 
     fn group(excused: &[u32]) -> Group {
         let (id, excused) = (Dot::new(Origin::new(1, 1), 1), excused.iter().copied().collect());
-        Group { id, voters: VoterSet::default(), members: (1..=5).collect(), excused, can_lead: true }
+        Group {
+            id,
+            voters: VoterSet::default(),
+            members: (1..=5).collect(),
+            excused,
+            unreachable: BTreeSet::new(),
+            can_lead: true,
+            keeps_evidence: true,
+        }
     }
 
     #[test]
@@ -107,6 +153,19 @@ mod tests {
         reports.insert(2, report(5, 40, &[1, 2, 4]));
         assert_eq!(reports.awaited(&group(&[])), [4].into());
         assert_eq!(reports.awaited(&group(&[4])), [].into());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_majority_counts_once_the_others_have_had_time_to_report() {
+        let grace = Duration::from_secs(1);
+        let mut reports = Reports::default();
+        reports.insert(1, report(2, 10, &[1, 2, 3]));
+        reports.insert(4, report(2, 10, &[1, 2, 3]));
+        assert!(!reports.has_majority(&group(&[]), Duration::ZERO));
+        reports.insert(2, report(2, 10, &[1, 2, 3]));
+        assert!(!reports.has_majority(&group(&[]), grace));
+        tokio::time::advance(grace).await;
+        assert!(reports.has_majority(&group(&[]), grace));
     }
 
     #[test]
@@ -123,7 +182,7 @@ mod tests {
         reports.insert(2, report(5, 40, &[1, 2]));
         assert_eq!(reports.floor(&group(&[])), Some(log_id::<Types>(5, 1, 40)));
         assert_eq!(reports.floor(&group(&[2])), Some(log_id::<Types>(2, 1, 10)));
-        assert_eq!(reports.unused_term(), 6);
+        assert_eq!(reports.term(), 5);
         let own = Some(log_id::<Types>(2, 1, 10));
         assert_eq!((reports.ahead_of(own, &group(&[])), reports.ahead_of(own, &group(&[2]))), (vec![2], vec![]));
     }

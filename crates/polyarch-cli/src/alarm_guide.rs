@@ -389,6 +389,13 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         action: "Upgrade this node. If both run the same version, keep both logs for a bug report.",
     },
     AlarmGuide {
+        name: "voter-disk-slow",
+        meaning: "Consecutive syncs of the node's Raft log have each taken over 500 ms, and 2.5 seconds in total.",
+        risk: "Nothing. A leader hands over to another voter, and commits do not wait for one slow follower.",
+        action: "Check the disk of the node's data directory. To replace the voter, run `polyarch certify voters` \
+            with another member.",
+    },
+    AlarmGuide {
         name: "voter-failed",
         meaning: "An error has stopped this node's voter. The node starts the voter again every 10 seconds.",
         risk: "Nothing while a majority of the voters runs.",
@@ -402,5 +409,12 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Nothing, and commits do not wait for it. The group survives one failure less.",
         action: "Check the voter's process, disk and links. To replace it, run `polyarch certify voters` with \
             another member.",
+    },
+    AlarmGuide {
+        name: "voter-restored",
+        meaning: "A member has seen this voter further than its disk is, so the disk was restored from an image.",
+        risk: "Nothing if the alarm appears at the start. If the voter had already voted, committed transactions can \
+            be missing from the group, which raises `certified-branch`.",
+        action: "Start all voters. The voter catches up once each of them has responded.",
     },
 ];

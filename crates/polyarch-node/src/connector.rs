@@ -132,6 +132,12 @@ impl Connector {
         self.0.availability.get()
     }
 
+    /// Whether the keyspace of this name is certified.
+    pub fn is_certified(&self, keyspace: &str) -> bool {
+        let catalog = self.0.catalog.borrow();
+        catalog.keyspace(keyspace).is_some_and(|(id, _)| catalog.certification().certifies(id))
+    }
+
     /// The node's server id.
     pub fn server_id(&self) -> u32 {
         self.0.server_id

@@ -19,9 +19,9 @@ use crate::channels::link::Targets;
 use crate::channels::{ToDriver, ToDriverSender};
 use crate::config::NodeConfig;
 use crate::config::derived::{now, replica_config, store_config, transport_config};
-use crate::config::settings::NodeSettings;
+use crate::config::settings::{NodeSettings, RestartCheck};
 use crate::connector::Connector;
-use crate::driver::{Committer, Driver};
+use crate::driver::{Committer, Driver, hand_over};
 use crate::error::StartError;
 use crate::events::EventLog;
 use crate::host::{Host, LineCounter, descriptors};
@@ -158,7 +158,8 @@ impl Node {
         let mut markers = Markers::open(&config.data_dir, identity, settings.cluster.restart_check)?;
         let coordination = CoordinationConfig {
             has_peers: !config.other_peers().is_empty(),
-            is_confirmed: markers.confirmed().is_some(),
+            is_confirmed: markers.confirmed().is_some() && settings.cluster.restart_check == RestartCheck::TrustDisk,
+            was_confirmed: markers.confirmed().is_some(),
             confirmed_tenures: markers.confirmed().unwrap_or_default().to_vec(),
             confirms_early: true,
             expiry_grace_ms: u64::from(settings.cluster.expiry_grace_hours) * 3_600_000,
@@ -312,7 +313,9 @@ impl Node {
     }
 
     /// Stops in order: no new connections, what was taken is made durable, links and clients are told.
+    /// A Raft leader first hands over to another voter.
     pub async fn stop(mut self) {
+        hand_over(&self.driver, &self.settings).await;
         self.tasks.drain(..).for_each(|task| task.abort());
         // The driver may have ended already.
         let _ = self.driver.send(ToDriver::Stop);

@@ -42,6 +42,8 @@ impl Published {
 pub(crate) struct View {
     pub(crate) records: Reader,
     pub(crate) availability: SharedAvailability,
+    /// See [`Replica::is_voter_ready`](polyarch_protocol::Replica::is_voter_ready).
+    pub(crate) is_voter_ready: AtomicBool,
     published: RwLock<Published>,
     advanced: watch::Sender<u64>,
     catalog: watch::Sender<Arc<Catalog>>,
@@ -61,6 +63,7 @@ impl View {
             catalog: watch::Sender::new(published.catalog.clone()),
             records,
             availability: SharedAvailability::new(availability),
+            is_voter_ready: AtomicBool::new(false),
             published: RwLock::new(published),
             advanced: watch::Sender::new(0),
             scans,

@@ -48,6 +48,7 @@ impl Bug {
             "owner-ignores-session" => invariants::writes_follow_their_session::NAME,
             "move-without-owner" => invariants::owned_keys_do_not_conflict::NAME,
             "condition-unconfirmed" => invariants::conditional_writes_are_ordered::NAME,
+            "owner-ignores-lost-writes" => invariants::restore_needs_every_member::NAME,
             "id-mark-ignored" => invariants::ids_are_unique::NAME,
             "unanswered-forward-repeated"
             | "retry-unconfirmed"
@@ -94,7 +95,7 @@ impl Bug {
 }
 
 /// All bugs there are.
-pub const BUGS: [Bug; 78] = [
+pub const BUGS: [Bug; 79] = [
     Bug { name: "no-sync", what: "the log says that it is synced and is not" },
     Bug { name: "no-sync-at-recovery", what: "what a start finds in the page cache is taken for durable" },
     Bug {
@@ -189,6 +190,7 @@ pub const BUGS: [Bug; 78] = [
     Bug { name: "owner-ignores-session", what: "an owner runs a forwarded write before it has what the client saw" },
     Bug { name: "move-without-owner", what: "a range is moved by the node that receives the command" },
     Bug { name: "condition-unconfirmed", what: "an owner runs conditional writes before it is confirmed" },
+    Bug { name: "owner-ignores-lost-writes", what: "a majority confirms a node although it shows lost writes of it" },
     Bug { name: "id-mark-ignored", what: "a process issues ids without regard to the blocks of earlier ones" },
     Bug { name: "unanswered-forward-repeated", what: "a forwarded write is sent again when its response is lost" },
     Bug { name: "retry-unconfirmed", what: "a retry without a receipt runs on a node that is not confirmed" },

@@ -49,6 +49,8 @@ pub(crate) enum ToDriver {
     SnapshotFetched(Result<Box<Incoming>, FetchError>),
     /// The result of the running join is there.
     Joined,
+    /// Transfers any Raft leadership, and signals when another voter leads.
+    HandOver(oneshot::Sender<()>),
     /// Sync, and end.
     Stop,
 }

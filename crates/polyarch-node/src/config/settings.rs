@@ -84,10 +84,12 @@ impl Default for ClusterConfig {
 #[non_exhaustive]
 pub enum RestartCheck {
     /// Each process waits for every member before its first exclusive operation.
-    #[default]
     AllMembers,
     /// A confirmation is stored on disk and holds after a restart. Unsafe if a disk image is ever restored.
     TrustDisk,
+    /// A restarted process waits for a majority, and for every member only if one has evidence that its disk was restored.
+    #[default]
+    Majority,
 }
 
 /// `[watch]`

@@ -65,6 +65,7 @@ impl Committer {
 
     pub(super) fn sync(&mut self) -> bool {
         self.markers.raise_format(&self.replica);
+        self.markers.withdraw_confirmation(&self.replica);
         self.synced = Instant::now();
         let synced = self.replica.storage_mut().sync_log();
         self.latencies.syncs.note(self.synced.elapsed());

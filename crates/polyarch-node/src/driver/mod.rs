@@ -50,6 +50,7 @@ use retention::{LogPruner, Retention};
 use salvage::SalvageReplay;
 use snapshots::Snapshots;
 use voter::Voter;
+pub(crate) use voter::hand_over;
 
 /// Inputs after which a group is synced. More would only make the first wait.
 const GROUP_INPUTS_MAX: usize = 4_096;
@@ -220,6 +221,7 @@ impl Driver {
             ToDriver::Pin(pinned) => self.snapshots.request_pin(pinned),
             ToDriver::SnapshotFetched(result) => self.snapshots.fetched(&mut self.committer, result),
             ToDriver::Joined => self.snapshots.joined(&mut self.committer),
+            ToDriver::HandOver(ended) => self.voter.begin_handover(&mut self.committer, ended),
             ToDriver::Stop => return true,
         }
         false
@@ -255,6 +257,7 @@ impl Driver {
         self.committer.update_markers();
         self.publish_availability();
         self.perform();
+        self.voter.publish(&self.committer);
         self.snapshots.go_on_with_snapshots(&mut self.committer, self.checkpoints.is_running());
     }
 

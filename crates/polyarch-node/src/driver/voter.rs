@@ -2,18 +2,22 @@
 
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use polyarch_certify::{Host, VoterConfig};
+use polyarch_certify::{Host, RestartRule, VoterConfig};
 use polyarch_crdt::Dot;
 use polyarch_protocol::Input;
 use polyarch_protocol::voter::{FromVoter, ToVoter};
 use polyarch_store::files::Directory;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
 
-use crate::channels::ToDriverSender;
+use super::Committer;
+use crate::channels::{ToDriver, ToDriverSender};
 use crate::config::settings::{NodeSettings, RestartCheck};
 use crate::random_u64;
 
@@ -21,6 +25,10 @@ use crate::random_u64;
 const RAFT_DIRECTORY: &str = "raft";
 /// How long a stopping node waits for its voter. A runtime that nothing drives would never end it.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How many heartbeats a stopping leader waits for its successor.
+const HANDOVER_HEARTBEATS: u32 = 6;
+/// How long it then runs, to redirect the requests of members that have not learned of the successor yet.
+const HANDOVER_LINGER: Duration = Duration::from_millis(200);
 
 pub(super) struct Voter {
     config: VoterConfig,
@@ -28,15 +36,32 @@ pub(super) struct Voter {
     runtime: Handle,
     /// The voter's inbox, and a channel that closes when the voter has ended.
     running: Option<(UnboundedSender<ToVoter>, mpsc::Receiver<()>)>,
+    /// Signalled when a handover has ended.
+    handover: Option<oneshot::Sender<()>>,
+}
+
+/// Transfers any Raft leadership of a node that is about to stop, and waits a limited time for the successor.
+pub(crate) async fn hand_over(driver: &ToDriverSender, settings: &NodeSettings) {
+    let (sender, ended) = oneshot::channel();
+    // The driver may have ended.
+    let _ = driver.send(ToDriver::HandOver(sender));
+    let limit = Duration::from_millis(settings.cluster.voter_heartbeat_ms) * HANDOVER_HEARTBEATS;
+    if let Ok(Ok(())) = timeout(limit, ended).await {
+        sleep(HANDOVER_LINGER).await;
+    }
 }
 
 impl Voter {
     pub(super) fn new(settings: &NodeSettings, server_id: u32, driver: ToDriverSender) -> Self {
         let mut config = VoterConfig::new(server_id, random_u64());
         config.heartbeat = Duration::from_millis(settings.cluster.voter_heartbeat_ms);
-        config.trusts_disk = settings.cluster.restart_check == RestartCheck::TrustDisk;
+        config.restart_rule = match settings.cluster.restart_check {
+            RestartCheck::Majority => RestartRule::Majority,
+            RestartCheck::AllMembers => RestartRule::AllVoters,
+            RestartCheck::TrustDisk => RestartRule::TrustDisk,
+        };
         let host = NodeHost { directory: settings.config.data_dir.join(RAFT_DIRECTORY), driver };
-        Self { config, host, runtime: Handle::current(), running: None }
+        Self { config, host, runtime: Handle::current(), running: None, handover: None }
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -55,6 +80,21 @@ impl Voter {
         });
         // The runtime may have stopped.
         let _ = inbox.send(message);
+    }
+
+    /// Begins a handover. `ended` is dropped if there is nothing to hand over.
+    pub(super) fn begin_handover(&mut self, committer: &mut Committer, ended: oneshot::Sender<()>) {
+        committer.handle(Input::HandOver);
+        self.handover = Some(ended).filter(|_| committer.replica.is_handing_over());
+    }
+
+    /// Publishes the voter's readiness, and the end of a handover.
+    pub(super) fn publish(&mut self, committer: &Committer) {
+        committer.view.is_voter_ready.store(committer.replica.is_voter_ready(), Ordering::Relaxed);
+        if let Some(ended) = self.handover.take_if(|_| !committer.replica.is_handing_over()) {
+            // The node may have stopped waiting.
+            let _ = ended.send(());
+        }
     }
 
     /// Ends the voter, which must not write once the data directory is unlocked.

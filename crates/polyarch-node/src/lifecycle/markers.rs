@@ -13,7 +13,7 @@ use super::init::{IDENTITY_FILE, NodeIdentity};
 use crate::config::settings::RestartCheck;
 use crate::error::StartError;
 
-/// Exists if a process with `restart_check = "trust-disk"` was confirmed, and lists the confirmed range boundaries.
+/// Exists if a process was confirmed, and lists the confirmed range boundaries. Not with `restart_check = "all-members"`.
 const CONFIRMED_FILE: &str = "confirmed";
 /// The pause after a file could not be written.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
@@ -32,17 +32,17 @@ pub(crate) struct Markers {
 impl Markers {
     /// Reads the markers of a locked data directory.
     pub(crate) fn open(directory: &Path, identity: NodeIdentity, check: RestartCheck) -> Result<Self, StartError> {
-        let trusts_disk = check == RestartCheck::TrustDisk;
-        if !trusts_disk {
+        let is_stored = check != RestartCheck::AllMembers;
+        if !is_stored {
             // An image may be restored before the setting changes back.
             discard_confirmation(directory)?;
         }
         let confirmed = std::fs::read(directory.join(CONFIRMED_FILE)).ok();
-        let stored_version = trusts_disk.then_some(0);
+        let stored_version = is_stored.then_some(0);
         Ok(Self { directory: directory.to_owned(), identity, confirmed, stored_version, failed_at: None })
     }
 
-    /// What the last process had confirmed, if the operator trusts the disk.
+    /// What the last process had confirmed.
     pub(crate) fn confirmed(&self) -> Option<&[u8]> {
         self.confirmed.as_deref()
     }
@@ -59,7 +59,16 @@ impl Markers {
         }
     }
 
-    /// Stores the confirmation if the operator trusts the disk. Call it after the log is synced.
+    /// Removes a confirmation that was lost. Call it before the log is synced, because the recovered writes that prove a
+    /// restore prove nothing to the next process.
+    pub(crate) fn withdraw_confirmation(&mut self, replica: &Replica<DiskStore>) {
+        let has_changed = self.stored_version.is_some_and(|stored| stored != replica.confirmation_version());
+        if has_changed && replica.confirmed_tenures().is_none() {
+            self.store_confirmation(replica);
+        }
+    }
+
+    /// Stores the confirmation. Call it after the log is synced.
     pub(crate) fn store_confirmation(&mut self, replica: &Replica<DiskStore>) {
         let version = replica.confirmation_version();
         if self.stored_version.is_none_or(|stored| stored == version) {
@@ -68,7 +77,7 @@ impl Markers {
         let is_stored = self.attempt(|directory| match replica.confirmed_tenures() {
             None => discard_confirmation(directory),
             // A member is excused for one process only.
-            Some(_) if !replica.is_confirmed_by_all() => Ok(()),
+            Some(_) if replica.has_excused_members() => Ok(()),
             Some(tenures) => {
                 let written =
                     Directory::existing(directory).and_then(|files| files.write_atomically(CONFIRMED_FILE, &tenures));

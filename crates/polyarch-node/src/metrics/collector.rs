@@ -81,6 +81,11 @@ impl Collector {
         collected
     }
 
+    /// Not cached, so that a rolling restart continues without delay.
+    pub(super) fn is_voter_ready(&self) -> bool {
+        self.service.view.is_voter_ready.load(Ordering::Relaxed)
+    }
+
     fn measure(&self, answers: &Answers) -> Collected {
         let measured = Measured {
             cluster: &self.cluster,

@@ -119,7 +119,7 @@ enum Page {
     Metrics,
     /// Whether the driver answers.
     Health,
-    /// Whether clients can write.
+    /// Whether clients can write, and another voter may be stopped.
     Readiness,
 }
 
@@ -158,6 +158,10 @@ async fn answer(page: Result<Page, StatusCode>, collector: Option<&Collector>) -
             response
         }
         (Page::Health, _) => response(StatusCode::OK, "ok\n".to_owned()),
+        (Page::Readiness, None) if !collector.is_voter_ready() => {
+            let reason = "this voter has not caught up since its start; see `polyarch certify status`\n";
+            response(StatusCode::SERVICE_UNAVAILABLE, reason.to_owned())
+        }
         (Page::Readiness, None) => response(StatusCode::OK, "ok\n".to_owned()),
         (Page::Readiness, Some(reason)) => response(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     }

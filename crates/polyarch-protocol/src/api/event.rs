@@ -431,13 +431,23 @@ pub enum Event {
     },
     /// Alarm: this node has been without a leader for some time.
     NoQuorum {
-        /// The members that this node's voter has waited for since its start.
+        /// The members that this node waits for.
         awaited: Vec<u32>,
     },
     /// Alarm: a voter is behind this leader, or does not respond.
     VoterLagging {
         /// The voter.
         server_id: u32,
+    },
+    /// Alarm: the syncs of this voter's Raft log are slow.
+    VoterDiskSlow {
+        /// The duration of a sync, in milliseconds.
+        sync_ms: u64,
+    },
+    /// Alarm: this voter's disk is older than a member has seen it.
+    VoterRestored {
+        /// That member.
+        witness: u32,
     },
     /// Alarm: an error has stopped this node's voter.
     VoterFailed {
@@ -546,6 +556,8 @@ impl Event {
             Self::VotersChanged { .. } => "voters-changed",
             Self::NoQuorum { .. } => "no-quorum",
             Self::VoterLagging { .. } => "voter-lagging",
+            Self::VoterDiskSlow { .. } => "voter-disk-slow",
+            Self::VoterRestored { .. } => "voter-restored",
             Self::VoterFailed { .. } => "voter-failed",
             Self::CertifiedBranch { .. } => "certified-branch",
         }

@@ -22,14 +22,22 @@ impl fmt::Display for Event {
             ),
             Self::NoQuorum { awaited } => write!(
                 f,
-                "this node has waited for the Raft state of {} since its start. Restore the connection, or run \
-                 `polyarch confirm --without {}` on this node if its data directory was not restored",
-                listed(awaited),
-                awaited.iter().map(u32::to_string).collect::<Vec<_>>().join(",")
+                "this node has no quorum and waits for {}. Start what is stopped, or restore the links",
+                listed(awaited)
             ),
             Self::VoterLagging { server_id } => {
                 write!(f, "voter {server_id} is more than 10 s behind the leader, or does not respond")
             }
+            Self::VoterDiskSlow { sync_ms } => write!(
+                f,
+                "the disk of this node's data directory is slow: a sync of the Raft log took {sync_ms} ms. The node \
+                 hands over any leadership; check the disk"
+            ),
+            Self::VoterRestored { witness } => write!(
+                f,
+                "this voter's disk is older than member {witness} has seen it, so it was restored. It votes again once \
+                 all other voters have responded"
+            ),
             Self::VoterFailed { reason } => write!(f, "this node does not vote: {reason}"),
             Self::CertifiedBranch { dot } => write!(
                 f,

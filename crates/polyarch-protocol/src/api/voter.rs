@@ -9,6 +9,7 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot};
 use serde::{Deserialize, Serialize};
 
+use crate::api::refusal::listed;
 use crate::cluster::certification::VoterSet;
 use crate::model::keyspace::KeyspaceId;
 
@@ -23,8 +24,12 @@ pub struct Group {
     pub members: BTreeSet<u32>,
     /// The members that a restarted voter does not wait for: removed ones, and those that an operator excused.
     pub excused: BTreeSet<u32>,
-    /// Whether the replica accepts writes, and so could lead.
+    /// The recorded voters to which no route is known.
+    pub unreachable: BTreeSet<u32>,
+    /// Whether the replica accepts writes and is not about to stop, and so could lead.
     pub can_lead: bool,
+    /// Whether all members remember how far the voters were, which the default restart check needs.
+    pub keeps_evidence: bool,
 }
 
 /// A message from the replica to its voter.
@@ -79,6 +84,8 @@ pub enum FromVoter {
         to: u32,
         /// The encoded message.
         bytes: Bytes,
+        /// Whether the message must not overtake earlier ones.
+        is_ordered: bool,
     },
     /// Committed write sets, in order. They are repeated until the replica has them on disk.
     Committed(Vec<Bytes>),
@@ -106,6 +113,20 @@ pub enum FromVoter {
     ChangeFailed(String),
     /// The voter's state has changed.
     Status(VoterStatus),
+    /// The voter's health has changed.
+    Health(VoterHealth),
+}
+
+/// What a voter contributes to its node's readiness and alarms.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct VoterHealth {
+    /// Whether it votes and has caught up, or no leader could bring it up to date.
+    pub is_ready: bool,
+    /// If the disk is slow: the duration of a sync, in milliseconds.
+    pub slow_sync_ms: Option<u64>,
+    /// Until the voter has caught up after a restore: the member that had seen it further.
+    pub restore_witness: Option<u32>,
 }
 
 /// A node's role in the Raft group.
@@ -154,7 +175,8 @@ pub struct VoterStatus {
     pub term: u64,
     /// Whether it leads a majority, or has recently received a message from a leader.
     pub has_leader: bool,
-    /// After a start: the members that have not responded, or whose reported entries have not arrived.
+    /// After a start: the members that have not responded, or whose reported entries have not arrived. Otherwise, without
+    /// a leader: the voters that are unreachable or do not vote.
     pub awaited: Vec<u32>,
     /// With [`VoterRole::Failed`]: the error.
     pub failure: Option<String>,
@@ -194,4 +216,20 @@ pub struct CertificationView {
     pub keyspaces: Vec<KeyspaceId>,
     /// The state of this node's voter.
     pub voter: VoterStatus,
+}
+
+impl CertificationView {
+    /// Whom the node waits for and what an operator can do, as a sentence. `None` if it waits for no member.
+    pub fn quorum_advice(&self) -> Option<String> {
+        let awaited = Some(&self.voter.awaited).filter(|awaited| !awaited.is_empty())?;
+        let advice = format!("the node waits for {}: start what is stopped, or restore the links", listed(awaited));
+        if self.voter.role != VoterRole::Checking {
+            return Some(format!("{advice}. For a permanent loss, see `polyarch alarms --explain no-quorum`"));
+        }
+        let ids: Vec<String> = awaited.iter().map(u32::to_string).collect();
+        Some(format!(
+            "{advice}. If its data directory was not restored, `polyarch confirm --without {}` on it ends this wait",
+            ids.join(",")
+        ))
+    }
 }

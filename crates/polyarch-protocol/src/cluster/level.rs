@@ -83,6 +83,8 @@ pub enum Feature {
     AccountHistory,
     /// The record that detects any change of ranges that is concurrent with an assignment.
     RangeAssignments,
+    /// Voters that remember how far the others were, so that a restart needs only a majority.
+    RestartEvidence,
 }
 
 impl Feature {
@@ -120,6 +122,7 @@ impl Feature {
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),
             Self::RangeAssignments => (Level::V4, "detecting concurrent assignments of ranges"),
+            Self::RestartEvidence => (Level::V4, "the restart of a voter with a majority"),
         }
     }
 }

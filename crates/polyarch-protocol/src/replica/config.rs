@@ -50,9 +50,11 @@ pub struct CoordinationConfig {
     pub has_peers: bool,
     /// Whether an earlier process was confirmed and the operator trusts the disk. Default false.
     pub is_confirmed: bool,
-    /// With `is_confirmed`: what [`Replica::confirmed_tenures`](crate::Replica::confirmed_tenures) returned in that process.
+    /// Whether an earlier process was confirmed, so that a majority can confirm this one. Default false.
+    pub was_confirmed: bool,
+    /// With either: what [`Replica::confirmed_tenures`](crate::Replica::confirmed_tenures) returned in that process.
     pub confirmed_tenures: Vec<u8>,
-    /// Whether the process confirms itself as soon as all members are reachable, instead of when a request needs it. A
+    /// Whether the process confirms itself as soon as enough members are reachable, instead of when a request needs it. A
     /// node that is cut off later can then go on. Default false.
     pub confirms_early: bool,
     /// How long an expired value is kept while a member does not respond. Default 24 hours.
@@ -66,6 +68,7 @@ impl Default for CoordinationConfig {
         Self {
             has_peers: false,
             is_confirmed: false,
+            was_confirmed: false,
             confirmed_tenures: Vec::new(),
             confirms_early: false,
             expiry_grace_ms: 24 * 3_600_000,

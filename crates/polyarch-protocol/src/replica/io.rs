@@ -65,6 +65,9 @@ pub enum Input {
     Scanned(Scanned),
     /// A message from this node's voter in the Raft group that the GTID names.
     Voter(Dot, FromVoter),
+    /// The node is about to stop, and gives up any Raft leadership. See
+    /// [`Replica::is_handing_over`](crate::Replica::is_handing_over).
+    HandOver,
     /// The node stops: requests that wait for other members get their response now.
     Stop,
     /// What the client of this name does about conflicts.

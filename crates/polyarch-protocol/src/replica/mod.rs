@@ -151,6 +151,7 @@ impl<S: Storage> Replica<S> {
             }
             Input::Scanned(scanned) => self.take_scan_result(scanned, now),
             Input::Voter(group, message) => self.take_from_voter(group, message, now),
+            Input::HandOver => self.begin_handover(),
             Input::Stop => self.stop_coordination(),
             Input::Review(tag, client, request) => {
                 self.submit(tag, Submission { client, ..Work::Review(request).into() }, now);

@@ -12,6 +12,8 @@ use crate::model::keyspace::KeyspaceId;
 pub const CALL_STREAM_HEADER: [u8; 2] = [Kind::Calls as u8, 1];
 /// The longest Raft message that is urgent.
 const URGENT_BYTES_MAX: usize = 512;
+/// The id of a Raft message that must not overtake earlier ones. The others have the id 0.
+pub(crate) const ORDERED_RAFT_ID: u64 = 1;
 
 /// A call or its response. Delivery is not guaranteed: a caller repeats its call or gives up at a deadline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +62,7 @@ impl Call {
     /// heartbeats and votes.
     pub fn is_urgent(&self) -> bool {
         matches!(&self.body, CallBody::Raft { bytes, .. } if bytes.len() <= URGENT_BYTES_MAX)
+            && self.id != ORDERED_RAFT_ID
     }
 
     pub(crate) fn needs_protocol_4(&self) -> bool {

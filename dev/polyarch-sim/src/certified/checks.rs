@@ -31,6 +31,10 @@ pub const ONE_LEADER_PER_TERM: &str = "one_leader_per_term";
 pub const NO_VOTER_FAILS: &str = "no_voter_fails";
 /// Without faults every node commits, the voters can be changed, and every voter catches up.
 pub const MAKES_PROGRESS: &str = "makes_progress";
+/// With the default restart rule, a connected majority of unrestored voters commits after any restarts.
+pub const MAJORITY_COMMITS: &str = "majority_commits";
+/// A voter that was never restored finds no evidence of a restore.
+pub const EVIDENCE_IS_TRUE: &str = "evidence_is_true";
 
 thread_local! {
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
@@ -105,6 +109,10 @@ impl Observations {
 impl Cluster {
     pub(super) fn observe_voter(&mut self, at: usize, message: &FromVoter) -> Checked {
         let id = server_id(at);
+        if let FromVoter::Health(health) = message {
+            let is_true = health.restore_witness.is_none() || self.faults.was_restored(at);
+            require(EVIDENCE_IS_TRUE, is_true, || format!("voter {id}: {health:?}"))?;
+        }
         match message {
             FromVoter::Send { .. } | FromVoter::Confirmed { .. } => {}
             FromVoter::Committed(write_sets) => {
@@ -140,7 +148,9 @@ impl Cluster {
                 self.observations.empty_starts += u64::from(voters.version.is_none());
                 self.counts.configurations += u64::from(self.observations.configurations.insert(voters.version));
             }
-            FromVoter::Deposed | FromVoter::ChangeFailed(_) => self.note(format_args!("voter {id}: {message:?}")),
+            FromVoter::Deposed | FromVoter::ChangeFailed(_) | FromVoter::Health(_) => {
+                self.note(format_args!("voter {id}: {message:?}"))
+            }
         }
         Ok(())
     }

@@ -358,6 +358,7 @@ impl Cluster {
             let mut config = VoterConfig::new(server_id(at), self.rng.bits());
             config.heartbeat = Duration::from_millis(self.settings.heartbeat_ms);
             config.log_bytes = self.settings.log_bytes;
+            config.restart_rule = self.settings.restart_rule;
             machine.voter =
                 Some(Voter::start(config, machine.raft_disk.clone(), self.settings.sync_ms_max, self.now_ms));
         }
@@ -370,7 +371,7 @@ impl Cluster {
         for (group, message) in sent {
             self.observe_voter(at, &message)?;
             match message {
-                FromVoter::Send { to, bytes } if self.rng.chance(self.faults.held_permille) => {
+                FromVoter::Send { to, bytes, .. } if self.rng.chance(self.faults.held_permille) => {
                     let held = Event::Held { at: to as usize - 1, group, from: server_id(at), bytes };
                     self.schedule_within(HELD_MS, held);
                 }

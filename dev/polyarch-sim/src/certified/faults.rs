@@ -25,13 +25,31 @@ pub(super) struct Faults {
     images: BTreeMap<usize, Vec<(Image, RaftFiles)>>,
     /// The machine that was restored last, and when.
     restored: Option<(usize, u64)>,
+    ever_restored: BTreeSet<usize>,
+    /// For each machine: how many of its images the other voters have seen it surpass.
+    surpassed: BTreeMap<usize, usize>,
+    /// The number of configurations at that time. A later voter has not seen it.
+    surpassed_in: u64,
+}
+
+impl Faults {
+    pub(super) fn was_restored(&self, at: usize) -> bool {
+        self.ever_restored.contains(&at)
+    }
+
+    /// Records that all voters have seen each other advance since the last images were taken.
+    pub(super) fn note_surpassed(&mut self, configurations: u64) {
+        self.surpassed = self.images.iter().map(|(at, images)| (*at, images.len())).collect();
+        self.surpassed_in = configurations;
+    }
 }
 
 impl Cluster {
     /// Injects one fault, or changes the voters.
     pub(super) fn inject_fault(&mut self) -> Checked {
         type Inject = fn(&mut Cluster, usize) -> Checked;
-        let faults: [(Inject, u64); 11] = [
+        let majority_weight = if self.needs_only_a_majority() { 3 } else { 0 };
+        let faults: [(Inject, u64); 14] = [
             (Self::partition_around, 4),
             (Self::disturb_link, 2),
             (Self::pause, 2),
@@ -43,6 +61,9 @@ impl Cluster {
             (Self::restore_during_restart_checks, 2),
             (Self::reinvite_beside_stale_voters, self.settings.change_weight / 3),
             (Self::request_other_voters, self.settings.change_weight),
+            (Self::restart_without_a_minority, majority_weight),
+            (Self::restore_recent_image, majority_weight),
+            (Self::restore_while_holders_are_down, majority_weight),
         ];
         let any = self.rng.index(self.machines.len());
         let target = if self.rng.chance(400) { self.leader() } else { any };
@@ -58,12 +79,12 @@ impl Cluster {
     }
 
     /// The machine that led in the greatest term.
-    fn leader(&self) -> usize {
+    pub(super) fn leader(&self) -> usize {
         self.observations.leaders.values().last().map_or(0, |(at, _)| *at)
     }
 
     /// The followers, in a random order.
-    fn followers(&mut self) -> Vec<usize> {
+    pub(super) fn followers(&mut self) -> Vec<usize> {
         let mut followers = self.draw_machines(self.machines.len());
         followers.retain(|at| *at != self.leader() && self.machines[*at].status.role == VoterRole::Follower);
         followers
@@ -101,7 +122,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn crash(&mut self, at: usize) -> Checked {
+    pub(super) fn crash(&mut self, at: usize) -> Checked {
         if self.machines[at].is_losing_power || self.rng.chance(500) {
             self.cut_power(at);
         } else {
@@ -164,20 +185,37 @@ impl Cluster {
         }
         let images = &self.faults.images[&at];
         let number = if self.rng.chance(500) { images.len() - 1 } else { self.rng.index(images.len()) };
+        let is_surpassed = self.faults.surpassed_in == self.counts.configurations
+            && self.faults.surpassed.get(&at).is_some_and(|surpassed| number < *surpassed);
         let (image, raft) = images[number].clone();
         let (image, raft, what) = match self.rng.below(5) {
             0 => (Image::default(), Vec::new(), "emptied".to_owned()),
             1 => (image, Vec::new(), format!("restored from image {number} without its Raft log")),
             _ => (image, raft, format!("restored from image {number}")),
         };
+        // The default rule promises nothing if no member has seen the voter since the image was taken.
+        if self.needs_only_a_majority() && !raft.is_empty() && !is_surpassed {
+            self.settle()?;
+        }
         self.note(format_args!("FAULT node {} is {what}", server_id(at)));
+        self.replace_disks(at, &image, &raft);
+        Ok(())
+    }
+
+    pub(super) fn restore_last_image(&mut self, at: usize) {
+        let (image, raft) = self.faults.images[&at].last().expect("an image was taken").clone();
+        self.note(format_args!("FAULT node {} is restored from its last image", server_id(at)));
+        self.replace_disks(at, &image, &raft);
+    }
+
+    fn replace_disks(&mut self, at: usize, image: &Image, raft: &RaftFiles) {
         self.kill(at);
-        self.machines[at].node.devices.restore(&image, true);
-        self.machines[at].raft_disk = disk_with(self.rng.bits(), &raft);
+        self.machines[at].node.devices.restore(image, true);
+        self.machines[at].raft_disk = disk_with(self.rng.bits(), raft);
         self.faults.restored = Some((at, self.now_ms));
+        self.faults.ever_restored.insert(at);
         self.counts.restores += 1;
         self.schedule_within(DOWNTIME_MS, Event::Start(at));
-        Ok(())
     }
 
     /// Restores a voter of a bare majority, so that it and the others form a majority that lacks the last commits.
@@ -186,6 +224,9 @@ impl Cluster {
         let stale: BTreeSet<usize> = followers.drain(..followers.len() / 2).collect();
         let Some(restored) = followers.pop().filter(|at| self.may_restore(*at)) else { return Ok(()) };
         self.take_image(restored);
+        if self.needs_only_a_majority() {
+            self.settle()?;
+        }
         let partition = self.partition(stale);
         self.run_within((500, 2_000))?;
         self.restore(restored)?;

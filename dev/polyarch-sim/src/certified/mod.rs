@@ -8,6 +8,7 @@ mod clients;
 mod cluster;
 mod faults;
 mod history;
+mod majority;
 mod network;
 mod voter;
 
@@ -15,6 +16,7 @@ use std::fmt;
 use std::ops::AddAssign;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use polyarch_certify::RestartRule;
 use polyarch_crdt::ClusterKey;
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::{KeyspaceKind, MemberStatus};
@@ -29,7 +31,7 @@ use clients::KEYSPACE;
 use cluster::Cluster;
 
 /// The seeded bugs that these scenarios detect.
-pub const BUGS: [Bug; 8] = [
+pub const BUGS: [Bug; 11] = [
     Bug { name: "conditions-ignored", what: "the leader commits a transaction whose reads have changed" },
     Bug { name: "read-barrier-skipped", what: "a read does not ask the leader" },
     Bug { name: "acknowledged-before-commit", what: "the leader responds before a majority has the write set" },
@@ -38,6 +40,9 @@ pub const BUGS: [Bug; 8] = [
     Bug { name: "restored-voter-keeps-its-term", what: "a restarted voter does not move to an unused term" },
     Bug { name: "restored-voter-votes-for-anyone", what: "a restarted voter supports a candidate that lacks entries" },
     Bug { name: "invited-voter-votes-for-anyone", what: "a voter that is added again supports an outdated candidate" },
+    Bug { name: "restarted-voter-awaits-all", what: "a voter that has merely restarted waits for every other voter" },
+    Bug { name: "restore-evidence-ignored", what: "a voter trusts its disk although a member has seen it further" },
+    Bug { name: "evidence-not-stored", what: "a voter forgets in a restart how far the others were" },
 ];
 
 const FAULTS: usize = 8;
@@ -58,6 +63,7 @@ struct Settings {
     held_permille: u64,
     /// How often the voters are changed, relative to the faults.
     change_weight: u64,
+    restart_rule: RestartRule,
 }
 
 impl Settings {
@@ -73,6 +79,7 @@ impl Settings {
             sync_ms_max: rng.weighted(&[(2, 2), (20, 1)]),
             held_permille: rng.weighted(&[(0, 1), (5, 1), (30, 1)]),
             change_weight: rng.weighted(&[(0, 1), (4, 1), (10, 2)]),
+            restart_rule: rng.weighted(&[(RestartRule::Majority, 3), (RestartRule::AllVoters, 2)]),
         }
     }
 }

@@ -44,6 +44,7 @@ impl Scenario {
             config: CoordinationConfig {
                 has_peers: true,
                 is_confirmed: false,
+                was_confirmed: false,
                 confirmed_tenures: Vec::new(),
                 confirms_early: false,
                 expiry_grace_ms: rng.weighted(&[(2_000, 1), (24 * 3_600_000, 3)]),

@@ -30,6 +30,8 @@ pub struct Settings {
     pub restored: usize,
     /// The configuration of every node.
     pub config: CoordinationConfig,
+    /// Whether a confirmation is stored, so that a majority can confirm the next process.
+    pub stores_confirmations: bool,
 }
 
 impl Scenario {
@@ -41,7 +43,7 @@ impl Scenario {
             operations.extend(swarm(rng, &REASSIGNMENTS, 300));
         }
         let config = CoordinationConfig { has_peers: true, sweep_interval_ms: 500, ..CoordinationConfig::default() };
-        self.ownership = Some(Settings { operations, restored: rng.index(self.nodes), config });
+        let restored = rng.index(self.nodes);
         // The coordination scenarios cover the upgrade.
         self.versions.fill(PeerVersion::NEWEST);
         self.has_clones = false;
@@ -55,6 +57,7 @@ impl Scenario {
         if rng.chance(700) {
             (self.faults, self.fault_gap_us) = (12, (100_000, 2_500_000));
         }
+        self.ownership = Some(Settings { operations, restored, config, stores_confirmations: rng.chance(700) });
     }
 }
 
@@ -87,6 +90,8 @@ pub enum Outcome {
     SwapFailed,
     /// A request was rejected because its node was not confirmed.
     Unconfirmed,
+    /// A restarted node was confirmed by a majority.
+    ConfirmedByMajority,
     /// Ids were issued.
     IdsIssued,
     /// Sequence ids were issued by a node that had been restored.
@@ -99,7 +104,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// All outcomes.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Forwarded,
         Self::OutcomeUnknown,
         Self::OwnerUnreachable,
@@ -113,6 +118,7 @@ impl Outcome {
         Self::SwappedAfterRestore,
         Self::SwapFailed,
         Self::Unconfirmed,
+        Self::ConfirmedByMajority,
         Self::IdsIssued,
         Self::IdsAfterRestore,
         Self::Replayed,

@@ -28,6 +28,8 @@ pub struct Model {
     pub restores_us: Vec<u64>,
     /// Whether a disk was restored while some member did not know of another.
     pub restored_during_join: bool,
+    /// Whether a majority confirmed a restored node while only other members had its lost writes.
+    pub restore_was_missed: bool,
     boundaries: BTreeMap<KeyspaceId, BTreeMap<Bytes, Register<Owner>>>,
     policies: BTreeMap<FieldKey, Register<RoutingPolicy>>,
 }

@@ -1,5 +1,7 @@
 //! Disks that are copied, and copies that are put in the place of disks.
 
+use bytes::Bytes;
+
 use super::World;
 use super::faults::{Armed, End};
 use crate::disk::Image;
@@ -25,6 +27,7 @@ struct Taken {
     image: Image,
     history: NodeHistory,
     evidence: Evidence,
+    confirmation: Option<Bytes>,
 }
 
 impl World {
@@ -85,7 +88,9 @@ impl World {
         if self.evidence[at].is_damaged() {
             return;
         }
+        let confirmation = self.stored_confirmation(at);
         self.images[at].taken.push(Taken {
+            confirmation,
             image: self.nodes[at].devices.image(),
             history: self.history.node(at).clone(),
             evidence: self.evidence[at].clone(),
@@ -109,7 +114,7 @@ impl World {
         others.into_iter().any(|other| self.history.node(other).durable().seen().missing_of(&self.founding).is_none())
     }
 
-    fn set_back(&mut self, at: usize, Taken { image, history, evidence }: Taken) -> Checked {
+    fn set_back(&mut self, at: usize, Taken { image, history, evidence, confirmation }: Taken) -> Checked {
         // A log that was cut does not add up to the state.
         let is_cut_off = self.scenario.log_removal == LogRemoval::Cuts || evidence.is_cut_off;
         let with_state = is_cut_off || self.rng.chance(500);
@@ -119,6 +124,7 @@ impl World {
         self.nodes[at].devices.restore(&image, with_state);
         let before = std::mem::replace(&mut self.evidence[at], evidence);
         self.loses(at, history);
+        self.replace_confirmation(at, confirmation);
         self.note_gone(&before);
         // The state may have rolled back once before the image was taken, and the log reaches no further.
         self.armed[at] = Armed { has_rolled_back: true, ..Armed::default() };

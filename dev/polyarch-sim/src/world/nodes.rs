@@ -89,6 +89,7 @@ impl World {
             self.push_input(at, Input::Found(key), None);
         }
         self.find_snapshot(at);
+        self.note_ownership_start(at);
         self.find_salvage(at)?;
         self.operator_verifies(at);
         let tick_us = self.rng.below(100_000);
@@ -132,7 +133,7 @@ impl World {
             merge_rules: Vec::new(),
             coordination: match (&self.scenario.coordination, &self.scenario.ownership) {
                 (Some(settings), _) => settings.config.clone(),
-                (_, Some(settings)) => settings.config.clone(),
+                (_, Some(settings)) => self.with_confirmation(at, &settings.config),
                 _ => self.scenario.redis.as_ref().map(|settings| settings.config.clone()).unwrap_or_default(),
             },
         }
@@ -380,6 +381,7 @@ impl World {
         let looked = self.note_appended(at, intent);
         self.observe_ownership_input(at, None);
         redis_before.into_iter().for_each(|before| self.observe_redis_writes(at, &before));
+        let looked = looked.and_then(|()| self.observe_restart(at));
         let looked = looked.and_then(|()| begins.map_or(Ok(()), |donor| self.check_fetch(at, donor)));
         let looked = looked.and_then(|()| before.map_or(Ok(()), |before| self.observe_effects(at, before)));
         self.heed(looked)

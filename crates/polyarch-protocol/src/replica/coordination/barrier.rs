@@ -3,8 +3,6 @@
 //! The node sends its applied-set to every member that can have writes of its own. Each responds with its applied-set once
 //! it has the caller's on disk, and the barrier ends when the caller has applied all responses. Afterwards every member
 //! has what the caller had, and the caller has everything that they wrote before they had it.
-//!
-//! Rejected: a majority. A node that was restored from an old image was itself part of the majority that had a write.
 
 use std::collections::{BTreeMap, BTreeSet};
 

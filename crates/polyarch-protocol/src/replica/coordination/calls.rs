@@ -88,7 +88,10 @@ impl<S: Storage> Replica<S> {
             CallBody::Reached(_) | CallBody::Forwarded(_) if caller != self.config.boot_id => {}
             CallBody::Forwarded(results) => self.take_results(from, id, &results, now),
             CallBody::Reached(None) => self.coordination.concerns.acknowledge(from, id),
-            CallBody::Reached(Some(report)) => self.coordination.barriers.take_report(from, id, report),
+            CallBody::Reached(Some(report)) => {
+                self.check_for_restore(&report.applied);
+                self.coordination.barriers.take_report(from, id, report);
+            }
         }
     }
 }

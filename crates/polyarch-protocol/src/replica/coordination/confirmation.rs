@@ -4,6 +4,9 @@
 //! node may do, it therefore runs a barrier, which returns any writes that the image is missing. Plain writes never wait
 //! for this.
 //!
+//! A process whose predecessor was confirmed needs only a majority, unless a member has a write of this server that the disk
+//! is missing. Such a write proves a restore, also if it appears later.
+//!
 //! The same barrier confirms each *tenure* of an owner: a boundary that stays in force from before the barrier until its
 //! end. Every earlier owner has then learned of the boundary, and this node has all their writes. One rule thereby covers
 //! the first pin, moves, forced moves, concurrent settings and restores.
@@ -11,7 +14,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use polyarch_crdt::seeded_bug;
+use polyarch_crdt::{AppliedSet, seeded_bug};
 
 use super::barrier::Purpose;
 use crate::api::event::Event;
@@ -29,17 +32,30 @@ use crate::storage::Storage;
 const WAITING_MAX: usize = 64;
 /// A barrier that has run for longer is probably waiting for an absent member.
 const PROMPT_BARRIER_MS: u64 = 2_000;
+/// How long the other members have to respond after a majority has.
+const MINORITY_WAIT_MS: u64 = 1_000;
+
+/// How far a process is confirmed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Standing {
+    Unconfirmed,
+    /// The previous process was confirmed. Holds since when a majority has responded to this one.
+    Restarted(Option<u64>),
+    /// After a restart, a majority had no evidence of a restore.
+    ByMajority,
+    ByAll,
+}
 
 /// Whether this process is confirmed, and the requests that wait for that.
 #[derive(Debug)]
 pub(super) struct Confirmation {
-    is_confirmed: bool,
+    standing: Standing,
     tenures: BTreeSet<Tenure>,
     /// The tenures that have been in force since the running barrier started.
     confirming: BTreeSet<Tenure>,
     /// When the last barrier started.
     started_ms: Option<u64>,
-    /// Counts the changes of `is_confirmed` and `tenures`.
+    /// Counts the changes of `tenures`, and the gains and losses of the confirmation.
     version: u64,
     /// The members that an operator told this process not to wait for.
     excused: BTreeSet<u32>,
@@ -56,8 +72,15 @@ pub(super) struct Confirmation {
 impl Confirmation {
     pub(super) fn new(config: &ReplicaConfig, catalog: &Catalog) -> Self {
         let stored: BTreeSet<Tenure> = forward::decode(&config.coordination.confirmed_tenures).unwrap_or_default();
+        let standing = if config.coordination.is_confirmed {
+            Standing::ByAll
+        } else if config.coordination.was_confirmed {
+            Standing::Restarted(None)
+        } else {
+            Standing::Unconfirmed
+        };
         Self {
-            is_confirmed: config.coordination.is_confirmed,
+            standing,
             tenures: &stored & &tenures_of(config.server_id, catalog),
             confirming: BTreeSet::new(),
             started_ms: None,
@@ -72,7 +95,15 @@ impl Confirmation {
 
     /// Whether the process and these tenures are confirmed.
     pub(super) fn covers(&self, tenures: &BTreeSet<Tenure>) -> bool {
-        self.is_confirmed && tenures.is_subset(&self.tenures)
+        self.is_confirmed() && tenures.is_subset(&self.tenures)
+    }
+
+    fn is_confirmed(&self) -> bool {
+        matches!(self.standing, Standing::ByMajority | Standing::ByAll)
+    }
+
+    fn is_restarted(&self) -> bool {
+        matches!(self.standing, Standing::Restarted(_))
     }
 
     /// Whether the running barrier can be expected to end soon.
@@ -90,17 +121,26 @@ impl Confirmation {
 }
 
 impl<S: Storage> Replica<S> {
-    /// Whether this process was confirmed by every member, so that the next one may rely on it if it trusts the disk.
+    /// Whether this process was confirmed by every member.
     pub fn is_confirmed_by_all(&self) -> bool {
-        let Confirmation { is_confirmed, has_excused, .. } = &self.coordination.confirmation;
-        *is_confirmed && !has_excused
+        self.coordination.confirmation.standing == Standing::ByAll && !self.has_excused_members()
+    }
+
+    /// Whether this process was confirmed by a majority only.
+    pub fn is_confirmed_by_majority(&self) -> bool {
+        self.coordination.confirmation.standing == Standing::ByMajority
+    }
+
+    /// Whether an operator has excused a member, so that the next process must not rely on this one's confirmation.
+    pub fn has_excused_members(&self) -> bool {
+        self.coordination.confirmation.has_excused
     }
 
     /// The confirmed tenures, for [`CoordinationConfig::confirmed_tenures`](crate::CoordinationConfig::confirmed_tenures).
-    /// `None` if the process is not confirmed.
+    /// `None` if the next process needs every member.
     pub fn confirmed_tenures(&self) -> Option<Bytes> {
-        let Confirmation { is_confirmed, tenures, .. } = &self.coordination.confirmation;
-        is_confirmed.then(|| forward::encode(tenures))
+        let Confirmation { standing, tenures, .. } = &self.coordination.confirmation;
+        (*standing != Standing::Unconfirmed).then(|| forward::encode(tenures))
     }
 
     /// A number that changes whenever [`Replica::confirmed_tenures`] does.
@@ -130,10 +170,41 @@ impl<S: Storage> Replica<S> {
     /// Makes the next exclusive operation run a new barrier.
     pub(in crate::replica) fn lose_confirmation(&mut self) {
         let confirmation = &mut self.coordination.confirmation;
-        confirmation.version += u64::from(std::mem::take(&mut confirmation.is_confirmed));
+        confirmation.version += u64::from(confirmation.standing != Standing::Unconfirmed);
+        confirmation.standing = Standing::Unconfirmed;
         confirmation.tenures.clear();
         self.coordination.barriers.cancel(Purpose::Confirmation);
         self.writes.discard_id_blocks();
+    }
+
+    /// Withdraws a confirmation that relies on the disk, if another member has writes of this server that are missing here.
+    /// Call it before they are applied.
+    pub(in crate::replica) fn check_for_restore(&mut self, theirs: &AppliedSet) {
+        let relies_on_disk = self.coordination.confirmation.is_restarted() || self.is_confirmed_by_majority();
+        if !relies_on_disk || seeded_bug("owner-ignores-lost-writes") {
+            return;
+        }
+        let missing = theirs.since(self.frontier.heads.applied());
+        if missing.iter().any(|dot| dot.origin.server_id == self.config.server_id) {
+            self.lose_confirmation();
+            self.coordination.streams.wake();
+        }
+    }
+
+    /// Confirms a restarted process with the tenures of its predecessor. Other tenures still need every member.
+    fn confirm_by_majority(&mut self, now: Now) {
+        let Standing::Restarted(since_ms) = self.coordination.confirmation.standing else { return };
+        let members = self.writing_members();
+        let asked = members.difference(&self.coordination.confirmation.excused).count();
+        let responded = self.unconfirmed_by().map_or(0, |missing| asked.saturating_sub(missing.len()));
+        let since_ms = since_ms.or(Some(now.mono_ms)).filter(|_| 2 * responded > members.len());
+        self.coordination.confirmation.standing = Standing::Restarted(since_ms);
+        if since_ms.is_some_and(|since_ms| now.mono_ms >= since_ms + MINORITY_WAIT_MS) {
+            self.grant_confirmation(Standing::ByMajority, now);
+            if self.is_fully_confirmed() {
+                self.coordination.barriers.cancel(Purpose::Confirmation);
+            }
+        }
     }
 
     /// Responds to `tag` when the process is confirmed, without waiting for the members in `without`.
@@ -195,8 +266,16 @@ impl<S: Storage> Replica<S> {
     pub(super) fn confirm_process(&mut self, now: Now) {
         let confirmation = &mut self.coordination.confirmation;
         confirmation.tenures.append(&mut confirmation.confirming);
-        (confirmation.is_overdue, confirmation.version) = (false, confirmation.version + 1);
-        if !std::mem::replace(&mut confirmation.is_confirmed, true) {
+        self.grant_confirmation(Standing::ByAll, now);
+    }
+
+    fn grant_confirmation(&mut self, standing: Standing, now: Now) {
+        let confirmation = &mut self.coordination.confirmation;
+        let was_confirmed = confirmation.is_confirmed();
+        confirmation.standing = standing;
+        confirmation.is_overdue = false;
+        confirmation.version += 1;
+        if !was_confirmed {
             self.event(Event::Confirmed);
         }
         self.coordination.streams.wake();
@@ -227,17 +306,24 @@ impl<S: Storage> Replica<S> {
     }
 
     fn can_confirm_early(&self) -> bool {
-        let own = self.config.server_id;
         self.config.coordination.confirms_early
             && self.catalog.schema().supports(Feature::Confirmation)
             && self.own_record_is(MemberStatus::Active)
             && self.faults.failure().is_none()
             && !self.is_fully_confirmed()
-            && self.writing_members().into_iter().all(|id| id == own || self.peers.route_to(own, id).is_some())
+            && self.reaches_enough_members()
+    }
+
+    fn reaches_enough_members(&self) -> bool {
+        let own = self.config.server_id;
+        let members = self.writing_members();
+        let reached = members.iter().filter(|id| **id == own || self.peers.route_to(own, **id).is_some()).count();
+        reached == members.len() || (self.coordination.confirmation.is_restarted() && 2 * reached > members.len())
     }
 
     pub(super) fn tick_confirmation(&mut self, now: Now) {
         self.follow_excused();
+        self.confirm_by_majority(now);
         if self.can_confirm_early() {
             self.start_confirmation(now);
         }

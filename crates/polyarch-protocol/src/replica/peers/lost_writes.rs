@@ -48,6 +48,7 @@ impl<S: Storage> Replica<S> {
     /// of all that a member shows or sends, before it is taken in: a feed may be ahead of heartbeats.
     /// The open epoch is no matter of this: [`Replica::close_epoch_if_overtaken`] comes first.
     pub(super) fn note_losses(&mut self, from: u32, theirs: &AppliedSet, now: Now) {
+        self.check_for_restore(theirs);
         // A twin's write sets were never here, and of a twin more is said.
         if self.peers.own_twins().is_some() || seeded_bug("amnesia-unnoticed") {
             return;

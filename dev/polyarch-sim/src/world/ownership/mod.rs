@@ -3,6 +3,7 @@
 mod clients;
 mod closing;
 mod observer;
+mod restarts;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -31,6 +32,7 @@ pub(super) struct Ownership {
     retriable: Vec<usize>,
     /// By node, the operations that must still succeed after all faults have ended.
     closing: Vec<Vec<Operation>>,
+    restarts: BTreeMap<usize, restarts::Restart>,
 }
 
 #[derive(Debug)]
@@ -53,10 +55,14 @@ impl World {
     }
 
     /// A barrier does not ask a member that was removed by force. After a restore, it also misses a member that has left
-    /// with the only other copy of a write, or whose join the other members have not heard of.
+    /// with the only other copy of a write, or whose join the other members have not heard of. A majority misses
+    /// a restore if all members that have the lost writes are absent.
     fn barriers_were_complete(&self) -> bool {
         let model = &self.ownership.model;
         let may_have_left = !model.restores_us.is_empty() && self.report.acts.contains_key(&Act::Drain);
-        self.operators.ever_removed.is_empty() && !may_have_left && !model.restored_during_join
+        self.operators.ever_removed.is_empty()
+            && !may_have_left
+            && !model.restored_during_join
+            && !model.restore_was_missed
     }
 }

@@ -46,6 +46,7 @@ impl World {
         let is_settled = started().all(|node| node == at || started().all(|member| knows(node, member)));
         self.ownership.model.restored_during_join |= !is_settled;
         self.ownership.model.restores_us.push(self.now_us);
+        self.replace_confirmation(at, None);
     }
 
     /// Examines an input before the replica handles it, or with `None` notes that the replica has handled it.

@@ -61,7 +61,7 @@ impl<S: Storage> Replica<S> {
 
     /// A leader that has removed itself from the voters is about to step down, so requests wait for its successor.
     pub(super) fn is_ready_leader(&self) -> bool {
-        self.is_recorded_leader() && self.is_voter(self.config.server_id) && self.writes_refused().is_none()
+        self.is_recorded_leader() && self.is_voter(self.config.server_id) && self.can_lead()
     }
 
     pub(super) fn has_room_to_certify(&self) -> bool {

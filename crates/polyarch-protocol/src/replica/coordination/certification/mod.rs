@@ -6,11 +6,14 @@
 //! **Architecture Invariant:** a certified write set is applied only after Raft has committed it, and depends only on
 //! other certified write sets and on the record that started its group.
 
+mod handover;
 mod leader;
 mod pending;
 mod proposals;
 mod status;
 mod voters;
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Record, seeded_bug};
@@ -20,13 +23,14 @@ use super::streams::Queued;
 use crate::api::Refusal;
 use crate::api::commit::Commit;
 use crate::api::forward::Work;
-use crate::api::voter::{FromVoter, Group, ToVoter, VoterStatus};
+use crate::api::voter::{FromVoter, Group, ToVoter, VoterHealth, VoterStatus};
 use crate::cluster::catalog::MemberStatus;
 use crate::cluster::certification::VoterSet;
+use crate::cluster::level::Feature;
 use crate::model::keyspace::RecordKey;
 use crate::model::write_set::WriteSet;
 use crate::replica::{Now, Output, Replica};
-use crate::replication::call::CallBody;
+use crate::replication::call::{CallBody, ORDERED_RAFT_ID};
 use crate::storage::Storage;
 use leader::Leadership;
 use pending::Pending;
@@ -41,7 +45,10 @@ pub(super) struct Certifier {
     applied: AppliedSet,
     /// What the voter last reported.
     status: VoterStatus,
+    voter_health: VoterHealth,
     voters: VoterSet,
+    /// Whether the node is about to stop.
+    is_leaving: bool,
     leadership: Option<Leadership>,
     /// Requests that are decided, and wait for Raft.
     pending: Vec<Pending>,
@@ -172,7 +179,11 @@ impl<S: Storage> Replica<S> {
         }
         let certifier = &mut self.coordination.certifier;
         match message {
-            FromVoter::Send { to, bytes } => return self.call_member(to, 0, CallBody::Raft { group, bytes }, false),
+            FromVoter::Send { to, bytes, is_ordered } => {
+                let id = if is_ordered { ORDERED_RAFT_ID } else { 0 };
+                return self.call_member(to, id, CallBody::Raft { group, bytes }, false);
+            }
+            FromVoter::Health(health) => return certifier.voter_health = health,
             FromVoter::Status(status) => return certifier.status = status,
             FromVoter::Committed(mut write_sets) => {
                 let applied = self.frontier.heads.applied();
@@ -221,6 +232,17 @@ impl<S: Storage> Replica<S> {
         self.check_certifier_health(now);
     }
 
+    fn can_lead(&self) -> bool {
+        !self.coordination.certifier.is_leaving && self.writes_refused().is_none()
+    }
+
+    /// The other recorded voters to which no route is known.
+    fn unreachable_voters(&self) -> BTreeSet<u32> {
+        let own = self.config.server_id;
+        let voters = self.catalog.certification().leader().into_iter().flat_map(|leader| &leader.voters.voters);
+        voters.copied().filter(|voter| *voter != own && self.peers.route_to(own, *voter).is_none()).collect()
+    }
+
     /// Sends the voter the group in force and its circumstances, if they have changed.
     pub(super) fn follow_group(&mut self) {
         let certification = self.catalog.certification();
@@ -232,11 +254,14 @@ impl<S: Storage> Replica<S> {
             voters: certification.leader().map(|leader| leader.voters.clone()).unwrap_or_default(),
             members: self.writing_members(),
             excused: removed.map(|member| member.server_id).chain(excused).collect(),
-            can_lead: self.writes_refused().is_none(),
+            unreachable: self.unreachable_voters(),
+            can_lead: self.can_lead(),
+            keeps_evidence: self.catalog.schema().supports(Feature::RestartEvidence),
         };
         let certifier = &mut self.coordination.certifier;
         if certifier.group.as_ref().is_some_and(|followed| followed.id != id) {
             (certifier.leadership, certifier.status, certifier.voters) = Default::default();
+            certifier.voter_health = VoterHealth::default();
         }
         if certifier.group.as_ref() != Some(&group) {
             certifier.group = Some(group.clone());

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use polyarch_crdt::Origin;
 
 use crate::api::event::Event;
-use crate::api::voter::{CertificationView, VoterRole};
+use crate::api::voter::{CertificationView, VoterRole, VoterStatus};
 use crate::cluster::catalog::Catalog;
 use crate::cluster::certification::CERTIFIED_SERVER_ID;
 use crate::model::write_set::{Dependencies, WriteSet};
@@ -47,8 +47,17 @@ impl<S: Storage> Replica<S> {
             voters: voters.voters.into_iter().collect(),
             learners: voters.learners.into_iter().collect(),
             keyspaces: certification.keyspaces().iter().copied().collect(),
-            voter: self.coordination.certifier.status.clone(),
+            voter: self.voter_status(),
         }
+    }
+
+    /// A node outside the group knows only which voters are unreachable.
+    fn voter_status(&self) -> VoterStatus {
+        let mut status = self.coordination.certifier.status.clone();
+        if status.role == VoterRole::NonVoter && !self.has_leader() {
+            status.awaited = self.unreachable_voters().into_iter().collect();
+        }
+        status
     }
 
     pub(in crate::replica::coordination) fn certifier_alarms(&self) -> &[Event] {
@@ -58,8 +67,9 @@ impl<S: Storage> Replica<S> {
     /// Updates the alarms, and logs those that are new.
     pub(super) fn check_certifier_health(&mut self, now: Now) {
         let has_leader = self.has_leader();
+        let status = self.voter_status();
         let certifier = &mut self.coordination.certifier;
-        let (health, status) = (&mut certifier.health, &certifier.status);
+        let health = &mut certifier.health;
         health.leaderless_since_ms = health.leaderless_since_ms.or(Some(now.mono_ms)).filter(|_| !has_leader);
         let is_leaderless = health.leaderless_since_ms.is_some_and(|since_ms| now.mono_ms >= since_ms + ALARM_AFTER_MS);
         let own = match &status.failure {
@@ -67,7 +77,10 @@ impl<S: Storage> Replica<S> {
             None => is_leaderless.then(|| Event::NoQuorum { awaited: status.awaited.clone() }),
         };
         let lagging = status.lags.iter().filter(|lag| lag.lag_ms >= ALARM_AFTER_MS);
-        let alarms: Vec<_> = lagging.map(|lag| Event::VoterLagging { server_id: lag.server_id }).chain(own).collect();
+        let mut alarms: Vec<_> = lagging.map(|lag| Event::VoterLagging { server_id: lag.server_id }).collect();
+        alarms.extend(own);
+        alarms.extend(certifier.voter_health.slow_sync_ms.map(|sync_ms| Event::VoterDiskSlow { sync_ms }));
+        alarms.extend(certifier.voter_health.restore_witness.map(|witness| Event::VoterRestored { witness }));
         let before = std::mem::replace(&mut health.alarms, alarms.clone());
         alarms.into_iter().filter(|alarm| !before.contains(alarm)).for_each(|alarm| self.event(alarm));
     }

@@ -1,6 +1,7 @@
 //! The life cycle of a node's voter: outside the group, in the restart check, running, or failed.
 
-use std::collections::BTreeSet;
+mod check;
+
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -13,24 +14,30 @@ use polyarch_protocol::voter::{FromVoter, Group, ToVoter, VoterChange, VoterRole
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
+use crate::handover::Handover;
+use crate::health::Health;
+use crate::inquiries::Inquiries;
 use crate::instance::Instance;
 use crate::journal::{Contents, Header, Journal, Record};
 use crate::leader::Leader;
 use crate::machine::Machine;
 use crate::membership::Reconfiguration;
-use crate::network::{Network, Request, Response};
+use crate::messages::{Request, Response};
+use crate::network::Network;
 use crate::restart::{Report, Reports};
-use crate::types::{LogId, Outbox, Vote};
+use crate::types::{LogId, Outbox, Vote, voter_set};
 use crate::{Host, VoterConfig};
 
 const TICK: Duration = Duration::from_millis(100);
+/// A voter that has had no leader for this many heartbeats counts as ready.
+const READY_HEARTBEATS: u32 = 8;
 /// The pause before a failed voter starts again.
 const RESTART_AFTER: Duration = Duration::from_secs(10);
 
 enum Phase {
     Outside,
-    Checking { reports: Reports, asked: BTreeSet<u32> },
-    Running { instance: Box<Instance>, commands: mpsc::UnboundedSender<ToVoter>, asked: BTreeSet<u32> },
+    Checking(Reports),
+    Running { instance: Box<Instance>, commands: mpsc::UnboundedSender<ToVoter> },
     Failed { reason: String, since: Instant },
 }
 
@@ -47,6 +54,11 @@ struct Voter<H> {
     journal: Option<Journal>,
     phase: Phase,
     tasks: FuturesUnordered<Task>,
+    inquiries: Inquiries,
+    /// When the evidence was last written to the Raft log.
+    evidence_stored: Instant,
+    handover: Handover,
+    health: Health,
     /// What an invitation must name.
     nonce: u64,
     last_leadership: Arc<AtomicU64>,
@@ -94,6 +106,10 @@ impl<H: Host> Voter<H> {
             journal: None,
             phase: Phase::Outside,
             tasks: FuturesUnordered::new(),
+            inquiries: Inquiries::default(),
+            evidence_stored: Instant::now(),
+            handover: Handover::default(),
+            health: Health::new(),
             last_leadership: Arc::default(),
             status: VoterStatus::default(),
         }
@@ -111,6 +127,10 @@ impl<H: Host> Voter<H> {
         if self.journal.as_ref().is_some_and(|journal| journal.contents().header.group != Some(self.group.id)) {
             self.reset(Header::default()).await?;
         }
+        let stored = self.journal.as_ref().map(|journal| journal.contents().evidence.clone());
+        for (member, position) in stored.into_iter().flatten() {
+            self.network.evidence().note(member, position);
+        }
         self.join_if_listed().await
     }
 
@@ -121,6 +141,7 @@ impl<H: Host> Voter<H> {
         }
         let journal = self.journal.clone().ok_or_else(|| log_error("its directory does not exist"))?;
         let header = Header { group: Some(self.group.id), ..header };
+        self.network.evidence().claim(None);
         journal.write(|_| vec![Record::Reset(header)]).await.map_err(log_error)?;
         Ok(journal)
     }
@@ -128,6 +149,7 @@ impl<H: Host> Voter<H> {
     async fn stop(&mut self) {
         self.tasks.clear();
         self.network.cancel_all();
+        self.health.note_stop();
         if let Phase::Running { instance, .. } = std::mem::replace(&mut self.phase, Phase::Outside) {
             (self.outbox)(FromVoter::Deposed);
             (self.outbox)(FromVoter::ChangeFailed("this node's voter has stopped".to_owned()));
@@ -138,6 +160,8 @@ impl<H: Host> Voter<H> {
 
     async fn close(&mut self) {
         self.stop().await;
+        self.network.evidence().claim(None);
+        self.store_evidence();
         if let Some(journal) = self.journal.take() {
             journal.close().await;
         }
@@ -147,6 +171,16 @@ impl<H: Host> Voter<H> {
         match &self.journal {
             Some(journal) => Report::of(&journal.contents(), &self.group, self.nonce),
             None => Report::of(&Contents::default(), &self.group, self.nonce),
+        }
+    }
+
+    /// The report includes entries that are not synced yet, because a leader may already count on them. It is returned
+    /// only after the sync, so that they cannot vanish.
+    fn synced_report(&self) -> BoxFuture<'static, Option<Report>> {
+        let report = self.report();
+        match &self.journal {
+            Some(journal) => journal.synced().map(|synced| synced.ok().map(|()| report)).boxed(),
+            None => std::future::ready(Some(report)).boxed(),
         }
     }
 
@@ -183,74 +217,10 @@ impl<H: Host> Voter<H> {
         }
         self.close().await;
         (self.outbox, self.network) = Self::connect(&self.host, &self.config, &group);
-        (self.group, self.status) = (group, VoterStatus::default());
+        self.group = group;
+        self.status = VoterStatus::default();
+        self.health = Health::new();
         self.open().await
-    }
-
-    /// Begins the restart check if the newest known configuration has this node.
-    async fn join_if_listed(&mut self) -> Result<(), String> {
-        if !matches!(self.phase, Phase::Outside) {
-            return Ok(());
-        }
-        let own = self.report();
-        if !own.voters.nodes().contains(&self.config.server_id) {
-            self.set_status(VoterStatus::default());
-            return Ok(());
-        }
-        let is_trusted = |journal: &Journal| self.config.trusts_disk && journal.contents().header.is_verified;
-        if let Some(journal) =
-            self.journal.clone().filter(|journal| is_trusted(journal) || seeded_bug("voter-restart-unchecked"))
-        {
-            return self.start(journal, None, None, None).await;
-        }
-        let mut reports = Reports::default();
-        reports.insert(self.config.server_id, own);
-        self.phase = Phase::Checking { reports, asked: BTreeSet::new() };
-        self.continue_check().await
-    }
-
-    async fn take_report(&mut self, done: Option<(u32, Option<Response>)>) -> Result<(), String> {
-        let Some((member, response)) = done else { return Ok(()) };
-        if let Phase::Checking { asked, .. } | Phase::Running { asked, .. } = &mut self.phase {
-            asked.remove(&member);
-        }
-        match (response, &mut self.phase) {
-            (Some(Response::Report(report)), Phase::Checking { reports, .. }) => reports.insert(member, report),
-            (Some(Response::Report(report)), Phase::Running { instance, .. }) => instance.renew_report(member, report),
-            // The next tick asks again.
-            _ => return Ok(()),
-        }
-        self.continue_check().await
-    }
-
-    fn request_reports(&mut self, members: impl Iterator<Item = u32>) {
-        let (Phase::Checking { asked, .. } | Phase::Running { asked, .. }) = &mut self.phase else { return };
-        for member in members.filter(|member| asked.insert(*member)) {
-            let network = self.network.clone();
-            self.tasks.push(async move { Some((member, network.call(member, Request::Report).await)) }.boxed());
-        }
-    }
-
-    /// Requests the missing reports, or starts Raft if there are none.
-    async fn continue_check(&mut self) -> Result<(), String> {
-        let Phase::Checking { reports, .. } = &mut self.phase else { return Ok(()) };
-        let awaited = reports.awaited(&self.group);
-        if !awaited.is_empty() {
-            self.request_reports(awaited.iter().copied());
-            let mut status = VoterStatus::default();
-            (status.role, status.awaited) = (VoterRole::Checking, awaited.into_iter().collect());
-            self.set_status(status);
-            return Ok(());
-        }
-        let reports = std::mem::take(reports);
-        let vote = Some(Vote::new(reports.unused_term(), self.config.server_id.into()));
-        let journal = match self.journal.clone() {
-            Some(journal) => journal,
-            None => self.reset(Header::default()).await?,
-        };
-        let vote = if seeded_bug("restored-voter-keeps-its-term") { journal.contents().header.vote } else { vote };
-        journal.update_header(|header| (header.vote, header.is_verified) = (vote, false)).await.map_err(log_error)?;
-        self.start(journal, Some(reports), None, None).await
     }
 
     async fn start_group(&mut self, change: VoterChange) -> Result<(), String> {
@@ -272,6 +242,7 @@ impl<H: Host> Voter<H> {
         let leader = Leader {
             raft: instance.raft.clone(),
             machine: instance.machine.clone(),
+            network: self.network.clone(),
             outbox: self.outbox.clone(),
             lease: self.config.lease(),
             last_id: self.last_leadership.clone(),
@@ -285,7 +256,7 @@ impl<H: Host> Voter<H> {
             None
         };
         self.tasks.push(leading.boxed());
-        self.phase = Phase::Running { instance: Box::new(instance), commands, asked: BTreeSet::new() };
+        self.phase = Phase::Running { instance: Box::new(instance), commands };
         Ok(())
     }
 
@@ -294,19 +265,20 @@ impl<H: Host> Voter<H> {
     }
 
     async fn serve(&mut self, from: u32, id: u64, request: Request) -> Result<(), String> {
+        if matches!(request, Request::Append(_) | Request::Snapshot(..)) {
+            self.health.note_leader();
+        }
+        let is_admitted = self.network.admits(from, &request);
+        if !self.network.evidence().admits(from) {
+            self.inquire(from, TICK);
+        }
         let response = match (request, &mut self.phase) {
-            (Request::Report, Phase::Outside | Phase::Checking { .. } | Phase::Running { .. }) => {
-                // The report includes entries that are not synced yet, because a leader may already count on them. It
-                // leaves only after the sync, so that they cannot vanish.
-                let (report, synced) =
-                    (self.report(), self.journal.as_ref().map(|journal| journal.write(|_| Vec::new())));
-                async move {
-                    if let Some(synced) = synced {
-                        synced.await.ok()?;
-                    }
-                    Some(Response::Report(report))
-                }
-                .boxed()
+            (Request::Report | Request::Evidence, Phase::Failed { .. }) => std::future::ready(None).boxed(),
+            _ if !is_admitted => std::future::ready(None).boxed(),
+            (Request::Report, _) => self.synced_report().map(|report| report.map(Response::Report)).boxed(),
+            (Request::Evidence, _) => {
+                let seen = self.network.evidence().of(from);
+                self.synced_report().map(move |report| Some(Response::Evidence(report?, seen))).boxed()
             }
             (Request::Invite { nonce, version, floor }, _) if nonce == self.nonce => {
                 self.accept_invitation(from, version, floor).await?;
@@ -343,16 +315,12 @@ impl<H: Host> Voter<H> {
     async fn tick(&mut self) -> Result<(), String> {
         match &mut self.phase {
             Phase::Outside => {}
-            Phase::Checking { .. } => self.continue_check().await?,
+            Phase::Checking(_) => self.continue_check().await?,
             Phase::Running { instance, .. } if instance.is_removed(&self.group) => {
                 self.close().await;
                 self.open().await?;
             }
-            Phase::Running { instance, .. } => {
-                let status = instance.tick(&self.group).await?;
-                self.request_reports(status.awaited.iter().copied());
-                self.set_status(status);
-            }
+            Phase::Running { .. } => self.tick_running().await?,
             Phase::Failed { since, .. } if since.elapsed() >= RESTART_AFTER => {
                 self.phase = Phase::Outside;
                 self.open().await?;
@@ -363,7 +331,55 @@ impl<H: Host> Voter<H> {
                 self.set_status(status);
             }
         }
+        if self.evidence_stored.elapsed() >= self.config.heartbeat {
+            self.store_evidence();
+        }
+        if let Some(health) = self.health.update(self.slow_sync(), self.config.heartbeat * READY_HEARTBEATS) {
+            (self.outbox)(FromVoter::Health(health));
+        }
         Ok(())
+    }
+
+    fn slow_sync(&self) -> Option<Duration> {
+        self.journal.as_ref()?.slow_sync()
+    }
+
+    async fn tick_running(&mut self) -> Result<(), String> {
+        let is_slow = self.slow_sync().is_some();
+        let Phase::Running { instance, .. } = &mut self.phase else { return Ok(()) };
+        let mut status = instance.tick(&self.group).await?;
+        if instance.has_caught_up() {
+            self.health.note_caught_up();
+        }
+        let metrics = instance.metrics();
+        if let Some(successor) = self.handover.due(&metrics, &self.group, is_slow) {
+            instance.raft.trigger().transfer_leader(successor).await.map_err(|error| error.to_string())?;
+        }
+        let voters = voter_set(&metrics.membership_config);
+        self.poll(voters.nodes().into_iter().chain(status.awaited.clone()), status.has_leader);
+        if !status.has_leader && status.awaited.is_empty() {
+            status.awaited = voters.voters.into_iter().filter(|voter| self.is_missing(*voter)).collect();
+        }
+        self.set_status(status);
+        if self.handover.give_up(self.config.lease() * 4) {
+            self.restart_raft().await?;
+        }
+        Ok(())
+    }
+
+    /// Whether another voter is unreachable, or has sent nothing during a whole round of an election.
+    fn is_missing(&self, voter: u32) -> bool {
+        let is_active = self.network.is_active(voter, self.config.lease() * 3);
+        voter != self.config.server_id && (self.group.unreachable.contains(&voter) || !is_active)
+    }
+
+    /// Makes a leader a follower.
+    async fn restart_raft(&mut self) -> Result<(), String> {
+        self.stop().await;
+        let journal = self.journal.clone().ok_or_else(|| log_error("it is closed"))?;
+        // A starting instance takes all entries as durable.
+        journal.synced().await.map_err(log_error)?;
+        self.start(journal, None, None, None).await
     }
 
     fn set_status(&mut self, status: VoterStatus) {

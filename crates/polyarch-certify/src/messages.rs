@@ -1,0 +1,68 @@
+//! The messages between voters.
+
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::evidence::Position;
+use crate::format;
+use crate::restart::Report;
+use crate::types::{LogId, Summary, Types, Vote};
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Message {
+    Request(u64, Box<Request>),
+    Response(u64, Box<Response>),
+}
+
+/// Variants are appended only.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Request {
+    Append(#[serde(with = "format")] AppendEntriesRequest<Types>),
+    Vote(#[serde(with = "format")] VoteRequest<Types>),
+    PreVote(#[serde(with = "format")] VoteRequest<Types>),
+    Snapshot(#[serde(with = "format")] Vote, Summary),
+    Transfer(#[serde(with = "format")] TransferLeaderRequest<Types>),
+    /// Requests the recipient's state on disk.
+    Report,
+    /// Makes a member that is not in the group start with an empty log.
+    Invite {
+        /// From a report of the recipient, so that a delayed invitation has no effect.
+        nonce: u64,
+        /// The version of the configuration that does not have the recipient yet.
+        version: Option<(u64, u64)>,
+        /// An entry that the sender has committed since that report.
+        #[serde(with = "format")]
+        floor: LogId,
+    },
+    /// As [`Request::Report`], and also requests what the recipient has seen of the sender. Needs level 4.
+    Evidence,
+}
+
+/// Variants are appended only.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Response {
+    /// The recipient cannot serve the request now.
+    Unavailable,
+    Append(#[serde(with = "format")] AppendEntriesResponse<Types>),
+    Vote(#[serde(with = "format")] VoteResponse<Types>),
+    Snapshot(#[serde(with = "format")] SnapshotResponse<Types>),
+    Transfer(#[serde(with = "format")] TransferLeaderResponse<Types>),
+    Report(Report),
+    Invited,
+    Evidence(Report, Position),
+}
+
+impl Request {
+    /// The vote that the sender of a request of Raft has on disk.
+    pub(crate) fn stored_vote(&self) -> Option<Vote> {
+        match self {
+            Self::Append(append) => Some(append.vote),
+            Self::Vote(request) => Some(request.vote),
+            Self::Snapshot(vote, _) => Some(*vote),
+            Self::PreVote(_) | Self::Transfer(_) | Self::Report | Self::Invite { .. } | Self::Evidence => None,
+        }
+    }
+}
