@@ -10,10 +10,13 @@ use polyarch_client::{Client, NodeAddress, Profile, ProfileError, Session, Write
 use tokio::runtime::Builder;
 
 use crate::failure::Failure;
+use crate::json::coordination::ErrorObject;
 use crate::local_cluster::files::{DEV_DIRECTORY, profile_path};
 
 /// How long a command that is done waits for its connections to be closed.
 const CLOSE_MAX: Duration = Duration::from_millis(5);
+/// How long a failed command waits for the details of a missing quorum.
+const ADVICE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Connection options. Every command accepts them; commands that contact no node ignore them.
 #[derive(Debug, Clone, Default, Args)]
@@ -82,7 +85,10 @@ impl ConnectionArguments {
             let (client, write_concern) = (Client::connect(profile)?, self.write_concern);
             let client = write_concern.map_or_else(|| client.clone(), |concern| client.with_write_concern(concern));
             let connection = Connection { client, nodes, is_picked, timeout, write_concern };
-            let ended = work(&connection).await;
+            let ended = match work(&connection).await {
+                Err(failure) => Err(with_quorum_advice(failure, &connection.client).await),
+                Ok(()) => Ok(()),
+            };
             // The close is sent immediately, but its acknowledgement takes longer than most commands. A node that misses
             // it drops the connection after its idle timeout.
             let _ = tokio::time::timeout(CLOSE_MAX, connection.client.close()).await;
@@ -180,6 +186,17 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
         Some(0) => Err("the duration must be at least 1ms".to_owned()),
         Some(millis) => Ok(Duration::from_millis(millis)),
         None => Err("the duration is too long".to_owned()),
+    }
+}
+
+/// Adds to a failure for lack of a quorum whom the node waits for. The released error has no field for that.
+async fn with_quorum_advice(failure: Failure, client: &Client) -> Failure {
+    if !matches!(failure.object(), Some(ErrorObject::NoQuorum { .. })) {
+        return failure;
+    }
+    match client.with_timeout(ADVICE_TIMEOUT).certification().await.ok().and_then(|view| view.quorum_advice()) {
+        Some(advice) => failure.or_hint(advice),
+        None => failure,
     }
 }
 

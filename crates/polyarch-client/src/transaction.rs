@@ -123,7 +123,10 @@ impl Transaction {
     }
 
     async fn read(&self, (keyspace, key): &Place) -> Result<(Option<Bytes>, Check), Error> {
-        let Some(record) = self.client.get(keyspace, key).await? else { return Ok((None, Check::Absent)) };
+        // The attempt's first read has caught up with the leader, and the commit checks all reads.
+        let has_stale_reads = self.client.has_stale_reads || !self.state().reads.is_empty();
+        let client = Client { has_stale_reads, ..self.client.clone() };
+        let Some(record) = client.get(keyspace, key).await? else { return Ok((None, Check::Absent)) };
         let value = record.single_value()?.clone();
         let check = record.context().cloned().map_or_else(|| Check::Value(value.clone()), Check::Unchanged);
         Ok((Some(value), check))

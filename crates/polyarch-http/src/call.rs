@@ -90,6 +90,15 @@ impl Client {
         Ok(self.gateway.connector.authenticate(Login::Token { user: None, token }, self.address).await?)
     }
 
+    /// Whom the node waits for, if the caller of the last request may know that.
+    pub(crate) async fn quorum_advice(&self) -> Option<String> {
+        let connection = self.connection.lock().as_ref()?.1.clone();
+        match connection.call(Request::Coordination).await {
+            Ok(Response::Coordination(view)) => view.certification.quorum_advice(),
+            _ => None,
+        }
+    }
+
     fn connection(&self, caller: &Principal) -> LocalConnection {
         match &mut *self.connection.lock() {
             Some((last, connection)) if last == caller => connection.clone(),

@@ -26,6 +26,10 @@ pub(crate) struct Problem {
     header: Option<&'static (&'static str, &'static str)>,
 }
 
+/// Marks the response for a missing quorum, to which the server adds the members that the node waits for.
+#[derive(Clone)]
+pub(crate) struct NoQuorum(pub(crate) Problem);
+
 /// An error, according to RFC 9457.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct ProblemObject {
@@ -100,6 +104,10 @@ impl Problem {
         serde_json::to_string(&object).expect("strings and numbers are serializable")
     }
 
+    pub(crate) fn with_hint(self, hint: &str) -> Self {
+        Self { detail: format!("{}. Hint: {hint}", self.detail), ..self }
+    }
+
     fn retry_after(self, delay: Duration) -> Self {
         Self { retry_seconds: Some(delay.as_secs() + 1), ..self }
     }
@@ -108,7 +116,11 @@ impl Problem {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let Self { status, retry_seconds, header, .. } = self;
+        let no_quorum = (self.code == "no-quorum").then(|| NoQuorum(self.clone()));
         let mut response = (status, [(CONTENT_TYPE, MEDIA_TYPE)], self.into_json() + "\n").into_response();
+        if let Some(no_quorum) = no_quorum {
+            response.extensions_mut().insert(no_quorum);
+        }
         if let Some(seconds) = retry_seconds {
             response.headers_mut().insert(RETRY_AFTER, seconds.into());
         }

@@ -162,10 +162,14 @@ async fn get_stable(call: &Call, places: &[Place], is_stale: bool) -> Result<Vec
     Err(Problem::busy("the keys kept changing during the read; retry, or read fewer keys"))
 }
 
-async fn get_all(call: &Call, places: &[Place], is_stale: bool) -> Result<Vec<RecordView>, Problem> {
+async fn get_all(call: &Call, places: &[Place], mut is_stale: bool) -> Result<Vec<RecordView>, Problem> {
+    let connector = &call.client.gateway.connector;
     let (mut views, mut budget) = (Vec::new(), Budget(READ_BYTES_MAX));
     for place in places {
+        let was_certified = connector.is_certified(&place.keyspace);
         let view = get(call, place, is_stale).await?;
+        // One read barrier covers all certified keyspaces.
+        is_stale |= was_certified && connector.is_certified(&place.keyspace);
         budget.spend(&view.siblings, view.context.as_ref().map_or(0, |context| context.as_bytes().len()))?;
         views.push(view);
     }

@@ -26,7 +26,7 @@ use polyarch_gateway::{Connection, Listener};
 use crate::call::{Admitted, Client, Gateway};
 use crate::logins::Logins;
 use crate::openapi::{Description, TOKEN};
-use crate::problem::{self, Problem};
+use crate::problem::{self, NoQuorum, Problem};
 use bodies::Bodies;
 use stream::TimedStream;
 
@@ -91,6 +91,11 @@ impl Server {
     async fn respond(self: Arc<Self>, client: Arc<Client>, request: Request<Incoming>) -> Result<Response, Infallible> {
         let routed = self.route(client.clone(), request).await;
         let mut response = routed.unwrap_or_else(|problem| ([(CONNECTION, "close")], problem).into_response());
+        if let Some(NoQuorum(problem)) = response.extensions_mut().remove()
+            && let Some(advice) = client.quorum_advice().await
+        {
+            response = problem.with_hint(&advice).into_response();
+        }
         if let Some(token) = client.token.lock().take() {
             response.headers_mut().insert(TOKEN, HeaderValue::try_from(BASE64.encode(token)).expect("base64 is ASCII"));
         }
