@@ -7,6 +7,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod certified_upgrade;
 mod messages;
 mod openapi;
 mod redis_upgrade;

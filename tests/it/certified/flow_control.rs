@@ -5,18 +5,13 @@ use std::net::TcpStream;
 
 use serde_json::json;
 
-use crate::certified::group::{FAST_ELECTIONS, VOTERS, member, other_voters};
+use crate::certified::group::{FAST_ELECTIONS, VOTERS, member, monitored, other_voters};
 use crate::coordination::ring::WITHIN;
 use crate::support::{Cluster, eventually};
 
-/// The TCP port with the number of a node's UDP port is taken by the port reservation, so the address is another one.
-fn metrics_address(cluster: &Cluster, server_id: u32) -> String {
-    cluster.unused_address().replace("127.0.0.1", &format!("127.0.0.{}", 10 + server_id))
-}
-
 /// A sample of a node's metrics.
 fn sample(cluster: &Cluster, server_id: u32, name: &str) -> Option<f64> {
-    let (mut stream, mut response) = (TcpStream::connect(metrics_address(cluster, server_id)).unwrap(), String::new());
+    let (mut stream, mut response) = (TcpStream::connect(cluster.metrics_address(server_id)).unwrap(), String::new());
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
     stream.read_to_string(&mut response).unwrap();
     response.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
@@ -24,13 +19,7 @@ fn sample(cluster: &Cluster, server_id: u32, name: &str) -> Option<f64> {
 
 #[test]
 fn a_paused_voter_delays_only_write_concern_all_and_its_lag_is_a_metric_and_an_alarm() {
-    let mut cluster = Cluster::prepare(3);
-    for id in VOTERS {
-        let metrics = format!("[metrics]\nlisten = \"{}\"", metrics_address(&cluster, id));
-        cluster.node(id).configure(&metrics);
-    }
-    cluster.begin(FAST_ELECTIONS);
-    cluster.start_group();
+    let mut cluster = monitored(FAST_ELECTIONS);
     let leader = cluster.wait_for_voters(&VOTERS);
     let [paused, follower] = other_voters(leader);
     let running = [leader, follower];

@@ -10,11 +10,26 @@ use crate::support::{Cluster, Finished, command, eventually, finish};
 
 /// Halves the time of an election. These settings end in the table `cluster`, so a test can append keys.
 pub(crate) const FAST_ELECTIONS: &str = "[cluster]\nvoter_heartbeat_ms = 250\n";
+/// For a test that counts elections: no stall of a loaded machine is long enough to cause one.
+pub(crate) const SLOW_ELECTIONS: &str = "[cluster]\nvoter_heartbeat_ms = 2000\n";
+pub(crate) const ALL_MEMBERS: &str = "restart_check = \"all-members\"\n";
 pub(crate) const VOTERS: [u32; 3] = [1, 2, 3];
 
 /// A mesh with the voters 1, 2 and 3, the certified keyspace `accounts` and the plain keyspace `notes`.
 pub(crate) fn certified(nodes: u32, settings: &str) -> Cluster {
     let cluster = Cluster::start_with(nodes, settings);
+    cluster.start_group();
+    cluster
+}
+
+/// Three voters as in [`certified`], each with a metrics address.
+pub(crate) fn monitored(settings: &str) -> Cluster {
+    let mut cluster = Cluster::prepare(3);
+    for id in VOTERS {
+        let metrics = format!("[metrics]\nlisten = \"{}\"", cluster.metrics_address(id));
+        cluster.node(id).configure(&metrics);
+    }
+    cluster.begin(settings);
     cluster.start_group();
     cluster
 }
@@ -108,6 +123,18 @@ impl Cluster {
             status["has_quorum"] == true && status["voters"] == json!(voters) && voters.iter().all(is_current)
         });
         status["leader"].as_u64().expect("a quorum has a leader") as u32
+    }
+
+    /// The term of the leader.
+    #[track_caller]
+    pub(crate) fn term(&self, server_id: u32) -> u64 {
+        let status = self.wait_for_group(server_id, "a leader", |status| status["has_quorum"] == true);
+        status["term"].as_u64().expect("a leader has a term")
+    }
+
+    /// The TCP port with the number of a node's UDP port is taken by the port reservation, so the address is another one.
+    pub(crate) fn metrics_address(&self, server_id: u32) -> String {
+        self.unused_address().replace("127.0.0.1", &format!("127.0.0.{}", 10 + server_id))
     }
 
     pub(crate) fn has_alarm(&self, server_id: u32, name: &str) -> bool {

@@ -1,12 +1,14 @@
 //! Certified keyspaces over real processes.
 
 mod flow_control;
-mod group;
+pub(crate) mod group;
 mod history;
+mod planned_restarts;
 mod quorum;
 mod replication;
 mod restarts;
 mod restores;
 mod schema;
+mod slow_disk;
 mod transactions;
 mod voters;

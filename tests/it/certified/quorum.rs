@@ -7,11 +7,11 @@ use serde_json::json;
 
 use crate::certified::group::{FAST_ELECTIONS, VOTERS, certified, despite_elections, other_voters};
 use crate::coordination::ring::{ALL, WITHIN};
-use crate::support::eventually;
+use crate::support::{eventually, finish, gateways};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_quorum_only_certified_writes_and_default_reads_fail() {
-    let mut cluster = certified(4, FAST_ELECTIONS);
+    let mut cluster = certified(4, &(gateways::settings("http", "anonymous_role = 'read'") + FAST_ELECTIONS));
     cluster.commit(1, "a", "one");
     cluster.converge();
     let leader = cluster.wait_for_voters(&VOTERS);
@@ -29,6 +29,18 @@ async fn without_a_quorum_only_certified_writes_and_default_reads_fail() {
         assert_eq!(cluster.at(id, "scan accounts --keys-only --stale").ok().text(), "a\n");
         cluster.at(id, "put notes n v --write-concern 2").ok();
     }
+    let mut awaited = other_voters(leader);
+    awaited.sort_unstable();
+    let advice = format!("waits for members {}, {}: start", awaited[0], awaited[1]);
+    eventually("the error to name the missing voters", WITHIN, || {
+        cluster.at(leader, "put accounts refused v --timeout 2s").exits(3).stderr.contains(&advice).then_some(())
+    });
+    eventually("the HTTP error to name them", WITHIN, || {
+        let url = format!("http://{}/v1/keyspaces/accounts/keys/a", cluster.gateway(leader, "http"));
+        let mut curl = std::process::Command::new("curl");
+        curl.args(["--silent", "--header", "Polyarch-Timeout-Ms: 500", &url]);
+        finish(curl, b"").ok().text().contains(&advice).then_some(())
+    });
     let refused = cluster.at(4, "scan accounts --timeout 2s --json").exits(3).json();
     assert_eq!(refused, json!({"error": "no-quorum", "voters": VOTERS}));
     cluster.at(4, "keyspace drop accounts --yes --timeout 2s").exits(3).says("no quorum");

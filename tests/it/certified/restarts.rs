@@ -5,13 +5,66 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::certified::group::{FAST_ELECTIONS, VOTERS, certified, member};
+use crate::certified::group::{ALL_MEMBERS, FAST_ELECTIONS, SLOW_ELECTIONS, VOTERS, certified, member, other_voters};
 use crate::coordination::ring::WITHIN;
 use crate::support::{Cluster, eventually};
 
 #[test]
-fn a_voter_that_restarts_while_another_is_dead_waits_for_an_operator() {
+fn two_of_three_voters_commit_after_each_has_restarted() {
     let mut cluster = certified(3, FAST_ELECTIONS);
+    cluster.commit(1, "a", "one");
+    cluster.wait_for_voters(&VOTERS);
+    cluster.node(3).kill();
+    for id in [2, 1] {
+        cluster.node(id).kill();
+        cluster.node(id).serve();
+        cluster.commit(id, "b", &id.to_string());
+    }
+    [1, 2].iter().for_each(|id| cluster.node(*id).kill());
+    [1, 2].iter().for_each(|id| cluster.node(*id).serve());
+    assert_eq!([cluster.read(2, "a"), cluster.read(2, "b")], ["one", "1"]);
+    cluster.node(3).serve();
+    cluster.wait_for_voters(&VOTERS);
+    cluster.assert_one_history(&VOTERS);
+    assert!(!VOTERS.iter().any(|id| cluster.has_logged(*id, "was restored")));
+}
+
+#[test]
+fn four_of_five_voters_commit_after_two_have_restarted() {
+    let voters = [1, 2, 3, 4, 5];
+    let mut cluster = certified(5, FAST_ELECTIONS);
+    cluster.decided(1, "certify voters 1,2,3,4,5").ok();
+    cluster.wait_for_voters(&voters);
+    cluster.node(5).kill();
+    for id in [1, 2] {
+        cluster.node(id).stop();
+        cluster.node(id).serve();
+        cluster.commit(id, "a", &id.to_string());
+    }
+    // Both restarted voters are needed now.
+    cluster.node(4).kill();
+    cluster.commit(3, "b", "v");
+    assert_eq!(cluster.read(1, "a"), "2");
+}
+
+#[test]
+fn the_restarts_of_a_follower_start_no_term() {
+    let mut cluster = certified(3, SLOW_ELECTIONS);
+    let leader = cluster.wait_for_voters(&VOTERS);
+    let [follower, _] = other_voters(leader);
+    let term = cluster.term(leader);
+    for round in 0..6 {
+        cluster.node(follower).kill();
+        cluster.commit(leader, "a", &round.to_string());
+        cluster.node(follower).serve();
+        assert_eq!(cluster.wait_for_voters(&VOTERS), leader);
+    }
+    assert_eq!(cluster.term(leader), term);
+}
+
+#[test]
+fn with_all_members_a_voter_that_restarts_while_another_is_dead_waits_for_an_operator() {
+    let mut cluster = certified(3, &format!("{FAST_ELECTIONS}{ALL_MEMBERS}"));
     cluster.commit(1, "a", "one");
     cluster.node(3).kill();
     cluster.node(2).stop();
@@ -21,6 +74,7 @@ fn a_voter_that_restarts_while_another_is_dead_waits_for_an_operator() {
         status["has_quorum"] == false && restarted["role"] == "checking" && restarted["awaited"] == json!([3])
     });
     cluster.assert_no_quorum(2);
+    cluster.at(2, "put accounts b v --timeout 2s").exits(3).says("waits for member 3").says("confirm --without 3");
     cluster.at(2, "confirm --without 3").ok();
     cluster.commit(2, "b", "two");
     assert_eq!(cluster.read(1, "a"), "one");

@@ -4,13 +4,67 @@ use std::fs;
 
 use serde_json::json;
 
-use crate::certified::group::{FAST_ELECTIONS, VOTERS, certified, member};
+use crate::certified::group::{ALL_MEMBERS, FAST_ELECTIONS, VOTERS, certified, member, other_voters};
 use crate::coordination::ring::WITHIN;
-use crate::support::Cluster;
+use crate::support::{Cluster, eventually};
 
 #[test]
-fn a_voter_from_an_old_image_forms_no_majority_that_lacks_a_commit() {
+fn a_voter_that_a_member_has_seen_further_waits_for_all_voters() {
     let mut cluster = certified(3, FAST_ELECTIONS);
+    let image = cluster.node(2).stop_and_take_image();
+    cluster.node(2).serve();
+    cluster.commit(1, "a", "old");
+    // The leader has seen node 2 advance, and if that is node 2, the others have seen its new term.
+    let leader = cluster.wait_for_voters(&VOTERS);
+    let witness = if leader == 2 { 1 } else { leader };
+    let holder = 4 - witness;
+    cluster.node(witness).stop();
+    cluster.commit(2, "a", "new");
+    [2, holder].iter().for_each(|id| cluster.node(*id).kill());
+
+    cluster.node(2).restore_image(&image);
+    [2, witness].iter().for_each(|id| cluster.node(*id).serve());
+    eventually("the alarm", WITHIN, || cluster.has_alarm(2, "voter-restored").then_some(()));
+    // The next process still knows.
+    cluster.node(2).stop();
+    cluster.node(2).serve();
+    cluster.wait_for_group(2, "node 2 to wait", |status| member(status, 2)["awaited"] == json!([holder]));
+    cluster.assert_no_quorum(2);
+    cluster.node(holder).serve();
+    assert_eq!(cluster.read(2, "a"), "new");
+    cluster.wait_for_voters(&VOTERS);
+    cluster.assert_one_history(&VOTERS);
+}
+
+/// The three faults that the default does not cover.
+#[test]
+fn evidence_that_arrives_late_raises_an_alarm_and_the_missed_commit_returns() {
+    let mut cluster = certified(3, FAST_ELECTIONS);
+    cluster.decided(1, "put accounts a old --write-concern all").ok();
+    let holder = cluster.wait_for_voters(&VOTERS);
+    let [restored, stale] = other_voters(holder);
+    cluster.node(stale).kill();
+    let image = cluster.node(restored).stop_and_take_image();
+    cluster.node(restored).serve();
+    cluster.commit(holder, "missed", "v");
+    cluster.node(restored).kill();
+    cluster.node(holder).stop();
+
+    cluster.node(restored).restore_image(&image);
+    [restored, stale].iter().for_each(|id| cluster.node(*id).serve());
+    cluster.commit(restored, "b", "v");
+    cluster.node(holder).serve();
+    eventually("the alarm", WITHIN, || cluster.has_logged(restored, "was restored").then_some(()));
+    cluster.wait_for_voters(&VOTERS);
+    cluster.commit(holder, "c", "v");
+    cluster.wait_until_equal(&VOTERS, WITHIN);
+    assert!(cluster.has_logged(restored, "is concurrent with other certified write sets"));
+    assert_eq!(cluster.keys(restored, "accounts"), ["a", "b", "c", "missed"]);
+}
+
+#[test]
+fn with_all_members_a_voter_from_an_old_image_forms_no_majority_that_lacks_a_commit() {
+    let mut cluster = certified(3, &format!("{FAST_ELECTIONS}{ALL_MEMBERS}"));
     cluster.commit(1, "a", "old");
     let image = cluster.node(2).stop_and_take_image();
     cluster.node(2).serve();

@@ -63,8 +63,8 @@ fn writes_resume_at_the_time_limit_if_the_command_is_killed() {
 }
 
 #[test]
-fn a_restarted_node_is_confirmed_only_by_all_members_or_by_an_operator() {
-    let mut cluster = ring("");
+fn with_all_members_a_restarted_node_is_confirmed_only_by_them_or_by_an_operator() {
+    let mut cluster = ring("[cluster]\nrestart_check = 'all-members'\n");
     cluster.node(3).stop();
     cluster.node(1).stop();
     cluster.node(1).serve();

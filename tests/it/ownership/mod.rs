@@ -2,6 +2,7 @@
 
 mod compare_and_set;
 mod ids;
-mod load;
+pub(crate) mod load;
 mod ranges;
+mod restarts;
 mod retries;

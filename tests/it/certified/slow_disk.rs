@@ -1,0 +1,49 @@
+//! A leader whose disk is slow.
+
+use std::process::{Child, Command};
+
+use crate::certified::group::{SLOW_ELECTIONS, VOTERS, certified, other_voters};
+use crate::coordination::ring::WITHIN;
+use crate::ownership::load::Load;
+use crate::support::eventually;
+
+/// Delays each sync of a process by 1.5 s, until it is dropped.
+struct SlowDisk(Child);
+
+impl SlowDisk {
+    fn of(pid: u32) -> Self {
+        let mut strace = Command::new("strace");
+        strace.args(["-f", "-qq", "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]);
+        strace.args(["-e", "inject=fsync,fdatasync:delay_exit=1500000", "-p", &pid.to_string()]);
+        Self(strace.spawn().expect("strace is installed"))
+    }
+}
+
+impl Drop for SlowDisk {
+    fn drop(&mut self) {
+        // It ends by itself with its process.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// The heartbeat is so long that the leader would keep its majority.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs strace; .ci/long runs it"]
+async fn a_leader_with_a_slow_disk_hands_over_and_raises_an_alarm() {
+    let mut cluster = certified(3, SLOW_ELECTIONS);
+    let slow = cluster.wait_for_voters(&VOTERS);
+    let others = other_voters(slow);
+    let load = Load::start(others.map(|id| cluster.client_of(id)), async |client, key| {
+        (client.put("accounts", key, "v").await.is_ok(), ())
+    });
+    load.advance(20);
+    let disk = SlowDisk::of(cluster.node(slow).pid().unwrap());
+    eventually("the alarm", WITHIN, || cluster.has_alarm(slow, "voter-disk-slow").then_some(()));
+    cluster.wait_for_group(others[0], "another leader", |status| others.iter().any(|id| status["leader"] == *id));
+    load.advance(300);
+    drop(disk);
+    eventually("the alarm to end", WITHIN, || (!cluster.has_alarm(slow, "voter-disk-slow")).then_some(()));
+    load.finish().await;
+    cluster.assert_one_history(&VOTERS);
+}
