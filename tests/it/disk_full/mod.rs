@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 
 /// The whole disk of node 1.
 const DISK_MIB: u64 = 48;
-/// How long a node may take to fill its disk, to notice room, to write checkpoints.
+/// How long a node may take to notice free space and to write checkpoints.
 const WITHIN: Duration = Duration::from_secs(30);
 /// What each write that is to fill the disk takes of it, as it does not compress.
 const FILLER_BYTES: usize = 64 << 10;
@@ -50,6 +50,7 @@ fn run_apart_on_each_backend(test: &str, story: impl AsyncFnOnce()) {
 struct Crowded {
     // Goes first: the cluster's directory, in which it is mounted, goes with the cluster.
     disk: Arc<SmallDisk>,
+    disk_mib: u64,
     cluster: Cluster,
 }
 
@@ -66,18 +67,13 @@ impl Crowded {
         cluster.wait_until_linked(WITHIN);
         cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");
         cluster.wait_until_equal(&[1, 2], WITHIN);
-        Self { disk, cluster }
+        Self { disk, disk_mib, cluster }
     }
 
     /// Writes to one key of node 1 until it is refused, and notes all that is acknowledged.
     async fn fill(&self, rng: &mut Rng, ledger: &mut Ledger) -> Refusal {
-        let deadline = Instant::now() + WITHIN;
-        while Instant::now() < deadline {
-            if let Some(refusal) = self.fill_up_to(1, rng, ledger).await {
-                return refusal;
-            }
-        }
-        panic!("node 1 still finds room");
+        let writes = 2 * (self.disk_mib << 20) / FILLER_BYTES as u64;
+        self.fill_up_to(writes, rng, ledger).await.expect("node 1 accepts twice the size of its disk")
     }
 
     /// The same, of so many writes; why the first was refused that was.
