@@ -6,7 +6,9 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
-use polyarch_client::{Client, NodeAddress, Profile, ProfileError, Session, WriteConcern};
+use polyarch_client::{
+    Client, Error, MemberStatus, NodeAddress, Profile, ProfileError, Session, StatusView, WriteConcern,
+};
 use tokio::runtime::Builder;
 
 use crate::failure::Failure;
@@ -140,6 +142,21 @@ impl Connection {
     /// For a command about the whole cluster, to which `--node` only gives the first node to query.
     pub(crate) fn whole_cluster(&self) -> Self {
         Self { client: self.client.clone(), nodes: self.nodes.clone(), is_picked: false, ..*self }
+    }
+
+    /// The status of a node that knows the cluster's present state. A removed or loading node responds too, and is returned
+    /// only if no other does.
+    pub(crate) async fn member_status(&self) -> Result<(NodeAddress, StatusView), Error> {
+        let is_member = |status: &StatusView| status.status.is_some_and(|own| own != MemberStatus::Removed);
+        let (first, status) = self.client.status_with_node().await?;
+        if !is_member(&status) {
+            for other in self.nodes.iter().filter(|other| **other != first) {
+                if let Some(status) = self.client.status_of(other).await.ok().filter(is_member) {
+                    return Ok((other.clone(), status));
+                }
+            }
+        }
+        Ok((first, status))
     }
 
     /// Whether neither `--timeout` nor the profile sets a timeout.

@@ -42,6 +42,10 @@ async fn clients_leave_a_removed_node_and_it_serves_no_data_until_it_is_readmitt
     // The profile lists node 1 first.
     cluster.polyarch(["put", "k", "a", "new"]).ok();
     assert_eq!(cluster.polyarch(["get", "k", "a"]).ok().text().trim(), "new");
+    let backup = cluster.directory().join("backup").display().to_string();
+    cluster.polyarch(["backup", &backup]).ok();
+    assert!(cluster.polyarch(["export", "k", "-", "--from-backup", &backup]).ok().text().contains("new"));
+    assert!(!cluster.polyarch(["node", "list"]).ok().text().contains("unreachable"));
     let record = client.get("k", "a").await.unwrap().unwrap();
     assert!(record.values().map(|value| &value[..]).eq([b"new"]), "{record:?}");
     let change = timeout(EQUAL_MAX, next_change).await.unwrap().unwrap();
@@ -75,6 +79,7 @@ fn a_forced_removal_outlasts_a_restart_and_a_backup_rescues_the_nodes_writes() {
     await_readiness(&cluster, 503);
     assert_serves_no_data(&cluster, 2, &token, "this member is removed", "MASTERDOWN");
     let backup = cluster.directory().join("backup");
+    cluster.polyarch(["backup", backup.to_str().unwrap(), "--timeout", "3s"]).exits(3).says("is removed");
     cluster.at(2, &format!("backup {}", backup.display())).ok();
     let exported = cluster.polyarch(["export", "k", "-", "--from-backup", backup.to_str().unwrap()]).ok().text();
     assert!(exported.contains("rescued"), "{exported}");

@@ -225,7 +225,7 @@ fn unless_refused<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
 
 fn list(connection: ConnectionArguments, json: bool) -> Result<(), Failure> {
     connection.run(async |connection| {
-        let (node, status) = connection.client.status_with_node().await?;
+        let (node, status) = connection.member_status().await?;
         let own_addresses = [node.as_str().to_owned()];
         // The client would wait for a loading node until its timeout.
         let is_loading = status.writes_refused == Some(Refusal::NotJoined.to_string());

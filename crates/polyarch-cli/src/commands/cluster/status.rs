@@ -217,6 +217,11 @@ impl Status {
             print_condition(condition, output)?;
         }
         if let Some(coordination) = coordination {
+            // A node without the cluster's data does not know the level.
+            if !coordination.is_upgraded && status.status.is_some() {
+                output
+                    .line("  upgrade   not finished; when every member is upgraded, run `polyarch upgrade finish`")?;
+            }
             print_coordination(coordination, output)?;
         }
         let in_conflict = conflict_rates.iter().flatten().filter(|rate| rate.is_alarm || rate.minute.conflicts > 0);
@@ -288,9 +293,6 @@ fn described_certificates(view: &CertificatesView) -> String {
 }
 
 fn print_coordination(view: &CoordinationView, output: &mut Output) -> Result<(), Failure> {
-    if !view.is_upgraded {
-        output.line("  upgrade   not finished; when every member is upgraded, run `polyarch upgrade finish`")?;
-    }
     for quiesce in &view.quiesces {
         let scope = quiesce.keyspace.as_ref().map_or("all keyspaces".to_owned(), |name| format!("keyspace {name}"));
         output.line(format_args!("  QUIESCED  {scope} until {} ({})", moment(quiesce.until_ms), quiesce.gtid))?;

@@ -108,7 +108,7 @@ impl TopologyCommand {
                 })
             }
             Self::Show { json } => connection.run(async |connection| {
-                let status = connection.client.status().await?;
+                let (_, status) = connection.member_status().await?;
                 let shape = Shape::of(&status);
                 let mut output = Output::stdout();
                 match json {

@@ -60,7 +60,13 @@ impl Upgrade {
 
 async fn finish(connection: &Connection, json: bool) -> Result<(), Failure> {
     let session = connection.client.session();
-    let written = session.finish_upgrade().await?;
+    let written = match session.finish_upgrade().await {
+        Ok(written) => written,
+        Err(error @ Error::Refused(Refusal::MembersMissing { .. })) => {
+            return Err(Failure::from(error).hint("`polyarch upgrade status` shows the members that need the upgrade"));
+        }
+        Err(error) => return Err(error.into()),
+    };
     if written.dot.is_none() {
         // The response can come from a member of an older release, whose own upgrade is finished.
         let missing = outdated(&FanOut::of(&connection.whole_cluster()).await?);
@@ -78,6 +84,9 @@ async fn finish(connection: &Connection, json: bool) -> Result<(), Failure> {
 
 async fn status(connection: &Connection, json: bool) -> Result<(), Failure> {
     let fan_out = FanOut::of(&connection.whole_cluster()).await?;
+    if fan_out.answered.values().all(|member| member.status.status.is_none()) {
+        return Err(Error::Refused(Refusal::NotJoined).into());
+    }
     let outdated = outdated(&fan_out);
     let FanOut { answered, silent, .. } = fan_out;
     let mut members = try_join_all(answered.into_values().map(|member| member_state(member, &outdated))).await?;

@@ -292,8 +292,9 @@ impl Keyspace {
                 confirm(&connection.client, "a truncation deletes all data of", &name, yes).await?;
                 print_written(&connection.client.truncate_keyspace(&name).await?, json)
             }),
-            Self::Rename { old, new, json } => connection
-                .run(async |connection| print_written(&connection.client.rename_keyspace(&old, &new).await?, json)),
+            Self::Rename { old, new, json } => {
+                connection.run(async |connection| rename(&connection.client, &old, &new, json).await)
+            }
             Self::Alter { name, kind, dry_run, json } => connection.run(async |connection| match kind.plain() {
                 None => Err(Failure::usage("no keyspace can change to the kind redis")),
                 Some(kind) if dry_run => print_alter_plan(&connection.bulk_client().session(), &name, kind, json).await,
@@ -319,6 +320,16 @@ fn database(name: &str, has_settings: bool) -> Result<DatabaseId, Failure> {
         return Err(Failure::usage("--kind redis cannot be combined with --certified, --id-increment or --id-span"));
     }
     DatabaseId::named(name).ok_or_else(|| Failure::usage("a keyspace of kind redis must be named redis-0 to redis-15"))
+}
+
+async fn rename(client: &Client, old: &str, new: &str, json: bool) -> Result<(), Failure> {
+    let written = client.rename_keyspace(old, new).await.map_err(|error| match error.refusal() {
+        Some(polyarch_client::Refusal::MembersMissing { .. }) => {
+            Failure::from(error).hint("the keyspace was not renamed, because a rename needs every member")
+        }
+        _ => error.into(),
+    })?;
+    print_written(&written, json)
 }
 
 async fn confirm(client: &Client, effect: &str, name: &str, is_confirmed: bool) -> Result<(), Failure> {

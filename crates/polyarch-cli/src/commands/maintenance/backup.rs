@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use polyarch_client::{Client, NodeAddress, SnapshotStream, StatusView};
+use polyarch_client::{Client, MemberStatus, NodeAddress, SnapshotStream, StatusView};
 use polyarch_protocol::{SnapshotPart, plural};
 use polyarch_store::files::Directory;
 use polyarch_store::{BackupDirectory, BackupManifest, BackupOrigin, SnapshotReceiver};
@@ -109,7 +109,11 @@ async fn back_up(
 
 /// The node to back up: the one that answers; for a backup that was begun, the one that it is of.
 async fn donor(connection: &Connection, begun: Option<&Incoming>) -> Result<(NodeAddress, StatusView), Failure> {
-    let (node, status) = connection.client.status_with_node().await?;
+    let (node, status) = connection.member_status().await?;
+    if status.status == Some(MemberStatus::Removed) && !connection.is_picked {
+        return Err(Failure::refused(format_args!("only {node} responds, which is removed and has outdated data"))
+            .hint("start a member, or choose the removed node with --node"));
+    }
     let Some(begun) = begun.map(Incoming::begun) else { return Ok((node, status)) };
     let is_it =
         |status: &StatusView| status.server_id == begun.donor && status.cluster_id == begun.cluster_id.to_string();

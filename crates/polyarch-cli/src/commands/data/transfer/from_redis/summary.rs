@@ -109,7 +109,8 @@ impl Summary {
         let more = if *count > EXAMPLES_MAX { ", ..." } else { "" };
         let message = format!("cannot replace {keys}, whose old value stays: {}{more}", examples.join(", "));
         Err(Failure::refused(message).hint(
-            "raise the node's [limits] or change the keys in Redis, and repeat the import; or delete the old keys",
+            "these keys have an unsupported type or exceed the node's [limits]. Change them in Redis and repeat the \
+             import, or delete the old keys",
         ))
     }
 
