@@ -10,9 +10,10 @@ use crate::terminal::Output;
 /// Confirm that a restarted node has every write that the other members have
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A process cannot distinguish a restart from a restored disk image, so it waits for every member before its first \
-conditional write as an owner, sequence id or retried write. It waits again after it becomes the owner of a range. A voter \
-waits for the other voters before it votes. Plain reads and writes never wait for that. This command runs the check now. It needs --node.
+A process may have started on an old disk image, so it asks the other members before its first conditional write as an \
+owner, sequence id or retried write, and before it votes. After a restart it needs a majority. It needs every member after \
+a restore, when it becomes the owner of a range, and with restart_check = \"all-members\". Plain reads and writes never \
+wait for that. This command runs the check now. It needs --node.
 
 Use --without only if the member cannot be reached, accepts no writes for this node's ranges, and this node's disk was \
 not restored from an image. The exception is logged, and lasts until the member returns or the node restarts.
