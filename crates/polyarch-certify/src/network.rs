@@ -1,6 +1,6 @@
 //! Requests between voters. The replica carries them as routed calls, which can be lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -27,6 +27,8 @@ struct Shared {
     next_id: AtomicU64,
     waiting: Mutex<BTreeMap<(u32, u64), oneshot::Sender<Response>>>,
     evidence: Mutex<Evidence>,
+    /// The members to which a request was not sent, because their evidence is missing.
+    withheld: Mutex<BTreeSet<u32>>,
     /// When each member last took part in Raft.
     active: Mutex<BTreeMap<u32, Instant>>,
 }
@@ -59,6 +61,7 @@ impl Network {
             next_id: AtomicU64::new(first_id),
             waiting: Mutex::default(),
             evidence: Mutex::default(),
+            withheld: Mutex::default(),
             active: Mutex::default(),
         }))
     }
@@ -81,6 +84,11 @@ impl Network {
         matches!(request, Request::Evidence) || self.evidence().admits(member)
     }
 
+    /// The members whose missing evidence has failed a request since the last call.
+    pub(crate) fn take_withheld(&self) -> BTreeSet<u32> {
+        std::mem::take(&mut self.0.withheld.lock())
+    }
+
     /// Returns `None` if no response arrives in time.
     pub(crate) async fn call(&self, to: u32, request: Request) -> Option<Response> {
         let mut call = self.begin_call(to, request, false);
@@ -94,6 +102,8 @@ impl Network {
         if self.admits(to, &request) {
             self.0.waiting.lock().insert((to, id), sender);
             self.send(to, &Message::Request(id, Box::new(request)), is_ordered);
+        } else {
+            self.0.withheld.lock().insert(to);
         }
         Call { network: self.clone(), key: (to, id), receiver }
     }

@@ -356,7 +356,9 @@ impl<H: Host> Voter<H> {
             instance.raft.trigger().transfer_leader(successor).await.map_err(|error| error.to_string())?;
         }
         let voters = voter_set(&metrics.membership_config);
-        self.poll(voters.nodes().into_iter().chain(status.awaited.clone()), status.has_leader);
+        let mut polled = &voters.nodes() | &self.network.take_withheld();
+        polled.extend(&status.awaited);
+        self.poll(polled.into_iter(), status.has_leader);
         if !status.has_leader && status.awaited.is_empty() {
             status.awaited = voters.voters.into_iter().filter(|voter| self.is_missing(*voter)).collect();
         }
