@@ -1,4 +1,4 @@
-//! What the store costs, for whoever changes it: `cargo run --release -p polyarch-store --example figures`.
+//! Measures the cost of the store's operations: `cargo run --release -p polyarch-store --example figures`.
 
 #[path = "../tests/support/mod.rs"]
 mod support;
@@ -17,7 +17,7 @@ use support::{keyspace, origin};
 
 const KEYS: u64 = 1_000_000;
 
-/// Seconds of processor time of this process so far.
+/// The CPU time of this process so far, in seconds.
 fn cpu() -> f64 {
     let stat = fs::read_to_string("/proc/self/stat").unwrap();
     let fields: Vec<&str> = stat.rsplit_once(')').unwrap().1.split_whitespace().collect();
@@ -39,7 +39,7 @@ fn measured<T>(what: &str, work: impl FnOnce() -> T) -> T {
 }
 
 fn config() -> StoreConfig {
-    // Checkpoints are made by hand here.
+    // This program starts the checkpoints itself.
     let checkpoint =
         CheckpointConfig { memtable_bytes_max: usize::MAX, log_bytes_max: u64::MAX, ..CheckpointConfig::default() };
     StoreConfig { checkpoint, ..StoreConfig::default() }
@@ -56,7 +56,7 @@ impl Node {
         Self { store, frontier }
     }
 
-    /// One write as a coordinator makes it: 16 B key, 100 B value.
+    /// One write as a coordinator performs it: 16 B key, 100 B value.
     fn put(&mut self, number: u64) {
         let key = RecordKey::new(keyspace(), format!("{:016x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15)).as_bytes());
         let seq = self.frontier.heads.applied().seq(origin(0)) + 1;

@@ -1,8 +1,8 @@
-//! How many records a second the log takes, synced in groups, and at what price. The first row is a node that has little
-//! to do: one record after each silence, so only its sync times say anything of the disk.
+//! Measures the throughput and CPU cost of the log with group commit. The first row is a mostly idle node that writes
+//! one record after each pause, so only its sync times describe the disk.
 //!
-//! `cargo run --release -p polyarch-store --example log_bench [DIRECTORY]`: the directory is to be
-//! on the disk in question; by default it is a temporary one. Records have 170 bytes.
+//! `cargo run --release -p polyarch-store --example log_bench [DIRECTORY]`: the directory must be on the disk to
+//! measure. The default is a temporary directory. Records have 170 bytes.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use polyarch_store::log::{Log, LogConfig};
 
 const RECORD_BYTES: usize = 170;
 const RUN: Duration = Duration::from_secs(3);
-/// Between the syncs of a node that has little to do: its disk and processor have to wake up.
+/// The pause between the syncs of a mostly idle node, whose disk and CPU have to wake up.
 const SILENCE: Duration = Duration::from_millis(20);
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -1,8 +1,8 @@
-//! What a state costs in each backend: written as checkpoints do, read, and opened.
+//! Measures checkpoints, reads and opening in each backend of the state store.
 //!
-//! `cargo run --release -p polyarch-store --example state_bench [RECORDS [DIRECTORY]]`: 1,000,000 records by default, with
-//! values of 100 B. The directory is to be on the disk in question; by default it is the one for temporary files. Each
-//! backend has a process of its own, one after the other, and is a column of the table.
+//! `cargo run --release -p polyarch-store --example state_bench [RECORDS [DIRECTORY]]`: 1,000,000 records by default,
+//! with values of 100 B. The directory must be on the disk to measure. The default is the system's temporary directory.
+//! The backends run one after the other, each in its own process, and each is a column of the table.
 
 use std::error::Error;
 use std::fs;
@@ -23,7 +23,7 @@ use polyarch_store::state::{
 };
 
 const BACKENDS: [StateBackend; 2] = [StateBackend::Sled, StateBackend::Fjall];
-/// Records in a batch of the load: about what a checkpoint has of this size by default.
+/// Records in a batch of the initial load: about a default checkpoint of records of this size.
 const BATCH: u64 = 100_000;
 const VALUE_BYTES: usize = 100;
 const GETS: u64 = 200_000;
@@ -31,7 +31,7 @@ const RANGES: u64 = 2_000;
 const RANGE_RECORDS: usize = 100;
 const CHECKPOINTS: u64 = 20;
 const CHANGED: u64 = 10_000;
-/// Values in the file that shows what a read costs at least, however many records there are.
+/// Values in the file that measures the minimum cost of a read, regardless of the number of records.
 const FILE_VALUES: u64 = 10_000_000;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
@@ -55,7 +55,8 @@ fn main() -> Outcome<()> {
     Ok(())
 }
 
-/// One call that reads a value from a known place of a file that has nothing but values, all in the page cache.
+/// The time of one call that reads a value from a known offset of a file that is in the page cache and holds only
+/// values.
 fn least_read_micros(directory: &Path) -> io::Result<f64> {
     let mut file = tempfile::tempfile_in(directory)?;
     io::copy(
@@ -70,7 +71,7 @@ fn least_read_micros(directory: &Path) -> io::Result<f64> {
     Ok(start.elapsed().as_secs_f64() * 1e6 / GETS as f64)
 }
 
-/// What a process prints that measures one backend: what, and how much.
+/// The output of the process that measures one backend, as pairs of name and result.
 fn figures(records: u64, directory: &Path, backend: StateBackend) -> Outcome<Vec<(String, String)>> {
     let mut command = Command::new(std::env::current_exe()?);
     command.arg(records.to_string()).arg(directory).arg(backend.to_string());
@@ -117,7 +118,7 @@ fn measure(records: u64, directory: &Path, backend: StateBackend) -> Outcome<()>
     Ok(())
 }
 
-/// Does `count` of something, and prints what one took, and the CPU time of all.
+/// Runs `count` operations, and prints the time per operation and the total CPU time.
 fn timed<T>(what: &str, count: u64, work: impl FnOnce() -> Result<T, StateError>) -> Outcome<T> {
     let (start, cpu) = (Instant::now(), cpu_seconds()?);
     let done = work()?;
@@ -143,7 +144,7 @@ fn write(state: &impl StateStore, numbers: impl Iterator<Item = u64>, round: u64
     state.flush()
 }
 
-/// Numbers of records without an order that a cache could make use of.
+/// Record numbers in an order that no cache can exploit.
 fn scattered(number: u64, records: u64) -> u64 {
     mixed(number) % records
 }
@@ -156,14 +157,14 @@ fn mixed(number: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// Keys of one number after the other lie far from each other.
+/// The keys of consecutive numbers are far apart.
 fn key(number: u64) -> RecordKey {
     let keyspace = KeyspaceId { dot: Dot::new(Origin::new(1, 1), 1), index: 0 };
     RecordKey::new(keyspace, format!("{:016x}", mixed(number)).as_bytes())
 }
 
 fn record(number: u64, round: u64) -> Arc<Record> {
-    // Digits that look drawn: they compress to about half.
+    // Pseudorandom digits, which compress to about half.
     let mut value: String = (0..7).map(|part| format!("{:016x}", mixed((number * 32 + round) * 8 + part))).collect();
     value.truncate(VALUE_BYTES);
     let value = Bytes::from(value);
@@ -173,7 +174,7 @@ fn record(number: u64, round: u64) -> Arc<Record> {
     Arc::new(record)
 }
 
-/// What a directory takes of the disk, holes in files left out.
+/// The disk space that a directory uses, excluding holes in files.
 fn disk_bytes(directory: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(directory)? {
@@ -183,7 +184,7 @@ fn disk_bytes(directory: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// The number behind a name in one of the system's files about this process.
+/// The value of a field in one of this process's files in `/proc`.
 fn proc_number(file: &str, name: &str) -> Outcome<u64> {
     let text = fs::read_to_string(file)?;
     let line = text.lines().find_map(|line| line.strip_prefix(name)).ok_or("the system does not say")?;

@@ -1,24 +1,23 @@
-//! Moving records from the memtable to the state.
+//! Checkpoints, which move records from the memtable to the state store.
 //!
-//! A checkpoint freezes what is published and durable in the log, with the frontier of that very
-//! moment ([`Checkpointer::begin`]); writes it to the state on any thread ([`CheckpointJob::run`]):
-//! one sorted batch with its metadata, a flush, and then the mark in `checkpoint.toml`; and lets go
-//! of the frozen generation ([`Checkpointer::finish`]). A failed one leaves that where it is, so
-//! nothing is missing from reads, and the same generation is tried again later.
+//! A checkpoint has three steps. [`Checkpointer::begin`] freezes the records that are published and durable in the log,
+//! together with the frontier at that moment. [`CheckpointJob::run`] writes them to the state store on any thread: one
+//! sorted batch with its metadata, a flush, and then the marker in `checkpoint.toml`. [`Checkpointer::finish`] releases
+//! the frozen generation. A failed checkpoint keeps the generation, so reads miss nothing, and the same generation is
+//! retried later.
 //!
-//! On the way it removes *void* absorb entries: those whose dot the **previous** checkpoint's
-//! applied-set includes. Replay never goes back behind that, so their dots are never applied again.
-//! The applied-set of this checkpoint would be too new: until its flush is done a crash goes back
-//! to the previous one, and with a backend whose batch is not atomic it would find these records.
-//! Entries that a [`Pin`](crate::Pin) holds on to stay, too.
-//! Nobody may ever write a record again that holds such an entry, so the metadata has an index of
+//! A checkpoint also removes obsolete (*void*) absorb entries: those whose dot is in the **previous** checkpoint's
+//! applied-set. Replay never starts before that checkpoint, so their dots are never applied again. The applied-set of
+//! the running checkpoint would be too new: until its flush completes, a crash returns to the previous checkpoint, and
+//! a backend whose batches are not atomic would then contain the new records. Entries that a [`Pin`](crate::Pin)
+//! retains also stay. A record with such an entry may never be written again, so the metadata has an index of the
 //! records with absorb entries.
 //!
-//! Now and then it also takes the oldest out of the conflict ledger (`ledger/retention.rs`).
+//! Some checkpoints also prune the oldest entries of the conflict ledger (`ledger/retention.rs`).
 //!
-//! Where many writes are in conflict the ledger would fill the memtable long before the records do, and have them written
-//! again and again. So its settled entries are *spilled*: a checkpoint of them alone, which leaves the position where it is
-//! and notes in [`Checkpoint::spilled`] how far they go.
+//! If many writes conflict, the ledger would fill the memtable long before the records do, and cause the records to be
+//! written repeatedly. Resolved entries are therefore *spilled*: a checkpoint writes only them, leaves the position
+//! unchanged, and records their extent in [`Checkpoint::spilled`].
 
 use std::collections::BTreeSet;
 use std::io;
@@ -41,23 +40,25 @@ use crate::state::{BatchEntry, BatchRecord, Checkpoint, Provenance, StateError, 
 /// When a checkpoint is due.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckpointConfig {
-    /// Bytes of published records that are not in the state. Default 64 MiB; about twice that is
-    /// held in memory while a checkpoint runs. The conflict ledger may take half as much besides.
+    /// The bytes of published records that are not in the state store. Default 64 MiB; about twice that is in memory
+    /// while a checkpoint runs. The conflict ledger can use another 50 %.
     pub memtable_bytes_max: usize,
-    /// How many times `memtable_bytes_max` those records may take at all, while a checkpoint runs
-    /// or fails. Then writers wait for it ([`Store::is_memtable_full`](crate::Store::is_memtable_full)),
-    /// and if it fails the node takes no more writes; for lack of room, until one succeeds. Default 4.
+    /// The hard limit of those records while a checkpoint runs or fails, as a multiple of `memtable_bytes_max`. At the
+    /// limit, writers wait for the checkpoint ([`Store::is_memtable_full`](crate::Store::is_memtable_full)). If it
+    /// fails, the node accepts no more writes. If the cause is a full disk, writes resume once a checkpoint succeeds.
+    /// Default 4.
     pub memtable_times_max: usize,
-    /// Bytes of write sets in the log that are not in the state: what a start has to replay.
-    /// Default 256 MiB.
+    /// The bytes of write sets in the log that are not in the state store, and that a restart has to replay. Default
+    /// 256 MiB.
     pub log_bytes_max: u64,
-    /// Bytes of write sets after which a failed checkpoint is tried again. Default 16 MiB.
+    /// The bytes of write sets after which a failed checkpoint is retried. Default 16 MiB.
     pub retry_log_bytes: u64,
-    /// Bytes of the conflict ledger's journal at which it is [spilled](CheckpointSummary::is_spill). A reader of the ledger
-    /// looks through all of it, and into each SSTable, of which a smaller one would make more. Default 16 MiB.
+    /// The size at which the conflict ledger's journal is [spilled](CheckpointSummary::is_spill). A reader of the
+    /// ledger scans the entire journal and looks into each SSTable, and a smaller journal produces more SSTables.
+    /// Default 16 MiB.
     pub journal_bytes_max: usize,
-    /// What checkpoints leave of the conflict ledger: see [`Store::review_ledger`](crate::Store::review_ledger).
-    /// Default: all of it.
+    /// The retention limits of the conflict ledger: see [`Store::review_ledger`](crate::Store::review_ledger). Default:
+    /// none.
     pub ledger: Option<LedgerBounds>,
 }
 
@@ -74,26 +75,26 @@ impl Default for CheckpointConfig {
     }
 }
 
-/// Why a checkpoint failed. The log has all that was to be in it, reads see it, and it is tried
-/// again when enough was written since.
+/// Why a checkpoint failed. Its data is still in the log and visible to reads, and it is retried after enough further
+/// writes.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CheckpointError {
-    /// The state did not take the records, or not durably.
+    /// The state store did not write the records, or not durably.
     #[error("checkpoint failed; its records remain in the log and in memory: {0}")]
     State(#[from] StateError),
-    /// The state has the records, and `checkpoint.toml` does not say so.
+    /// The state store has the records, but `checkpoint.toml` could not be updated.
     #[error("the checkpoint was written, but {CHECKPOINT} could not be updated: {0}")]
     Mark(io::Error),
-    /// The disk has less room than the records take. Nothing was written.
+    /// The disk has less free space than the records need. Nothing was written.
     #[error(
         "not enough disk space for a checkpoint: {free_bytes} bytes are free and it needs up to {needed_bytes}; \
          its records remain in the log and in memory"
     )]
     Full {
-        /// What it may take.
+        /// The most space that the checkpoint can need.
         needed_bytes: u64,
-        /// What there is.
+        /// The free space.
         free_bytes: u64,
     },
     /// The job panicked, or there was no thread to run it.
@@ -102,7 +103,7 @@ pub enum CheckpointError {
 }
 
 impl CheckpointError {
-    /// Whether it failed for lack of room on the disk.
+    /// Whether the cause is a full disk.
     pub fn is_full(&self) -> bool {
         match self {
             Self::Full { .. } => true,
@@ -113,7 +114,7 @@ impl CheckpointError {
     }
 }
 
-/// Decides on checkpoints, one at a time, and knows the last ones.
+/// Schedules checkpoints, one at a time, and tracks the latest ones.
 pub(crate) struct Checkpointer<S> {
     config: CheckpointConfig,
     published: Arc<Published<S>>,
@@ -123,36 +124,35 @@ pub(crate) struct Checkpointer<S> {
     frozen: Option<Frozen>,
     log_bytes: u64,
     retry_at_log_bytes: u64,
-    // How many more are due whatever was written.
+    // The number of further checkpoints that are due regardless of writes.
     requested: u8,
-    // From the first review on.
+    // Set by the first review.
     ledger: Option<LedgerWatch>,
-    // Where the last spill wrote its runs, some MiB, for the next. A checkpoint frees it.
+    // The buffer of the last spill's runs (a few MiB), which the next spill reuses. A checkpoint frees it.
     runs_memory: Vec<u8>,
 }
 
-/// Which state a checkpoint is written to.
+/// Which state store a checkpoint is written to.
 pub(crate) enum Purpose<F> {
-    /// The current one, of the log: `checkpoint.toml` in this directory notes its position, and what
-    /// is pinned stays.
+    /// The current state store. `checkpoint.toml` in this directory records its position, and pinned entries stay.
     Current(F, Pins),
-    /// One that is being joined. Nobody goes back to a checkpoint of it, so nothing notes it; and
-    /// what is applied to it is never applied again, so no pin concerns it.
+    /// The target of a snapshot merge. Recovery never returns to its checkpoints, so no marker records them. Its write
+    /// sets are never applied again, so pins do not apply.
     Join(Provenance),
 }
 
 struct Frozen {
     generation: Arc<Generation>,
-    /// Whether it has the settled entries alone.
+    /// Whether the generation contains only resolved ledger entries.
     is_spill: bool,
     position: LogPosition,
     frontier: Frontier,
-    // Alive as long as the job or its result is.
+    // Alive as long as the job or its result exists.
     running: Weak<()>,
 }
 
 impl<S: StateStore> Checkpointer<S> {
-    /// Goes on from what the state holds.
+    /// Continues from the state store's checkpoint.
     pub(crate) fn new(config: CheckpointConfig, published: Arc<Published<S>>, held: Checkpoint) -> Self {
         Self {
             ledger: None,
@@ -168,7 +168,7 @@ impl<S: StateStore> Checkpointer<S> {
         }
     }
 
-    /// Counts what went to the log.
+    /// Counts bytes that were appended to the log.
     pub(crate) fn note_logged(&mut self, write_set_bytes: usize) {
         self.log_bytes += write_set_bytes as u64;
     }
@@ -178,7 +178,7 @@ impl<S: StateStore> Checkpointer<S> {
         let Some(bounds) = self.config.ledger else { return };
         let ledger = self.ledger.get_or_insert_with(|| LedgerWatch::new(bounds, now_ms));
         if ledger.review(self.published.memtable.settled_extent(), now_ms) {
-            // One that failed is tried again also where nobody writes.
+            // Retry a failed checkpoint even if there are no writes.
             self.retry_at_log_bytes = 0;
         }
     }
@@ -193,11 +193,12 @@ impl<S: StateStore> Checkpointer<S> {
         self.requested == 0 && self.frozen.is_none()
     }
 
-    /// Whether one should begin.
+    /// Whether a checkpoint should begin.
     pub(crate) fn is_due(&self) -> bool {
         let (bytes_max, (bytes, ledger_bytes)) =
             (self.config.memtable_bytes_max, self.published.memtable.active_bytes_parted());
-        // Else conflicts would have the records written sooner and more often, which costs more than all else of the ledger.
+        // Without this allowance, conflicts would cause the records to be written sooner and more often, which costs
+        // more than the rest of the ledger.
         let much_in_memory = bytes + ledger_bytes.saturating_sub(bytes_max / 2) >= bytes_max;
         let much_in_log = self.log_bytes >= self.config.log_bytes_max;
         let much_in_ledger = self.ledger.as_ref().is_some_and(LedgerWatch::is_due);
@@ -205,7 +206,7 @@ impl<S: StateStore> Checkpointer<S> {
         self.is_full() || (much_in_memory || much_in_log || much_in_ledger || !self.is_idle()) && may_begin
     }
 
-    /// Whether memory holds all it may of what is not in the state.
+    /// Whether the memtable has reached its hard limit.
     pub(crate) fn is_full(&self) -> bool {
         self.published.memtable.bytes() >= self.memtable_limit()
     }
@@ -214,18 +215,18 @@ impl<S: StateStore> Checkpointer<S> {
         self.config.memtable_bytes_max.saturating_mul(self.config.memtable_times_max)
     }
 
-    /// The last checkpoint but one: what the log must go back to, should the state roll back.
+    /// The position of the second to last checkpoint. The log must reach back to it in case the state store rolls back.
     pub(crate) fn before_last(&self) -> Option<LogPosition> {
         self.before_last
     }
 
-    /// The position and frontier that the state holds.
+    /// The position and frontier of the state store.
     pub(crate) fn last(&self) -> &Checkpoint {
         &self.last
     }
 
-    /// Begins one, of what is published now; or, after a failure, once more of what was frozen
-    /// then. `None` while one is running.
+    /// Begins a checkpoint of the published records, or retries the frozen generation after a failure. Returns `None`
+    /// while a checkpoint is running.
     pub(crate) fn begin<F: Files>(
         &mut self,
         purpose: Purpose<F>,
@@ -241,7 +242,7 @@ impl<S: StateStore> Checkpointer<S> {
         self.job(purpose)
     }
 
-    /// Begins a spill if one is due. `frontier` is that of what is published.
+    /// Begins a spill if one is due. `frontier` must match the published records.
     pub(crate) fn begin_spill<F: Files>(
         &mut self,
         purpose: impl FnOnce() -> Purpose<F>,
@@ -256,7 +257,7 @@ impl<S: StateStore> Checkpointer<S> {
         self.job(purpose())
     }
 
-    /// For what is frozen, unless one is at it.
+    /// A job for the frozen generation, unless one is running.
     fn job<F: Files>(&mut self, purpose: Purpose<F>) -> Option<CheckpointJob<F, S>> {
         let (frozen, running) =
             (self.frozen.as_mut().filter(|frozen| frozen.running.strong_count() == 0)?, Arc::new(()));
@@ -286,7 +287,7 @@ impl<S: StateStore> Checkpointer<S> {
         })
     }
 
-    /// Whether a job is at work or its result has not come back.
+    /// Whether a job is running or its result has not been returned.
     pub(crate) fn is_running(&self) -> bool {
         self.frozen.as_ref().is_some_and(|frozen| frozen.running.strong_count() > 0)
     }
@@ -295,7 +296,7 @@ impl<S: StateStore> Checkpointer<S> {
         &self.config
     }
 
-    /// Takes the result of a job.
+    /// Processes the result of a job.
     pub(crate) fn finish(&mut self, done: CheckpointDone) -> CheckpointSummary {
         let frozen = self.frozen.take().filter(|frozen| frozen.running.ptr_eq(&Arc::downgrade(&done.running)));
         let frozen = frozen.expect("a checkpoint is finished by the store that began it");
@@ -317,9 +318,9 @@ impl<S: StateStore> Checkpointer<S> {
     }
 }
 
-/// A checkpoint that is to be written, on a thread of its own if one likes.
+/// A checkpoint that is ready to be written, on any thread.
 ///
-/// It holds all it needs. Dropped without being run, or failed, it may be begun again.
+/// The job is self-contained. If it fails or is dropped without being run, the checkpoint can begin again.
 #[must_use]
 pub struct CheckpointJob<F, S> {
     purpose: Purpose<F>,
@@ -329,55 +330,55 @@ pub struct CheckpointJob<F, S> {
     position: LogPosition,
     frontier: Frontier,
     previous: Arc<Checkpoint>,
-    /// Absorb entries of these dots go.
+    /// Absorb entries of these dots are removed.
     void: AppliedSet,
     pruning: Option<Pruning>,
     runs_memory: Vec<u8>,
     running: Arc<()>,
 }
 
-/// A checkpoint that was written. The store wants it back, to let go of what it froze.
+/// A written checkpoint. Return it to the store, which then releases the frozen generation.
 #[must_use]
 pub struct CheckpointDone {
     checkpoint: Checkpoint,
     summary: CheckpointSummary,
-    /// What it added to the ledger.
+    /// The entries that the checkpoint added to the ledger.
     settled: Extent,
     pruned: Option<Pruned>,
     runs_memory: Vec<u8>,
-    // Until the store has it back no other may begin.
+    // No other checkpoint can begin until the store receives this one.
     running: Arc<()>,
 }
 
 /// What a checkpoint did.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CheckpointSummary {
-    /// The state holds all of the log up to here.
+    /// The state store contains the log up to this position.
     pub position: LogPosition,
-    /// Records written, and keys removed. A run or a block of the ledger is one.
+    /// The number of records written and keys removed. A run or a block of the ledger counts as one.
     pub records: usize,
-    /// How many of those were written only to remove void absorb entries.
+    /// How many of those were written only to remove obsolete absorb entries.
     pub cleaned: usize,
     /// Records that still hold absorb entries.
     pub absorbing: usize,
-    /// Whether it was of the ledger's settled entries alone, and left the position where it was.
+    /// Whether the checkpoint wrote only resolved ledger entries and left the position unchanged.
     pub is_spill: bool,
 }
 
 impl<F: Files, S: StateStore> CheckpointJob<F, S> {
-    /// Writes the checkpoint. Takes as long as the disk does; neither writers nor readers wait.
+    /// Writes the checkpoint. The call blocks on the disk, but writers and readers do not wait for it.
     ///
     /// # Errors
-    /// When the state or `checkpoint.toml` could not be written, or the job panicked: whoever waits
-    /// for the result has one in every case.
+    /// If the state store or `checkpoint.toml` could not be written, or the job panicked. The caller always gets a
+    /// result.
     pub fn run(self) -> Result<CheckpointDone, CheckpointError> {
-        // What was frozen is never changed, so a panic leaves nothing half done here.
+        // The frozen generation is immutable, so a panic leaves nothing half changed.
         catch_unwind(AssertUnwindSafe(|| self.write()))
             .unwrap_or_else(|panic| Err(CheckpointError::Abandoned(panic_message(&*panic))))
     }
 
     fn write(mut self) -> Result<CheckpointDone, CheckpointError> {
-        // The log is written meanwhile.
+        // The log needs space too, because it is written concurrently.
         let spare_bytes = self.check_room()? / 2;
         let mut runs = SortedRuns::of(self.generation.settled(), mem::take(&mut self.runs_memory));
         let prune = |pruning: &Pruning| pruning.run(&*self.state, &runs, spare_bytes);
@@ -409,7 +410,7 @@ impl<F: Files, S: StateStore> CheckpointJob<F, S> {
         })
     }
 
-    /// What the state is to say of itself afterwards.
+    /// The state store's metadata after this checkpoint.
     fn metadata(&self, absorbing: BTreeSet<RecordKey>) -> Checkpoint {
         let (applied, previous) = (self.frontier.heads.applied(), &*self.previous);
         if self.is_spill {
@@ -419,18 +420,17 @@ impl<F: Files, S: StateStore> CheckpointJob<F, S> {
             Purpose::Current(..) => Provenance::Log,
             Purpose::Join(provenance) => provenance.clone(),
         };
-        // A checkpoint during replay may lie before the end of what was spilled.
+        // A checkpoint during replay can precede the end of the spilled entries.
         let spilled =
             if applied.includes_all(&previous.spilled) { AppliedSet::new() } else { previous.spilled.clone() };
         Checkpoint { position: self.position, frontier: self.frontier.clone(), absorbing, provenance, spilled }
     }
 
-    /// A state that meets a full disk may be of no more use until the node is restarted, and then not
-    /// even read. So it is not let go so far. What the records take in memory is about what they take
-    /// on the disk at most; records that rest in one page with many others may take more. Returns the bytes that
-    /// are free beyond that.
+    /// Checks the free disk space, and returns the bytes that the checkpoint does not need. A state store that runs out
+    /// of space can be unusable, even for reads, until the node restarts. The records' size in memory is roughly an
+    /// upper bound of their size on disk, although records that share a page with many others can need more.
     fn check_room(&self) -> Result<u64, CheckpointError> {
-        // A join that meets one is begun again.
+        // A snapshot merge that runs out of space is restarted.
         let Purpose::Current(data, _) = &self.purpose else { return Ok(u64::MAX) };
         let needed_bytes = self.state.flush_bytes().saturating_add(self.generation.bytes() as u64);
         let free_bytes = data.free_bytes().unwrap_or(u64::MAX);
@@ -445,12 +445,13 @@ struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// Without any records.
+    /// A batch without records.
     fn after(previous: &Checkpoint) -> Self {
         Self { entries: Vec::new(), absorbing: previous.absorbing.clone(), cleaned: 0 }
     }
 
-    /// The records of a generation, and those of `state` that have `void` absorb entries; without those entries.
+    /// The records of a generation and the records of `state` that have `void` absorb entries, with those entries
+    /// removed.
     fn of(
         generation: &'a Generation,
         previous: &Checkpoint,
@@ -474,7 +475,7 @@ impl<'a> Batch<'a> {
         Ok(batch)
     }
 
-    /// With what the ledger gains and loses of settled conflicts. They lie behind all records, and have nothing to absorb.
+    /// Adds the ledger's new and pruned runs. They sort after all records, and have no absorb entries.
     fn with_settled(mut self, runs: &SortedRuns, pruned: Option<&Pruned>) -> Self {
         let removed = pruned.into_iter().flat_map(|pruned| &pruned.removed).map(|key| (key.clone(), None));
         let added: Vec<BatchEntry<'a>> = runs.packed();
@@ -490,7 +491,7 @@ impl<'a> Batch<'a> {
         self.entries.push((key, (!record.is_empty()).then(|| record.into())));
     }
 
-    /// Takes a record that rests in the state, if there is something to clean in it.
+    /// Adds a record of the state store if it has obsolete absorb entries.
     fn clean(&mut self, key: &RecordKey, record: Option<Record>, void: &AppliedSet) {
         let Some(mut record) = record else {
             self.absorbing.remove(key);

@@ -7,21 +7,21 @@ use crate::seeded::SeededBugs;
 use crate::snapshot::merge::JoinConfig;
 use crate::state::StateConfig;
 
-/// How a store is kept.
+/// The settings of a store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoreConfig {
     /// The log.
     pub log: LogConfig,
-    /// When the memtable goes to the state.
+    /// When the memtable is written to the state store.
     pub checkpoint: CheckpointConfig,
-    /// How much a join of a snapshot does at once.
+    /// The batch sizes of a snapshot merge.
     pub join: JoinConfig,
-    /// The state, where it is on a disk.
+    /// The state store, if it is on disk.
     pub state: StateConfig,
-    /// Whether all records are read and counted at every open, and not only when there is reason
-    /// to doubt them. Default false: it takes about a second per 500,000 records.
+    /// Whether every open reads all records and recomputes their digest, instead of only when they are in doubt.
+    /// Default false, because it takes about a second per 500,000 records.
     pub check_state_at_open: bool,
-    /// Faults to switch on, so that a simulator can show that it sees them.
+    /// Faults that a simulator enables to check that it detects them.
     #[cfg(feature = "seeded-bugs")]
     pub bugs: SeededBugs,
 }

@@ -1,8 +1,8 @@
-//! The narrow door to the disk: one flat directory of files.
+//! The interface to the disk: one flat directory of files.
 //!
-//! Everything durable but the state goes through [`Files`], so that the simulator can put a disk below
-//! it that forgets what was not synced. It offers no more than the log and the small state files
-//! need: no seeking, no truncation, no mapping.
+//! All durable data except the state store goes through [`Files`], so that the simulator can substitute a disk that
+//! loses unsynced data. The trait offers only what the log and the marker files need: no seeking, truncation or
+//! mapping.
 //!
 //! **Architecture Invariant:** nothing else in the log names a path or `std::fs`.
 
@@ -21,9 +21,9 @@ use std::time::SystemTime;
 
 /// One flat directory of files. Clones are handles to the same directory.
 ///
-/// What was written is durable after [`LogFile::sync`]; that a file exists, is gone or has a new
-/// name is durable after [`sync_directory`](Self::sync_directory). Until then a power cut keeps
-/// any part of it, in any order.
+/// Written data is durable after [`LogFile::sync`]. The creation, removal or renaming of a file is durable after
+/// [`sync_directory`](Self::sync_directory). Until then, a power failure can keep any part of the changes, in any
+/// order.
 pub trait Files: Clone + Send + Sync + 'static {
     /// An open file of the directory.
     type File: LogFile;
@@ -46,7 +46,7 @@ pub trait Files: Clone + Send + Sync + 'static {
     /// When it does not exist, or cannot be opened.
     fn open(&self, name: &str) -> io::Result<Self::File>;
 
-    /// Opens a file that is only read from, so that nothing more than reading it need be allowed.
+    /// Opens a file for reading, which needs only read permission.
     ///
     /// # Errors
     /// As [`open`](Self::open).
@@ -60,24 +60,24 @@ pub trait Files: Clone + Send + Sync + 'static {
     /// When it does not exist, or cannot be removed.
     fn remove(&self, name: &str) -> io::Result<()>;
 
-    /// Gives a file another name, in the place of the file that has it.
+    /// Renames a file, and replaces any file of the new name.
     ///
     /// # Errors
     /// When `from` does not exist, or the directory cannot be changed.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
-    /// Makes durable which files exist.
+    /// Makes the directory's entries durable.
     ///
     /// # Errors
-    /// When it failed: what is durable is then unknown, and asking again does not tell.
+    /// If the sync fails. It is then unknown which entries are durable, and a second sync does not reveal it.
     fn sync_directory(&self) -> io::Result<()>;
 
-    /// Bytes of the disk that this process may still fill; `None` when nobody knows.
+    /// The disk space that this process can still use; `None` if it is unknown.
     fn free_bytes(&self) -> Option<u64> {
         None
     }
 
-    /// The whole of a small file; `None` when there is none of that name.
+    /// The contents of a small file; `None` if it does not exist.
     ///
     /// # Errors
     /// When it cannot be read, or is longer than `bytes_max`.
@@ -97,8 +97,8 @@ pub trait Files: Clone + Send + Sync + 'static {
         Ok(Some(bytes))
     }
 
-    /// Replaces a small file as a whole: after a power cut it is the old or the new one, after
-    /// the return it is the new one.
+    /// Replaces a small file atomically. A power failure during the call leaves the old or the new file. After the call
+    /// returns, the new file is durable.
     ///
     /// # Errors
     /// When a step failed: the file is the old one or the new one.
@@ -116,30 +116,30 @@ pub trait Files: Clone + Send + Sync + 'static {
     }
 }
 
-/// An open file. All calls name their offset, so a handle may be shared.
+/// An open file. All calls take an offset, so a handle may be shared.
 pub trait LogFile: Send + Sync + 'static {
     /// Its length in bytes.
     ///
     /// # Errors
-    /// When it cannot be found out.
+    /// When it cannot be determined.
     fn len(&self) -> io::Result<u64>;
 
     /// Whether it has no bytes.
     ///
     /// # Errors
-    /// When that cannot be found out.
+    /// When the length cannot be determined.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
 
-    /// Makes the file at least `len` bytes long with zeros that are *written*, so that a later
-    /// write there and its sync change no metadata. Durable with the next [`sync`](Self::sync).
+    /// Extends the file to at least `len` bytes by *writing* zeros, so that a later write there and its sync change no
+    /// metadata. Durable after the next [`sync`](Self::sync).
     ///
     /// # Errors
     /// When the disk is full or fails; the file may have become longer.
     fn allocate(&self, len: u64) -> io::Result<()>;
 
-    /// Reads from `offset` until `buf` is full or the file ends, and says how much was read.
+    /// Reads from `offset` until `buf` is full or the file ends, and returns the number of bytes read.
     ///
     /// # Errors
     /// When the disk fails.
@@ -151,16 +151,15 @@ pub trait LogFile: Send + Sync + 'static {
     /// When the disk is full or fails; any part may have been written.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Makes durable what was written, and the length (`fdatasync`).
+    /// Makes the written data and the length durable (`fdatasync`).
     ///
     /// # Errors
-    /// When it failed. Never try again: the kernel may have marked as clean what the disk lacks,
-    /// and the second sync would report success (Rebello et al., *Can Applications Recover from
-    /// fsync Failures?*, 2020).
+    /// If the sync fails. Never retry it: the kernel may have marked unwritten pages as clean, and a second sync would
+    /// report success (Rebello et al., *Can Applications Recover from fsync Failures?*, 2020).
     fn sync(&self) -> io::Result<()>;
 }
 
-/// Whether an error says that there is no room, or no more for this user.
+/// Whether an error reports a full disk or an exceeded quota.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
@@ -179,36 +178,36 @@ pub fn is_lost_and_found(entry: &fs::DirEntry) -> bool {
     entry.file_name() == "lost+found" && entry.file_type().is_ok_and(|kind| kind.is_dir())
 }
 
-/// Who may read and write a file, and enter a directory: the node's user and nobody else, for what
-/// lies there is what clients were authorised for.
+/// The permissions of files and directories. Only the node's user has access, because clients need authorization for
+/// the same data.
 const FILE_MODE: u32 = 0o600;
 const DIRECTORY_MODE: u32 = 0o700;
 
-/// How a file of a data directory is created.
+/// The options for creating a file in a data directory.
 pub(crate) fn private_file() -> fs::OpenOptions {
     let mut options = fs::OpenOptions::new();
     options.read(true).write(true).mode(FILE_MODE);
     options
 }
 
-/// How a directory in a data directory is created.
+/// The options for creating a subdirectory of a data directory.
 pub(crate) fn private_directory() -> fs::DirBuilder {
     let mut builder = fs::DirBuilder::new();
     builder.mode(DIRECTORY_MODE);
     builder
 }
 
-/// A directory of the file system. What is created in it, and it itself, is for its owner only.
+/// A directory of the file system. If this type creates the directory or a file in it, only the owner has access.
 #[derive(Debug, Clone)]
 pub struct Directory {
     path: Arc<Path>,
 }
 
 impl Directory {
-    /// Opens the directory, and creates it, durably, if it does not exist; its parent must.
+    /// Opens the directory, and creates it durably if it does not exist. Its parent must exist.
     ///
     /// # Errors
-    /// When it is no directory, or cannot be created.
+    /// When it is not a directory, or cannot be created.
     pub fn open(path: impl Into<PathBuf>) -> io::Result<Self> {
         let path = path.into();
         match private_directory().create(&path) {
@@ -222,7 +221,7 @@ impl Directory {
     /// Opens the directory, which must exist, and changes nothing.
     ///
     /// # Errors
-    /// When it does not exist, or is no directory.
+    /// When it does not exist, or is not a directory.
     pub fn existing(path: impl Into<PathBuf>) -> io::Result<Self> {
         let path = path.into();
         if !fs::metadata(&path)?.is_dir() {
@@ -231,17 +230,17 @@ impl Directory {
         Ok(Self { path: path.into() })
     }
 
-    /// A directory that may not exist, to be read from.
+    /// A handle for reading a directory that may not exist.
     pub(crate) fn unopened(path: impl Into<PathBuf>) -> Self {
         Self { path: path.into().into() }
     }
 
-    /// When a file in it was last written to, as the file system has it.
+    /// The modification time of a file.
     pub(crate) fn modified(&self, name: &str) -> io::Result<SystemTime> {
         fs::metadata(self.path.join(name))?.modified()
     }
 
-    /// Where it is.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -262,7 +261,7 @@ impl Files for Directory {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
-            // A name that is not UTF-8 is none of ours.
+            // The store creates no file whose name is not UTF-8.
             if let (Ok(name), true) = (entry.file_name().into_string(), entry.file_type()?.is_file()) {
                 names.push(name);
             }
@@ -306,7 +305,7 @@ impl Files for Directory {
         if status != 0 {
             return None;
         }
-        // SAFETY: a call that succeeded has written all of it.
+        // SAFETY: a call that succeeded has initialized the structure.
         let statistics = unsafe { statistics.assume_init() };
         #[allow(clippy::useless_conversion, reason = "the fields have 32 bits on macOS and on 32-bit Linux")]
         let (blocks, block_bytes) = (u64::from(statistics.f_bavail), u64::from(statistics.f_frsize));

@@ -1,11 +1,10 @@
-//! The log, the memtable and the state: how one node keeps what it was told.
+//! The storage of one node: the write-ahead log, the memtable and the state store.
 //!
-//! The [log] is the truth: write sets in the order they were applied here. The
-//! [state] is what they add up to, written by checkpoints in the background, and between
-//! the two lies the [memtable]. [`Store`] puts them together for the replica, and [`verify()`] checks
-//! them against each other. What a peer's log no longer has comes as a snapshot
-//! ([`SnapshotReceiver`]), and is joined beside the running store ([`Store::begin_join`]). One that is
-//! kept is a backup ([`BackupDirectory`], [`verify_backup`]).
+//! The [log] is the source of truth: write sets in the order in which this node applied them. The [state] store holds
+//! the result of applying them, and is written by background checkpoints. The [memtable] holds the changes in between.
+//! [`Store`] combines the three for the replica, and [`verify()`] checks them against each other. Data that a peer's
+//! log no longer has arrives as a snapshot ([`SnapshotReceiver`]), and is merged while the store runs
+//! ([`Store::begin_join`]). A backup is a stored snapshot ([`BackupDirectory`], [`verify_backup`]).
 
 pub mod files;
 pub mod host;

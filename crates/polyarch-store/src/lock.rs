@@ -9,12 +9,12 @@ use crate::files::private_file;
 /// The file that is locked.
 const LOCK: &str = "LOCK";
 
-/// How long a lock is waited for. A process that is just being started by a holder of the lock, as sled
-/// starts `sync`, has the lock too until it runs its own program, also when the holder has let go.
+/// How long to wait for the lock. A child process of the holder, such as the `sync` that sled starts, shares the lock
+/// until it calls `exec`, even if the holder has released it.
 const PATIENCE: Duration = Duration::from_millis(200);
 
-/// Keeps a data directory to one process: an advisory lock on its `LOCK` file, which the system
-/// lets go of when the process ends, however it ends. The file itself stays and means nothing.
+/// Restricts a data directory to one process, by an advisory lock on its `LOCK` file. The system releases the lock when
+/// the process ends for any reason. The file itself stays and has no meaning.
 #[derive(Debug)]
 pub struct DirectoryLock {
     // Locked until it is closed.
@@ -32,12 +32,12 @@ pub enum LockError {
         .0.display()
     )]
     InUse(PathBuf),
-    /// The system refused.
+    /// A system call failed.
     #[error("cannot lock the data directory {}: {source}", directory.display())]
     Io {
         /// The data directory.
         directory: PathBuf,
-        /// What the system said.
+        /// The system error.
         source: io::Error,
     },
 }
@@ -52,9 +52,9 @@ impl DirectoryLock {
         Self::lock(directory, file, File::try_lock)
     }
 
-    /// Keeps those out who would [`acquire`](Self::acquire) a data directory, while others may read
-    /// it too, and creates nothing: for a directory that need not be writable. `None` when it has
-    /// no `LOCK` file, so that nobody can have locked it.
+    /// Takes a shared lock, which excludes [`acquire`](Self::acquire) but allows other readers. It creates nothing, so
+    /// the directory need not be writable. Returns `None` if there is no `LOCK` file, in which case no process holds
+    /// the lock.
     ///
     /// # Errors
     /// As [`DirectoryLock::acquire`].

@@ -1,13 +1,13 @@
-//! The small files beside log and state that say what must be there, so that what is missing is missed.
+//! The marker files, which record what the log and the state store must contain so that data loss is detected.
 //!
-//! | file | says | written |
+//! | file | records | written |
 //! |---|---|---|
-//! | `checkpoint.toml` | how far the state was at least | after the flush of each checkpoint |
-//! | `log.toml` | with which segment the log begins at the latest | before segments are removed |
+//! | `checkpoint.toml` | the minimum position of the state store | after the flush of each checkpoint |
+//! | `log.toml` | the latest segment with which the log can begin | before segments are removed |
 //!
-//! Each is replaced as a whole and synced before what it speaks of may happen or be relied upon. A
-//! log that begins earlier than `log.toml` says is one whose removal was cut short. Without the file
-//! nothing was ever removed.
+//! Each file is replaced atomically, and is synced before the event that it records may happen or be relied on. If the
+//! log begins earlier than `log.toml` records, a removal was interrupted. Without that file, no segment was ever
+//! removed.
 //!
 //! A third marker file, `repair/ready.toml`, exists while a repair installs its result: see [`is_unfinished`].
 
@@ -20,9 +20,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::files::{Files, exists};
 
-/// The file that says how far the state was.
+/// The file that records the state store's position.
 pub(crate) const CHECKPOINT: &str = "checkpoint.toml";
-/// The file that says where the log begins.
+/// The file that records where the log begins.
 pub(crate) const LOG_BEGINS: &str = "log.toml";
 /// The directory in which a repair builds the new files.
 pub(crate) const REPAIR: &str = "repair";
@@ -31,7 +31,7 @@ pub(crate) const READY: &str = "ready.toml";
 const BYTES_MAX: usize = 4_096;
 const VERSION: u32 = 1;
 
-// Unknown fields are passed over: a newer version is known by its number, which then is read.
+// Unknown fields are ignored, so that the version number of a newer format can be read.
 #[derive(Serialize, Deserialize)]
 struct CheckpointMark {
     version: u32,
@@ -45,16 +45,16 @@ struct LogBegins {
     begins: u64,
 }
 
-/// Why `checkpoint.toml` or `log.toml` is of no use. Nothing was changed.
+/// Why `checkpoint.toml` or `log.toml` is unusable. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MarkError {
-    /// The disk does not answer.
+    /// The file cannot be read.
     #[error("cannot read {file}: {source}")]
     Io {
         /// The file.
         file: &'static str,
-        /// What the system said.
+        /// The system error.
         source: io::Error,
     },
     /// Written by a newer version: upgrade this node.
@@ -65,7 +65,7 @@ pub enum MarkError {
         /// Its version.
         version: u32,
     },
-    /// It is not what was written.
+    /// The file is damaged.
     #[error(
         "{file} is damaged: {what}. The file is only used to detect {}. If the disk is otherwise healthy, {}",
         guards(file),
@@ -96,30 +96,30 @@ fn remedy(file: &str) -> &'static str {
     }
 }
 
-/// How far the state was at least; nothing before the first checkpoint.
+/// The minimum position of the state store; `None` before the first checkpoint.
 pub(crate) fn read_mark(data: &impl Files) -> Result<Option<LogPosition>, MarkError> {
     let mark: Option<CheckpointMark> = read(data, CHECKPOINT)?;
     Ok(mark.map(|mark| LogPosition { segment: mark.segment, offset: mark.offset }))
 }
 
-/// Notes, durably, how far the state is.
+/// Durably records the state store's position.
 pub(crate) fn write_mark(data: &impl Files, position: LogPosition) -> io::Result<()> {
     let LogPosition { segment, offset } = position;
     write(data, CHECKPOINT, &CheckpointMark { version: VERSION, segment, offset })
 }
 
-/// The segment that the log begins with at the latest. The first has the number 1, also where somebody wrote 0.
+/// The latest segment with which the log can begin. Segment numbers start at 1, even if the file contains 0.
 pub(crate) fn read_log_begins(data: &impl Files) -> Result<u64, MarkError> {
     let found: Option<LogBegins> = read(data, LOG_BEGINS)?;
     Ok(found.map_or(1, |found| found.begins.max(1)))
 }
 
-/// Notes, durably, that all segments before this one may be gone.
+/// Durably records that all segments before this one may have been removed.
 pub(crate) fn write_log_begins(data: &impl Files, begins: u64) -> io::Result<()> {
     write(data, LOG_BEGINS, &LogBegins { version: VERSION, begins })
 }
 
-/// Whether a repair of a data directory was cut short when it had begun to change it.
+/// Whether a repair of a data directory was interrupted after it began to change the directory.
 pub(crate) fn is_unfinished(directory: &Path) -> io::Result<bool> {
     exists(&directory.join(REPAIR).join(READY))
 }

@@ -1,23 +1,22 @@
-//! From a data directory to records and a frontier, after whatever happened to it.
+//! Recovery: opening a data directory as records and a frontier, after any kind of failure.
 //!
-//! The log is the truth. The state is what it added up to at some checkpoint, and says by its own
-//! metadata at which; `checkpoint.toml` says how far it was at least. From the two it follows what
-//! to do:
+//! The log is the source of truth. The state store holds the result of the log up to a checkpoint, whose position is in
+//! its metadata. `checkpoint.toml` records its minimum position. The two positions determine the action:
 //!
-//! | the state | what is done |
+//! | the state store | action |
 //! |---|---|
-//! | is empty, and there is no mark | replay the log, which must go back to the beginning |
-//! | is at or past the mark | replay the log from the state's position |
-//! | is behind the mark (it rolled back) | count its digest anew; if that is right and the log reaches back so far, the same |
-//! | is past the log's end (the log lost what was synced) | nothing: [`LogError::Lost`] |
+//! | is empty, and there is no marker | replay the log, which must be complete |
+//! | is at or past the marker | replay the log from the state store's position |
+//! | is before the marker (it rolled back) | recompute its digest; replay if that matches and the log reaches back |
+//! | is past the log's end (the log lost synced data) | nothing: [`LogError::Lost`] |
 //! | does not open because of a [`HostFault`], a timeout included | nothing: [`OpenError::State`] |
-//! | is damaged, loops or panics, or its digest is wrong | set aside, rebuilt |
-//! | is of a join that did not end | the same as if it were damaged |
+//! | is damaged, loops or panics, or its digest is wrong | set it aside and rebuild it |
+//! | contains an incomplete snapshot merge | the same as if it were damaged |
 //!
-//! To rebuild is to replay the whole log over an empty state. A log that no longer goes back to the
-//! beginning cannot do that: then nothing is touched, and [`OpenError::StateLost`] says what to do. Nor
-//! can one that has a *boundary* ([`LogBoundary`]), where a joined snapshot brought what the log does
-//! not have: [`OpenError::StateLostBehindSnapshot`].
+//! A rebuild replays the entire log over an empty state store. If the log no longer reaches back to its beginning,
+//! nothing is changed and [`OpenError::StateLost`] gives the remedy. A log with a *snapshot gap* ([`LogBoundary`]) is
+//! missing the write sets of the merged snapshot, so it cannot rebuild the state store either:
+//! [`OpenError::StateLostBehindSnapshot`].
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -46,9 +45,9 @@ const REPLAY_GROUP: usize = 1_024;
 /// What an open found and did.
 #[derive(Debug)]
 pub struct OpenReport {
-    /// What became of the log.
+    /// The result of the log's recovery.
     pub log: Recovery,
-    /// What became of the state.
+    /// The result of the state store's recovery.
     pub state: StateReport,
     /// Where replay began.
     pub replayed_from: LogPosition,
@@ -56,37 +55,37 @@ pub struct OpenReport {
     pub replayed: u64,
 }
 
-/// What became of the state at an open. Worth a warning unless it is [`StateReport::Intact`] or
+/// The result of the state store's recovery. It deserves a warning unless it is [`StateReport::Intact`] or
 /// [`StateReport::New`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StateReport {
-    /// There was none, and none was missing.
+    /// There was no state store, and none was expected.
     New,
-    /// It was where it should be.
+    /// It was at the expected position.
     Intact,
-    /// It had gone back behind its last checkpoint. Its records were counted and are sound; the
-    /// log brought it up again.
+    /// It had rolled back to before its last checkpoint. Its records matched their digest, and replay brought it up to
+    /// date.
     Behind {
-        /// Where it was.
+        /// The position at which it was found.
         held: LogPosition,
-        /// Where it had been.
+        /// The position that it had reached before.
         mark: LogPosition,
     },
-    /// It was of no use and was rebuilt from the log.
+    /// It was unusable and was rebuilt from the log.
     Rebuilt {
         /// What was wrong with it.
         why: String,
-        /// Where it is now. It may be deleted.
+        /// The path of the old state store, which can be deleted.
         set_aside: String,
     },
 }
 
-/// Why a store did not open. Unless said otherwise nothing was changed.
+/// Why a store did not open. Unless stated otherwise, nothing was changed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// Another process has the directory.
+    /// Another process has locked the directory.
     #[error(transparent)]
     Locked(#[from] LockError),
     /// The directory cannot be read or created.
@@ -94,13 +93,13 @@ pub enum OpenError {
     Directory {
         /// The directory.
         directory: String,
-        /// What the system said.
+        /// The system error.
         source: std::io::Error,
     },
-    /// A repair was cut short.
+    /// A repair was interrupted.
     #[error("a repair of {} was interrupted; run `polyarch repair` again to complete it", .0.display())]
     RepairUnfinished(PathBuf),
-    /// `checkpoint.toml` or `log.toml` is of no use.
+    /// `checkpoint.toml` or `log.toml` is unusable.
     #[error(transparent)]
     Mark(#[from] MarkError),
     /// The log did not open.
@@ -109,32 +108,32 @@ pub enum OpenError {
     /// The log cannot be read.
     #[error(transparent)]
     LogRead(#[from] LogReadError),
-    /// The state does not open, for a reason that rebuilding it would not mend.
+    /// The state store does not open, for a reason that rebuilding it would not fix.
     #[error(transparent)]
     State(StateError),
-    /// The state is of no use and the log cannot rebuild it.
+    /// The state store is unusable, and the log cannot rebuild it.
     #[error(
         "the state store is lost ({why}) and cannot be rebuilt, because the start of the log was pruned. Nothing \
          was changed. Run `polyarch repair`, which keeps intact data and fetches the rest from the other members, \
          or restore the data directory from a backup"
     )]
     StateLost {
-        /// What is wrong with the state.
+        /// What is wrong with the state store.
         why: String,
     },
-    /// The state is of no use or has gone back, and the log alone does not add up to it.
+    /// The state store is unusable or has rolled back, and a snapshot gap prevents the log from rebuilding it.
     #[error(
         "the state store is lost ({why}) and cannot be rebuilt from the log, because a snapshot was merged at \
          {boundary}. Nothing was changed. Run `polyarch repair`, which keeps intact data and fetches the rest from \
          the other members, or restore the data directory from a backup"
     )]
     StateLostBehindSnapshot {
-        /// What is wrong with the state.
+        /// What is wrong with the state store.
         why: String,
-        /// Where the log goes on behind what it lacks.
+        /// The position at which the log continues after the gap.
         boundary: LogPosition,
     },
-    /// The log holds what no node may have written.
+    /// The log contains an invalid write set.
     #[error(
         "the log contains an invalid write set before {position}: {source}; keep a copy of the data directory and \
          report this error"
@@ -145,7 +144,7 @@ pub enum OpenError {
         /// What is wrong with it.
         source: WriteSetError,
     },
-    /// The log does not follow on the state.
+    /// The log does not continue from the state store.
     #[error(
         "the log contains {dot} before {position}, but the records are at seq {applied} of that origin; run \
          `polyarch verify`, keep a copy of the data directory and report this error"
@@ -153,23 +152,22 @@ pub enum OpenError {
     OutOfOrder {
         /// Where the write set ends.
         position: LogPosition,
-        /// Which it is.
+        /// Its GTID.
         dot: Dot,
-        /// The seq of its origin that was applied before.
+        /// The last applied seq of its origin.
         applied: u64,
     },
-    /// The state could not be read while the log was replayed. The state may hold a checkpoint
-    /// more than before.
+    /// The state store could not be read during replay. It may contain an additional checkpoint.
     #[error("replay failed: {0}")]
     Replay(StorageError),
-    /// There was more to replay than fits in memory, and the state did not take it, for lack of room
-    /// ([`OpenError::is_full`]) or because it failed.
+    /// The replayed data did not fit in memory, and the state store could not write it, because the disk is full
+    /// ([`OpenError::is_full`]) or the state store failed.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
 }
 
 impl OpenError {
-    /// Whether there was no room on the disk: with some, the store opens as it would have.
+    /// Whether the disk was full. Once there is space, the store opens normally.
     pub fn is_full(&self) -> bool {
         match self {
             Self::Locked(LockError::Io { source, .. })
@@ -203,7 +201,7 @@ pub(crate) fn check_no_repair(directory: &Path) -> Result<(), OpenError> {
     }
 }
 
-/// The state as it was found, with its checkpoint; or why it cannot be used.
+/// The state store as it was found, with its checkpoint, or why it is unusable.
 pub(crate) struct Opened<S>(Result<(Arc<S>, Option<Checkpoint>), StateError>);
 
 impl<S: StateStore> Opened<S> {
@@ -218,8 +216,8 @@ impl<S: StateStore> Opened<S> {
         Ok((state, held))
     }
 
-    /// Refuses a state that is lost and that this log cannot rebuild, before the log's end is mended: a repair wants what
-    /// stands whole behind a damaged place there.
+    /// Rejects a lost state store that this log cannot rebuild. This runs before the log's end is truncated, because a
+    /// repair needs the intact frames after a damaged position there.
     pub(crate) fn check_rebuildable<F: Files>(&self, log: &Survey<F>) -> Result<(), OpenError> {
         let why = match &self.0 {
             Err(error) if would_recur(error) => return Ok(()),
@@ -239,14 +237,14 @@ impl<S: StateStore> Opened<S> {
         }
     }
 
-    /// How far it holds the log, if that can be known.
+    /// The state store's position in the log, if it is known.
     pub(crate) fn position(&self) -> Option<LogPosition> {
         let (_, held) = self.0.as_ref().ok()?;
         held.as_ref().map(|held| held.position)
     }
 }
 
-/// A state that is open, and where replay goes on from it.
+/// An open state store, and the position at which replay continues.
 pub(crate) struct Base<S> {
     pub(crate) state: Arc<S>,
     pub(crate) held: Checkpoint,
@@ -254,18 +252,18 @@ pub(crate) struct Base<S> {
     pub(crate) report: StateReport,
 }
 
-/// What is wrong with a state that was being joined.
+/// The problem of a state store whose snapshot merge was interrupted.
 const NOT_JOINED: &str = "it contains an incomplete snapshot merge";
 
-/// Why a state is not to be used.
+/// Why a state store cannot be used.
 enum Unusable {
-    /// It is to be set aside and rebuilt.
+    /// It must be set aside and rebuilt.
     Rebuild(String),
-    /// That would not help.
+    /// A rebuild would not help.
     Refuse(OpenError),
 }
 
-/// Takes the state as it was opened, which is not ahead of the log, or an empty one in its place.
+/// Returns the opened state store, which must not be ahead of the log, or an empty one that replaces it.
 pub(crate) fn open_state<F: Files, O: StateOpener>(
     opener: &mut O,
     opened: Opened<O::State>,
@@ -304,8 +302,8 @@ pub(crate) fn open_state<F: Files, O: StateOpener>(
     })
 }
 
-/// The entries of open conflicts that a state of version 1 lacks. Each open reads all its records for them, until a
-/// checkpoint has them.
+/// The entries of open conflicts that are missing from a state store of version 1. Every open reads all records to find
+/// them, until a checkpoint has stored them.
 pub(crate) fn owed_open_entries<O: StateOpener>(opener: &O, base: &Base<O::State>) -> Vec<(RecordKey, Record)> {
     if !base.held.frontier.is_of_version_1() {
         return Vec::new();
@@ -318,15 +316,15 @@ pub(crate) fn owed_open_entries<O: StateOpener>(opener: &O, base: &Base<O::State
         })?;
         Ok(entries)
     });
-    // What cannot be read now may never be asked for, and is no reason not to start.
+    // An unreadable record may never be requested, so it must not prevent the start.
     read.unwrap_or_else(|error| {
         tracing::warn!(%error, "conflicts from before the upgrade are not listed until their keys are written again");
         Vec::new()
     })
 }
 
-/// Begins the segment that goes on with what a state was joined to be, when a crash came between the
-/// two.
+/// Writes the snapshot gap of a merged state store, if a crash occurred between installing the store and writing the
+/// gap.
 pub(crate) fn begin_owed_boundary<F: Files>(log: &mut Log<F>, held: &Checkpoint) -> Result<(), LogError> {
     let Provenance::Joined(before) = &held.provenance else { return Ok(()) };
     let heads = &held.frontier.heads;
@@ -377,15 +375,14 @@ impl<L: LogSource> Examination<'_, L> {
         Ok(Base { from: held.position, state, held, report })
     }
 
-    /// The first boundary that a replay from this checkpoint on would come upon, unless it is the one
-    /// that the checkpoint is of.
+    /// The first snapshot gap that a replay from this checkpoint would cross, excluding the checkpoint's own.
     fn crossed(&self, held: &Checkpoint) -> Option<LogPosition> {
         let is_crossed =
             |boundary: &&LogBoundary| boundary.position > held.position && *boundary.heads != held.frontier.heads;
         self.boundaries.iter().find(is_crossed).map(|boundary| boundary.position)
     }
 
-    /// Whether replay can go on from where the state is.
+    /// Checks that replay can continue from the state store's position.
     fn check_log_reaches(&self, held: &Checkpoint) -> Result<(), Unusable> {
         let heads = &held.frontier.heads;
         let Some(mark) = self.log.last_mark(&|mark| heads.applied().includes_all(mark.applied())) else {
@@ -399,14 +396,14 @@ impl<L: LogSource> Examination<'_, L> {
         }
     }
 
-    /// What a state holds that never took a checkpoint.
+    /// The checkpoint of a state store that was never written.
     fn nothing_held(&self) -> Result<Checkpoint, Unusable> {
         let beginning = self.beginning.ok_or_else(|| Unusable::Rebuild("it is empty".into()))?;
         Ok(Checkpoint { position: beginning.position, ..Checkpoint::default() })
     }
 
-    /// Compares the records with the digest that goes with them. Of a state whose batches are not
-    /// atomic some records may be newer, and what counts is what is there.
+    /// Compares the records with their stored digest. If the backend's batches are not atomic, some records can be
+    /// newer, and the computed digest replaces the stored one.
     fn count<O: StateOpener>(&self, opener: &O, state: &Arc<O::State>, held: &mut Checkpoint) -> Result<(), Unusable> {
         let counted = {
             let state = Arc::clone(state);
@@ -441,7 +438,7 @@ pub(crate) fn would_recur(error: &StateError) -> bool {
         || error.host_fault().is_some()
 }
 
-/// Applies the log's write sets, one after the other, to records and frontier.
+/// Applies the log's write sets in order to the records and the frontier.
 pub(crate) struct Replay<'a, F, S> {
     pub(crate) staged_records: StagedRecords<S>,
     pub(crate) checkpointer: Checkpointer<S>,
@@ -476,8 +473,8 @@ impl<F: Files, S: StateStore> Replay<'_, F, S> {
         Ok(())
     }
 
-    /// A log that is larger than memory goes through it part by part; without room on the disk, as much as memory holds
-    /// at all.
+    /// Checkpoints during replay, so that a log larger than memory is applied in parts. If the disk is full, replay
+    /// continues until the memtable's hard limit.
     fn checkpoint_when_due(&mut self, end: LogPosition) -> Result<(), OpenError> {
         if !self.checkpointer.is_due() {
             return Ok(());
@@ -496,7 +493,7 @@ impl<F: Files, S: StateStore> Replay<'_, F, S> {
     }
 }
 
-/// Reads a write set that the log holds, and checks that it is the next of its origin.
+/// Decodes a write set of the log, and checks that it is the next of its origin.
 pub(crate) fn decode_next(frontier: &Frontier, position: LogPosition, bytes: &[u8]) -> Result<WriteSet, OpenError> {
     let write_set = WriteSet::decode(bytes).map_err(|source| OpenError::WriteSet { position, source })?;
     let applied = frontier.heads.applied().seq(write_set.dot.origin);

@@ -1,4 +1,4 @@
-//! What must stay while records are walked and the log behind them is yet to be read.
+//! Pins, which retain the data that a scan of the records and the following replay of the log need.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,15 +26,15 @@ struct Pinned {
     position: LogPosition,
 }
 
-/// Holds on to what a walk over a store's records needs from when it begins: absorb entries whose
-/// dots were not applied then, and the log from there on.
+/// Retains what a scan of a store's records needs: the absorb entries whose dots were not applied when it began, and
+/// the log from that position on.
 ///
-/// The walk reads records that may be newer than its start and is followed by the log from the
-/// start on. So a write set is applied to records that know more than it does, and without the
-/// absorb entries a value that they superseded before it came would show again.
+/// The scan reads records that can be newer than its start, and is followed by a replay of the log from the start. A
+/// write set is therefore applied to records that are newer than it. Without the absorb entries, a value that was
+/// superseded before it arrived would reappear.
 ///
-/// It may be held on any thread for any time; what it holds on to goes when it is dropped. A store
-/// that is dropped takes nothing away from it, but neither does it keep files.
+/// A pin can be held on any thread for any time, and dropping it releases the retained data. If the store is dropped,
+/// the pin stays valid but no longer retains files.
 pub struct Pin {
     table: Arc<Mutex<Table>>,
     number: u64,
@@ -43,18 +43,18 @@ pub struct Pin {
 }
 
 impl Pin {
-    /// What was applied when it was taken: V of a snapshot that is walked under it.
+    /// The frontier when the pin was taken: V of a snapshot that is scanned under it.
     pub fn start(&self) -> &Frontier {
         &self.start
     }
 
-    /// Where the log was then: what was applied since lies behind this place.
+    /// The end of the log at that time. Write sets that were applied since follow this position.
     pub fn position(&self) -> LogPosition {
         self.position
     }
 
-    /// Whether it still holds. No longer once the store has adopted a joined state: the log then
-    /// lacks write sets that the records have, and whoever walks under this pin must give up.
+    /// Whether the pin is still valid. It becomes invalid when the store installs a merged snapshot: the log is then
+    /// missing write sets that the records contain, and a scan under this pin must be abandoned.
     pub fn is_valid(&self) -> bool {
         self.table.lock().pinned.contains_key(&self.number)
     }
@@ -80,11 +80,10 @@ impl Pins {
         Pin { table: Arc::clone(&self.table), number, start: start.clone(), position }
     }
 
-    /// Of the dots in `checkpointed` those that every pin's start set includes too: absorb entries of
-    /// these are void for everybody.
+    /// The dots in `checkpointed` that are also in every pin's start set. No scan needs their absorb entries.
     ///
-    /// A pin taken later does no harm to a checkpoint that goes by this set: its start set includes
-    /// all that was checkpointed before.
+    /// A pin taken later is safe from a checkpoint that uses this set, because its start set includes everything that
+    /// was checkpointed before.
     pub(crate) fn void(&self, checkpointed: &AppliedSet) -> AppliedSet {
         #[cfg(feature = "seeded-bugs")]
         if self.bugs.absorb_not_pinned {
@@ -98,7 +97,7 @@ impl Pins {
         checkpointed.iter().map(least).collect()
     }
 
-    /// The earliest place behind which the log must stay.
+    /// The earliest position from which the log must be retained.
     pub(crate) fn earliest(&self) -> Option<LogPosition> {
         #[cfg(feature = "seeded-bugs")]
         if self.bugs.log_not_pinned {
@@ -107,12 +106,12 @@ impl Pins {
         self.table.lock().pinned.values().map(|pinned| pinned.position).min()
     }
 
-    /// Whether a pin is of this store, and valid.
+    /// Whether a pin belongs to this store and is valid.
     pub(crate) fn holds(&self, pin: &Pin) -> bool {
         Arc::ptr_eq(&self.table, &pin.table) && pin.is_valid()
     }
 
-    /// Ends all of them.
+    /// Invalidates all pins.
     pub(crate) fn invalidate(&self) {
         self.table.lock().pinned.clear();
     }

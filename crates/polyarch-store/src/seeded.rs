@@ -1,18 +1,18 @@
 //! Seeded bugs: faults that the simulator enables to check that it detects them.
 
-/// Faults that a simulation must notice. Unreachable from any shipped binary.
+/// Faults that a simulation must detect. Unreachable from any shipped binary.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SeededBugs {
-    /// Void absorb entries are removed at once, not when a checkpoint has their dots.
+    /// Obsolete absorb entries are removed immediately, instead of when a checkpoint includes their dots.
     pub absorb_removed_at_once: bool,
-    /// The coordinator computes on what is published, not on what is staged.
+    /// The coordinator reads published records instead of staged ones.
     pub reads_durable_instead_of_staged: bool,
-    /// A checkpoint takes absorb entries away from walks that began before their dots came.
+    /// A checkpoint removes absorb entries that scans need which began before their dots arrived.
     pub absorb_not_pinned: bool,
-    /// Segments of the log are removed that a walk is yet to read.
+    /// Log segments are removed although a scan has not read them yet.
     pub log_not_pinned: bool,
-    /// A snapshot is joined without the log that came with it.
+    /// A snapshot is merged without its log.
     pub join_without_log: bool,
-    /// Conflicts are in no ledger. Shows what the ledger costs, too.
+    /// Conflicts are not recorded in the ledger. This also measures the ledger's cost.
     pub no_ledger: bool,
 }

@@ -1,4 +1,4 @@
-//! One node's storage: log, memtable and state behind the replica's [`Storage`].
+//! One node's storage: log, memtable and state store behind the replica's [`Storage`].
 //!
 //! ```text
 //! append ─▶ log (staged) ─ sync ─▶ log (durable) ───────────────── replay after a crash
@@ -7,10 +7,9 @@
 //!          the replica             readers look here, then here
 //! ```
 //!
-//! With `durability = "sync"` the driver calls [`Store::sync`], which syncs and then publishes:
-//! what can be seen is durable. With `"interval"` it calls [`Store::publish_staged`] after each
-//! group and [`Store::sync`] every so often. Either way only what is durable in the log is ever
-//! given to a checkpoint, so the state is never ahead of the log.
+//! With `durability = "sync"` the driver calls [`Store::sync`], which syncs and then publishes, so all visible data is
+//! durable. With `"interval"` it calls [`Store::publish_staged`] after each group and [`Store::sync`] periodically. In
+//! both modes a checkpoint receives only data that is durable in the log, so the state store is never ahead of the log.
 
 mod compaction;
 mod snapshots;
@@ -50,7 +49,7 @@ pub use snapshots::AdoptError;
 
 /// The log's directory within the data directory.
 pub(crate) const LOG: &str = "log";
-/// The directory of a snapshot on its way in.
+/// The directory of an incoming snapshot.
 pub(crate) const SNAPSHOT: &str = "snapshot";
 
 /// Where a store's files are: the data directory and the log's directory in it.
@@ -60,12 +59,12 @@ pub struct StoreFiles<F> {
     pub data: F,
     /// The log's segments.
     pub log: F,
-    /// A snapshot on its way in.
+    /// An incoming snapshot.
     pub snapshot: F,
 }
 
 impl<F: Clone> From<F> for StoreFiles<F> {
-    /// All in one directory; their names do not meet. For simulated disks.
+    /// Puts all files in one directory, for simulated disks. Their names do not collide.
     fn from(files: F) -> Self {
         Self { data: files.clone(), log: files.clone(), snapshot: files }
     }
@@ -74,10 +73,10 @@ impl<F: Clone> From<F> for StoreFiles<F> {
 /// A store on a real disk.
 pub type DiskStore = Store<Directory, DiskState>;
 
-/// The log, the memtable and the state of one node. See the head of this file for how they fit.
+/// The log, the memtable and the state store of one node. The top of this file shows how they interact.
 ///
-/// It belongs to one thread. Others read through [`Store::reader`] and [`Store::log_reader`], and
-/// run its checkpoints.
+/// One thread owns the store. Other threads read through [`Store::reader`] and [`Store::log_reader`], and run its
+/// checkpoints.
 pub struct Store<F: Files, S: StateStore> {
     data: F,
     snapshot: F,
@@ -87,24 +86,24 @@ pub struct Store<F: Files, S: StateStore> {
     pins: Pins,
     succession: Arc<dyn Succession<S>>,
     join: JoinConfig,
-    // Alive as long as a join or a compaction runs, or its result was not adopted.
+    // Alive as long as a join or a compaction runs, or its result is waiting to be installed.
     joining: Weak<()>,
     retired: Option<RetiredState<S>>,
     log_check: Option<LogCheckThread>,
-    /// Why nothing more is taken until a checkpoint was written.
+    /// Why writes are rejected until a checkpoint succeeds.
     held: Option<String>,
-    // Let go of last.
+    // Dropped last.
     _lock: Option<DirectoryLock>,
     #[cfg(feature = "seeded-bugs")]
     bugs: SeededBugs,
 }
 
 impl DiskStore {
-    /// Opens the store in a data directory, which is created if need be (its parent is not), and
-    /// keeps other processes out of it.
+    /// Opens the store in a data directory, and locks the directory. The directory is created if necessary, but its
+    /// parent is not.
     ///
     /// # Errors
-    /// When another process has it, and as [`Store::open`].
+    /// When another process has locked it, and as [`Store::open`].
     pub fn open_directory(directory: &Path, config: &StoreConfig) -> Result<(Self, Frontier, OpenReport), OpenError> {
         let opened = |path: &Path| {
             Directory::open(path)
@@ -123,24 +122,24 @@ impl DiskStore {
 }
 
 impl<S: StateStore> Store<Directory, S> {
-    /// When a segment of the log was last written to, by the file's time: it stays over restarts,
-    /// and a copy of the directory that does not keep times begins anew.
+    /// The modification time of a log segment's file. It persists across restarts, but is reset by a copy of the
+    /// directory that does not preserve times.
     ///
     /// # Errors
-    /// When the segment is gone, or the disk does not say.
+    /// If the segment was removed, or its time cannot be read.
     pub fn segment_modified(&self, number: u64) -> io::Result<SystemTime> {
         self.log.modified(number)
     }
 }
 
 impl<F: Files, S: StateStore> Store<F, S> {
-    /// Opens the log and the state, mends or rebuilds the state where that can be done, and
-    /// replays what it lacks. Returns the frontier that goes with the records.
+    /// Opens the log and the state store, repairs or rebuilds the state store if possible, and replays the write sets
+    /// that it is missing. Returns the frontier of the records.
     ///
-    /// The caller sees to it that no other process has the files: see [`DirectoryLock`].
+    /// The caller must ensure that no other process uses the files: see [`DirectoryLock`].
     ///
     /// # Errors
-    /// When a part cannot be opened, is damaged, or does not fit the others: see [`OpenError`].
+    /// When a part cannot be opened, is damaged, or does not match the others: see [`OpenError`].
     pub fn open<O: StateOpener<State = S>>(
         files: impl Into<StoreFiles<F>>,
         mut state: O,
@@ -148,8 +147,8 @@ impl<F: Files, S: StateStore> Store<F, S> {
     ) -> Result<(Self, Frontier, OpenReport), OpenError> {
         let files = files.into();
         let mark = read_mark(&files.data)?;
-        // All that is there has its say before anything is changed: a log that lost what was synced
-        // must not go on, and least of all replace a state that still has it.
+        // Check all evidence before changing anything. A log that lost synced data must not continue, and above all
+        // must not replace a state store that still has the data.
         let survey = Survey::new(files.log, config.log.clone(), mark)?;
         survey.check_begins(read_log_begins(&files.data)?)?;
         let opened = Opened::new(&mut state);
@@ -205,21 +204,20 @@ impl<F: Files, S: StateStore> Store<F, S> {
         Ok((store, frontier, report))
     }
 
-    /// Makes all that was staged durable and then visible, at one moment. Returns up to where: acks and
-    /// feeds may go out to there.
+    /// Makes all staged data durable, and then publishes it atomically. Returns the position up to which
+    /// acknowledgements and feeds can be sent.
     ///
     /// # Errors
-    /// When the log could not be synced, for good. What was staged is then not visible and may or
-    /// may not be on the disk.
+    /// If the log could not be synced. The error is permanent. The staged data is then not visible, and may or may not
+    /// be on disk.
     pub fn sync(&mut self) -> Result<LogPosition, LogError> {
         let end = self.sync_log()?;
         self.publish_staged();
         Ok(end)
     }
 
-    /// The first half of [`Store::sync`]: makes all that was staged durable, and leaves it to
-    /// [`Store::publish_staged`] to make it visible. For a caller that publishes more than records
-    /// at that moment.
+    /// The first half of [`Store::sync`]: makes all staged data durable, and leaves publishing it to
+    /// [`Store::publish_staged`]. This is for a caller that publishes other data together with the records.
     ///
     /// # Errors
     /// As [`Store::sync`].
@@ -227,24 +225,24 @@ impl<F: Files, S: StateStore> Store<F, S> {
         self.log.sync()
     }
 
-    /// Does what [`Store::publish_staged`] would else do first, for a caller that holds readers up meanwhile: frees the
-    /// records that were only read. To be called right before it.
+    /// Frees the records that were only read, which [`Store::publish_staged`] would otherwise do first. A caller that
+    /// blocks readers during the publication calls this right before it.
     pub fn prepare_publication(&mut self) {
         self.staged_records.prepare();
     }
 
-    /// Makes all that was staged visible to this node's readers without waiting for the disk: for
-    /// `durability = "interval"` only, where acks and local reads may run ahead of it. Peers are
-    /// sent only what [`Store::sync`] made durable, and so is the state.
+    /// Publishes all staged data to this node's readers without waiting for the disk. This is only for `durability =
+    /// "interval"`, where acknowledgements and local reads can run ahead of the disk. Peers and the state store receive
+    /// only data that [`Store::sync`] made durable.
     ///
-    /// After [`Store::adopt`] it makes the adopted state visible.
+    /// After [`Store::adopt`] it publishes the installed state store.
     pub fn publish_staged(&mut self) {
         if let Some(state) = self.staged_records.publish() {
             self.retired = Some(RetiredState { state, succession: Arc::clone(&self.succession) });
         }
     }
 
-    /// The end of what is durable.
+    /// The end of the durable log.
     pub fn durable_end(&self) -> LogPosition {
         self.log.durable_end()
     }
@@ -254,35 +252,34 @@ impl<F: Files, S: StateStore> Store<F, S> {
         self.log.segments()
     }
 
-    /// The check of those segments of the log that the open did not read. A second one has nothing
-    /// to do.
+    /// The check of those segments of the log that the open did not read. A second call returns an empty check.
     pub fn log_check(&mut self) -> LogCheck<F> {
         self.log.check()
     }
 
-    /// Runs [`Store::log_check`] on a thread of its own, called `log-check`, which reads slowly,
-    /// says what is wrong, and ends when it is through or the store is dropped.
+    /// Runs [`Store::log_check`] on a thread called `log-check`. It reads slowly, reports problems, and ends when it is
+    /// done or the store is dropped.
     ///
     /// # Errors
-    /// When the system gives no thread.
+    /// If the thread cannot be started.
     pub fn begin_log_check(&mut self, found: impl FnMut(LogFinding) + Send + 'static) -> io::Result<()> {
         self.log_check = Some(LogCheckThread::spawn(self.log.check(), found)?);
         Ok(())
     }
 
-    /// Whether memory holds all it may of what is not in the state (see
-    /// [`CheckpointConfig::memtable_times_max`](crate::CheckpointConfig::memtable_times_max)): whoever writes has to
-    /// wait for the checkpoint that is running, or, when that fails, to stop.
+    /// Whether the memtable has reached its hard limit (see
+    /// [`CheckpointConfig::memtable_times_max`](crate::CheckpointConfig::memtable_times_max)). The writer must then
+    /// wait for the running checkpoint, and stop if that fails.
     pub fn is_memtable_full(&self) -> bool {
         self.checkpointer.is_full()
     }
 
-    /// Why no checkpoint can succeed until the store is opened anew, once that is so.
+    /// Why no checkpoint can succeed until the store is reopened, if that is the case.
     pub fn state_failure(&self) -> Option<StateError> {
         self.staged_records.published().memtable.state().failure()
     }
 
-    /// Reads what is published, on any thread.
+    /// Reads the published records, on any thread.
     pub fn reader(&self) -> StateReader<S> {
         StateReader::new(Arc::clone(self.staged_records.published()))
     }
@@ -292,14 +289,13 @@ impl<F: Files, S: StateStore> Store<F, S> {
         self.log.reader()
     }
 
-    /// Begins a checkpoint if one is due, or else a [spill](CheckpointSummary::is_spill) if one is. `frontier` is that of all
-    /// that was appended.
+    /// Begins a checkpoint if one is due, or else a [spill](CheckpointSummary::is_spill) if one is. `frontier` must
+    /// cover all appended write sets.
     ///
-    /// To be called right after [`Store::sync`]: `None` is the answer, too, while anything is
-    /// staged, and while a checkpoint is running. Run the job on a thread in the background and
-    /// give what it returns to [`Store::finish_checkpoint`]. When it failed, drop the error where
-    /// it was noted: the same records are tried again after some more writes, and until then reads
-    /// find them in memory and a crash finds them in the log.
+    /// Call this right after [`Store::sync`]. It also returns `None` while anything is staged or a checkpoint is
+    /// running. Run the job on a background thread, and pass its result to [`Store::finish_checkpoint`]. If the job
+    /// fails, report the error and drop it. The same records are retried after further writes. Until then, reads find
+    /// them in memory and recovery finds them in the log.
     pub fn begin_checkpoint(&mut self, frontier: &Frontier) -> Option<CheckpointJob<F, S>> {
         match self.checkpointer.is_due() {
             true => self.begin_checkpoint_now(frontier),
@@ -310,8 +306,8 @@ impl<F: Files, S: StateStore> Store<F, S> {
         }
     }
 
-    /// Begins a checkpoint though none is due: before a stop, to shorten the next start.
-    /// Otherwise as [`Store::begin_checkpoint`].
+    /// Begins a checkpoint even if none is due, for example before a shutdown, to shorten the next start. Otherwise as
+    /// [`Store::begin_checkpoint`].
     pub fn begin_checkpoint_now(&mut self, frontier: &Frontier) -> Option<CheckpointJob<F, S>> {
         let purpose = Purpose::Current(self.data.clone(), self.pins.clone());
         match self.is_all_durable() {
@@ -320,17 +316,17 @@ impl<F: Files, S: StateStore> Store<F, S> {
         }
     }
 
-    /// Has checkpoints keep the conflict ledger within [`CheckpointConfig::ledger`](crate::CheckpointConfig::ledger).
-    /// To be called every second or so, with the milliseconds since 1970: it reads nothing, and before the first call
-    /// nothing is forgotten.
+    /// Makes checkpoints keep the conflict ledger within [`CheckpointConfig::ledger`](crate::CheckpointConfig::ledger).
+    /// Call this about once a second with the milliseconds since 1970. It reads nothing, and nothing is pruned before
+    /// the first call.
     ///
-    /// Every ten minutes it makes one due if a bound may be exceeded by a sixteenth. Of those that come anyway the first
-    /// sees to it, and then one whenever half of the bound was added.
+    /// Every ten minutes it makes a checkpoint due if a limit may be exceeded by a sixteenth. Of the regular
+    /// checkpoints, the first prunes the ledger, and then one whenever half of the limit was added.
     pub fn review_ledger(&mut self, now_ms: u64) {
         self.checkpointer.review_ledger(now_ms);
     }
 
-    /// Whether nothing is staged, and all that is visible is durable.
+    /// Whether nothing is staged, and all visible data is durable.
     fn is_all_durable(&self) -> bool {
         if seeded_bug("checkpoint-of-what-is-staged") {
             return self.staged_records.is_empty();
@@ -338,18 +334,17 @@ impl<F: Files, S: StateStore> Store<F, S> {
         self.staged_records.is_empty() && self.log.staged_end() == self.log.durable_end()
     }
 
-    /// Lets go of what a checkpoint has written.
+    /// Releases the generation that a checkpoint has written.
     ///
     /// # Panics
-    /// When the checkpoint is not of this store.
+    /// When the checkpoint does not belong to this store.
     pub fn finish_checkpoint(&mut self, done: CheckpointDone) -> CheckpointSummary {
         self.held = None;
         self.checkpointer.finish(done)
     }
 
-    /// Takes nothing more until a checkpoint was written: for lack of room on the disk the last one
-    /// failed, and memory holds all it may ([`Store::is_memtable_full`]). Appends are then refused
-    /// with [`StorageError::Full`].
+    /// Rejects appends with [`StorageError::Full`] until a checkpoint succeeds. Call this if the last checkpoint failed
+    /// because the disk is full and the memtable is at its limit ([`Store::is_memtable_full`]).
     pub fn hold_until_checkpoint(&mut self, reason: String) {
         self.held = Some(reason);
     }
@@ -359,29 +354,29 @@ impl<F: Files, S: StateStore> Store<F, S> {
         self.checkpointer.before_last().is_none_or(|before_last| before_last < self.log.durable_end())
     }
 
-    /// How far the state holds the log.
+    /// The state store's position in the log.
     pub fn checkpointed(&self) -> LogPosition {
         self.checkpointer.last().position
     }
 
-    /// Removes the log's segments that lie wholly before `floor`, the caller's reason to keep any,
-    /// before what is pinned ([`Store::pin`]), and before the checkpoint before last, without which a state that rolls back once could not
-    /// be brought up again. Returns the numbers of those removed: none before there was a
-    /// checkpoint since the start.
+    /// Removes the log segments that end before all of these positions: `floor`, which the caller needs; every pin
+    /// ([`Store::pin`]); and the second to last checkpoint, which is needed to recover a state store that rolls back
+    /// once. Returns the numbers of the removed segments. Nothing is removed before the first checkpoint since the
+    /// start.
     ///
-    /// That they may be gone is noted first, in `log.toml`: a log that begins later than noted there
-    /// has lost segments, and does not open.
+    /// The removal is first recorded in `log.toml`. A log that begins later than recorded there has lost segments, and
+    /// does not open.
     ///
     /// # Errors
-    /// [`LogError::Full`] when there is no room for the note: nothing was removed, and it may be tried
-    /// again. Any other: the note could not be written or the log could not remove a file, and it
-    /// takes nothing more until it is opened again.
+    /// [`LogError::Full`] if there is no space for `log.toml`. Nothing was removed, and the call can be retried. Any
+    /// other error means that `log.toml` could not be written or a segment could not be removed. The log then accepts
+    /// no more writes until it is reopened.
     pub fn remove_log_before(&mut self, floor: LogPosition) -> Result<Vec<u64>, LogError> {
         let Some(before_last) = self.checkpointer.before_last() else { return Ok(Vec::new()) };
         let needed = if seeded_bug("log-cut-to-last-checkpoint") { self.checkpointed() } else { before_last };
         let keep = needed.min(floor).min(self.pins.earliest().unwrap_or(floor));
         let Some(begins) = self.log.first_kept(keep) else { return Ok(Vec::new()) };
-        // Whether the note is the old one or the new, nothing is missing yet.
+        // No segment is missing yet, so both the old and the new marker are valid.
         let noted = write_log_begins(&self.data, begins).map_err(LogError::ahead("write", LOG_BEGINS));
         if let Err(error @ LogError::Write { .. }) = &noted {
             self.log.poison(error.to_string());
@@ -390,12 +385,11 @@ impl<F: Files, S: StateStore> Store<F, S> {
         self.log.remove_segments_before(keep)
     }
 
-    /// Holds on to what a walk over the records needs that begins now, when `frontier` is that of all
-    /// that was appended: for a donor of a snapshot, which reads records by [`Store::reader`] and then
-    /// the log behind [`Pin::position`] by [`Store::log_reader`].
+    /// Retains what a scan of the records needs if it begins now. `frontier` must cover all appended write sets. The
+    /// donor of a snapshot uses this: it reads the records with [`Store::reader`], and then the log after
+    /// [`Pin::position`] with [`Store::log_reader`].
     ///
-    /// To be called right after [`Store::sync`]: `None` is the answer while anything is staged or
-    /// visible and not durable.
+    /// Call this right after [`Store::sync`]. It returns `None` while anything is staged, or visible but not durable.
     pub fn pin(&mut self, frontier: &Frontier) -> Option<Pin> {
         self.is_all_durable().then(|| self.pins.pin(frontier, self.log.durable_end()))
     }

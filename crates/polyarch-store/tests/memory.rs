@@ -1,4 +1,4 @@
-//! Memory for what is not in the state is bounded, whatever becomes of the checkpoints.
+//! The memtable's memory is bounded, even if checkpoints stall or fail.
 
 mod support;
 
@@ -25,7 +25,7 @@ fn config() -> StoreConfig {
     StoreConfig { checkpoint, ..StoreConfig::default() }
 }
 
-/// Writes until memory is full; gives how often.
+/// Writes until the memtable is full, and returns the number of writes.
 fn fill<S: StateStore>(node: &mut Node<SimulatedDisk, S>) -> u32 {
     for number in 0..1_000 {
         if node.store.is_memtable_full() {
@@ -68,10 +68,10 @@ fn a_failed_checkpoint_is_tried_again_at_once_when_memory_is_full() {
     node.store.finish_checkpoint(job.run().unwrap());
 }
 
-/// More than are replayed between two looks at memory.
+/// More write sets than are replayed between two checks of the memtable's size.
 const REPLAYED: u32 = 1_100;
 
-/// A disk with a log that no checkpoint holds, and room for nothing else.
+/// A disk with a log that no checkpoint covers, and no free space.
 fn full_disk() -> SimulatedDisk {
     let disk = SimulatedDisk::new(1, 512);
     let mut node = Node::open(disk.clone(), MemoryOpener::new(MemoryState::new()), &config()).unwrap();
@@ -100,7 +100,7 @@ fn a_start_that_finds_room_neither_on_disk_nor_in_memory_is_refused_for_that() {
     assert_eq!(open().unwrap().frontier.heads.applied().write_sets(), u64::from(REPLAYED));
 }
 
-/// A state that panics when it is told to.
+/// A state store that panics on demand.
 #[derive(Clone, Default)]
 struct Panicking {
     state: MemoryState,

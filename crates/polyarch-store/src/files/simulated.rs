@@ -1,19 +1,17 @@
-//! A disk in memory that does what disks may do: it forgets what was not synced, page by page and
-//! in any order, tears groups, fails, fills up, and lies.
+//! An in-memory disk with the failure modes of real disks. It loses unsynced pages in any order, tears groups of
+//! writes, fails, fills up, and reports success for data that is not durable.
 //!
-//! It keeps each file twice, as processes see it and as a power cut would leave it. All chance
-//! comes from the seed it is made with, so a run can be repeated.
+//! It keeps two versions of each file: the one that processes see, and the one that a power failure would leave. All
+//! randomness comes from its seed, so a run can be repeated.
 //!
-//! What it does beyond forgetting:
+//! In addition to losing unsynced data:
 //!
-//! - a page written several times since the last sync may come back in any of its versions;
-//! - a file that grew may come back with any length in between;
-//! - names that were added, removed or changed since the last sync of the directory may each come
-//!   back as they were, whatever happened to the file;
-//! - a failed sync writes some of the pages and takes *all* of them for clean (Rebello et al.,
-//!   *Can Applications Recover from fsync Failures?*, 2020): until they are written again no later
-//!   sync makes them durable, though every process reads them. File lengths and names are
-//!   metadata, which the journal keeps trying to write.
+//! - a page written several times since the last sync can be recovered in any of its versions;
+//! - a file that grew can be recovered with any length in between;
+//! - each change to a name since the last sync of the directory can be undone, regardless of the file's contents;
+//! - a failed sync writes some of the pages and marks *all* of them as clean (Rebello et al., *Can Applications Recover
+//!   from fsync Failures?*, 2020): until they are written again no later sync makes them durable, though every process
+//!   reads them. File lengths and names are metadata, which the journal keeps trying to write.
 
 mod file_state;
 
@@ -26,8 +24,8 @@ use parking_lot::Mutex;
 use super::{Files, LogFile};
 use file_state::FileState;
 
-/// The random numbers of SplitMix64 (Steele, Lea, Flood 2014): a few lines, so that a simulation
-/// needs no crate and no version of one to repeat a seed.
+/// The random numbers of SplitMix64 (Steele, Lea, Flood 2014). It is implemented here so that replaying a seed does not
+/// depend on the version of a crate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SplitMix64(u64);
 
@@ -45,7 +43,7 @@ impl SplitMix64 {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`; 0 when that is 0.
+    /// A number below `bound`; 0 when `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.next_u64() % bound.max(1)
     }
@@ -73,7 +71,7 @@ impl SplitMix64 {
 #[derive(Debug, Clone)]
 pub struct SimulatedDisk(Arc<Mutex<Disk>>);
 
-/// How often something was done to a disk since it was made.
+/// Operation counts of a disk since its creation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DiskCounts {
@@ -83,19 +81,19 @@ pub struct DiskCounts {
     pub syncs: u64,
     /// Calls of [`Files::sync_directory`].
     pub directory_syncs: u64,
-    /// All calls that change or sync anything: what [`SimulatedDisk::stop_after`] counts.
+    /// All calls that change or sync anything. [`SimulatedDisk::stop_after`] counts the same calls.
     pub changes: u64,
-    /// Crashes that kept one part of what a file was to have and lost another.
+    /// Crashes that kept some unsynced pages of a file and lost others.
     pub torn_crashes: u64,
-    /// Of these, those that kept a page of a file and lost one before it.
+    /// Torn crashes that kept a page of a file and lost an earlier page.
     pub reordered_crashes: u64,
 }
 
-/// Which faults that were asked for have happened.
+/// Which of the requested faults have occurred.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Struck {
-    /// The power went during a call: see [`SimulatedDisk::stop_after`].
+    /// The power failed during a call: see [`SimulatedDisk::stop_after`].
     pub power: bool,
     /// A sync failed: see [`SimulatedDisk::fail_sync_after`].
     pub sync: bool,
@@ -107,7 +105,7 @@ pub struct Struck {
 struct Disk {
     random: SplitMix64,
     page_bytes: usize,
-    /// Handles from before a crash or restart are dead.
+    /// Handles from before a crash or restart are invalid.
     generation: u64,
     files_made: u64,
     files: BTreeMap<u64, FileState>,
@@ -158,46 +156,46 @@ impl SimulatedDisk {
         })))
     }
 
-    /// The power fails and comes back: of what was not synced, any part is lost. Open files are
-    /// dead, and so are faults that were asked for, but for a full disk.
+    /// Simulates a power failure that loses any part of the unsynced data. Open files become invalid, and requested
+    /// faults other than a full disk are cancelled.
     pub fn crash(&self) {
         self.0.lock().crash();
     }
 
-    /// The power fails and comes back, and nothing that was not synced is left. Otherwise as
-    /// [`SimulatedDisk::crash`].
+    /// Simulates a power failure that loses all unsynced data. Otherwise like [`SimulatedDisk::crash`].
     pub fn lose_unsynced(&self) {
         self.0.lock().lose_unsynced();
     }
 
-    /// All processes end at once and the system goes on: nothing is lost yet. Open files are dead.
+    /// Simulates the end of all processes while the system keeps running. No data is lost yet, and open files become
+    /// invalid.
     pub fn restart(&self) {
         self.0.lock().begin_generation();
     }
 
-    /// The power goes during the changing call after the next `changes`: that call is done in part,
-    /// it and all later ones fail, until [`crash`](Self::crash).
+    /// Cuts the power during the modifying call that follows the next `changes` such calls. That call takes partial
+    /// effect. It and all later calls fail until [`crash`](Self::crash).
     pub fn stop_after(&self, changes: u64) {
         self.0.lock().faults.stop_after = Some(changes);
     }
 
-    /// One sync fails, of a file or the directory: the one after the next `syncs`.
+    /// Makes the sync after the next `syncs` fail. Syncs of files and of the directory both count.
     pub fn fail_sync_after(&self, syncs: u64) {
         self.0.lock().faults.sync_after = Some(syncs);
     }
 
-    /// One write fails and is done in part: the one after the next `writes`.
+    /// Makes the write after the next `writes` fail with partial effect.
     pub fn fail_write_after(&self, writes: u64) {
         self.0.lock().faults.write_after = Some(writes);
     }
 
-    /// All files together may have this many bytes; `None`, as at the beginning, for no bound.
+    /// Limits the total size of all files. `None`, the default, means no limit.
     pub fn set_space(&self, bytes: Option<u64>) {
         self.0.lock().faults.space_bytes = bytes;
     }
 
-    /// Changes a file behind everybody's back, on the disk and in the page cache: flipped bits, a
-    /// file cut short, rubbish. Creates the file, durably, if there is none.
+    /// Corrupts a file both on disk and in the page cache, for example by flipping bits, truncating it or writing
+    /// garbage. Creates the file durably if it does not exist.
     pub fn damage(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
         let mut disk = self.0.lock();
         let id = match disk.names.get(name) {
@@ -214,7 +212,7 @@ impl SimulatedDisk {
         file.dirty.clear();
     }
 
-    /// Removes a file behind everybody's back, durably.
+    /// Removes a file durably, bypassing the store.
     pub fn lose(&self, name: &str) {
         let mut disk = self.0.lock();
         disk.names.remove(name);
@@ -227,12 +225,12 @@ impl SimulatedDisk {
         disk.names.get(name).map(|id| disk.files[id].bytes.clone())
     }
 
-    /// Which faults have happened since this was last asked, or the disk was made.
+    /// The faults that have occurred since the last call, or since the disk was created.
     pub fn take_struck(&self) -> Struck {
         std::mem::take(&mut self.0.lock().struck)
     }
 
-    /// What was done to the disk so far.
+    /// The operation counts so far.
     pub fn counts(&self) -> DiskCounts {
         self.0.lock().counts
     }
@@ -350,7 +348,7 @@ impl Disk {
         if let Outcome::Done = outcome {
             let end = self.end_within_space(id, len);
             let file = self.file(id);
-            // What was never written reads as zeros, before and after a crash.
+            // Unwritten ranges read as zeros, before and after a crash.
             file.bytes.resize(file.bytes.len().max(end as usize), 0);
             if end < len {
                 return Err(io::Error::new(io::ErrorKind::StorageFull, "simulated: the disk is full"));
@@ -405,7 +403,7 @@ impl Disk {
     }
 }
 
-/// How far a changing call comes.
+/// How much of a modifying call takes effect.
 enum Outcome {
     Done,
     InPart(io::Error),
@@ -421,7 +419,7 @@ impl Outcome {
     }
 }
 
-/// Whether the moment has come for a fault that happens once.
+/// Whether a one-time fault is due.
 fn countdown(after: &mut Option<u64>) -> bool {
     let now = *after == Some(0);
     *after = after.and_then(|left| left.checked_sub(1));

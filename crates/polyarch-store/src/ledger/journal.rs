@@ -10,26 +10,30 @@ use polyarch_protocol::{Settled, SettledCopy, SettledField, SettledFields};
 
 use crate::ledger::retention::Extent;
 
-/// Nothing is added to a piece that would then have more. So the writer copies no more because a reader has the last one.
+/// The size beyond which nothing is added to a piece. It bounds what the writer copies when a reader shares the last
+/// piece.
 const PIECE_BYTES: usize = 32 << 10;
-/// So many bytes of a key are compared as a number, whose last byte says how many of them it has, or that it has more.
+/// The number of key bytes that are compared as one integer. The integer's last byte holds the number of bytes present,
+/// or indicates that the key is longer.
 const ABBREVIATED_BYTES: usize = 7;
-/// So many bytes that keys share are passed over at once. Else each step through long keys could read all that is left of them.
+/// The longest common prefix that is skipped in one step. Without a limit, each step could read the entire remainder of
+/// long keys.
 const SHARED_BYTES_MAX: usize = 64;
 
-/// Parts, in pieces that its clones share: a reader takes one, and holds no lock while it looks through it.
+/// A sequence of parts, stored in pieces that clones share. A reader takes a clone, and holds no lock while scanning
+/// it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Journal {
     pieces: Vec<Arc<SettledFields>>,
     bytes: usize,
-    /// When they were settled.
+    /// The time range in which the parts were resolved.
     times: Extent,
 }
 
-/// Where a part is in a journal, and what orders it.
+/// The location of a part in a journal, and its sort key.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PartIndex {
-    /// The same for the parts of a record and for no others. While they are sorted, its key [`abbreviated`].
+    /// Equal exactly for the parts of one record. During sorting, it is the [`abbreviated`] key.
     pub(super) rank: u64,
     pub(super) hlc: Hlc,
     piece: u32,
@@ -37,7 +41,7 @@ pub(super) struct PartIndex {
 }
 
 impl Journal {
-    /// Takes all of `settled`.
+    /// Moves all parts out of `settled`.
     pub(crate) fn append(&mut self, settled: &mut SettledFields) {
         if settled.is_empty() {
             return;
@@ -68,16 +72,17 @@ impl Journal {
         self.pieces.iter().flat_map(|piece| piece.iter())
     }
 
-    /// Of all parts: by their records, and of each record the newest first.
+    /// The indexes of all parts, sorted by record and then newest first.
     ///
-    /// Keys are dear to compare. So they are sorted by the first bytes in which any of them differ, as a number, and those
-    /// that have the same then by their next (abbreviated keys, as PostgreSQL sorts, applied again as in a radix sort).
+    /// Comparing keys is expensive. They are therefore sorted by the first bytes in which any of them differ, read as
+    /// an integer, and ties are sorted by the following bytes (PostgreSQL's abbreviated keys, applied repeatedly as in
+    /// a radix sort).
     pub(super) fn sorted(&self) -> Vec<PartIndex> {
         let mut indexes = Vec::with_capacity(self.pieces.iter().map(|piece| piece.len()).sum());
         for (piece, parts) in (0..).zip(&self.pieces) {
             indexes.extend((0..).zip(parts.iter()).map(|(at, part)| PartIndex { rank: 0, hlc: part.hlc, piece, at }));
         }
-        // Ranges that are not in order within themselves, each with how many bytes its keys are known to share.
+        // The ranges that are still unsorted, each with the length of its keys' known common prefix.
         let mut unsorted = vec![(0..indexes.len(), 0)];
         while let Some((range, known)) = unsorted.pop() {
             let (mut start, alike) = (range.start, &mut indexes[range]);
@@ -101,18 +106,18 @@ impl Journal {
         self.pieces[piece as usize].at(at as usize)
     }
 
-    /// With the bytes that they take here, which are more than in a state.
+    /// The time range and the size in memory, which exceeds the size in the state store.
     pub(crate) fn extent(&self) -> Extent {
         self.times.with_bytes(self.bytes)
     }
 
-    /// About how many bytes of memory they take.
+    /// The approximate memory use in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 }
 
-/// How many bytes all of them begin with, up to [`SHARED_BYTES_MAX`].
+/// The length of the keys' common prefix, up to [`SHARED_BYTES_MAX`].
 fn shared_len<'a>(keys: impl Iterator<Item = &'a [u8]>) -> usize {
     let shared =
         keys.map(|key| &key[..key.len().min(SHARED_BYTES_MAX)]).reduce(|shared, key| match key.starts_with(shared) {
@@ -122,8 +127,7 @@ fn shared_len<'a>(keys: impl Iterator<Item = &'a [u8]>) -> usize {
     shared.map_or(0, <[u8]>::len)
 }
 
-/// Where those of two keys differ, they are in the order of the keys. Where they do not, neither do the keys, unless it
-/// [`has_more`].
+/// An integer that sorts like the key. Equal integers mean equal keys, unless [`has_more`] is true.
 fn abbreviated(key: &[u8]) -> u64 {
     u64::from_be_bytes(array::from_fn(|at| match at {
         ABBREVIATED_BYTES => key.len().min(ABBREVIATED_BYTES + 1) as u8,
@@ -131,7 +135,7 @@ fn abbreviated(key: &[u8]) -> u64 {
     }))
 }
 
-/// Whether a key goes on behind what is [`abbreviated`] of it.
+/// Whether a key is longer than its [`abbreviated`] form.
 fn has_more(abbreviated: u64) -> bool {
     usize::from(abbreviated as u8) > ABBREVIATED_BYTES
 }
@@ -145,7 +149,7 @@ mod tests {
 
     use super::*;
 
-    /// Many begin alike for longer than is abbreviated, or differ only in how many zeros they end with.
+    /// Many keys share a prefix that is longer than the abbreviation, or differ only in the number of trailing zeros.
     fn key() -> impl Strategy<Value = RecordKey> {
         let stretch = (prop::sample::select(&[0, 1, 255][..]), prop_oneof![4 => 0..10usize, 1 => 60..80usize])
             .prop_map(|(byte, len)| vec![byte; len]);
@@ -170,7 +174,7 @@ mod tests {
                     settled.push(SettledField { key, dot, hlc, path: &FieldPath::opaque(), values });
                     wanted.push((key.as_bytes(), Reverse(hlc), seq));
                 }
-                // As a reader has it.
+                // A reader's clone.
                 let _shared = journal.clone();
                 journal.append(&mut settled);
                 prop_assert_eq!(journal.bytes(), journal.pieces.iter().map(|piece| piece.memory_bytes()).sum::<usize>());

@@ -1,18 +1,19 @@
 //! Storage of the conflict ledger's resolved entries, as a log-structured merge tree (O'Neil et al. 1996).
 //!
-//! Where two sites write the same keys nearly each write makes one, and hardly any is ever read. So whoever writes does
-//! as little as can be: what a write settled, its *parts*, is appended to the memtable's *journal* (`journal.rs`). A
-//! checkpoint sorts that into *runs*, each of one record (`run.rs`), and gives those to the state as records: each by itself
-//! where they are few, and else packed into the *blocks* of an *SSTable* (`sstable.rs`). There none is ever changed, until it
-//! is forgotten whole. To merge all that, and to unite the parts of each entry, is left to whoever reads (`page.rs`).
+//! If two sites write the same keys, nearly every write creates an entry, and hardly any entry is read. The writer
+//! therefore does as little as possible: it appends the conflicts that a write resolved, its *parts*, to the memtable's
+//! *journal* (`journal.rs`). A checkpoint sorts the journal into *runs*, each of one record (`run.rs`), and writes them
+//! to the state store as records: individually if they are few, and otherwise packed into the *blocks* of an *SSTable*
+//! (`sstable.rs`). A stored run never changes until it is pruned as a whole. The reader merges these sources and
+//! combines the parts of each entry (`page.rs`).
 //!
-//! Runs of one record overlap in time, since its writes come from several origins. So that a reader knows where to begin,
-//! none reaches over the border of a *window* of about a second.
+//! Runs of one record overlap in time, because its writes come from several origins. No run crosses the border of a
+//! *window* of about a second, so a reader knows where to begin.
 //!
-//! (Rejected: a record for each entry, or for all of some milliseconds. Where conflicts are spread over many keys that is
-//! a place in the memtable's order and in the state for nearly each write; and with more milliseconds nothing bounds what
-//! lies together while stamps stand still, as they do behind a clock that was ahead. Also rejected: to keep runs in the
-//! memtable. To find the run of a part is to wait for memory three times, in the thread that writes.)
+//! (Rejected: one record per entry, or per few milliseconds. If conflicts are spread over many keys, nearly every write
+//! then adds a key to the memtable's order and to the state store. With longer intervals, the size of a record is
+//! unbounded while timestamps do not advance, as happens after a clock was ahead. Also rejected: keeping runs in the
+//! memtable. Finding the run of a part costs the writing thread three cache misses.)
 
 mod journal;
 mod page;

@@ -15,7 +15,7 @@ use super::run::{Part, RunKey, bytes_in, parts, window_of};
 use super::sstable::{SsTable, all_blocks, loose_runs, runs_in};
 use crate::state::{ScanBudget, ScanPage, ScanRange, StateError, StateStore};
 
-/// Fills the rest of `target` with the first entries of a range, from journals and the state store below them.
+/// Fills the rest of `target` with the first entries of a range, from journals and the underlying state store.
 pub(crate) fn append_entries(
     target: &mut ScanPage<Arc<Record>>,
     range: &ScanRange,
@@ -23,7 +23,7 @@ pub(crate) fn append_entries(
     state: &impl StateStore,
 ) -> Result<(), StateError> {
     let mut page = Page { range, budget: target.remaining(), entries: BTreeMap::new(), bytes: 0 };
-    // What has most comes first: once the page is full, little is made that is then pushed out of it.
+    // The largest source comes first: once the page is full, few entries are built only to be evicted.
     page.take_of_sstables(state)?;
     page.take_loose_runs(state)?;
     page.take_of_journals(journals);
@@ -37,7 +37,7 @@ pub(crate) fn append_entries(
     Ok(())
 }
 
-/// Reads and decodes each run of a state, up to the first that is damaged.
+/// Reads and decodes every run in a state store, and stops at the first damaged one.
 pub(crate) fn read_all_runs(state: &impl StateStore) -> Result<(), StateError> {
     for_each_key(state, &ScanRange::settled(), |place| {
         let is_block = SsTable::of(place).is_some();
@@ -53,7 +53,7 @@ pub(crate) fn read_all_runs(state: &impl StateStore) -> Result<(), StateError> {
     })
 }
 
-/// The first entries of a range among those that were seen so far, each in its parts.
+/// The first entries of a range among those seen so far, each as a list of parts.
 struct Page<'a> {
     range: &'a ScanRange,
     budget: ScanBudget,
@@ -68,13 +68,13 @@ struct Parts {
     bytes: usize,
 }
 
-/// Ordered as the keys of entries are, but for their GTIDs, and made without a copy: a record's key and a stamp.
+/// A record key and a timestamp. It sorts like the key of an entry without the GTID, and needs no copy.
 type Position<'a> = (&'a [u8], Reverse<Hlc>);
 
 impl Page<'_> {
     fn take_of_journals(&mut self, journals: &[Journal]) {
-        // The nearest parts that are known to lie before the page and behind it. Most others are passed over by a
-        // comparison with these, without a key being made for them.
+        // The nearest parts known to be before and after the page. A comparison with these skips most other parts
+        // without building their keys.
         let start = start_of(self.range).and_then(position_of);
         let mut before: Option<Position<'_>> = start.as_ref().map(|(of, hlc)| (of.as_bytes(), Reverse(*hlc)));
         let only = start.as_ref().filter(|(of, _)| self.ends_with(of));
@@ -95,7 +95,7 @@ impl Page<'_> {
         }
     }
 
-    /// Merges their runs: of the next of each the first is taken, until that lies behind the page.
+    /// Merges the runs of all SSTables in key order, until the next run is after the page.
     fn take_of_sstables(&mut self, state: &impl StateStore) -> Result<(), StateError> {
         let mut cursors = Cursor::of_all(state, &first_run_key(self.range))?;
         let (mut next_runs, mut advanced) = (BTreeMap::new(), 0..cursors.len());
@@ -116,7 +116,7 @@ impl Page<'_> {
 
     fn take_loose_runs(&mut self, state: &impl StateStore) -> Result<(), StateError> {
         for_each_key(state, &loose_runs().from(first_run_key(self.range)), |place| {
-            // What is no run is forgotten first.
+            // A key that is not that of a run is the first to be pruned.
             let Some(key) = RunKey::read(place) else { return Ok(ControlFlow::Continue(())) };
             if self.ends_before(&key) {
                 return Ok(ControlFlow::Break(()));
@@ -164,17 +164,17 @@ impl Page<'_> {
         self.budget.is_reached(self.entries.len(), self.bytes)
     }
 
-    /// Whether all of a run lies before it.
+    /// Whether the entire run is before the page.
     fn starts_behind(&self, RunKey { of, span }: &RunKey) -> bool {
         self.range.starts_behind(&Settled::key(of, span.oldest, LAST_DOT))
     }
 
-    /// Whether all of a run lies behind it, and so all runs with greater keys do.
+    /// Whether the entire run is after the page, and therefore all runs with greater keys are.
     fn ends_before(&self, RunKey { of, span }: &RunKey) -> bool {
         self.has_no_room_for(&Settled::key_with_rest(of, span.newest, &[]))
     }
 
-    /// Whether all records behind this one lie behind it.
+    /// Whether all records after this one are after the page.
     fn ends_with(&self, of: &RecordKey) -> bool {
         let next = RecordKey::new(of.keyspace(), &[of.key(), &[0]].concat());
         self.has_no_room_for(&Settled::key_with_rest(&next, Hlc::new(u64::MAX, u16::MAX), &[]))
@@ -186,17 +186,17 @@ impl Page<'_> {
     }
 }
 
-/// Goes through the runs of one SSTable.
+/// An iterator over the runs of one SSTable.
 struct Cursor {
-    /// Runs of records before this one are passed over.
+    /// Runs of records before this one are skipped.
     first_record: Option<RecordKey>,
-    /// What is left of the block that was read last, and the blocks behind it.
+    /// The remaining runs of the current block, and the following blocks.
     runs: vec::IntoIter<(RunKey, Bytes)>,
     blocks: ScanRange,
 }
 
 impl Cursor {
-    /// One for each SSTable of a state, at the block in which runs from this key on begin.
+    /// One cursor per SSTable of a state store, positioned at the first block that can have runs from this key on.
     fn of_all(state: &impl StateStore, first_run: &RecordKey) -> Result<Vec<Self>, StateError> {
         let first_record = Settled::split_key(first_run).map(|(of, ..)| of);
         let (mut cursors, mut left) = (Vec::new(), Some(all_blocks()));
@@ -223,27 +223,27 @@ impl Cursor {
 
 const LAST_DOT: Dot = Dot::new(Origin::new(u32::MAX, u32::MAX), u64::MAX);
 
-/// Where a range starts, unless that is before all settled entries.
+/// The start of a range, unless that is before all resolved entries.
 fn start_of(range: &ScanRange) -> Option<&RecordKey> {
     let (Bound::Included(start) | Bound::Excluded(start)) = range.start() else { return None };
     Some(start).filter(|start| start.keyspace() == KeyspaceId::SETTLED)
 }
 
-/// The record and the newest stamp that entries from a key on can have. It may end before its stamp does, as the range of one
-/// record begins; `None` where it names no record.
+/// The record and the newest timestamp that entries from a key on can have. The key may end before its timestamp does,
+/// as the start of one record's range does. Returns `None` if it names no record.
 fn position_of(start: &RecordKey) -> Option<(RecordKey, Hlc)> {
     let filled = RecordKey::new(start.keyspace(), &[start.key(), &[0; size_of::<Hlc>()]].concat());
     Settled::split_key(&filled).map(|(of, hlc, _)| (of, hlc))
 }
 
-/// From which key on runs may have entries of a range: from the beginning of the window in which it starts.
+/// The first key of a run that can have entries of a range: the beginning of the window in which the range starts.
 fn first_run_key(range: &ScanRange) -> RecordKey {
     let Some(start) = start_of(range) else { return RecordKey::new(KeyspaceId::SETTLED, b"") };
     let of_its_window = |(of, hlc)| Settled::key_with_rest(&of, window_of(hlc), &[]);
     position_of(start).map_or_else(|| start.clone(), of_its_window)
 }
 
-/// The first key of a range that `read` makes something of.
+/// The first value that `read` returns for a key of the range.
 fn first_of<T>(
     state: &impl StateStore,
     range: &ScanRange,
@@ -257,12 +257,12 @@ fn first_of<T>(
     Ok(first)
 }
 
-/// The run or block that a state has under a key. `None` where it has been forgotten since the key was seen.
+/// The run or block that is stored under a key; `None` if it was pruned after the key was seen.
 fn bytes_under(state: &impl StateStore, place: &RecordKey) -> Result<Option<Bytes>, StateError> {
     state.get(place)?.map(|record| bytes_in(&record).cloned()).transpose()
 }
 
-/// Calls `visit` with each key of a range, until it has enough or fails.
+/// Calls `visit` with each key of a range, until it breaks or fails.
 fn for_each_key(
     state: &impl StateStore,
     range: &ScanRange,

@@ -1,9 +1,10 @@
 //! Retention of the conflict ledger: pruning of the oldest entries by size and by age.
 //!
-//! Checkpoints do it. One *weighs* what is settled, by runs and blocks, without reading their entries, and so finds the
-//! time before which all is to go. Then it *sweeps*: it removes those with its batch, as far as memory and disk have
-//! room for that, and the next goes on from there. What is open is in the records, and stays. (Rejected: a task that reads
-//! all entries and has the writing thread remove each. That decodes each twice, and holds writes up.)
+//! Checkpoints do the pruning. A checkpoint first measures (*weighs*) the resolved entries by runs and blocks, without
+//! decoding them, to find the cutoff time. It then *sweeps*: its batch removes the older entries, as far as memory and
+//! disk space allow, and the next checkpoint continues from there. Open conflicts are part of the records, and stay.
+//! (Rejected: a task that reads all entries and has the writing thread remove each. That decodes each entry twice and
+//! delays writes.)
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -16,26 +17,27 @@ use tracing::{info, warn};
 use crate::ledger::{SortedRuns, newest_under};
 use crate::state::{ScanRange, StateError, StateStore};
 
-/// Bytes of keys that one checkpoint removes at most, for they are in its memory.
+/// The most bytes of keys that one checkpoint removes, because it holds them in memory.
 const REMOVED_BYTES_MAX: usize = 16 << 20;
-/// How often a checkpoint is due for the ledger's sake alone at most, unless it goes on with the work of the last.
+/// The minimum interval between checkpoints that are due only for the ledger, unless one continues a sweep.
 const DUE_EVERY_MS: u64 = 600_000;
-/// By which part a bound is exceeded before anything goes: else each new entry would have the whole ledger weighed.
+/// A limit can be exceeded by one part in this many before pruning starts. Otherwise each new entry would cause the
+/// entire ledger to be measured.
 const SLACK_PARTS: u64 = 16;
-/// Times that are told apart when the ledger is weighed.
+/// The number of distinct times that a measurement of the ledger keeps.
 const TIMES_MAX: usize = 1 << 16;
 
-/// How much of the ledger is kept. What lies together in a run or a block goes when the newest of it does.
+/// The retention limits of the ledger. A run or a block is pruned when its newest entry is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LedgerBounds {
-    /// An entry goes once so many bytes of others were settled after it.
+    /// An entry is pruned once this many bytes of entries were resolved after it.
     pub bytes_max: u64,
-    /// Or so long after it was settled, if another was settled that much later.
+    /// An entry is also pruned this long after it was resolved, if another entry was resolved that much later.
     pub age_max: Duration,
 }
 
 impl LedgerBounds {
-    /// Since when entries are kept, of so many bytes at each time.
+    /// The cutoff time, given the bytes that were resolved at each time.
     fn kept_since_ms(&self, bytes_at_ms: &BTreeMap<u64, u64>, now_ms: u64) -> Option<u64> {
         let (newest_ms, _) = bytes_at_ms.last_key_value()?;
         let mut bytes = 0;
@@ -51,13 +53,13 @@ impl LedgerBounds {
         Self { bytes_max, age_max: self.age_max.saturating_add(self.age_max / SLACK_PARTS as u32) }
     }
 
-    /// A clock that jumps ahead makes nothing old: the newest entry says what time it is, at most.
+    /// The current time is capped at that of the newest entry, so a clock that jumps ahead expires nothing.
     fn young_since_ms(&self, newest_ms: u64, now_ms: u64) -> Option<u64> {
         now_ms.min(newest_ms).checked_sub(self.age_max.as_millis().try_into().ok()?)
     }
 }
 
-/// How much is settled, and between which times.
+/// The size and time range of resolved entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Extent {
     bytes: u64,
@@ -72,7 +74,7 @@ impl Default for Extent {
 }
 
 impl Extent {
-    /// One time, without any bytes.
+    /// A single time, with size zero.
     pub(crate) fn at(at_ms: u64) -> Self {
         Self { bytes: 0, oldest_ms: at_ms, newest_ms: at_ms }
     }
@@ -87,22 +89,22 @@ impl Extent {
     }
 }
 
-/// Says which checkpoints forget.
+/// Decides which checkpoints prune the ledger.
 #[derive(Debug)]
 pub(crate) struct LedgerWatch {
     bounds: LedgerBounds,
-    /// The time of the last review: a store has no clock.
+    /// The time of the last review, because a store has no clock.
     now_ms: u64,
-    /// When it asked for a checkpoint last, or else of the first review.
+    /// The time of the last checkpoint request, or of the first review if there was none.
     asked_ms: u64,
-    /// What was kept when it was weighed last; unknown after a start.
+    /// The entries that remained after the last measurement; unknown after a start.
     kept: Option<Extent>,
-    /// What checkpoints have added since.
+    /// The entries that checkpoints have added since.
     added: Extent,
     unfinished: Option<Sweep>,
-    /// Whether the last sweep was given up.
+    /// Whether the last sweep was abandoned.
     lacked_room: bool,
-    /// Whether a checkpoint is due for the ledger's sake.
+    /// Whether a checkpoint is due because of the ledger.
     is_due: bool,
 }
 
@@ -120,7 +122,7 @@ impl LedgerWatch {
         }
     }
 
-    /// Now and then asks for a checkpoint, unless it is known that nothing is to go; says whether it did.
+    /// Periodically requests a checkpoint, unless there is known to be nothing to prune. Returns whether it did.
     pub(crate) fn review(&mut self, in_memory: Extent, now_ms: u64) -> bool {
         self.now_ms = now_ms;
         let has_work = self.is_due || self.lacked_room || self.may_exceed(in_memory);
@@ -135,8 +137,8 @@ impl LedgerWatch {
         self.is_due
     }
 
-    /// What the checkpoint of `frozen` is to do. One that nobody asked for weighs once half of the bound was added, so that
-    /// this costs a write the same whatever the bound is.
+    /// The pruning that the checkpoint of `frozen` performs. An unrequested checkpoint measures the ledger once half of
+    /// the limit was added, so the cost per write does not depend on the limit.
     pub(crate) fn pruning(&self, frozen: Extent) -> Option<Pruning> {
         let has_grown = self.added.united(frozen).bytes > self.bounds.bytes_max / 2 && self.may_exceed(frozen);
         let weighs = self.is_due || self.kept.is_none() || has_grown;
@@ -144,7 +146,7 @@ impl LedgerWatch {
         self.unfinished.clone().map(Pruning::GoOn).or(weigh)
     }
 
-    /// Takes note of a checkpoint, and of what it has written.
+    /// Records a finished checkpoint and the entries that it wrote.
     pub(crate) fn finish(&mut self, written: Extent, pruned: Option<Pruned>) {
         self.added = self.added.united(written);
         let Some(pruned) = pruned else { return };
@@ -153,7 +155,7 @@ impl LedgerWatch {
             (self.kept, self.added) = (pruned.kept, Extent::default());
         }
         self.is_due = pruned.unfinished.is_some() && !pruned.lacks_room();
-        // The next one that is asked for weighs anew: the ledger grows meanwhile.
+        // The next requested checkpoint measures again, because the ledger grows meanwhile.
         self.lacked_room = pruned.lacks_room();
         self.unfinished = pruned.unfinished.filter(|_| self.is_due);
     }
@@ -168,17 +170,18 @@ impl LedgerWatch {
     }
 }
 
-/// What a checkpoint is to do to the ledger.
+/// The pruning work of one checkpoint.
 #[derive(Debug)]
 pub(crate) enum Pruning {
-    /// Find out what is to go, and begin to remove it.
+    /// Find the cutoff time, and begin to remove older entries.
     Weigh { bounds: LedgerBounds, now_ms: u64 },
-    /// Go on where the last one ended.
+    /// Continue the previous sweep.
     GoOn(Sweep),
 }
 
 impl Pruning {
-    /// Finds what goes, of a state and of the runs that are written to it. `spare_bytes`: what the disk has for it.
+    /// Finds the entries to prune in a state store and in the runs that are being written to it. `spare_bytes` is the
+    /// disk space that pruning may use.
     pub(crate) fn run(
         &self,
         state: &impl StateStore,
@@ -204,9 +207,9 @@ impl Pruning {
     }
 }
 
-/// What the ledger weighs.
+/// The measured size of the ledger.
 struct Weights {
-    /// Bytes by the time at which they were settled, rounded down to a step that grows while there are too many.
+    /// Bytes by time of resolution. Times are rounded down to a step that grows while there are too many.
     bytes_at_ms: BTreeMap<u64, u64>,
     step_ms: u64,
     heaviest_bytes: u64,
@@ -241,18 +244,18 @@ impl Weights {
     }
 }
 
-/// The removal of all in a part of the state that was settled before some time.
+/// The removal of all entries in a key range that were resolved before a cutoff time.
 #[derive(Debug, Clone)]
 pub(crate) struct Sweep {
     before_ms: u64,
     range: ScanRange,
-    /// What the ledger weighed, and the heaviest of its runs and blocks.
+    /// The size of the ledger, and of its largest run or block.
     ledger_bytes: u64,
     heaviest_bytes: u64,
 }
 
 impl Sweep {
-    /// To remove something a state may write anew what lies before and behind it in its leaf. The disk must have room for that.
+    /// To remove a key, the state store may rewrite its neighbours in the same leaf. The disk must have space for that.
     fn run(&self, state: &impl StateStore, spare_bytes: u64) -> Result<Pruned, StateError> {
         let mut pruned = Pruned { before_ms: Some(self.before_ms), ..Pruned::default() };
         let two_leaves_bytes = 2 * state.leaf_len() as u64 * self.heaviest_bytes;
@@ -275,20 +278,20 @@ impl Sweep {
     }
 }
 
-/// What goes with one checkpoint.
+/// The entries that one checkpoint prunes.
 #[derive(Debug, Default)]
 pub(crate) struct Pruned {
-    /// Of its generation, all that was settled before this time.
+    /// The cutoff time for the entries of the checkpoint's generation.
     before_ms: Option<u64>,
-    /// Of the state, what lies under these keys, which are in order.
+    /// The keys to remove from the state store, in order.
     pub(crate) removed: Vec<RecordKey>,
-    /// What is to stay, if it was weighed.
+    /// The remaining entries, if the ledger was measured.
     kept: Option<Extent>,
     unfinished: Option<Sweep>,
 }
 
 impl Pruned {
-    /// Tells the operator, once the checkpoint is written.
+    /// Logs the result, once the checkpoint is written.
     fn tell(&self) {
         let Some(before_unix_ms) = self.before_ms else { return };
         match self.lacks_room() {
@@ -308,13 +311,14 @@ impl Pruned {
         self.unfinished.is_some() && self.removed.is_empty()
     }
 
-    /// What was settled since then stays, in milliseconds since 1970.
+    /// Entries resolved at or after this time stay. In milliseconds since 1970.
     pub(crate) fn kept_since_ms(&self) -> u64 {
         self.before_ms.unwrap_or_default()
     }
 }
 
-/// When the newest entry of a run or a block was settled, in milliseconds since 1970. What is neither is the oldest.
+/// When the newest entry of a run or a block was resolved, in milliseconds since 1970. Any other key counts as the
+/// oldest.
 fn settled_at_ms(key: &RecordKey) -> u64 {
     newest_under(key).map_or(0, |newest| newest.millis())
 }

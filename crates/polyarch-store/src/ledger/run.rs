@@ -9,10 +9,10 @@
 //! value   0 | write | bytes              or how many bytes before such a one is
 //! ```
 //!
-//! Of five who write a key at once each settles the same five values. A run has them once, and is forgotten with all that
-//! refers to them. Nor are origins repeated, or the high digits of stamps.
+//! If five clients write a key concurrently, each resolves the same five values. A run stores them once, and is pruned
+//! together with everything that refers to them. It does not repeat origins or the high digits of timestamps either.
 //!
-//! The hash keeps two runs of the same times apart, so one is written without a look at what is there.
+//! The hash distinguishes two runs with the same timestamps, so a run is written without reading existing ones.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,16 +25,16 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::state::{BatchRecord, StateError};
 
-/// Milliseconds of a window.
+/// The length of a window.
 const WINDOW_MS: u64 = 1_024;
-/// A run is full with so many bytes and parts, or with so many bytes alone. Longer ones repeat fewer values of the run
-/// before, and take fewer places; but a reader decodes each that it wants an entry of.
+/// A run is full at this many bytes and parts, or at the maximum bytes alone. Longer runs repeat fewer values of the
+/// previous run and need fewer keys, but a reader decodes an entire run to get one entry.
 const FULL_BYTES: usize = 3_584;
 const FULL_PARTS: usize = 16;
 const FULL_BYTES_MAX: usize = 64 << 10;
-/// The last values of a run, among which one is looked for that comes again, or its origin.
+/// The number of recent values in a run that are searched for a repeated value or origin.
 const RECENT_VALUES: usize = 16;
-/// In the place of a distance: here it comes.
+/// The distance that means that the item follows inline.
 const FOLLOWS: usize = 0;
 
 /// A run of a record.
@@ -46,7 +46,7 @@ pub(super) struct Run<'a> {
     pub(super) bytes: &'a [u8],
 }
 
-/// Stamps from one to another, with both.
+/// An inclusive range of timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) newest: Hlc,
@@ -54,12 +54,12 @@ pub(super) struct Span {
 }
 
 impl Run<'_> {
-    /// Its key in a state, where it is in no block.
+    /// The run's key in the state store, if it is not in a block.
     pub(super) fn key(&self) -> RecordKey {
         self.key_with_rest([Settled::falling(self.span.oldest), xxh3_64(self.bytes).to_be_bytes()].as_flattened())
     }
 
-    /// The same, with other bytes behind the newest stamp.
+    /// The same key, with other bytes after the newest timestamp.
     pub(super) fn key_with_rest(&self, rest: &[u8]) -> RecordKey {
         Settled::key_with_rest(&self.to_key().of, self.span.newest, rest)
     }
@@ -69,7 +69,7 @@ impl Run<'_> {
     }
 }
 
-/// A run or a block as a state takes it: the one value of a record, which nobody wrote.
+/// Wraps a run or a block for the state store, as the only value of a record with a dummy dot.
 pub(super) fn as_record(bytes: Bytes) -> BatchRecord<'static> {
     let value = Sibling { dot: Dot::new(Origin::new(0, 0), 0), hlc: Hlc::default(), value: bytes };
     let mut record = Record::default();
@@ -77,7 +77,7 @@ pub(super) fn as_record(bytes: Bytes) -> BatchRecord<'static> {
     Arc::new(record).into()
 }
 
-/// The bytes of one that a state gives back.
+/// The bytes of a run or a block that was read from the state store.
 pub(super) fn bytes_in(record: &Record) -> Result<&Bytes, StateError> {
     match record.siblings(&FieldPath::opaque()) {
         [only] => Ok(&only.value),
@@ -85,7 +85,7 @@ pub(super) fn bytes_in(record: &Record) -> Result<&Bytes, StateError> {
     }
 }
 
-/// What the key of a run says.
+/// The decoded key of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RunKey {
     /// The record.
@@ -94,7 +94,7 @@ pub(super) struct RunKey {
 }
 
 impl RunKey {
-    /// `None` for the key of anything else.
+    /// Returns `None` if the key is not that of a run.
     pub(super) fn read(key: &RecordKey) -> Option<Self> {
         let (of, newest, rest) = Settled::split_key(key)?;
         let ([oldest, _hash], []) = rest.as_chunks() else { return None };
@@ -102,35 +102,35 @@ impl RunKey {
     }
 }
 
-/// The last stamp of the window that one is in.
+/// The last timestamp of the window that contains `hlc`.
 pub(super) fn window_of(hlc: Hlc) -> Hlc {
     Hlc::new(hlc.millis() | (WINDOW_MS - 1), u16::MAX)
 }
 
-/// Writes runs, each in the memory of the last.
+/// Encodes runs into a reused buffer.
 #[derive(Debug, Default)]
 pub(super) struct RunWriter<'a> {
     bytes: Vec<u8>,
-    /// Of the run that is being written.
+    /// The base time of the current run.
     base_ms: u64,
-    /// Its last values, the newest first.
+    /// The current run's latest values, newest first.
     recent: VecDeque<Recent<'a>>,
 }
 
-/// A value that a run has in full. Its write and its field say which it is, since a GTID never names two payloads.
+/// A value that a run stores in full. Its write and its field identify it, because a GTID never has two payloads.
 #[derive(Debug)]
 struct Recent<'a> {
     dot: Dot,
     hlc: Hlc,
     path: &'a str,
-    /// Where it is written, and its origin.
+    /// The offsets of the value and of its origin.
     value: usize,
     origin: usize,
 }
 
 impl<'a> RunWriter<'a> {
-    /// Makes a run of the first of `parts`, which are of one record and window, the newest first, and takes those away.
-    /// `None` when there are no more.
+    /// Encodes a prefix of `parts` as one run, and removes that prefix. The parts must belong to one record and window,
+    /// newest first. Returns `None` if there are none.
     pub(super) fn write(&mut self, parts: &mut &[SettledCopy<'a>]) -> Option<Run<'_>> {
         let SettledCopy { key, hlc: newest, .. } = *parts.first()?;
         let (mut len, mut oldest) = (0, newest);
@@ -138,7 +138,7 @@ impl<'a> RunWriter<'a> {
         self.bytes.clear();
         self.recent.clear();
         append_encoded(&self.base_ms, &mut self.bytes);
-        // Those of one write set stay together, to be forgotten together.
+        // The parts of one write set stay in one run, so that they are pruned together.
         for of_a_write_set in parts.chunk_by(|one, next| one.dot() == next.dot()) {
             let bytes = self.bytes.len();
             if bytes >= FULL_BYTES && (len >= FULL_PARTS || bytes >= FULL_BYTES_MAX) {
@@ -201,13 +201,13 @@ impl<'a> RunWriter<'a> {
     }
 }
 
-/// Appends bytes as postcard has them. Serde would take those of a slice one by one.
+/// Appends bytes in postcard's encoding. Serde would process a slice byte by byte.
 pub(super) fn append_bytes(bytes: &[u8], buffer: &mut Vec<u8>) {
     append_encoded(&bytes.len(), buffer);
     buffer.extend_from_slice(bytes);
 }
 
-/// A part of a run, as it is read.
+/// A decoded part of a run.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Part<'a> {
     pub(super) hlc: Hlc,
@@ -226,7 +226,7 @@ pub(super) fn parts(run: &[u8]) -> Result<Vec<Part<'_>>, StateError> {
     Ok(parts)
 }
 
-/// A place in a run.
+/// A read position in a run.
 #[derive(Clone, Copy)]
 struct Reader<'a> {
     run: &'a [u8],
@@ -288,7 +288,7 @@ mod tests {
         RecordKey::new(KeyspaceId { dot: dot(1), index: 0 }, b"k")
     }
 
-    /// The runs of these, one behind the other, each with its span.
+    /// The consecutive runs of these parts, each with its span.
     fn runs_of(parts: &[Part<'_>]) -> Vec<(Span, Vec<u8>)> {
         let mut copies = SettledFields::default();
         for Part { hlc, dot, path, values } in parts {
@@ -299,7 +299,7 @@ mod tests {
         std::iter::from_fn(|| writer.write(&mut left).map(|run| (run.span, run.bytes.to_vec()))).collect()
     }
 
-    /// As docs/internals/disk-format.md has it.
+    /// As specified in docs/internals/disk-format.md.
     #[test]
     fn a_value_that_comes_again_is_named_by_its_distance() {
         let values = || vec![SiblingRef { dot: dot(2), hlc: Hlc::new(0, 3), value: b"v" }];
@@ -313,7 +313,7 @@ mod tests {
     }
 
     proptest! {
-        /// Few GTIDs, each with another value in each field, and not always known.
+        /// Uses few GTIDs. Each has a different value in each field, and some values are unknown.
         #[test]
         fn a_run_gives_back_what_it_took(taken in vec((0..3usize, vec((0..3u32, 0..8u64, 0..4u64), 0..20)), 1..12)) {
             let bytes: Vec<u8> = (0..30_000).map(|at| at as u8).collect();

@@ -9,21 +9,21 @@ use super::run::{RunWriter, as_record, window_of};
 use super::sstable::{self, BLOCK_BYTES, Framed, SSTABLE_BYTES_MIN, hour_of};
 use crate::state::BatchEntry;
 
-/// About what a run takes more in a state where it is in no block: a longer key, with the zeros of a keyspace's id
-/// doubled, and a record around it.
+/// The approximate overhead of a run that is stored outside a block: a longer key, in which the zeros of the keyspace
+/// id are doubled, and an enclosing record.
 const LOOSE_BYTES: usize = 52;
-/// So many parts at least are fetched from a journal at once.
+/// The minimum number of parts that are fetched from a journal together.
 const FETCHED_PARTS: usize = 64;
 
-/// Runs by their records, and of each record the newest first.
+/// Runs sorted by record, and then newest first.
 pub(crate) struct SortedRuns {
-    /// All, as one long block would have them.
+    /// All runs, encoded as one long block.
     frames: Bytes,
     runs: Vec<Framed>,
 }
 
 impl SortedRuns {
-    /// `memory`: what they are written to, empty. That of earlier ones need not be cleared by the system, page by page.
+    /// `memory` is an empty buffer for the runs. Reusing a buffer saves the system from zeroing new pages.
     pub(crate) fn of(journal: &Journal, memory: Vec<u8>) -> Self {
         let (indexes, mut frames, mut runs) = (journal.sorted(), memory, Vec::new());
         frames.reserve(journal.bytes() / 2);
@@ -31,7 +31,7 @@ impl SortedRuns {
             |one: &PartIndex, next: &PartIndex| one.rank == next.rank && window_of(one.hlc) == window_of(next.hlc);
         let (mut writer, mut parts, mut left) = (RunWriter::default(), Vec::new(), &indexes[..]);
         while !left.is_empty() {
-            // They lie all over the journal, so those of some windows are fetched together.
+            // The parts are scattered over the journal, so those of several windows are fetched together.
             let cut = left.len().min(FETCHED_PARTS) - 1;
             let (fetched, rest) =
                 left.split_at(cut + left[cut..].chunk_by(is_of_one_window).next().map_or(0, <[_]>::len));
@@ -51,36 +51,36 @@ impl SortedRuns {
         Self { frames: frames.into(), runs }
     }
 
-    /// Their memory, emptied, unless somebody has a part of it.
+    /// The emptied buffer, unless a part of it is still shared.
     pub(crate) fn into_memory(self) -> Vec<u8> {
         let mut memory = self.frames.try_into_mut().map(Vec::from).unwrap_or_default();
         memory.clear();
         memory
     }
 
-    /// Of each when it was settled, and about how many bytes a state will have of it.
+    /// Each run's time of resolution and approximate size in the state store.
     pub(crate) fn weights(&self) -> impl Iterator<Item = (u64, usize)> {
         let beside_bytes = if self.frames.len() < SSTABLE_BYTES_MIN { LOOSE_BYTES } else { 0 };
         self.runs.iter().map(move |run| (run.newest.millis(), beside_bytes + run.range.len()))
     }
 
-    /// Forgets those that were settled before some time.
+    /// Drops the runs that were resolved before a cutoff time.
     pub(crate) fn keep_since(&mut self, since_ms: u64) {
         self.runs.retain(|run| run.newest.millis() >= since_ms);
     }
 
-    /// As a state takes them that has others between them: in SSTables, where they are enough for one.
+    /// Batch entries for a state store that has other runs between these: SSTables, if there are enough runs for one.
     pub(crate) fn packed(&self) -> Vec<BatchEntry<'static>> {
         self.packed_from(SSTABLE_BYTES_MIN)
     }
 
-    /// As a state takes them, each by itself.
+    /// Batch entries with one record per run.
     pub(crate) fn loose(&self) -> Vec<BatchEntry<'static>> {
         self.packed_from(usize::MAX)
     }
 
     pub(super) fn packed_from(&self, sstable_bytes_min: usize) -> Vec<BatchEntry<'static>> {
-        // A reader looks into a block of each SSTable, whichever record it wants: so none has a long run.
+        // A reader reads a block of each SSTable whichever record it wants, so blocks contain no long runs.
         let (mut hours, mut loose) = (BTreeMap::<u64, Vec<&Framed>>::new(), Vec::new());
         for run in &self.runs {
             match run.range.len() < BLOCK_BYTES {

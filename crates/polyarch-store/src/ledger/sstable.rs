@@ -8,9 +8,9 @@
 //! run              the record's key | newest stamp | oldest stamp | bytes
 //! ```
 //!
-//! Runs of many records that lie each by itself fall between all that a state has, which then writes its whole ledger anew
-//! with every checkpoint. The blocks of an SSTable lie side by side. The price is the reader's, who looks into each SSTable:
-//! so there are no small ones. They are never merged, since the oldest are forgotten anyway.
+//! Individually stored runs of many records interleave with all existing runs, so the state store would rewrite the
+//! entire ledger at every checkpoint. The blocks of an SSTable are adjacent instead. The cost is that a reader looks
+//! into each SSTable, so there are no small ones. SSTables are never merged, because the oldest are pruned anyway.
 
 use std::ops::Range;
 
@@ -22,25 +22,25 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::run::{Run, RunKey, Span, append_bytes};
 use crate::state::{ScanRange, StateError};
 
-/// A block is full with so many bytes.
+/// The size at which a block is full.
 pub(super) const BLOCK_BYTES: usize = 8 << 10;
-/// Runs with fewer bytes together make no SSTable.
+/// The minimum total size of the runs that form an SSTable.
 pub(super) const SSTABLE_BYTES_MIN: usize = 2 << 20;
-/// What the keys of blocks begin with, and what those of runs do at least: a 0 in a record's key is followed by FF.
+/// The key prefix of blocks, and the smallest key prefix of runs: a 0 in a record's key is followed by FF.
 const BLOCKS: [u8; 2] = [0, 0];
 const LOOSE_RUNS: [u8; 2] = [0, 1];
 const SSTABLE_ID_BYTES: usize = 16;
 
-/// Runs of different hours are in different SSTables. A block is forgotten when its newest run is, so the others stay an hour
-/// longer at most: less than the sixteenth by which an age of one day may be exceeded.
+/// Runs of different hours are in different SSTables. A block is pruned when its newest run is, so the other runs stay
+/// at most an hour longer. That is less than the sixteenth by which an age limit of one day may be exceeded.
 pub(super) fn hour_of(hlc: Hlc) -> u64 {
     hlc.millis() / 3_600_000
 }
 
-/// A run among others that lie one behind the other as in a block.
+/// A run in a buffer of consecutive runs, encoded as in a block.
 #[derive(Debug)]
 pub(super) struct Framed {
-    /// Where it is among them.
+    /// The run's location in the buffer.
     pub(super) range: Range<usize>,
     pub(super) newest: Hlc,
     hash: u64,
@@ -60,8 +60,8 @@ impl Framed {
     }
 }
 
-/// The blocks of an SSTable of these runs, which are in order, with their keys. They share the memory of `frames`, where their
-/// runs lie side by side there.
+/// The keys and blocks of an SSTable of these sorted runs. A block shares the memory of `frames` if its runs are
+/// adjacent there.
 pub(super) fn blocks(runs: &[&Framed], frames: &Bytes) -> Vec<(RecordKey, Bytes)> {
     let hashes: Vec<[u8; 8]> = runs.iter().map(|run| run.hash.to_be_bytes()).collect();
     let sstable = [newest_of(runs), xxh3_64(hashes.as_flattened()).to_be_bytes()];
@@ -97,7 +97,7 @@ pub(super) fn runs_in(mut block: &[u8]) -> Result<Vec<Run<'_>>, StateError> {
     Ok(runs)
 }
 
-/// The newest stamp of the run or block that a state has under a key. `None` for the key of anything else.
+/// The newest timestamp of the run or block under a key; `None` for any other key.
 pub(crate) fn newest_under(key: &RecordKey) -> Option<Hlc> {
     match SsTable::of(key) {
         Some(_) => key.key().last_chunk().copied().map(Settled::read_falling),
@@ -105,47 +105,47 @@ pub(crate) fn newest_under(key: &RecordKey) -> Option<Hlc> {
     }
 }
 
-/// Where a state has blocks, the newest SSTable first.
+/// The key range of all blocks, with the newest SSTable first.
 pub(super) fn all_blocks() -> ScanRange {
     ScanRange::prefix(KeyspaceId::SETTLED, &BLOCKS)
 }
 
-/// Where it has the runs that are in none: behind them.
+/// The key range of the runs that are in no block. It follows the blocks.
 pub(super) fn loose_runs() -> ScanRange {
     ScanRange::settled().from(RecordKey::new(KeyspaceId::SETTLED, &LOOSE_RUNS))
 }
 
-/// Which SSTable, as the keys of its blocks begin.
+/// The id of an SSTable, which is a prefix of its blocks' keys.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SsTable([u8; SSTABLE_ID_BYTES]);
 
 impl SsTable {
-    /// That of a block. `None` for the key of anything else.
+    /// The SSTable of a block; `None` for any other key.
     pub(super) fn of(key: &RecordKey) -> Option<Self> {
         key.key().strip_prefix(&BLOCKS)?.first_chunk().copied().map(Self)
     }
 
-    /// Its blocks from the first on that has a run with this key or a greater one.
+    /// The SSTable's blocks, starting at the first that has a run with this key or a greater one.
     pub(super) fn blocks_from(self, run_key: &RecordKey) -> ScanRange {
         let prefix = [&BLOCKS[..], &self.0].concat();
         let first = RecordKey::new(KeyspaceId::SETTLED, &[&prefix, run_key.key()].concat());
         ScanRange::prefix(KeyspaceId::SETTLED, &prefix).from(first)
     }
 
-    /// The blocks of all that lie behind it.
+    /// The blocks of all following SSTables.
     pub(super) fn blocks_behind(self) -> Option<ScanRange> {
         let next = u128::from_be_bytes(self.0).checked_add(1)?.to_be_bytes();
         Some(all_blocks().from(RecordKey::new(KeyspaceId::SETTLED, &[&BLOCKS[..], &next].concat())))
     }
 }
 
-/// With what lies behind it.
+/// The first run of a block, and the remaining bytes.
 fn first_run(block: &[u8]) -> Option<(Run<'_>, &[u8])> {
     let ((of, newest, oldest, bytes), rest): ((&[u8], _, _, _), _) = postcard::take_from_bytes(block).ok()?;
     (of.len() >= KeyspaceId::BYTES).then_some((Run { of, span: Span { newest, oldest }, bytes }, rest))
 }
 
-/// The newest stamp of some, as keys have it.
+/// The newest timestamp of the runs, encoded as in keys.
 fn newest_of(runs: &[&Framed]) -> [u8; 8] {
     Settled::falling(runs.iter().map(|run| run.newest).max().unwrap_or_default())
 }

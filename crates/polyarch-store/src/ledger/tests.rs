@@ -16,16 +16,16 @@ use crate::state::{Checkpoint, DiskState, MemoryState, ScanBudget, ScanRange, St
 
 const KEYSPACE: KeyspaceId = KeyspaceId { dot: Dot::new(Origin::new(1, 1), 9), index: 0 };
 
-/// A store as far as settled entries ask, and all parts that it was given.
+/// The parts of a store that resolved entries need, and all parts that were published.
 struct Ledger<S> {
     published: Published<S>,
     is_frozen: bool,
-    /// Runs with fewer bytes make no SSTable.
+    /// The minimum total size of the runs that form an SSTable.
     sstable_bytes_min: usize,
     parts: BTreeMap<RecordKey, Vec<Record>>,
 }
 
-/// What a write set settled at one field. Of its three values those are known whose bits are set.
+/// The conflict that a write set resolved in one field. A bit mask selects which of its three values are known.
 #[derive(Debug, Clone, Copy)]
 struct Drawn {
     record: u8,
@@ -36,7 +36,7 @@ struct Drawn {
 }
 
 impl Drawn {
-    /// Of keys that begin alike.
+    /// The keys share a prefix.
     fn of(&self) -> RecordKey {
         RecordKey::new(KEYSPACE, &vec![0; self.record.into()])
     }
@@ -49,7 +49,7 @@ impl Drawn {
         Settled::key(&self.of(), self.hlc, self.dot())
     }
 
-    /// So long that a few parts fill a run; the next write set names two of them again.
+    /// The values are so long that a few parts fill a run. The next write set repeats two of them.
     fn values(&self) -> Vec<Sibling> {
         let value = |at: u16| {
             let seq = self.hlc.counter().wrapping_add(at);
@@ -86,7 +86,8 @@ impl<S: StateStore> Ledger<S> {
         self.published.memtable.publish(&mut settled, []);
     }
 
-    /// Begins a checkpoint and writes it, or ends it: in between, memtable and state have the same.
+    /// Begins and writes a checkpoint, or finishes it. In between, the memtable and the state store have the same
+    /// entries.
     fn step_checkpoint(&mut self) {
         let memtable = &self.published.memtable;
         self.is_frozen = !self.is_frozen;
@@ -121,13 +122,13 @@ impl<S: StateStore> Ledger<S> {
 #[derive(Debug, Clone)]
 enum Step {
     Publish(Vec<Drawn>),
-    /// With so many bytes it makes an SSTable.
+    /// With this minimum size of an SSTable.
     Checkpoint(usize),
-    /// Behind an entry, so many; of all records, or of its own.
+    /// A number of entries after an entry, of all records or only of that entry's record.
     Scan(Drawn, usize, bool),
 }
 
-/// In three windows, and at their borders; and at that of an hour, which lies within a window.
+/// Times in three windows, at their borders, and at the border of an hour, which is within a window.
 fn drawn() -> impl Strategy<Value = Drawn> {
     let hlc =
         (prop::sample::select(&[1_000, 1_023, 1_024, 1_025, 1_026, 2_047, 2_048, 3_599_999, 3_600_000][..]), 0..6u16);
@@ -169,7 +170,7 @@ proptest! {
                         false => ScanRange::with_ledger(),
                     };
                     ledger.check(&range, limit);
-                    // Whoever asks may name any place to go on from.
+                    // A client can continue from any key.
                     let cut = RecordKey::from_bytes(&after.key().as_bytes()[..after.key().as_bytes().len() - limit % 28]);
                     ledger.check(&range.clone().after(cut.unwrap()), limit);
                     ledger.check(&range.after(after.key()), limit);
@@ -184,7 +185,7 @@ proptest! {
     }
 }
 
-/// As behind a clock that was ahead: all stamps have one millisecond.
+/// As after a clock was ahead, all timestamps have the same millisecond.
 #[test]
 fn stamps_that_stand_still_make_no_long_run_and_the_newest_page_reads_no_old_one() {
     let mut ledger = Ledger::over(MemoryState::new());
@@ -193,7 +194,7 @@ fn stamps_that_stand_still_make_no_long_run_and_the_newest_page_reads_no_old_one
     (0..2).for_each(|_| ledger.step_checkpoint());
     let state = ledger.published.memtable.state();
     let runs = state.scan(&ScanRange::settled(), ScanBudget::UNLIMITED).unwrap().records;
-    // Each part has one value that the one before had not.
+    // Each part has one value that the previous part does not have.
     assert!(runs.len() == 250 && runs.iter().all(|(_, run)| run.encoded_bytes() < 6_000));
     assert!(read_all_runs(&*state).is_ok());
     let emptied = runs[4..].iter().map(|(key, _)| (key.clone(), Some(Arc::<Record>::default().into())));
@@ -212,7 +213,7 @@ fn entries_are_read_page_by_page_out_of_runs_that_overlap_on_a_disk() {
         let dir = tempfile::tempdir().unwrap();
         let config = StateConfig { backend: Some(backend), ..StateConfig::default() };
         let mut ledger = Ledger { sstable_bytes_min, ..Ledger::over(DiskState::open(dir.path(), &config).unwrap()) };
-        // Each origin's come after all of the one before; the last stay in memory.
+        // Each origin's parts arrive after all parts of the previous origin. The last ones stay in memory.
         for server_id in 1..=3 {
             (0..2).for_each(|_| ledger.step_checkpoint());
             let hlc = |number: u16| Hlc::new(u64::from(number) * 20, number);
@@ -231,7 +232,7 @@ fn entries_are_read_page_by_page_out_of_runs_that_overlap_on_a_disk() {
     }
 }
 
-/// Else one of two runs might be forgotten, and half an entry be told.
+/// Otherwise one of two runs could be pruned, and half an entry would be returned.
 #[test]
 fn the_fields_that_one_write_set_settled_lie_in_one_run() {
     let mut ledger = Ledger::over(MemoryState::new());

@@ -7,17 +7,16 @@ use super::reader::Published;
 use super::walk::{Segment, Step, Walk};
 use crate::files::Files;
 
-/// Bytes of frames between two questions whether to go on.
+/// The bytes of frames between two calls of the callback that can stop the check.
 const PAUSE_BYTES: u64 = 1 << 20;
 
-/// The check of those segments that opening a log did not read: each is read once, by the walk
-/// that recovery takes. It goes on behind a damaged segment, and passes over those that are
-/// removed meanwhile.
+/// A check of the segments that opening the log did not read. It reads each once, with the scan that recovery uses. It
+/// continues after a damaged segment, and skips segments that are removed meanwhile.
 ///
-/// It changes nothing, and nobody waits for it: run it on a thread of its own.
+/// The check changes nothing, and nothing waits for it. Run it on its own thread.
 pub struct LogCheck<F: Files> {
     files: F,
-    /// Those to read, and the one that follows on the last.
+    /// The segments to read, and the one after the last.
     segments: Vec<Segment>,
     salt: u32,
     published: Arc<Mutex<Published>>,
@@ -27,13 +26,13 @@ pub struct LogCheck<F: Files> {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LogChecked {
-    /// Segments that are whole.
+    /// The number of intact segments.
     pub segments: u64,
-    /// Bytes of the frames that are whole.
+    /// The bytes of intact frames.
     pub bytes: u64,
     /// Segments that are damaged or cannot be read.
     pub problems: u64,
-    /// Whether it was told to stop before it was through.
+    /// Whether the check was stopped before the end.
     pub stopped: bool,
 }
 
@@ -47,8 +46,8 @@ impl<F: Files> LogCheck<F> {
         self.segments.len() < 2
     }
 
-    /// Reads the segments, oldest first, and gives to `found` what is wrong with each. Asks
-    /// `goes_on` after each segment and after each MiB, which may take its time to answer.
+    /// Reads the segments, oldest first, and passes each problem to `found`. Calls `may_continue` after each segment
+    /// and after each MiB; that call may block.
     pub fn run(self, mut goes_on: impl FnMut() -> bool, mut found: impl FnMut(LogError)) -> LogChecked {
         let mut checked = LogChecked::default();
         for pair in self.segments.windows(2) {
@@ -69,7 +68,7 @@ impl<F: Files> LogCheck<F> {
         checked
     }
 
-    /// Walks from a segment's first frame into the segment behind it.
+    /// Scans from a segment's first frame to the start of the next segment.
     fn segment(
         &self,
         pair: &[Segment],

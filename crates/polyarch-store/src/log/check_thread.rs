@@ -8,22 +8,21 @@ use std::time::{Duration, Instant};
 use crate::files::Files;
 use crate::log::{LogCheck, LogChecked, LogError};
 
-/// How many times as long as it reads the check rests: it has the time, and whoever serves has not.
+/// The check pauses this many times as long as it reads, because it is less urgent than serving requests.
 const REST_TIMES: u32 = 3;
 const REST_MAX: Duration = Duration::from_secs(1);
 
-/// What the check of the log's older segments came upon.
+/// A result of the check of the log's older segments.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum LogFinding {
-    /// A segment is damaged, or cannot be read. The error names it, and the place in it.
+    /// A segment is damaged, or cannot be read. The error names the segment and the offset.
     Problem(LogError),
-    /// All were checked.
+    /// All segments were checked.
     Done(LogChecked),
 }
 
-/// The thread that checks the log's older segments. Dropped, it ends, at the latest after the MiB
-/// it is at.
+/// The thread that checks the log's older segments. When dropped, it stops after the current MiB at the latest.
 pub(crate) struct LogCheckThread {
     // Closed to end the thread; nothing is ever sent.
     stop: Option<mpsc::Sender<()>>,

@@ -1,29 +1,27 @@
 use super::format::SEGMENT_BYTES_MAX;
 
-/// How a log is kept.
+/// The settings of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogConfig {
-    /// Bytes of one segment, after which the next begins; a single frame may reach beyond.
-    /// Default 64 MiB, at most 1 GiB.
+    /// The size of a segment at which the next one begins. A single frame can exceed it. Default 64 MiB, at most 1 GiB.
     pub segment_bytes: u64,
-    /// Bytes by which a segment's file grows at once, written with zeros ahead of the frames so
-    /// that most syncs change no metadata. The sync after that has to write the zeros, too, which takes
-    /// 8 ms for 4 MiB: so the steps are small. Never beyond the segment's own size. Default 1 MiB.
+    /// The step by which a segment's file grows. Zeros are written ahead of the frames, so that most syncs change no
+    /// metadata. The next sync has to write the zeros too, which takes 8 ms for 4 MiB, so the steps are small. A step
+    /// never extends beyond the segment's size. Default 1 MiB.
     pub allocate_bytes: u64,
-    /// Bytes of the disk that the log leaves free, where it knows how many are: room for checkpoints,
-    /// and for files that must be written before any can be removed. Default 0.
+    /// The disk space that the log leaves free, if the free space is known. It is reserved for checkpoints, and for
+    /// files that must be written before any can be removed. Default 0.
     pub reserve_bytes: u64,
-    /// Bytes of the last durable frames that readers find in memory. Default 16 MiB.
+    /// The bytes of the latest durable frames that are cached for readers. Default 16 MiB.
     pub tail_bytes_max: usize,
-    /// Bytes between two marks in memory; each segment begins with one on disk. Default 1 MiB.
+    /// The bytes between two seek points (marks) in memory. Each segment also begins with one on disk. Default 1 MiB.
     pub mark_bytes: u64,
-    /// Most marks in memory besides those of the segments; the oldest go first. Default 256.
+    /// The most seek points in memory, excluding those at segment starts. The oldest are dropped first. Default 256.
     pub marks_max: usize,
-    /// A random number for a log that does not exist yet; one that exists keeps its own. It keeps
-    /// a client from writing a value that recovery would take for a frame, so no client or peer
-    /// may know it. Default 0, which is for tests only.
+    /// A random number for a new log; an existing log keeps its own. It prevents a client from writing a value that
+    /// recovery would mistake for a frame, so no client or peer may know it. Default 0, which is for tests only.
     pub salt: u32,
-    /// Faults to switch on, so that a simulator can show that it sees them.
+    /// Faults that a simulator enables to check that it detects them.
     #[cfg(feature = "seeded-bugs")]
     pub bugs: LogBugs,
 }
@@ -52,21 +50,21 @@ impl LogConfig {
     }
 }
 
-/// Faults that a simulation must notice. Unreachable from any shipped binary.
+/// Faults that a simulation must detect. Unreachable from any shipped binary.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[cfg(feature = "seeded-bugs")]
 pub struct LogBugs {
     /// A sync writes, reports success, and does not sync.
     pub no_sync: bool,
-    /// Recovery does not write once more, and sync, what may be in the page cache only.
+    /// Recovery does not rewrite and sync data that may be only in the page cache.
     pub no_sync_at_recovery: bool,
-    /// Recovery takes valid frames behind an invalid one for part of the log.
+    /// Recovery treats valid frames after an invalid one as part of the log.
     pub ends_late_after_torn_group: bool,
-    /// A disk without room is taken for one that failed.
+    /// A full disk is treated as a failed disk.
     pub full_is_failed: bool,
 }
 
-/// What is faulty; nothing in a build without the feature.
+/// The enabled faults. A build without the feature has none.
 #[cfg(feature = "seeded-bugs")]
 impl LogConfig {
     pub(super) fn leaves_out_sync(&self) -> bool {

@@ -11,12 +11,12 @@ use crate::files::{Files, LogFile, is_full};
 pub(super) struct CurrentSegment<L> {
     pub(super) number: u64,
     pub(super) file: L,
-    /// The file's length: zeros are written to there.
+    /// The file's length, up to which zeros have been written.
     pub(super) allocated: u64,
 }
 
 impl<L: LogFile> CurrentSegment<L> {
-    /// Makes the file reach `end`, and on to the next step within the segment's size if there is room.
+    /// Extends the file to `end`, and to the next step within the segment's size if there is disk space.
     pub(super) fn allocate<F: Files<File = L>>(
         &mut self,
         end: u64,
@@ -42,7 +42,7 @@ impl<L: LogFile> CurrentSegment<L> {
         let allocated = self.file.allocate(len);
         match allocated {
             Ok(()) => self.allocated = len,
-            // A part of the step is there, and may be enough.
+            // A part of the step was allocated, which may be enough.
             Err(error) if is_full(&error) => {
                 self.allocated = self.file.len()?.max(self.allocated);
                 if self.allocated < end {
@@ -54,7 +54,7 @@ impl<L: LogFile> CurrentSegment<L> {
         Ok(())
     }
 
-    /// How long the file may become, by what the disk has free.
+    /// The greatest file length that the free disk space allows.
     fn longest<F: Files<File = L>>(&self, files: &F, config: &LogConfig) -> u64 {
         match config.reserve_bytes {
             0 => u64::MAX,

@@ -5,39 +5,38 @@ use polyarch_protocol::LogPosition;
 use super::format::segment_name;
 use crate::files::is_full;
 
-/// Why the log could not be opened, written or walked.
+/// Why the log could not be opened, written or scanned.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LogError {
-    /// A file could not be read, created or removed while the log was opened, walked or
-    /// shortened. What is durable stays so; look at the disk, then open the log again.
+    /// A file could not be read, created or removed while the log was opened, scanned or shortened. Durable data stays
+    /// durable. Check the disk, then open the log again.
     #[error("cannot {operation} {file}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
         /// The file's name in the log's directory.
         file: String,
-        /// What the system said.
+        /// The system error.
         source: io::Error,
     },
-    /// Something is missing or altered that is known to have been synced. Nothing was changed on
-    /// the disk.
+    /// Data that is known to have been synced is missing or altered. Nothing was changed on the disk.
     #[error(transparent)]
     Damaged(#[from] Damage),
-    /// The log ends before a position that is known to have been synced: its end is gone. Nothing
-    /// was changed on the disk.
+    /// The log ends before a position that is known to have been synced, so its end is lost. Nothing was changed on the
+    /// disk.
     #[error(
         "the log ends at {end}, but a checkpoint covers it up to {synced}: synced write sets are lost. Nothing was \
          changed. Run `polyarch repair`, which keeps intact data and fetches the rest from the other members, or \
          restore the data directory from a backup"
     )]
     Lost {
-        /// Where it ends.
+        /// The end of the log.
         end: LogPosition,
-        /// Up to where it was synced.
+        /// The position up to which it was synced.
         synced: LogPosition,
     },
-    /// The log's first segments are gone, and nobody removed them. Nothing was changed on the disk.
+    /// The log's first segments are missing, although the node did not remove them. Nothing was changed on the disk.
     #[error(
         "the log starts with {}, but the segments from {} on were never pruned and are missing. Nothing was \
          changed. If they were moved, put them back. Otherwise run `polyarch repair`, which keeps intact data and \
@@ -46,9 +45,9 @@ pub enum LogError {
         segment_name(*begins)
     )]
     BeginsLate {
-        /// The first segment that is there.
+        /// The first segment that exists.
         first: u64,
-        /// The first that should be.
+        /// The segment with which the log should begin.
         begins: u64,
     },
     /// There are segments of more than one log. Nothing was changed on the disk.
@@ -58,7 +57,7 @@ pub enum LogError {
         segments.iter().map(|of_one| of_one.join(", ")).collect::<Vec<_>>().join(" from one log, and from another ")
     )]
     TwoLogs {
-        /// The files of each.
+        /// The files of each log.
         segments: Vec<Vec<String>>,
     },
     /// A newer version of polyarch wrote this segment. Nothing was changed; upgrade this node.
@@ -71,33 +70,32 @@ pub enum LogError {
         /// Its version.
         version: u32,
     },
-    /// A write or sync failed. What was staged may or may not be on the disk, and this log takes
-    /// nothing more: stop the node, look at the disk, start the node again.
+    /// A write or sync failed. Staged data may or may not be on the disk, and the log accepts no more writes. Stop the
+    /// node, check the disk, and restart the node.
     #[error("cannot {operation} {file}: {source}; the log accepts no more writes. Check the disk and restart the node")]
     Write {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
         /// The file's name in the log's directory.
         file: String,
-        /// What the system said.
+        /// The system error.
         source: io::Error,
     },
-    /// There is no room on the disk for more. Nothing was changed: what was staged before is as it was,
-    /// and the same may be tried again.
+    /// The disk is full. Nothing was changed: staged data is unaffected, and the call can be retried.
     #[error("cannot {operation} {file}: {source}")]
     Full {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
         /// The file's name in the log's directory, or in the data directory.
         file: String,
-        /// What the system said.
+        /// The system error.
         source: io::Error,
     },
-    /// A write or sync failed before. It is not tried again, since a second sync would report
-    /// success for what the first one lost. Look at the disk and start the node again.
+    /// An earlier write or sync failed. It is not retried, because a second sync would report success for data that the
+    /// first one lost. Check the disk and restart the node.
     #[error("the log accepts no more writes because it failed to {0}")]
     Poisoned(String),
-    /// The write set cannot be in a log. Nothing was changed.
+    /// The write set is empty or too long. Nothing was changed.
     #[error("write set is {len} bytes, the log accepts 1 to {max}")]
     WriteSetLength {
         /// Its length.
@@ -109,12 +107,12 @@ pub enum LogError {
     /// changed.
     #[error("chain heads of {origins} origins do not fit in a log segment's header")]
     TooManyOrigins {
-        /// How many.
+        /// The number of origins.
         origins: usize,
     },
 }
 
-/// Where a log is damaged, and how that is known.
+/// The location of damage in a log, and the evidence for it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{}, but {evidence}. Nothing was changed. Run `polyarch repair`, which keeps intact data and fetches the rest \
@@ -125,11 +123,11 @@ pub enum LogError {
 pub struct Damage {
     /// The segment's file.
     pub file: String,
-    /// The first place where something else should be.
+    /// The first position with unexpected contents.
     pub position: LogPosition,
-    /// What is there; nothing when the file is missing.
+    /// What was found there; `None` if the file is missing.
     pub found: Option<String>,
-    /// What says that it was synced.
+    /// The evidence that the position was synced.
     pub evidence: String,
 }
 
@@ -148,7 +146,7 @@ impl LogError {
         move |source| Self::Io { operation, file, source }
     }
 
-    /// A failure before anything was written that counts: for lack of room, [`LogError::Full`].
+    /// A failure before any log data was written. A full disk gives [`LogError::Full`].
     pub(crate) fn ahead(operation: &'static str, file: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let file = file.into();
         move |source| match is_full(&source) {

@@ -1,4 +1,4 @@
-//! The bytes of the log, format version 1.
+//! The layout of the log, format version 1.
 //!
 //! All numbers are little-endian. All checksums are CRC-32C (Castagnoli). Offsets in a position
 //! count from the segment's start.
@@ -40,27 +40,26 @@
 //! +--------+------+-----------------------------------------------------------------+
 //! ```
 //!
-//! "A CRC begun with x" is one that goes on where the CRC x of other bytes ended.
+//! "A CRC begun with x" continues the CRC x of other bytes.
 //!
-//! Magic, version, H and the checksum are where they are in every version, so that a header of a
-//! newer one can be told from a damaged one.
+//! Magic, version, H and the checksum have the same offsets in every version, so that a header of a newer version can
+//! be distinguished from a damaged one.
 //!
-//! What each part is for:
+//! The purpose of each part:
 //!
-//! - **Two checksums in a frame.** The first makes the length trustworthy before anything of that
-//!   length is read, and lets recovery test each multiple of 8 behind an invalid frame at the
-//!   price of 40 bytes. The second covers all, since it begins with the first.
-//! - **The position** keeps frames of another place from being taken for this one.
-//! - **The link** keeps frames of an earlier life of this place from being taken for frames of
-//!   this one. It runs over segment borders: a frame names the header, whose CRC covers the link
-//!   to the previous segment.
-//! - **The position known synced** is what tells damage from a group torn by a power cut.
-//! - **The salt** is a random number that no client or peer ever sees. Without it a client could
-//!   write a value that looks like a frame at a place it guesses, and after a torn group the
-//!   node would believe that value's claim of what was synced, and refuse to start.
-//! - **The previous segment's end**: a header is written only when all before it is synced, so a
-//!   valid header says up to where the previous segment must be whole. It also gives a position
-//!   at that end its meaning when the previous segment is gone.
+//! - **Two checksums in a frame.** The first validates the length before that many bytes are read. It also lets
+//!   recovery test each multiple of 8 after an invalid frame by reading only 40 bytes. The second covers the entire
+//!   frame, because it continues the first.
+//! - **The position** prevents a frame of another position from being accepted at this one.
+//! - **The link** prevents a stale frame that was written at this position earlier from being accepted. It crosses
+//!   segment borders: the first frame links to the header, whose CRC covers the link to the previous segment.
+//! - **The position known synced** distinguishes damage from a group that a power failure tore.
+//! - **The salt** is a random number that no client or peer ever sees. Without it a client could write a value that
+//!   looks like a frame at a guessed position. After a torn group, the node would trust the synced position in that
+//!   value and refuse to start.
+//! - **The previous segment's end**: a header is written only after all earlier data is synced, so a valid header
+//!   states up to where the previous segment must be intact. It also lets a position at that end be resolved after the
+//!   previous segment is removed.
 
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::{ChainHeads, LogPosition};
@@ -71,17 +70,17 @@ pub(crate) const SEGMENT_HEADER_BYTES: usize = 40;
 pub(crate) const FRAME_HEADER_BYTES: usize = 40;
 /// Frames begin at multiples of this.
 pub(crate) const ALIGNMENT: u64 = 8;
-/// Longest encoded chain heads: far beyond any cluster, and what a reader allocates at most.
+/// The size limit of encoded chain heads. It is far above what any cluster needs, and bounds a reader's allocation.
 pub(crate) const HEADS_BYTES_MAX: usize = wire::WRITE_SET_BYTES_MAX;
-/// Longest segment one may ask for; offsets have 32 bits and the last frame may reach beyond.
+/// The largest configurable segment size. Offsets have 32 bits, and the last frame can extend beyond the size.
 pub(crate) const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
-/// The file of a segment.
+/// The file name of a segment.
 pub(crate) fn segment_name(number: u64) -> String {
     format!("{number:010}.log")
 }
 
-/// The number of a segment from its file's name, in its one canonical form.
+/// Parses a segment's file name, which must be in canonical form.
 pub(crate) fn segment_number(name: &str) -> Option<u64> {
     let number = name.strip_suffix(".log")?.parse().ok()?;
     (number > 0 && segment_name(number) == name).then_some(number)
@@ -96,7 +95,7 @@ pub(crate) fn frame_bytes(write_set_bytes: usize) -> u64 {
     aligned((FRAME_HEADER_BYTES + write_set_bytes) as u64)
 }
 
-/// Why bytes are not what belongs there.
+/// Why bytes are not a valid header or frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Invalid(pub(crate) &'static str);
 
@@ -104,7 +103,7 @@ pub(crate) struct Invalid(pub(crate) &'static str);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) number: u64,
-    /// Where the previous segment ends, and the link of what would follow there.
+    /// The end of the previous segment, and the link that a frame at that position would have.
     pub(crate) previous_end: u32,
     pub(crate) previous_link: u32,
     pub(crate) salt: u32,
@@ -116,7 +115,7 @@ pub(crate) struct SegmentHeader {
 }
 
 impl SegmentHeader {
-    /// The header and its bytes; `None` when the heads are too many.
+    /// The header and its bytes; `None` if the chain heads are too large.
     pub(crate) fn encode(
         number: u64,
         previous_end: u32,
@@ -145,7 +144,7 @@ impl SegmentHeader {
         Some((header, bytes))
     }
 
-    /// How many bytes the whole header has, by its first [`SEGMENT_HEADER_BYTES`].
+    /// The length of the entire header, computed from its first [`SEGMENT_HEADER_BYTES`].
     pub(crate) fn bytes_needed(fixed: &[u8]) -> Result<usize, Invalid> {
         if fixed.len() < SEGMENT_HEADER_BYTES || fixed[0..8] != MAGIC {
             return Err(Invalid("no segment header"));
@@ -156,12 +155,12 @@ impl SegmentHeader {
         }
     }
 
-    /// The salt that a header says, whatever else of it is damaged.
+    /// The salt in a header, even if the rest of the header is damaged.
     pub(crate) fn salt_said(fixed: &[u8]) -> Option<u32> {
         Self::bytes_needed(fixed).is_ok().then(|| u32_at(fixed, 32))
     }
 
-    /// Reads a header from exactly the bytes that [`bytes_needed`](Self::bytes_needed) asks for.
+    /// Reads a header from exactly the bytes that [`bytes_needed`](Self::bytes_needed) returns.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, HeaderError> {
         let invalid = |what| Err(HeaderError::Invalid(Invalid(what)));
         if bytes.len() != Self::bytes_needed(bytes).map_err(HeaderError::Invalid)? {
@@ -171,7 +170,7 @@ impl SegmentHeader {
         if crc != Self::checksum(bytes) {
             return invalid("a segment header with a wrong checksum");
         }
-        // Only now: of a header that was written in part any number may be left.
+        // The version is checked after the checksum, because a partially written header can contain any number.
         match u32_at(bytes, 8) {
             VERSION => {}
             version => return Err(HeaderError::Version(version)),
@@ -195,13 +194,13 @@ impl SegmentHeader {
         crc32c::crc32c_append(crc32c::crc32c(&bytes[..36]), &bytes[SEGMENT_HEADER_BYTES..])
     }
 
-    /// Where the previous segment ends; nothing lies before segment 1.
+    /// The end of the previous segment. Nothing precedes segment 1.
     pub(crate) fn previous(&self) -> LogPosition {
         LogPosition { segment: self.number.saturating_sub(1), offset: u64::from(self.previous_end) }
     }
 }
 
-/// Why there is no segment header.
+/// Why a segment header cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HeaderError {
     /// Written by a newer version.
@@ -209,8 +208,8 @@ pub(crate) enum HeaderError {
     Invalid(Invalid),
 }
 
-/// The header of a frame. Decoded ones have passed the header CRC, the length limit and the
-/// comparison with the place they were read from; the link and the write set are still to check.
+/// The header of a frame. Decoding checks the header CRC, the length limit and the position. The link and the write set
+/// remain to be checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FrameHeader {
     pub(crate) len: usize,
@@ -245,7 +244,7 @@ impl FrameHeader {
         })
     }
 
-    /// Whether the bytes claim to be the frame at this place: cheap, and the first thing to ask.
+    /// Whether the bytes contain this position. The test is cheap, so it comes first.
     pub(crate) fn is_at(bytes: &[u8; FRAME_HEADER_BYTES], at: LogPosition) -> bool {
         u64::from(u32_at(bytes, 4)) == at.offset && u64_at(bytes, 8) == at.segment
     }
@@ -263,13 +262,13 @@ impl FrameHeader {
         self.frame_crc
     }
 
-    /// Bytes of the whole frame.
+    /// The length of the entire frame.
     pub(crate) fn frame_bytes(&self) -> u64 {
         frame_bytes(self.len)
     }
 }
 
-/// Appends a frame to `out` and gives the link of the next.
+/// Appends a frame to `out` and returns the link of the next frame.
 pub(crate) fn encode_frame(
     out: &mut Vec<u8>,
     write_set: &[u8],
@@ -297,10 +296,10 @@ pub(crate) fn encode_frame(
     frame_crc
 }
 
-/// The salt by which the header CRC of these bytes, which are taken for a frame's header, is right: what
-/// the CRC would have begun with, computed backwards, a bit at a time.
+/// The salt for which the header CRC of this presumed frame header is correct. It is the CRC's initial value, computed
+/// backwards one bit at a time.
 pub(crate) fn salt_of(header: &[u8; FRAME_HEADER_BYTES]) -> u32 {
-    /// CRC-32C's polynomial, reflected as its register is.
+    /// The CRC-32C polynomial, reflected like the register.
     const POLYNOMIAL: u32 = 0x82f6_3b78;
     let mut register = !u32_at(header, 32);
     for byte in header[..32].iter().rev() {
@@ -315,7 +314,7 @@ pub(crate) fn salt_of(header: &[u8; FRAME_HEADER_BYTES]) -> u32 {
     !register
 }
 
-/// The length of the write set in a frame of one's own memory.
+/// The length of the write set in a frame that this process holds in memory.
 pub(crate) fn write_set_bytes(frame: &[u8]) -> usize {
     u32_at(frame, 0) as usize
 }

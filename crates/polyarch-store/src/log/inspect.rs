@@ -5,26 +5,26 @@ use super::error::LogError;
 use super::walk::{Frame, Outline, Segment, Step, Walk, outline};
 use crate::files::Files;
 
-/// Goes through all segments and frames of a log that nobody has open, and changes nothing.
+/// A read-only iterator over all segments and frames of a log that no process has open.
 ///
-/// The iterator ends after [`Inspected::End`] or after the first error; for a damaged log that
-/// names the first place that is damaged, by the same rules as [`Log::open`](super::Log::open).
+/// The iterator ends after [`Inspected::End`] or after the first error. For a damaged log, the error names the first
+/// damaged position, by the same rules as [`Log::open`](super::Log::open).
 pub struct LogInspection<F: Files> {
     walk: Option<Walk<F>>,
     unborn: Option<u64>,
 }
 
-/// What an inspection came upon.
+/// An item that an inspection found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Inspected {
     /// A segment begins.
     Segment {
-        /// Where its first frame is.
+        /// The position of its first frame.
         start: LogPosition,
-        /// Where the segment before it ended, which may be gone.
+        /// The end of the previous segment, which may have been removed.
         previous: LogPosition,
-        /// What its header says was applied before.
+        /// The chain heads before the segment, according to its header.
         heads: ChainHeads,
     },
     /// A valid frame.
@@ -38,22 +38,22 @@ pub enum Inspected {
         /// Its write set.
         write_set: Bytes,
     },
-    /// The log ends, as far as anybody can tell.
+    /// The end of the log, as far as it can be determined.
     End {
-        /// Where.
+        /// The position of the end.
         at: LogPosition,
         /// The last position that is known to have been synced.
         known_synced: LogPosition,
-        /// Bytes behind the end that the next opening will make zeros: a group that was not synced.
+        /// The bytes of an unsynced group after the end, which the next open overwrites with zeros.
         unsynced_bytes: u64,
-        /// A last segment without a header that the next opening will remove.
+        /// A last segment without a header, which the next open removes.
         unborn_segment: Option<u64>,
     },
 }
 
 impl<F: Files> LogInspection<F> {
-    /// Begins with the first retained segment; a directory without a log gives nothing.
-    /// `known_synced` is what the checkpoint says.
+    /// Begins at the first retained segment. A directory without a log yields nothing. `known_synced` is the
+    /// checkpoint's position.
     ///
     /// # Errors
     /// When a segment is missing, its header damaged or of a newer version, or the disk fails.
@@ -67,7 +67,7 @@ impl<F: Files> LogInspection<F> {
         Ok(Self { walk, unborn })
     }
 
-    /// The place at hand; `None` behind the end.
+    /// The next item; `None` after the end.
     fn step(&mut self) -> Result<Option<Inspected>, LogError> {
         let Some(walk) = &mut self.walk else { return Ok(None) };
         let end = match walk.step()? {

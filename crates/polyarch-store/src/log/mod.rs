@@ -1,43 +1,37 @@
 //! The write-ahead log: write sets in local apply order. It is the source of truth, and replication reads from it.
 //!
-//! One appender, [`Log`], *stages* frames in memory and makes all of them *durable* with one write
-//! and one `fdatasync` ([`Log::sync`]). Any number of [`LogReader`]s see the durable part. The
-//! bytes are drawn in `log/format.rs`.
+//! One appender, [`Log`], *stages* frames in memory and makes all of them *durable* with one write and one `fdatasync`
+//! ([`Log::sync`]). Any number of [`LogReader`]s see the durable part. The layout is described in `log/format.rs`.
 //!
 //! # Recovery
 //!
-//! The pages of one group reach the disk in any order, so a log is cut at the first frame that is
-//! not valid, unless something says that this place was once synced: then it is damage, and the
-//! log does not open. What can say so: a segment after it, for a segment is begun only when all
-//! before it is synced; a later frame, which names the last position known synced when it was
-//! staged; the checkpoint. Then, before [`Log::open`] returns:
+//! The pages of one group reach the disk in any order, so recovery truncates the log at the first invalid frame. If
+//! there is evidence that this position was once synced, the log is damaged instead and does not open. The evidence can
+//! be a later segment, because a segment begins only after all earlier data is synced; a later frame, which contains
+//! the last position known synced when it was staged; or the checkpoint. Then, before [`Log::open`] returns:
 //!
-//! 1. a last segment without a header, begun when the power went, is removed;
-//! 2. what lies behind the last position known synced is written once more in place, what lies
-//!    behind the log's end is written with zeros, and both are synced: after a kill or a failed
-//!    sync the page cache may hold, as clean, what the disk does not have (Rebello et al., *Can
-//!    Applications Recover from fsync Failures?*, 2020);
+//! 1. a last segment without a header, which a power failure interrupted, is removed;
+//! 2. the data after the last position known synced is rewritten in place, the data after the log's end is overwritten
+//!    with zeros, and both are synced, because after a kill or a failed sync the page cache can hold clean pages that
+//!    are not on disk (Rebello et al., *Can Applications Recover from fsync Failures?*, 2020);
 //! 3. the directory is synced.
 //!
 //! # A full disk
 //!
-//! What is staged has its room already: [`Log::append`] makes it before it stages, so that a disk
-//! without any refuses what is new ([`LogError::Full`]) and puts nothing at risk. A sync writes over
-//! zeros and makes no file. The file of the next segment is made ahead, too, and stays without a
-//! header until all before it is synced. There is one such file at most, or recovery could not tell
-//! a segment that is gone from one that never was.
+//! [`Log::append`] allocates disk space before it stages a frame, so a full disk rejects new writes
+//! ([`LogError::Full`]) and puts no data at risk. A sync overwrites zeros and creates no file. The file of the next
+//! segment is also created in advance, and has no header until all earlier data is synced. There is at most one such
+//! file; otherwise recovery could not distinguish a lost segment from one that never existed.
 //!
-//! (A file system that never writes in place, as btrfs and ZFS do, may run out of room all the same
-//! when zeros are written over. Then the sync fails, as for any other reason.)
+//! (A copy-on-write file system, such as btrfs or ZFS, can still run out of space when zeros are overwritten. The sync
+//! then fails like any other.)
 //!
-//! A number of a segment that never held a durable frame is used again, once its file is durably
-//! gone. Nothing outside can know a position in it, and its blocks cannot come back: the file of
-//! that name is a new one, and every byte of it that is read was written, if only with zeros, in
-//! its new life. Numbers of segments that were removed because they are no longer needed never
-//! come again: a later segment always exists.
+//! The number of a segment that never held a durable frame is reused once its file is durably removed. No position in
+//! it can be known outside the log, and its blocks cannot reappear: the file of that name is new, and every byte that
+//! is read from it was written to the new file, if only as a zero. The numbers of segments that were removed as no
+//! longer needed are never reused, because a later segment always exists.
 //!
-//! **Architecture Invariant:** the log has no thread, clock or randomness, and nothing in it knows
-//! what a write set means.
+//! **Architecture Invariant:** the log has no thread, clock or randomness, and it does not interpret write sets.
 
 mod check;
 pub(crate) mod check_thread;
@@ -80,36 +74,36 @@ use format::{SegmentHeader, encode_frame, frame_bytes, segment_name};
 use reader::{Mark, Published, PublishedSegment};
 use walk::Segment;
 
-/// A staging buffer that has grown beyond this is given back after its sync.
+/// A staging buffer that has grown beyond this is freed after its sync.
 const STAGING_BYTES_KEPT: usize = 4 << 20;
-/// A log that was full takes writes again once there is room for so many steps of [`LogConfig::allocate_bytes`].
+/// A full log accepts writes again once there is space for this many steps of [`LogConfig::allocate_bytes`].
 const ROOM_STEPS: u64 = 4;
 
-/// The appender of a log, of which there is one.
+/// The single appender of a log.
 #[derive(Debug)]
 pub struct Log<F: Files> {
     files: F,
     config: LogConfig,
-    /// The segment that the disk has as the last.
+    /// The last segment on disk.
     current: CurrentSegment<F::File>,
-    /// The file of the one after it, which has no header yet.
+    /// The file of the following segment, which has no header yet.
     next: Option<CurrentSegment<F::File>>,
-    /// What the next sync makes visible: groups for one segment after the other, in order.
+    /// The groups that the next sync makes visible, in segment order.
     staged: Vec<StagedGroup>,
     /// How many of them are on the disk already: see [`Self::make_next`].
     written: usize,
-    /// Marks within `staged`.
+    /// The seek points within `staged`.
     staged_marks: Vec<Mark>,
     /// Where the next frame goes, and its link.
     end: LogPosition,
     link: u32,
     durable_end: LogPosition,
     salt: u32,
-    /// Bytes since the last mark.
+    /// The bytes since the last seek point.
     unmarked_bytes: u64,
-    /// What failed; then nothing more is taken.
+    /// The failure after which the log accepts no more writes.
     poison: Option<String>,
-    /// The segments that opening it did not read, and the one after them, for their check.
+    /// The segments that opening the log did not read, and the one after them, for the background check.
     unread: Vec<Segment>,
     published: Arc<Mutex<Published>>,
 }
@@ -117,10 +111,10 @@ pub struct Log<F: Files> {
 /// Consecutive bytes of one segment that wait for the sync.
 #[derive(Debug, Default)]
 struct StagedGroup {
-    /// Where they go.
+    /// The offset in the segment.
     offset: u64,
     bytes: Vec<u8>,
-    /// When they begin a segment with its header: what readers will know of it.
+    /// The segment's description for readers, if the bytes begin a segment with its header.
     begins: Option<PublishedSegment>,
 }
 
@@ -130,56 +124,55 @@ struct StagedGroup {
 pub struct SegmentSummary {
     /// Its number.
     pub number: u64,
-    /// Where its first frame is.
+    /// The position of its first frame.
     pub start: LogPosition,
     /// Where its last durable frame ends.
     pub end: LogPosition,
-    /// The chain heads of all that lies before it.
+    /// The chain heads of all write sets before the segment.
     pub heads: Arc<ChainHeads>,
 }
 
-/// Where a log goes on with more than it adds up to: a snapshot was joined there, which brought
-/// write sets that the log does not have.
+/// A snapshot gap: a position at which a snapshot was merged, which brought write sets that the log does not contain.
 ///
-/// Two segments make one: an empty one whose header has the heads that the log before adds up to, and
-/// the next, whose header has others.
+/// Two segments represent a gap: an empty one whose header has the chain heads of the preceding log, and the next one,
+/// whose header has different heads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LogBoundary {
-    /// Where the log goes on.
+    /// The position at which the log continues.
     pub position: LogPosition,
-    /// What the log before it adds up to, from the boundary before that.
+    /// The chain heads that the log reaches before the gap, starting from the previous gap.
     pub before: Arc<ChainHeads>,
-    /// The heads it goes on with. Write sets between the two are not in the log.
+    /// The chain heads after the gap. The write sets between the two are not in the log.
     pub heads: Arc<ChainHeads>,
 }
 
 impl Log<Directory> {
-    /// When a segment's file was last written to.
+    /// The modification time of a segment's file.
     pub(crate) fn modified(&self, number: u64) -> io::Result<SystemTime> {
         self.files.modified(&segment_name(number))
     }
 }
 
 impl<F: Files> Log<F> {
-    /// Opens the log in a directory, and begins one where there is none. `known_synced` is a
-    /// position that something outside the log, the checkpoint, knows to have been durable.
+    /// Opens the log in a directory, and creates one if there is none. `known_synced` is a position that the
+    /// checkpoint, which is outside the log, records as durable.
     ///
-    /// All that the log holds when this returns is durable. Segments before the one that holds
-    /// `known_synced` are not read beyond their headers; [`Log::check`] and [`LogInspection`] read them.
+    /// When this returns, the entire log is durable. Segments before the one that holds `known_synced` are not read
+    /// beyond their headers; [`Log::check`] and [`LogInspection`] read them.
     ///
     /// # Errors
-    /// When the log is damaged, cut short or of a newer version, then nothing was changed; or when the disk
-    /// fails, then it can be opened again.
+    /// If the log is damaged, truncated or of a newer version; nothing was changed. If the disk fails; the log can be
+    /// opened again.
     pub fn open(files: F, config: LogConfig, known_synced: Option<LogPosition>) -> Result<(Self, Recovery), LogError> {
         Survey::new(files, config, known_synced)?.resume()
     }
 
-    /// Begins a log in an empty directory, as if the segments before, which ended at `previous` and added
-    /// up to `heads`, had been removed as no longer needed.
+    /// Creates a log in an empty directory, as if earlier segments that ended at `previous` with the chain heads
+    /// `heads` had been removed as no longer needed.
     ///
     /// # Errors
-    /// When the disk fails or is full, or the heads are too many.
+    /// When the disk fails or is full, or the chain heads are too large.
     pub(crate) fn begin_behind(
         files: F,
         config: LogConfig,
@@ -189,13 +182,13 @@ impl<F: Files> Log<F> {
         Ok(recovery::begin_behind(files, config.validated(), previous, heads, false)?.0)
     }
 
-    /// Stages a write set behind all others and says where it ends: it is durable once
-    /// [`durable_end`](Self::durable_end) is there. `before` is what all write sets before it add
-    /// up to; it is copied only when a segment or a mark begins here.
+    /// Stages a write set at the end of the log, and returns the position of its end. It is durable once
+    /// [`durable_end`](Self::durable_end) reaches that position. `before` is the chain heads of all earlier write sets;
+    /// it is copied only if a segment or a seek point begins here.
     ///
     /// # Errors
-    /// When the disk has no room for it or its length is impossible: nothing was changed. When the
-    /// log failed, now or before, for good.
+    /// If the disk is full or the length is invalid; nothing was changed. If the log has failed, now or earlier; that
+    /// error is permanent.
     pub fn append(&mut self, write_set: &[u8], before: &ChainHeads) -> Result<LogPosition, LogError> {
         self.check_poison()?;
         if write_set.is_empty() || write_set.len() > wire::WRITE_SET_BYTES_MAX {
@@ -214,12 +207,11 @@ impl<F: Files> Log<F> {
         Ok(self.end)
     }
 
-    /// Whether there is room for a write set of so many bytes, and for some more, so that a log
-    /// that ran out of it does not begin again for a moment only. Makes that room if it can.
-    /// `before` is what all write sets until now add up to.
+    /// Tries to allocate space for a write set of this size, and returns whether it succeeded. It requires a margin, so
+    /// that a full log does not resume only briefly. `before` is the chain heads of all write sets so far.
     ///
     /// # Errors
-    /// When the log failed, now or before, for good.
+    /// If the log has failed, now or earlier. The error is permanent.
     pub fn has_room(&mut self, write_set_bytes: usize, before: &ChainHeads) -> Result<bool, LogError> {
         self.check_poison()?;
         let spare = (ROOM_STEPS * self.config.allocate_bytes).min(self.config.segment_bytes);
@@ -241,13 +233,13 @@ impl<F: Files> Log<F> {
         self.durable_end
     }
 
-    /// Makes all that is staged durable, and visible to readers, and says up to where. Costs one
-    /// write and one `fdatasync`, and the same again with a sync of the directory for each segment
-    /// that begins; nothing when nothing is staged.
+    /// Makes all staged frames durable and visible to readers, and returns the durable end. It costs one write and one
+    /// `fdatasync`. Each new segment adds the same again and a sync of the directory. It costs nothing if nothing is
+    /// staged.
     ///
     /// # Errors
-    /// When a write or sync fails. Whether what was staged is on the disk is then unknown; the log
-    /// takes nothing more.
+    /// If a write or sync fails. It is then unknown whether the staged frames are on disk, and the log accepts no more
+    /// writes.
     pub fn sync(&mut self) -> Result<LogPosition, LogError> {
         self.check_poison()?;
         if self.end == self.durable_end {
@@ -262,7 +254,7 @@ impl<F: Files> Log<F> {
         let mut staged = std::mem::take(&mut self.staged);
         self.written = 0;
         self.publish(&staged);
-        // The last buffer serves again: a steady load allocates nothing for staging.
+        // The last buffer is reused, so a steady load allocates nothing for staging.
         if let Some(mut group) = staged.pop()
             && group.bytes.capacity() <= STAGING_BYTES_KEPT
         {
@@ -272,11 +264,11 @@ impl<F: Files> Log<F> {
         Ok(self.durable_end)
     }
 
-    /// Hands over each durable frame from `from` on, with the position where it ends. `0:0` is the
-    /// beginning of a log that still has its first segment.
+    /// Calls `f` with each durable frame from `from` on, with the position where it ends. `0:0` is the beginning of a
+    /// log that still has its first segment.
     ///
     /// # Errors
-    /// When that part of the log is gone, damaged or unreadable, or `f` fails.
+    /// When that part of the log is removed, damaged or unreadable, or `f` fails.
     pub fn replay<E: From<LogReadError>>(
         &self,
         from: LogPosition,
@@ -285,17 +277,17 @@ impl<F: Files> Log<F> {
         self.reader().for_each(from, f)
     }
 
-    /// Removes each segment that ends at or before `keep`, oldest first, and says which. The last
-    /// segment always stays. A reader that is still there learns that it is gone.
+    /// Removes each segment that ends at or before `keep`, oldest first, and returns their numbers. The last segment
+    /// always stays. A reader that is still in a removed segment gets an error that reports the removal.
     ///
     /// # Errors
-    /// When a file cannot be removed, durably: the log takes nothing more. Opened again it still
-    /// has that segment or begins behind it.
+    /// If a file cannot be removed durably. The log then accepts no more writes. After it is reopened, it either still
+    /// has that segment or begins after it.
     pub fn remove_segments_before(&mut self, keep: LogPosition) -> Result<Vec<u64>, LogError> {
         self.check_poison()?;
         let mut removed = Vec::new();
         while let Some(number) = self.removable_segment(keep) {
-            // Readers first: they must not meet a missing file and take it for damage.
+            // Update the readers first, so that they do not mistake a missing file for damage.
             self.published.lock().forget_first_segment();
             self.remove_segment(number).inspect_err(|error| self.poison = Some(error.to_string()))?;
             removed.push(number);
@@ -303,8 +295,8 @@ impl<F: Files> Log<F> {
         Ok(removed)
     }
 
-    /// The segment that the log begins with once all that ends at or before `keep` is removed;
-    /// `None` when nothing would be.
+    /// The first segment that remains after removing those that end at or before `keep`; `None` if none would be
+    /// removed.
     pub(crate) fn first_kept(&self, keep: LogPosition) -> Option<u64> {
         let published = self.published.lock();
         let goes = |segment: &&PublishedSegment| LogPosition { segment: segment.number, offset: segment.end } <= keep;
@@ -312,12 +304,12 @@ impl<F: Files> Log<F> {
         (removed > 0).then(|| published.segments[removed].number)
     }
 
-    /// Takes nothing more, because of what failed.
+    /// Rejects all further writes, with this cause.
     pub(crate) fn poison(&mut self, cause: String) {
         self.poison = Some(cause);
     }
 
-    /// The check of the segments that opening the log did not read. A second one has nothing to do.
+    /// The check of the segments that opening the log did not read. A second call returns an empty check.
     pub fn check(&mut self) -> LogCheck<F> {
         let segments = std::mem::take(&mut self.unread);
         LogCheck::new(self.files.clone(), segments, self.salt, Arc::clone(&self.published))
@@ -336,16 +328,16 @@ impl<F: Files> Log<F> {
         published.segments.iter().zip(starts).map(summary).collect()
     }
 
-    /// The retained segments' boundaries, oldest first.
+    /// The snapshot gaps in the retained segments, oldest first.
     pub fn boundaries(&self) -> Vec<LogBoundary> {
         self.published.lock().boundaries()
     }
 
-    /// Goes on with a segment that is empty, if the last one is not: behind it a boundary can be given
-    /// room. Nothing is staged.
+    /// Begins an empty segment unless the last one is empty, so that space for a snapshot gap can be allocated after
+    /// it. Nothing may be staged.
     ///
     /// # Errors
-    /// [`LogError::Full`] when there is no room: nothing has changed. Otherwise as [`Log::sync`].
+    /// [`LogError::Full`] if the disk is full; nothing was changed. Otherwise as [`Log::sync`].
     pub(crate) fn begin_spare_segment(&mut self, heads: &ChainHeads) -> Result<(), LogError> {
         assert!(self.end == self.durable_end, "nothing is staged where a snapshot is joined");
         self.check_poison()?;
@@ -358,16 +350,16 @@ impl<F: Files> Log<F> {
         }
     }
 
-    /// Sees to it that [`Log::begin_boundary`] finds room, behind a spare segment.
+    /// Allocates the space that [`Log::begin_boundary`] needs, after a spare segment.
     ///
     /// # Errors
-    /// [`LogError::Full`] when there is none; any other when the disk fails.
+    /// [`LogError::Full`] if the disk is full; any other error if the disk fails.
     pub(crate) fn make_room_for_boundary(&mut self, heads: &ChainHeads) -> Result<(), LogError> {
         let (header, _) = self.next_header(heads)?;
         self.make_next(header.number, header.first)
     }
 
-    /// Goes on, durably, with other heads than those that the log adds up to. Nothing is staged.
+    /// Durably records a snapshot gap, after which the log continues with other chain heads. Nothing may be staged.
     ///
     /// # Errors
     /// As [`Log::sync`].
@@ -387,7 +379,7 @@ impl<F: Files> Log<F> {
         self.sync().map(drop)
     }
 
-    /// Whether no frame lies behind a position of the log.
+    /// Whether no frame follows a position of the log.
     pub(crate) fn ends_at(&self, position: LogPosition) -> bool {
         let published = self.published.lock();
         let behind = published.segments.iter().filter(|segment| segment.number > position.segment);
@@ -402,8 +394,8 @@ impl<F: Files> Log<F> {
         self.published.lock().segments.back().is_some_and(PublishedSegment::is_empty)
     }
 
-    /// Expresses the chain heads of each mark by the newest base that they reach: together they take
-    /// little more memory than the greatest of them. On disk they are spelled out.
+    /// Expresses the chain heads of each seek point relative to the newest base that they include. Together they then
+    /// use little more memory than the largest of them. On disk they are stored in full.
     pub(crate) fn share_bases(&self, bases: &Bases) {
         let newest_first = bases.newest_first();
         if newest_first.is_empty() {
@@ -429,7 +421,7 @@ impl<F: Files> Log<F> {
         }
     }
 
-    /// The group that takes the next frame.
+    /// The group to which the next frame is appended.
     fn group(&mut self) -> &mut StagedGroup {
         if self.staged.len() == self.written {
             self.staged.push(StagedGroup { offset: self.end.offset, ..StagedGroup::default() });
@@ -437,9 +429,8 @@ impl<F: Files> Log<F> {
         self.staged.last_mut().expect("there is one now")
     }
 
-    /// Sees to it that what a frame of so many bytes will be written to is there: the rest of the
-    /// segment, or else the next one's file, for which it gives the header. Changes nothing that
-    /// anybody reads.
+    /// Allocates space for a frame of this size, in the current segment or else in the next segment's file. In the
+    /// second case it returns that segment's header. Readers see no change.
     fn make_room(
         &mut self,
         frame_bytes: u64,
@@ -470,7 +461,7 @@ impl<F: Files> Log<F> {
         Ok(Some((header, bytes)))
     }
 
-    /// The header of the segment that follows the last one where that ends now.
+    /// The header of the next segment, if the last one ends at the current position.
     fn next_header(&self, before: &ChainHeads) -> Result<(SegmentHeader, Vec<u8>), LogError> {
         let number = self.end.segment + 1;
         let offset = u32::try_from(self.end.offset).expect("a segment ends within a frame of its limit");
@@ -478,8 +469,8 @@ impl<F: Files> Log<F> {
             .ok_or_else(|| LogError::TooManyOrigins { origins: before.applied().len() })
     }
 
-    /// Makes the file of the segment after the last, to `len` bytes. Where what is staged goes to such
-    /// a file already, it is written first: a file is made only when the one before it has its header.
+    /// Creates the next segment's file and extends it to `len` bytes. If staged frames already belong to such a file,
+    /// they are written first, because a file is created only after the previous one has its header.
     fn make_next(&mut self, number: u64, len: u64) -> Result<(), LogError> {
         if self.next.as_ref().is_some_and(|next| next.number < number) {
             self.write_staged()?;
@@ -495,7 +486,7 @@ impl<F: Files> Log<F> {
         next.allocate(len, &self.files, &self.config)
     }
 
-    /// Begins a segment that nothing asks for yet.
+    /// Begins a segment that no frame needs yet.
     fn begin_empty_segment(&mut self, before: &ChainHeads) -> Result<(), LogError> {
         let (header, bytes) = self.next_header(before)?;
         self.make_next(header.number, header.first)?;
@@ -517,7 +508,7 @@ impl<F: Files> Log<F> {
         self.staged_marks.push(Mark { position: self.end, heads: Arc::new(heads.clone()), segment_start });
     }
 
-    /// Writes and syncs what is staged and not on the disk yet.
+    /// Writes and syncs the staged groups that are not on disk yet.
     fn write_staged(&mut self) -> Result<(), LogError> {
         let staged = std::mem::take(&mut self.staged);
         let written = staged[self.written..].iter().try_for_each(|group| self.write_group(group));
@@ -526,8 +517,8 @@ impl<F: Files> Log<F> {
         written
     }
 
-    /// Writes and syncs one group. Between two groups lies a segment's border, and the second is
-    /// begun only when the first is synced: so a segment's header says that all before it was.
+    /// Writes and syncs one group. Consecutive groups belong to different segments, and the second is begun only after
+    /// the first is synced. A segment's header therefore proves that all earlier data was synced.
     fn write_group(&mut self, group: &StagedGroup) -> Result<(), LogError> {
         if group.bytes.is_empty() {
             return Ok(());
@@ -570,7 +561,7 @@ impl<F: Files> Log<F> {
         published.add_marks(&mut self.staged_marks, self.config.marks_max);
     }
 
-    /// Durably, for a power cut that keeps a later removal and not this one would leave a gap.
+    /// Removes a segment durably. A power failure that kept a later removal but not this one would leave a gap.
     fn remove_segment(&self, number: u64) -> Result<(), LogError> {
         let name = segment_name(number);
         self.files.remove(&name).map_err(LogError::write("remove", &name))?;

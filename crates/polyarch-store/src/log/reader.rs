@@ -13,25 +13,25 @@ use crate::files::{Files, LogFile};
 /// Bytes read from a file at once, unless a single frame is longer.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// Places of damage that are logged; with more than that nobody needs another.
+/// The most damaged positions that are logged. Further messages would add nothing.
 const DAMAGE_TOLD_MAX: usize = 1_000;
 
-/// Synced groups taken from memory at once, while the appender may wait.
+/// The most synced groups that a reader takes from memory at a time, while the appender may be waiting.
 const BLOCKS_MAX: usize = 256;
 
-/// What the appender tells its readers: the durable log, and nothing else.
+/// The state that the appender shares with its readers. It describes only the durable log.
 #[derive(Debug)]
 pub(crate) struct Published {
     pub(crate) salt: u32,
     pub(crate) end: LogPosition,
     /// The retained segments, oldest first, at least one.
     pub(crate) segments: VecDeque<PublishedSegment>,
-    /// Copied when it changes, so that a search needs no lock.
+    /// Copied on write, so that a search needs no lock.
     pub(crate) marks: Arc<Vec<Mark>>,
     pub(crate) tail: Tail,
-    /// Where a read failed and it was logged.
+    /// The positions of failed reads that were logged.
     pub(crate) damage_told: BTreeSet<LogPosition>,
-    /// Seeded bug: recovery has left invalid frames in the log, so readers pass over them.
+    /// Seeded bug: recovery has left invalid frames in the log, so readers skip them.
     pub(crate) leap: bool,
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct PublishedSegment {
 pub(crate) struct Mark {
     pub(crate) position: LogPosition,
     pub(crate) heads: Arc<ChainHeads>,
-    /// Whether it is a segment's start, which lasts as long as the segment.
+    /// Whether the seek point is a segment's start, which is kept as long as the segment.
     pub(crate) segment_start: bool,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct Tail {
     bytes: usize,
 }
 
-/// Whole frames of one segment.
+/// Complete frames of one segment.
 #[derive(Debug, Clone)]
 struct Block {
     start: LogPosition,
@@ -91,8 +91,8 @@ impl Tail {
         }
     }
 
-    /// Blocks of one segment that follow each other from `from` on, no more than needed to pass
-    /// `bytes_max`; none when `from` is not in the tail.
+    /// Consecutive blocks of one segment from `from` on, until they reach `bytes_max`. Empty if `from` is not in the
+    /// tail.
     fn blocks_from(&self, from: LogPosition, bytes_max: usize) -> Vec<Block> {
         let first = self.blocks.partition_point(|block| block.start <= from);
         let Some(first) = first.checked_sub(1) else {
@@ -115,7 +115,7 @@ impl Tail {
     }
 }
 
-/// Where the next frames are.
+/// The location of the next frames.
 enum Place {
     End,
     Memory(Vec<Block>),
@@ -123,10 +123,10 @@ enum Place {
 }
 
 impl Published {
-    /// Where the frames at `position` are; moves it over a segment's border.
+    /// Locates the frames at `position`, and advances it across a segment border.
     fn locate(&self, position: &mut LogPosition, bytes_max: usize) -> Result<Place, LogReadError> {
         let first = self.segments.front().expect("a log has a current segment");
-        // For a log that begins with segment 1 that is the position 0:0, before all that ever was.
+        // If the log begins with segment 1, this is the position 0:0, which precedes all frames.
         if *position == first.previous {
             *position = first.start();
         }
@@ -136,7 +136,7 @@ impl Published {
         let behind = || damaged(*position, "a position after the durable end of the log");
         let index = usize::try_from(position.segment - first.number).map_err(|_| behind())?;
         let mut segment = self.segments.get(index).ok_or_else(behind)?;
-        // At a boundary lies a segment without frames.
+        // A snapshot gap has a segment without frames.
         for next in self.segments.iter().skip(index + 1) {
             if position.offset != segment.end {
                 break;
@@ -160,7 +160,7 @@ impl Published {
         })
     }
 
-    /// Adds marks of what has become durable, and lets the oldest between the segments' starts go.
+    /// Adds the seek points that have become durable, and drops the oldest ones that are not segment starts.
     pub(crate) fn add_marks(&mut self, staged: &mut Vec<Mark>, marks_max: usize) {
         if staged.is_empty() {
             return;
@@ -186,7 +186,7 @@ impl Published {
         self.tail.forget_segments_before(first);
     }
 
-    /// Where a segment without frames is followed by one whose header has other heads.
+    /// The snapshot gaps: each is an empty segment followed by one whose header has different chain heads.
     pub(crate) fn boundaries(&self) -> Vec<LogBoundary> {
         let starts = self.marks.iter().filter(|mark| mark.segment_start);
         let segments: Vec<_> = self.segments.iter().zip(starts).collect();
@@ -199,9 +199,9 @@ impl Published {
         pairs.map(boundary).collect()
     }
 
-    /// The heads behind the last boundary between two places, or, where they are one, behind them.
+    /// The chain heads after the last snapshot gap between two positions or, if the positions are equal, after them.
     fn joined_behind(&self, from: LogPosition, to: LogPosition) -> Option<Arc<ChainHeads>> {
-        // An empty segment is the mark of one, and there are few.
+        // Every gap has an empty segment, and those are rare.
         self.segments.iter().any(PublishedSegment::is_empty).then_some(())?;
         let behind = |boundary: &LogBoundary| boundary.position > from && (boundary.position <= to || from == to);
         self.boundaries().into_iter().rfind(behind).map(|boundary| boundary.heads)
@@ -222,11 +222,10 @@ impl PublishedSegment {
     }
 }
 
-/// Reads the durable part of a log, beside its appender and other readers.
+/// Reads the durable part of a log, concurrently with its appender and other readers.
 ///
-/// Recent frames come from memory, older ones from their files; both give the same. A reader
-/// holds the appender up only for as long as it takes to find the place and to count up a few
-/// references.
+/// Recent frames come from memory and older ones from their files, with the same result. A reader blocks the appender
+/// only while it finds its position and increments a few reference counts.
 #[derive(Debug)]
 pub struct LogReader<F: Files> {
     files: F,
@@ -244,18 +243,17 @@ impl<F: Files> LogReader<F> {
         Self { files, published }
     }
 
-    /// The end of what can be read.
+    /// The end of the readable log.
     pub fn durable_end(&self) -> LogPosition {
         self.published.lock().end
     }
 
-    /// Where snapshots were joined, oldest first: a feed that reads across one goes on behind write
-    /// sets that are not in this log.
+    /// The snapshot gaps, oldest first. A feed that reads across one skips write sets that are not in this log.
     pub fn boundaries(&self) -> Vec<LogBoundary> {
         self.published.lock().boundaries()
     }
 
-    /// Hands over each frame from `from` on, with the position where it ends, to the durable end.
+    /// Calls `f` with each frame from `from` to the durable end, and with the position where the frame ends.
     pub(crate) fn for_each<E: From<LogReadError>>(
         &self,
         from: LogPosition,
@@ -286,7 +284,7 @@ impl<F: Files> LogReader<F> {
                 Err(error) => Err(error),
             };
             match read {
-                // What was read is good; the next call will meet the error again.
+                // The frames read so far are valid. The next call will return the error.
                 Err(_) if !piece.frames.is_empty() => return Ok(()),
                 read => read?,
             }
@@ -294,8 +292,8 @@ impl<F: Files> LogReader<F> {
         Ok(())
     }
 
-    /// Logs, once for each place, that this node cannot read its own log: whoever it feeds learns
-    /// of it too, and can do nothing about it.
+    /// Logs, once per position, that this node cannot read its own log. The peers that it replicates to also get the
+    /// error, but cannot fix it.
     fn tell(&self, at: LogPosition, error: &LogReadError) {
         let is_removed = matches!(error, LogReadError::Removed(_));
         let told = &mut self.published.lock().damage_told;
@@ -361,7 +359,7 @@ impl<F: Files> LogSource for LogReader<F> {
     }
 }
 
-/// Consecutive frames on their way to whoever reads.
+/// Consecutive frames that are collected for a reader.
 struct Piece {
     /// Each write set and where its frame ends.
     frames: Vec<(LogPosition, Bytes)>,
@@ -389,7 +387,7 @@ impl Piece {
         self.frames.push((self.next, write_set));
     }
 
-    /// Takes frames that this process wrote and synced: only that a frame begins here is checked.
+    /// Adds frames that this process wrote and synced. It checks only that a frame begins at the position.
     fn take_from_memory(&mut self, block: &Block) -> Result<(), LogReadError> {
         while !self.is_full() && self.next.offset < block.end() {
             let frame = block.frames.slice((self.next.offset - block.start.offset) as usize..);
@@ -402,16 +400,16 @@ impl Piece {
         Ok(())
     }
 
-    /// Takes whole frames from bytes of a file that begin at `next`.
+    /// Adds the complete frames in file contents that begin at `next`.
     fn take_from_file(&mut self, bytes: &Bytes, salt: u32, leap: bool) -> Result<(), LogReadError> {
         let start = self.next.offset;
         while !self.is_full() {
             let at = (self.next.offset - start) as usize;
-            // The zeros behind the last frame may be cut off: then `at` is behind the bytes' end.
+            // The padding of the last frame may be truncated, in which case `at` is past the end of the bytes.
             match write_set_in(bytes.get(at..).unwrap_or_default(), salt, self.next) {
                 Ok(len) => self.push(bytes.slice(at + FRAME_HEADER_BYTES..at + FRAME_HEADER_BYTES + len)),
                 Err(_) if leap && at + FRAME_HEADER_BYTES < bytes.len() => self.next.offset += ALIGNMENT,
-                // Cut short by the end of what was read, or damaged: the next read begins here.
+                // The frame is damaged, or extends beyond the bytes that were read. The next read begins here.
                 Err(_) if at > 0 => return Ok(()),
                 Err(found) => return Err(damaged(self.next, found.0)),
             }

@@ -20,20 +20,21 @@ const WRITE_BYTES: usize = 256 << 10;
 pub struct Recovery {
     /// The first retained segment.
     pub first_segment: u64,
-    /// Where the log ends; all before it is durable.
+    /// The end of the log. All data before it is durable.
     pub end: LogPosition,
     /// The last position that was known to be synced before the log was opened.
     pub known_synced: LogPosition,
-    /// Bytes behind that position, up to the end, that were written once more and synced.
+    /// The bytes between that position and the end, which were rewritten and synced.
     pub rewritten_bytes: u64,
-    /// Bytes behind the end, of groups that were never synced as a whole, that were made zeros.
+    /// The bytes after the end that were overwritten with zeros. They belonged to groups that were never completely
+    /// synced.
     pub discarded_bytes: u64,
     /// A last segment that had no header yet and was removed.
     pub removed_segment: Option<u64>,
 }
 
-/// A log that was read to its end, and not changed yet. The first half of [`Log::open`]: between
-/// the two others may say what they know of the log.
+/// A log that was read to its end and is still unchanged. This is the first half of [`Log::open`]. Before the second
+/// half, the caller can check the log against other evidence.
 pub(crate) struct Survey<F: Files> {
     files: F,
     config: LogConfig,
@@ -41,7 +42,7 @@ pub(crate) struct Survey<F: Files> {
 }
 
 enum Found<F: Files> {
-    /// No log yet; perhaps the file of segment 1.
+    /// There is no log yet, although the file of segment 1 may exist.
     Blank {
         file_exists: bool,
     },
@@ -72,7 +73,7 @@ impl<F: Files> Survey<F> {
         Ok(Self { files, config, found })
     }
 
-    /// Whether no segment is missing at the front, where the first may be at most `begins`.
+    /// Checks that no leading segment is missing: the first one's number must be at most `begins`.
     pub(crate) fn check_begins(&self, begins: u64) -> Result<(), LogError> {
         match &self.found {
             Found::Blank { .. } if begins > 1 => {
@@ -84,7 +85,7 @@ impl<F: Files> Survey<F> {
         }
     }
 
-    /// Whether the log goes up to where something else knows it to have been synced.
+    /// Checks that the log reaches a position that is known to have been synced.
     pub(crate) fn check_reaches(&self, synced: LogPosition) -> Result<(), LogError> {
         let end = match &self.found {
             Found::Blank { .. } => LogPosition::default(),
@@ -96,7 +97,7 @@ impl<F: Files> Survey<F> {
         }
     }
 
-    /// Whether it still goes back to the beginning.
+    /// Whether the log still reaches back to its beginning.
     pub(crate) fn begins_with_nothing(&self) -> bool {
         match &self.found {
             Found::Blank { .. } => true,
@@ -104,8 +105,8 @@ impl<F: Files> Survey<F> {
         }
     }
 
-    /// The first place that is wanted where a snapshot was joined, which brought what the log does not have; with the
-    /// heads that it goes on with.
+    /// The position of the first snapshot gap that `is_wanted` accepts, given its position and the chain heads after
+    /// it.
     pub(crate) fn boundary(&self, is_wanted: impl Fn(LogPosition, &ChainHeads) -> bool) -> Option<LogPosition> {
         let Found::Log { walk, .. } = &self.found else { return None };
         let is_boundary = |pair: &&[Segment]| {
@@ -115,7 +116,7 @@ impl<F: Files> Survey<F> {
         walk.segments().windows(2).find(is_boundary).map(|pair| pair[1].start())
     }
 
-    /// Mends the end, or begins a log, and opens it.
+    /// Repairs the end of the log or creates a new log, and opens it.
     pub(crate) fn resume(self) -> Result<(Log<F>, Recovery), LogError> {
         match self.found {
             Found::Blank { file_exists } => begin(self.files, self.config, file_exists),
@@ -124,7 +125,7 @@ impl<F: Files> Survey<F> {
     }
 }
 
-/// Whether no segment is missing at the front of a log, whose first may be at most `begins`.
+/// Checks that no leading segment is missing: the first one's number must be at most `begins`.
 pub(crate) fn check_begins(first: u64, begins: u64) -> Result<(), LogError> {
     match first > begins {
         true => Err(LogError::BeginsLate { first, begins }),
@@ -132,13 +133,13 @@ pub(crate) fn check_begins(first: u64, begins: u64) -> Result<(), LogError> {
     }
 }
 
-/// Begins a log with an empty segment 1.
+/// Creates a log with an empty segment 1.
 fn begin<F: Files>(files: F, config: LogConfig, file_exists: bool) -> Result<(Log<F>, Recovery), LogError> {
     begin_behind(files, config, LogPosition::default(), &ChainHeads::default(), file_exists)
 }
 
-/// Begins a log with an empty segment, as if those before it, which ended at `previous` and added up to
-/// `heads`, had been removed.
+/// Creates a log with an empty segment, as if earlier segments that ended at `previous` with the chain heads `heads`
+/// had been removed.
 pub(super) fn begin_behind<F: Files>(
     files: F,
     config: LogConfig,
@@ -158,7 +159,7 @@ pub(super) fn begin_behind<F: Files>(
     let file = file.map_err(LogError::io("create", &name))?;
     let len = file.len().map_err(LogError::io("find the length of", &name))?;
     let mut current = CurrentSegment { number, file, allocated: len };
-    // No sync can be left out by a seeded bug here: a log without its first header is another fault.
+    // No seeded bug skips a sync here, because a log without its first header is a different fault.
     current.grow(header.first.max(len), &files, &config).map_err(LogError::io("allocate space for", &name))?;
     current.file.write_at(&bytes, 0).map_err(LogError::io("write", &name))?;
     write_zeros(&current.file, header.first, len).map_err(LogError::io("write", &name))?;
@@ -178,7 +179,7 @@ pub(super) fn begin_behind<F: Files>(
     Ok((assemble(files, config, current, &[segment], end, link, salt), recovery))
 }
 
-/// Takes up a log where it ends.
+/// Reopens a log for appending at its end.
 fn resume<F: Files>(
     files: F,
     config: LogConfig,
@@ -216,21 +217,21 @@ fn resume<F: Files>(
     Ok((Log { unread, ..log }, recovery))
 }
 
-/// Its number comes again with the next segment, so it must be gone for good first.
+/// The next segment reuses the number, so the removal must be durable first.
 fn remove_unborn<F: Files>(files: &F, number: u64) -> Result<(), LogError> {
     let name = segment_name(number);
     files.remove(&name).map_err(LogError::io("remove", &name))?;
     files.sync_directory().map_err(LogError::io("sync the directory after removing", &name))
 }
 
-/// Makes the last segment on the disk equal to what was read of it up to the end, and zeros behind
-/// it, whatever the page cache claims; gives the number of bytes written once more.
+/// Makes the last segment on disk match what was read up to the end, followed by zeros, regardless of the page cache's
+/// state. Returns the number of rewritten bytes.
 fn secure<L: LogFile>(window: &mut Window<L>, file: &L, name: &str, end: &LogEnd) -> Result<u64, LogError> {
     let from = match end.synced.segment == end.at.segment {
         true => end.synced.offset,
         false => 0,
     };
-    // The zeros behind the last frame may be cut off: then the file is shorter than the log.
+    // The padding of the last frame may be truncated, in which case the file is shorter than the log.
     let to = end.at.offset.min(window.len());
     let mut at = from;
     while at < to {

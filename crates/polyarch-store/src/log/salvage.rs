@@ -1,14 +1,13 @@
-//! Taking whole frames out of a log that may be damaged anywhere.
+//! Extraction of intact frames from a log that may be damaged anywhere.
 //!
-//! Recovery wants to know where a log ends, and refuses one in which a place is damaged. This wants
-//! whatever is whole: it reads each segment for itself, passes over what is no frame, and does not ask
-//! for links. A frame counts whose two checksums are right and which says that it belongs where it
-//! stands.
+//! Recovery determines where a log ends, and rejects a damaged log. Salvaging collects all intact frames instead: it
+//! reads each segment separately, skips anything that is not a frame, and ignores links. A frame is intact if both
+//! checksums are correct and it contains its own position.
 //!
-//! The first checksum is begun with the log's salt, which each segment's header has. Where no header of
-//! the log is whole the frames themselves tell it, since a CRC can be computed backwards; what most of
-//! them say is believed, and where they are even what a damaged header says. Where that tells nothing
-//! either, a frame counts that is whole by any of them: its write set has a checksum of its own.
+//! The first checksum is seeded with the log's salt, which is in each segment's header. If no header is intact, the
+//! salt is derived from the frames, because a CRC can be computed backwards. The salt of most frames wins, and damaged
+//! headers break a tie. If the tie remains, a frame is accepted if it is intact under any of the tied salts, because
+//! its write set has its own checksum.
 
 use std::collections::BTreeMap;
 
@@ -21,22 +20,22 @@ use super::format::{
 use super::walk::{Window, segment_numbers};
 use crate::files::{Files, LogFile};
 
-/// How much of a log was whole.
+/// How much of a log was intact.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LogSalvaged {
     /// Segments that were read.
     pub segments: u64,
-    /// Frames that are whole.
+    /// The number of intact frames.
     pub frames: u64,
     /// Bytes of their write sets.
     pub bytes: u64,
-    /// Places before whole frames where something stands that is none.
+    /// The number of damaged ranges that are followed by an intact frame.
     pub damaged_places: u64,
 }
 
-/// Hands over each whole frame of a log's segments, in order, and changes nothing. A directory that does
-/// not exist has none.
+/// Calls `found` with each intact frame of a log's segments, in order, and changes nothing. A missing directory has no
+/// frames.
 ///
 /// # Errors
 /// When a file cannot be read, a segment is of a newer version, some are of another log, or `found` fails.
@@ -81,10 +80,10 @@ pub fn salvage<F: Files, E: From<LogError>>(
     Ok(salvaged)
 }
 
-/// What the segments' whole headers say.
+/// The contents of the intact segment headers.
 #[derive(Default)]
 struct Headers {
-    /// Salts, each with its segments: a log has one.
+    /// The segments of each salt. A log has one salt.
     salts: BTreeMap<u32, Vec<u64>>,
     /// Offsets of the first frames, by segment.
     firsts: BTreeMap<u64, u64>,
@@ -109,7 +108,7 @@ impl Headers {
     }
 }
 
-/// The frame at this place, if it is whole by one of the salts.
+/// The frame at this position, if it is intact under one of the salts.
 fn whole_frame<F: LogFile>(
     window: &mut Window<F>,
     at: LogPosition,
@@ -123,14 +122,14 @@ fn whole_frame<F: LogFile>(
     Ok(None)
 }
 
-/// The salts that most speak for: several where they are even.
+/// The salts with the most votes; several in a tie.
 fn most(salts: &BTreeMap<u32, (u64, u64)>) -> Vec<u32> {
     let most = salts.values().max();
     salts.iter().filter(|(_, votes)| Some(*votes) == most).map(|(salt, _)| *salt).collect()
 }
 
-/// The salts by which frames are whole, each with the number of frames, and then of segments that say it: a frame whose
-/// header is damaged speaks for a wrong one.
+/// The salts under which frames are intact, each with the number of such frames and the number of segment headers that
+/// contain it. A frame with a damaged header votes for a wrong salt.
 fn salts_of_frames<F: Files>(files: &F, numbers: &[u64]) -> Result<BTreeMap<u32, (u64, u64)>, LogError> {
     let mut salts = BTreeMap::<u32, (u64, u64)>::new();
     for number in numbers {

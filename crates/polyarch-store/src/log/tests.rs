@@ -308,7 +308,7 @@ fn after_a_failed_sync_or_write_nothing_more_is_taken() {
     }
 }
 
-/// The bytes that a disk's files take together.
+/// The total size of a disk's files.
 fn used(disk: &SimulatedDisk) -> u64 {
     disk.list().unwrap().iter().map(|name| disk.contents(name).unwrap().len() as u64).sum()
 }
@@ -353,7 +353,7 @@ fn a_log_goes_on_over_a_crash_on_a_full_disk() {
         disk.set_space(Some(used(&disk) + seed * 37));
         while life.append(100).is_ok() {}
         disk.crash();
-        // What is written anew at an open takes no more room than it had.
+        // The data that an open rewrites needs no additional space.
         let mut life = life.reopen(None).unwrap();
         while life.append(100).is_ok() {}
         disk.set_space(None);
@@ -373,7 +373,7 @@ fn the_log_leaves_the_reserve_free() {
     let free = disk.free_bytes().unwrap();
     assert!((5_000..5_300).contains(&free), "{free}");
     assert!(!life.log.has_room(100, &ChainHeads::default()).unwrap());
-    // A reader of a segment that goes needs none: what lies in it is on every member.
+    // Removing segments needs no free space. Every member has their contents, so no reader needs them.
     let end = life.log.sync().unwrap();
     life.log.remove_segments_before(end).unwrap();
     life.append_group(10, 100);

@@ -1,8 +1,7 @@
-//! Reading a log's files from front to back, believing nothing.
+//! A sequential scan of a log's files that validates everything it reads.
 //!
-//! Recovery and offline inspection are the same walk: through all segment headers, then frame by
-//! frame to the first place that holds none, then on from there in search of anything that says
-//! that something else should be in that place.
+//! Recovery and offline inspection use the same scan. It reads all segment headers, then the frames up to the first
+//! position without a valid one. It then searches the rest for evidence that this position should hold a frame.
 
 use std::io;
 use std::sync::Arc;
@@ -40,7 +39,7 @@ impl<L: LogFile> Window<L> {
         self.len
     }
 
-    /// The bytes at `offset`, fewer where the file ends.
+    /// The bytes at `offset`, or fewer at the end of the file.
     pub(crate) fn bytes(&mut self, offset: u64, len: usize) -> Result<&[u8], LogError> {
         let len = len.min(usize::try_from(self.len.saturating_sub(offset)).unwrap_or(usize::MAX));
         let end = offset + len as u64;
@@ -64,7 +63,7 @@ impl<L: LogFile> Window<L> {
         Ok(SegmentHeader::decode(self.bytes(0, needed)?))
     }
 
-    /// The frame at a place, with all but its link checked.
+    /// The frame at a position. Everything except its link is checked.
     pub(crate) fn frame(&mut self, at: LogPosition, salt: u32) -> Result<Result<FrameHeader, Invalid>, LogError> {
         let Ok(header) = <&[u8; FRAME_HEADER_BYTES]>::try_from(self.bytes(at.offset, FRAME_HEADER_BYTES)?) else {
             return Ok(Err(Invalid("the end of the file")));
@@ -80,10 +79,10 @@ impl<L: LogFile> Window<L> {
         Ok(header.check(write_set).map(|()| header))
     }
 
-    /// The first frame at or behind `from` whose header is valid and accepted.
+    /// The first frame at or after `from` whose header is valid and accepted.
     ///
-    /// Only headers are tested: that is cheap whatever the bytes claim, and a header says all that
-    /// is asked here.
+    /// Only headers are tested. That is cheap whatever length the bytes claim, and a header has all the information
+    /// needed.
     fn find_header(
         &mut self,
         from: LogPosition,
@@ -106,12 +105,12 @@ impl<L: LogFile> Window<L> {
         Ok(None)
     }
 
-    /// Whether only zeros lie behind `offset`.
+    /// Whether only zeros follow `offset`.
     fn is_blank_from(&mut self, offset: u64) -> Result<bool, LogError> {
         Ok(self.last_byte_from(offset)? == offset)
     }
 
-    /// The end of the last byte from `offset` on that is not zero.
+    /// The end of the last nonzero byte from `offset` on.
     pub(crate) fn last_byte_from(&mut self, offset: u64) -> Result<u64, LogError> {
         let mut last = offset;
         let mut at = offset;
@@ -162,25 +161,25 @@ impl Segment {
     }
 }
 
-/// What the headers of a directory's segments say.
+/// The contents of the headers of a directory's segments.
 pub(crate) enum Outline {
-    /// There is no log yet, or one whose creation was cut off before anything could be in it.
+    /// There is no log yet, or its creation was interrupted before it could hold any frame.
     Blank {
-        /// Whether segment 1 has a file all the same.
+        /// Whether the file of segment 1 exists anyway.
         file: bool,
     },
     Segments {
         /// At least one, without gaps in their numbers.
         segments: Vec<Segment>,
         salt: u32,
-        /// A last file that holds no header: the power cut came while it was begun.
+        /// A last file without a header, whose creation a power failure interrupted.
         unborn: Option<u64>,
     },
 }
 
 /// Reads the headers of all segments.
 pub(crate) fn outline<F: Files>(files: &F, known_synced: Option<LogPosition>) -> Result<Outline, LogError> {
-    // The position before all that ever was says nothing.
+    // The zero position precedes all frames, so it is no evidence.
     let known_synced = known_synced.filter(|synced| *synced > LogPosition::default());
     let numbers = segment_numbers(files)?;
     let Some((&first, &last)) = numbers.first().zip(numbers.last()) else {
@@ -241,13 +240,13 @@ pub(crate) fn segment_numbers<F: Files>(files: &F) -> Result<Vec<u64>, LogError>
     Ok(numbers)
 }
 
-/// What the walk came upon.
+/// An item that the scan found.
 pub(crate) enum Step<'a> {
     /// A segment begins here.
     Segment(&'a Segment),
     /// A valid frame.
     Frame(Frame<'a>),
-    /// The end of the log: nothing says that something should be there.
+    /// The end of the log. There is no evidence that a frame should follow.
     End(LogEnd),
 }
 
@@ -255,7 +254,7 @@ pub(crate) enum Step<'a> {
 pub(crate) struct Frame<'a> {
     pub(crate) at: LogPosition,
     pub(crate) end: LogPosition,
-    /// What it says was synced when it was staged.
+    /// The position known synced when the frame was staged.
     pub(crate) synced: LogPosition,
     pub(crate) write_set: &'a [u8],
 }
@@ -264,29 +263,29 @@ pub(crate) struct Frame<'a> {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogEnd {
     pub(crate) at: LogPosition,
-    /// The link of the frame that will come there.
+    /// The link of the next frame.
     pub(crate) link: u32,
-    /// The last position that is known synced: by a header, a frame or the checkpoint.
+    /// The last position that a header, a frame or the checkpoint records as synced.
     pub(crate) synced: LogPosition,
 }
 
-/// Goes through the frames of a log.
+/// A scan of the frames of a log.
 pub(crate) struct Walk<F: Files> {
     files: F,
     segments: Vec<Segment>,
     salt: u32,
     unborn: Option<u64>,
     known_synced: Option<LogPosition>,
-    /// Which of `segments` is walked, and whether its beginning was told.
+    /// The index of the current segment, and whether its start was reported.
     index: usize,
     told: bool,
-    /// The segment it began with.
+    /// The index of the first segment that was scanned.
     began: usize,
     window: Window<F::File>,
     at: LogPosition,
     link: u32,
     synced: LogPosition,
-    /// Seeded bug: go on behind an invalid frame.
+    /// Seeded bug: continue after an invalid frame.
     leap: bool,
 }
 
@@ -322,7 +321,7 @@ impl<F: Files> Walk<F> {
         })
     }
 
-    /// Seeded bug: invalid frames are passed over where valid ones follow.
+    /// Seeded bug: invalid frames are skipped if valid ones follow.
     pub(crate) fn leap_over_invalid(&mut self, leap: bool) {
         self.leap = leap;
     }
@@ -331,7 +330,7 @@ impl<F: Files> Walk<F> {
         &mut self.window
     }
 
-    /// The segments before the one it began with, and that one.
+    /// The segments that the scan skipped, and the one at which it began.
     pub(crate) fn passed_over(&self) -> &[Segment] {
         &self.segments[..=self.began]
     }
@@ -348,7 +347,7 @@ impl<F: Files> Walk<F> {
         self.segments
     }
 
-    /// The next frame or the end; after the end, the end again.
+    /// The next frame or the end. After the end, it returns the end again.
     pub(crate) fn step(&mut self) -> Result<Step<'_>, LogError> {
         if !self.told {
             self.told = true;
@@ -385,7 +384,7 @@ impl<F: Files> Walk<F> {
         }))
     }
 
-    /// Seeded bug: the next valid frame behind the invalid one at hand.
+    /// Seeded bug: the next valid frame after the current, invalid one.
     fn next_valid(&mut self) -> Result<Option<LogPosition>, LogError> {
         let mut from = self.at;
         loop {
@@ -414,7 +413,7 @@ impl<F: Files> Walk<F> {
         Ok(&self.segments[self.index])
     }
 
-    /// The place at hand holds no frame: is there anything that says it should?
+    /// Handles a position without a valid frame: it is the end, unless there is evidence that a frame should be there.
     fn end(&mut self, found: Invalid) -> Result<LogEnd, LogError> {
         let end = LogEnd { at: self.at, link: self.link, synced: self.synced };
         if let Some(synced) = self.known_synced.filter(|synced| *synced > end.at) {

@@ -1,13 +1,13 @@
 //! Backups: a snapshot of a node, stored in its own directory.
 //!
-//! | file | what |
+//! | file | contents |
 //! |---|---|
 //! | `backup.snapshot` | the parts as the donor sent them, in the file format of [`SnapshotReceiver`] |
-//! | `manifest.toml` | what it is of and what it holds; written last, so a backup that has one is whole |
-//! | `LOCK` | held by the process that makes it; means nothing later |
+//! | `manifest.toml` | the backup's source and contents; written last, so it marks the backup as complete |
+//! | `LOCK` | locked by the process that creates the backup; meaningless afterwards |
 //!
-//! The manifest's numbers are counted by reading the file once more ([`BackupSurvey`]), at the end of
-//! a backup as in [`verify_backup`]: what was written is what is described.
+//! The manifest's numbers come from reading the file back ([`BackupSurvey`]), both at the end of a backup and in
+//! [`verify_backup`]. The manifest therefore describes what was actually written.
 
 use std::fs;
 use std::io::{self, Read};
@@ -31,7 +31,7 @@ const MANIFEST: &str = "manifest.toml";
 const FIRST_FORMAT: u32 = 1;
 /// The format of a backup of a cluster that has finished its upgrade to this release.
 const FORMAT: u32 = Level::NEWEST.data_format();
-/// A frontier of very many origins is the longest part of a manifest.
+/// The size limit of a manifest. Its longest part is a frontier of very many origins.
 const MANIFEST_BYTES_MAX: usize = 64 << 20;
 /// Bytes that are hashed at once.
 const HASH_BYTES: usize = 1 << 20;
@@ -47,15 +47,15 @@ pub struct BackupManifest {
     pub cluster: String,
     /// The cluster's id, 32 hex digits.
     pub cluster_id: String,
-    /// The server id of the node that the backup was made of.
+    /// The server id of the node that was backed up.
     pub donor: u32,
-    /// The version of polyarch that node ran.
+    /// The version of polyarch on that node.
     pub version: String,
     /// When the backup was complete, UTC, as in RFC 3339.
     pub time: String,
-    /// Records, without the cluster's own and the entries of the conflict ledger.
+    /// The number of records, excluding system records and the conflict ledger.
     pub records: u64,
-    /// Write sets that came while the records were read, behind them.
+    /// The number of write sets that were applied while the records were read. They follow the records.
     pub write_sets: u64,
     /// Bytes of `backup.snapshot`.
     pub bytes: u64,
@@ -63,42 +63,42 @@ pub struct BackupManifest {
     pub blake3: String,
     /// V: the last GTID of each origin that the node had applied when the backup began.
     pub began_with: Vec<String>,
-    /// W: the same of what is in the backup.
+    /// W: the last GTID of each origin in the backup.
     pub holds: Vec<String>,
-    /// The place in the donor's log, `SEGMENT:OFFSET`, up to which all is in the backup. `None` where the
-    /// donor did not say.
+    /// The position in the donor's log, `SEGMENT:OFFSET`, up to which the backup is complete. `None` if the donor did
+    /// not report it.
     pub log_end: Option<String>,
-    /// SHA-256 fingerprint of the certificate of the authority that the donor trusted, 64 hex digits.
-    /// `None` in a backup whose maker did not note it.
+    /// SHA-256 fingerprint of the CA certificate that the donor trusted, 64 hex digits. `None` if the program that
+    /// created the backup did not record it.
     pub authority: Option<String>,
 }
 
-/// What only its maker knows of a backup.
+/// The facts about a backup that only its creator knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupOrigin {
     /// The cluster's name, as in its certificates.
     pub cluster: String,
-    /// SHA-256 fingerprint of the certificate of the authority that donor and maker trust, 64 hex digits.
+    /// SHA-256 fingerprint of the CA certificate that the donor and the creator trust, 64 hex digits.
     pub authority: String,
     /// The version of polyarch that the donor runs.
     pub version: String,
-    /// Now, UTC, as in RFC 3339.
+    /// The current time, UTC, as in RFC 3339.
     pub time: String,
 }
 
-/// What the file of a backup holds, counted.
+/// A summary of the contents of a backup's file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupSurvey {
-    /// What it began with.
+    /// The first part of the snapshot.
     pub begin: SnapshotBegin,
-    /// W: what it adds up to.
+    /// W: the chain heads at its end.
     pub end: ChainHeads,
-    /// Records, without the cluster's own and the entries of the conflict ledger.
+    /// The number of records, excluding system records and the conflict ledger.
     pub records: u64,
-    /// Write sets behind the records, each once.
+    /// The number of distinct write sets after the records.
     pub write_sets: u64,
-    /// The place in the donor's log that it ends with, if it says so.
+    /// The position in the donor's log at which the backup ends, if it is recorded.
     pub log_end: Option<LogPosition>,
     /// Bytes of the file.
     pub bytes: u64,
@@ -106,7 +106,7 @@ pub struct BackupSurvey {
     pub blake3: String,
 }
 
-/// Why the file of a backup is of no use. Nothing was changed.
+/// Why a backup's file is unusable. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SurveyError {
@@ -116,27 +116,27 @@ pub enum SurveyError {
     /// There is no file.
     #[error("{BACKUP} is missing")]
     Missing,
-    /// It ends before its end.
+    /// The file is truncated.
     #[error("the snapshot is truncated")]
     NotWhole,
-    /// Its log holds what no node may have written.
+    /// Its log contains an invalid write set.
     #[error("the backup's log contains an invalid write set: {0}")]
     WriteSet(#[from] WriteSetError),
-    /// Its log does not follow on its records.
+    /// Its log does not continue from its records.
     #[error("the backup's log continues with {dot}, but its records are at seq {applied} of that origin")]
     Gap {
         /// The write set.
         dot: Dot,
-        /// What was applied of its origin.
+        /// The last applied seq of its origin.
         applied: u64,
     },
-    /// Its log does not add up to what it ends with.
+    /// Its log does not match the chain heads at its end.
     #[error("the backup's records and log do not match its final history of {0}")]
     OtherEnd(Origin),
 }
 
 impl SurveyError {
-    /// Whether the disk does not answer, which says nothing about the backup.
+    /// Whether the error is an I/O error, which is no evidence about the backup.
     pub fn is_unreadable(&self) -> bool {
         matches!(self, Self::Snapshot(SnapshotError::Io { .. }))
     }
@@ -148,11 +148,10 @@ impl BackupManifest {
         directory.join(MANIFEST).is_file() || directory.join(BACKUP).is_file()
     }
 
-    /// Reads the manifest of a backup; `None` when there is none: it was not completed.
+    /// Reads the manifest of a backup; `None` if there is none, which means that the backup is incomplete.
     ///
     /// # Errors
-    /// [`io::ErrorKind::InvalidData`] when it is of a later format or not what was written, and any other
-    /// when it cannot be read.
+    /// [`io::ErrorKind::InvalidData`] if it has a newer format or is damaged; any other kind if it cannot be read.
     pub fn read(directory: &Path) -> io::Result<Option<Self>> {
         let Some(bytes) = Directory::existing(directory)?.read_small(MANIFEST, MANIFEST_BYTES_MAX)? else {
             return Ok(None);
@@ -162,10 +161,10 @@ impl BackupManifest {
         Self::parse(text).map(Some).map_err(invalid)
     }
 
-    /// Reads the text of a manifest.
+    /// Parses the text of a manifest.
     ///
     /// # Errors
-    /// Says what is wrong when it is of a later format or not what was written.
+    /// A description of the problem, if the manifest has a newer format or is damaged.
     pub fn parse(text: &str) -> Result<Self, String> {
         let parsed = |error: toml::de::Error| one_line(error.message());
         match toml::from_str::<Versioned>(text).map_err(parsed)?.format {
@@ -174,11 +173,11 @@ impl BackupManifest {
         }
     }
 
-    /// Completes a backup whose file is whole: reads the file once, and writes the manifest. Returns it.
+    /// Completes a backup whose file was fully received: reads the file once, then writes and returns the manifest.
     ///
     /// # Errors
-    /// When the file cannot be read or is not what a backup is, or the manifest cannot be written: then
-    /// the directory holds a backup that is not completed.
+    /// If the file cannot be read or is not a valid backup, or the manifest cannot be written. The directory then
+    /// contains an incomplete backup.
     fn complete(directory: &Path, origin: BackupOrigin) -> Result<Self, SurveyError> {
         let (survey, format) = BackupSurvey::with_format(directory)?;
         let files = Directory::existing(directory).map_err(SnapshotError::io("open the directory of"))?;
@@ -210,7 +209,7 @@ impl BackupManifest {
         Ok(manifest)
     }
 
-    /// How what the file holds differs from what this says.
+    /// The differences between the file's contents and this manifest.
     fn differences(&self, survey: &BackupSurvey) -> Vec<String> {
         let mut differences = Vec::new();
         let mut compare = |what: &str, said: String, found: String| {
@@ -243,11 +242,11 @@ fn gtids(applied: &AppliedSet) -> Vec<String> {
 }
 
 impl BackupSurvey {
-    /// Reads the whole file of a backup: checksums, order, each record and each write set, and that the
-    /// hash chains go from where it began to what it ends with.
+    /// Reads and checks the entire file of a backup: the checksums, the order, each record and write set, and that the
+    /// hash chains lead from its first chain heads to its last.
     ///
     /// # Errors
-    /// When the file cannot be read, or is not sound.
+    /// When the file cannot be read, or is invalid.
     pub fn of(directory: &Path) -> Result<Self, SurveyError> {
         Self::with_format(directory).map(|(survey, _)| survey)
     }
@@ -292,7 +291,7 @@ impl BackupSurvey {
     }
 }
 
-/// The log of a backup, write set by write set.
+/// A scan of the write sets in a backup's log.
 struct Walk {
     heads: ChainHeads,
     write_sets: u64,
@@ -305,7 +304,7 @@ fn is_level(keyspace: KeyspaceId, key: &[u8]) -> bool {
 }
 
 impl Walk {
-    /// Takes the next write set, unless it came before: after a resume some come again.
+    /// Adds the next write set unless it is a duplicate. A resumed transfer repeats some.
     fn extend(&mut self, bytes: &[u8]) -> Result<(), SurveyError> {
         let WriteSet { dot, changes, .. } = WriteSet::decode(bytes)?;
         let levels = changes.iter().filter(|change| is_level(change.keyspace, &change.key));
@@ -351,13 +350,13 @@ fn hash(path: &Path) -> io::Result<String> {
 /// What [`verify_backup`] found.
 #[derive(Debug, Clone, Default)]
 pub struct BackupReport {
-    /// The manifest, when there is one that can be understood.
+    /// The manifest, if it exists and can be parsed.
     pub manifest: Option<BackupManifest>,
-    /// What the file holds, when it is sound.
+    /// The contents of the file, if it is valid.
     pub survey: Option<BackupSurvey>,
-    /// Whether it was not completed: it may be as sound as can be, and is no backup.
+    /// Whether the backup is incomplete. It is then unusable even if its file is valid.
     pub is_unfinished: bool,
-    /// What is wrong, in the order it was found. Empty: all is well.
+    /// The problems, in the order in which they were found. Empty if there are none.
     pub problems: Vec<Problem>,
 }
 
@@ -372,11 +371,11 @@ impl BackupReport {
     }
 }
 
-/// Verifies a backup: its file's checksum, all that is in the file, and that the manifest says the same.
-/// Changes nothing; the directory need not be writable.
+/// Verifies a backup: the file's checksum, its contents, and that the manifest matches them. It changes nothing, so the
+/// directory need not be writable.
 ///
 /// # Errors
-/// When it could not be verified; whatever is wrong with it is in the report.
+/// If the verification could not run. Problems of the backup are in the report.
 pub fn verify_backup(directory: &Path) -> Result<BackupReport, VerifyError> {
     let unreadable = |file: &str, source| VerifyError::Unreadable { path: directory.join(file), source };
     let mut report = BackupReport::default();
@@ -396,14 +395,14 @@ pub fn verify_backup(directory: &Path) -> Result<BackupReport, VerifyError> {
             report.survey = Some(survey);
         }
         Err(SurveyError::Snapshot(SnapshotError::Io { source, .. })) => return Err(unreadable(BACKUP, source)),
-        // Its end is not there yet, and what lies at it need not be whole.
+        // The file has no end yet, and its last part can be incomplete.
         Err(_) if report.is_unfinished => {}
         Err(error) => report.add(BACKUP, error),
     }
     Ok(report)
 }
 
-/// The directory of a backup that is being made: a new one, or one in which a backup was not completed.
+/// The directory of a backup in progress. It is new, or contains an incomplete backup.
 #[derive(Debug)]
 pub struct BackupDirectory {
     path: PathBuf,
@@ -418,28 +417,28 @@ pub enum BackupDirectoryError {
     /// It has a manifest.
     #[error("{} already contains a backup; use a new directory", .0.display())]
     Complete(PathBuf),
-    /// It holds something else.
+    /// It contains other files.
     #[error("{} contains other files; use a new directory", .0.display())]
     Foreign(PathBuf),
-    /// It cannot be read or made.
+    /// It cannot be read or created.
     #[error("{}: {source}", path.display())]
     Io {
         /// The directory.
         path: PathBuf,
-        /// What the system said.
+        /// The system error.
         source: io::Error,
     },
-    /// Another process makes a backup there.
+    /// Another process is creating a backup there.
     #[error(transparent)]
     Locked(#[from] crate::LockError),
 }
 
 impl BackupDirectory {
-    /// Opens the directory of a backup that is to be made, or gone on with; makes it if it is not there
-    /// (its parent must be), and keeps other processes from making another in it.
+    /// Opens and locks the directory of a backup that is to be created or resumed. Creates the directory if necessary;
+    /// its parent must exist.
     ///
     /// # Errors
-    /// When it holds a backup, or what is none.
+    /// If it contains a complete backup, or other files.
     pub fn open(path: &Path) -> Result<Self, BackupDirectoryError> {
         let io = |source| BackupDirectoryError::Io { path: path.to_owned(), source };
         let files = Directory::open(path).map_err(io)?;
@@ -458,7 +457,7 @@ impl BackupDirectory {
         Ok(Self { path: path.to_owned(), files, _lock })
     }
 
-    /// Removes the directory of a backup of which nothing came; leaves any other.
+    /// Removes the directory of a backup that received no data. Any other directory stays.
     ///
     /// # Errors
     /// When it cannot be removed.
@@ -473,7 +472,7 @@ impl BackupDirectory {
         fs::remove_dir(path)
     }
 
-    /// What is there of a backup that was not completed. Reads the whole of it.
+    /// The received part of an incomplete backup. Reads the entire file.
     ///
     /// # Errors
     /// When it cannot be read.
@@ -481,7 +480,7 @@ impl BackupDirectory {
         SnapshotReceiver::open_backup(self.files.clone())
     }
 
-    /// Begins a backup with the first part of a snapshot, in the place of one that was not completed.
+    /// Begins a backup with the first part of a snapshot, and replaces an incomplete one.
     ///
     /// # Errors
     /// As [`SnapshotReceiver::begin`].
@@ -489,11 +488,11 @@ impl BackupDirectory {
         SnapshotReceiver::begin_backup(self.files.clone(), begin)
     }
 
-    /// Completes the backup once its file is whole.
+    /// Completes the backup once its file is fully received.
     ///
     /// # Errors
-    /// When the file cannot be read or is not what a backup is, or the manifest cannot be written: then
-    /// the directory holds a backup that is not completed.
+    /// If the file cannot be read or is not a valid backup, or the manifest cannot be written. The directory then
+    /// contains an incomplete backup.
     pub fn complete(self, origin: BackupOrigin) -> Result<BackupManifest, SurveyError> {
         BackupManifest::complete(&self.path, origin)
     }

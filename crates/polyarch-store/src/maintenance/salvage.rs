@@ -1,9 +1,9 @@
 //! The salvage: recovered write sets that are queued until their dependencies are applied.
 //!
-//! A [repair](crate::repair()) takes whatever is whole out of a damaged log. What the records do not have
-//! of it is kept here until all that it follows on is applied, which peers may have to bring first. It is
-//! a log of its own, in the directory `salvage`, whose segments' heads say nothing: its order means no
-//! more than that what comes first is worth trying first.
+//! A [repair](crate::repair()) extracts the intact write sets from a damaged log. Those that the records do not contain
+//! stay here until their dependencies are applied, which peers may have to send first. The salvage is a separate log in
+//! the directory `salvage`. The chain heads of its segments have no meaning, and its order only suggests which write
+//! sets to try first.
 
 use std::fs;
 use std::io;
@@ -18,24 +18,24 @@ use crate::marks::{read_mark, write_mark};
 
 /// The salvage's directory within a data directory.
 pub(crate) const SALVAGE: &str = "salvage";
-/// The name of one that is being removed.
+/// The name of a salvage that is being removed.
 const REMOVED: &str = "salvage.removed";
 /// Bytes of write sets that are written between two syncs.
 const SYNC_BYTES: u64 = 8 << 20;
 
-/// The write sets that wait in a data directory.
+/// The salvaged write sets of a data directory.
 #[derive(Debug)]
 pub struct Salvage {
     path: PathBuf,
     reader: SalvageReader<Directory>,
 }
 
-/// Reads what waits, on any disk.
+/// A reader of a salvage on any file system.
 #[derive(Debug)]
 pub struct SalvageReader<F: Files>(LogReader<F>);
 
 impl<F: Files> SalvageReader<F> {
-    /// That of a salvage's files.
+    /// Opens the salvage in these files.
     ///
     /// # Errors
     /// When it is damaged or cannot be read.
@@ -49,8 +49,8 @@ impl<F: Files> SalvageReader<F> {
         Ok(Self(log.reader()))
     }
 
-    /// The write sets from a position on, at most about so many bytes, and where they go on; none at the
-    /// end. The default position is the beginning.
+    /// Returns about `bytes_max` of write sets from a position on, and the next position. At the end there are no write
+    /// sets. The default position is the beginning.
     ///
     /// # Errors
     /// When they cannot be read.
@@ -61,13 +61,13 @@ impl<F: Files> SalvageReader<F> {
 }
 
 impl Salvage {
-    /// That of a data directory, if there is one. The caller has the directory's lock.
+    /// Opens the salvage of a data directory, if there is one. The caller must hold the directory's lock.
     ///
     /// # Errors
     /// When it is damaged or cannot be read.
     pub fn open(data: &Path) -> Result<Option<Self>, LogError> {
         let path = data.join(SALVAGE);
-        // What a removal left that was cut short.
+        // The remains of an interrupted removal.
         let _ = fs::remove_dir_all(data.join(REMOVED));
         match Directory::existing(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -76,7 +76,7 @@ impl Salvage {
         }
     }
 
-    /// What is wrong with that of a data directory, if there is one and anything is. Nothing is changed.
+    /// The problem of a data directory's salvage, if it exists and has one. Nothing is changed.
     pub(crate) fn problem(data: &Path) -> Option<String> {
         let files = match Directory::existing(data.join(SALVAGE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
@@ -101,19 +101,19 @@ impl Salvage {
         self.reader.read(from, bytes_max)
     }
 
-    /// Removes it: what was in it has its place, durably.
+    /// Removes the salvage, once its write sets are durably applied.
     ///
     /// # Errors
-    /// When it cannot be removed: the next open finds it whole, or removes the rest.
+    /// If it cannot be removed. The next open finds it complete, or removes the rest.
     pub fn remove(self) -> io::Result<()> {
         let removed = self.path.with_file_name(REMOVED);
         fs::rename(&self.path, &removed)?;
-        // It is gone for good, or is there again: what it says is applied in either case.
+        // The removal need not be durable: if the salvage reappears, its write sets are already applied.
         fs::remove_dir_all(&removed)
     }
 }
 
-/// A salvage that is being made.
+/// A salvage that is being written.
 pub(crate) struct SalvageWriter<F: Files> {
     log: Log<F>,
     files: F,
@@ -122,7 +122,7 @@ pub(crate) struct SalvageWriter<F: Files> {
 }
 
 impl<F: Files> SalvageWriter<F> {
-    /// Begins one in a directory that exists and is empty.
+    /// Creates a salvage in an existing, empty directory.
     pub(crate) fn begin(files: F, config: LogConfig) -> Result<Self, LogError> {
         let log = Log::open(files.clone(), config, None)?.0;
         Ok(Self { log, files, unsynced: 0, write_sets: 0 })
@@ -139,8 +139,8 @@ impl<F: Files> SalvageWriter<F> {
         Ok(())
     }
 
-    /// Makes all of it durable, with a note of where it ends, without which damage to its last group would be
-    /// taken for that group's never having been synced; says how many write sets it has.
+    /// Makes the salvage durable, records its end, and returns the number of write sets. Without the recorded end,
+    /// damage to the last group would be mistaken for a group that was never synced.
     pub(crate) fn finish(mut self) -> Result<u64, LogError> {
         let end = self.log.sync()?;
         write_mark(&self.files, end).map_err(LogError::io("record the end of", SALVAGE))?;

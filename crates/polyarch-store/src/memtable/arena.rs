@@ -1,9 +1,10 @@
 //! The memory in which a generation keeps keys and records.
 //!
-//! A short record lies behind its key, encoded as the state will have it, and is written over by the next. So to find and
-//! replace it touches one place, a checkpoint has nothing to encode, and a generation is freed in a few pieces. (Rejected:
-//! an allocation each for key, record and value. They took twice the memory, and most of what a write cost here was to
-//! wait for it.) A long record stays as it is, shared with its readers, who would else copy it while they hold a lock.
+//! A short record is stored after its key, in the state store's encoding, and the next version overwrites it. Finding
+//! and replacing it therefore touches one location, a checkpoint has nothing to encode, and a generation is freed in a
+//! few pieces. (Rejected: separate allocations for key, record and value. They used twice the memory, and cache misses
+//! were most of a write's cost here.) A long record stays decoded and is shared with its readers, which would otherwise
+//! copy it while they hold a lock.
 //!
 //! ```text
 //! cell   key's length (4) | room (2) | record's length (2) | key | record, and what is left of its room
@@ -20,16 +21,16 @@ use polyarch_protocol::{OpenEntry, RecordKey};
 use super::Entry;
 use crate::state::{BatchRecord, StateError, decode, encode, record_footprint};
 
-/// What a piece of memory has room for; a longer cell gets one of its own length.
+/// The capacity of a piece of memory. A longer cell gets a piece of its own length.
 const PIECE_BYTES: usize = 64 << 10;
-/// A record is long that has more, by [`Record::encoded_bytes`].
+/// A record is long if its [`Record::encoded_bytes`] exceeds this.
 const SHORT_BYTES_MAX: usize = 2 << 10;
-/// The open entry of a long record with no more is made while the writer waits.
+/// The open entry of a long record with at most this many fields is built while the writer waits.
 const FEW_FIELDS_MAX: usize = 16;
 const HEADER_BYTES: usize = 8;
-/// Room beyond a record, for the next: its numbers grow.
+/// Spare space after a record, because the numbers in its next version can be longer.
 const SPARE_BYTES: usize = 4;
-/// In the place of a record's length: it is long.
+/// The length value that marks a long record.
 const LONG: u16 = u16::MAX;
 
 /// Cells, each with a key and a record. None is ever freed or moved.
@@ -37,36 +38,36 @@ const LONG: u16 = u16::MAX;
 pub(super) struct Arena {
     pieces: Vec<Vec<u8>>,
     long: BTreeMap<Cell, Arc<Record>>,
-    /// The record that is being put.
+    /// The encoding buffer of the record that is being stored.
     encoded: Vec<u8>,
     bytes: usize,
 }
 
-/// Where a key and its record lie in an [`Arena`].
+/// The location of a key and its record in an [`Arena`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Cell {
     piece: u32,
     offset: u32,
 }
 
-/// A record as a generation has it.
+/// A record as a generation stores it.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Stored<'a> {
-    /// Stands for a key that the state may still have.
+    /// A deleted record, which hides a key that the state store may still have.
     Empty,
-    /// One that is short, and has nothing to absorb.
+    /// A short record without absorb entries.
     Encoded(&'a [u8]),
-    /// One that is long, or has absorb entries, which checkpoints look at.
+    /// A long record, or one with absorb entries, which checkpoints inspect.
     Decoded(&'a Arc<Record>),
     /// The ledger's open entry of a record.
     Open(OpenEntry),
-    /// That of this document with many fields, which may have none. A scan finds out when it holds no lock any more.
+    /// The open entry, if any, of this document with many fields. A scan builds it after releasing the lock.
     OpenOf(&'a Arc<Record>),
 }
 
 impl Arena {
-    /// Puts a record in the place of the one that `key` has in `cell`, or into a new cell; says where it is now. A cell
-    /// that was left keeps its key.
+    /// Replaces the record of `key` in `cell`, or stores it in a new cell, and returns its cell. An abandoned cell
+    /// keeps its key.
     pub(super) fn put(&mut self, key: &[u8], cell: Option<Cell>, record: Arc<Record>) -> Cell {
         let is_long = record.encoded_bytes() > SHORT_BYTES_MAX || record.absorb_len() > 0;
         self.encoded.clear();
@@ -98,12 +99,12 @@ impl Arena {
         }
     }
 
-    /// About how many bytes of memory it takes.
+    /// The approximate memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// A cell with room for `len` bytes: the old one, rid of its record, if that has it.
+    /// A cell with space for `len` bytes: the old cell without its record, if it is large enough.
     fn vacant(&mut self, key: &[u8], old: Option<Cell>, len: usize) -> Cell {
         let Some(old) = old else { return self.append(key, len + SPARE_BYTES) };
         let header = self.header(old);
@@ -112,7 +113,7 @@ impl Arena {
         }
         match usize::from(header.room) {
             room if room >= len => old,
-            // So that the cells which a growing record leaves are together no more than twice its last.
+            // With this growth, the abandoned cells of a growing record total at most twice its last cell.
             room => self.append(key, (len + SPARE_BYTES).max(room + room / 2)),
         }
     }
@@ -127,7 +128,7 @@ impl Arena {
         self.bytes += len;
         let last = self.pieces.len() - 1;
         let piece = &mut self.pieces[last];
-        // Keys come in frames, which are much shorter than 4 GiB, and so many pieces are 256 TiB.
+        // Keys arrive in frames, which are much shorter than 4 GiB, and 2^32 pieces are 256 TiB.
         let cell = Cell { piece: last as u32, offset: piece.len() as u32 };
         piece.extend_from_slice(&Header { key_len: key.len() as u32, room: short(room), len: 0 }.to_bytes());
         piece.extend_from_slice(key);
@@ -178,7 +179,7 @@ impl<'a> Stored<'a> {
         }
     }
 
-    /// As a state takes it.
+    /// The record as a batch entry for the state store.
     pub(super) fn to_batch(self) -> Option<BatchRecord<'a>> {
         match self {
             Self::Empty => None,
@@ -189,7 +190,7 @@ impl<'a> Stored<'a> {
     }
 }
 
-/// Records that were taken out under a lock, and are decoded when nobody waits for it any more.
+/// Records that are copied under a lock and decoded after its release.
 pub(super) struct Copies {
     bytes: Vec<u8>,
     records: Vec<(RecordKey, Copied)>,

@@ -4,9 +4,9 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Draws a seed for each table, which nobody learns. That makes it hard to choose keys that collide, and not impossible:
-/// XXH3 is no keyed hash. (Rejected: the standard library's SipHash, which took a twentieth of the storage's instructions
-/// for a write.)
+/// Generates a secret seed for each table. That makes it hard to choose colliding keys, but not impossible, because
+/// XXH3 is not a keyed hash. (Rejected: the standard library's SipHash, which used a twentieth of the storage's
+/// instructions for a write.)
 #[derive(Debug, Clone)]
 pub(crate) struct BuildKeyHasher(u64);
 
@@ -24,7 +24,7 @@ impl BuildHasher for BuildKeyHasher {
     }
 }
 
-/// Takes a key at one go.
+/// Hashes a key in one call.
 #[derive(Debug)]
 pub(crate) struct KeyHasher(u64);
 

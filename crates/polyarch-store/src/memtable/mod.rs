@@ -1,16 +1,16 @@
 //! The memtable: durable records that are not yet in the state store.
 //!
-//! Records are published into the *active* generation. A checkpoint freezes it, writes it to the
-//! state and drops it, while a new one fills. A key is looked up in the active generation, then in
-//! the frozen one, and only then in the state, which has whatever was dropped here. A reader gets
-//! a record that nobody changes, so it holds no lock while it works on one. `arena.rs` holds the records, and
-//! `table.rs` finds them. The ledger's entries of settled conflicts lie beside them, in a journal (`ledger/`).
+//! Records are published into the *active* generation. A checkpoint freezes it, writes it to the state store and drops
+//! it, while a new generation fills. A lookup tries the active generation, then the frozen one, and then the state
+//! store, which contains all dropped generations. A reader gets an immutable record, so it holds no lock while using
+//! it. `arena.rs` stores the records, and `table.rs` indexes them. The ledger's resolved entries are stored separately,
+//! in a journal (`ledger/`).
 //!
 //! A written generation can stay as a cache for lookups until the next freeze. Every write reads its old record, so without
 //! the cache each checkpoint would cost one read of the state store for every frequently written key.
 //!
-//! The state below lies behind the same lock, for when a snapshot is joined all three change places
-//! with another state at one moment. A look-up that goes on to the state takes the one of that moment.
+//! The same lock protects the reference to the state store, because a snapshot merge replaces it and both generations
+//! atomically. A lookup that falls through uses the state store of that moment.
 
 mod arena;
 pub(crate) mod hashing;
@@ -32,10 +32,10 @@ use crate::state::{BatchEntry, BatchRecord, ScanBudget, ScanRange};
 use arena::{Copies, Stored};
 use table::{Order, Table};
 
-/// Keys that a scan copies at a time, to put them in order: whoever writes waits meanwhile.
+/// The number of keys that a scan copies at a time for sorting. The writer waits during each copy.
 const KEYS_NOTED_MAX: usize = 4_096;
 
-/// Records by key, in order; an empty one stands for a key that the state may still have.
+/// A key and its record. An empty record hides a key that the state store may still have.
 pub type Entry = (RecordKey, Arc<Record>);
 
 /// A record that is published.
@@ -43,10 +43,10 @@ pub type Entry = (RecordKey, Arc<Record>);
 pub struct Changed {
     /// Its key.
     pub key: RecordKey,
-    /// An empty one removes it.
+    /// The record. An empty record removes the key.
     pub record: Arc<Record>,
-    /// Whether it may have come into a conflict or out of one. Readers then find its
-    /// [open entry](polyarch_protocol::open_entry) as if that had been published with it.
+    /// Whether the record may have entered or left a conflict. Readers then find its [open
+    /// entry](polyarch_protocol::open_entry) as if that had been published with it.
     pub is_contested: bool,
 }
 
@@ -56,7 +56,7 @@ impl From<Entry> for Changed {
     }
 }
 
-/// The generations over a state, shared by one writer and any number of readers.
+/// The generations over a state store, shared by one writer and any number of readers.
 pub struct Memtable<S> {
     generations: RwLock<Generations<S>>,
 }
@@ -71,7 +71,7 @@ struct Generations<S> {
 }
 
 impl<S> Generations<S> {
-    /// The newest first.
+    /// The generations, newest first.
     fn iter(&self) -> impl Iterator<Item = &Generation> {
         iter::once(&self.active).chain(self.frozen.as_deref())
     }
@@ -83,7 +83,7 @@ impl<S> Generations<S> {
         self.iter().find_map(get).or_else(cached)
     }
 
-    /// Records of `range` except settled entries, until `budget` is spent. Empty records are not counted.
+    /// Records of `range` except resolved entries, until `budget` is spent. Empty records are not counted.
     fn records(&self, range: &ScanRange, budget: &mut ScanBudget) -> Copies {
         let keys: Vec<_> = self.iter().map(|generation| generation.records.keys(range)).collect();
         let records = self.iter().zip(&keys).map(|(generation, keys)| {
@@ -98,25 +98,25 @@ impl<S> Generations<S> {
         }))
     }
 
-    /// The journals, unless `range` has no settled entries.
+    /// The journals, unless `range` has no resolved entries.
     fn settled(&self, range: &ScanRange) -> Vec<Journal> {
         let generations = self.iter().filter(|_| range.reaches_into(KeyspaceId::SETTLED));
         generations.map(|generation| generation.settled.clone()).collect()
     }
 }
 
-/// Where the newest published record is.
+/// The location of the newest published record.
 pub enum Found<S> {
-    /// Here it is.
+    /// The record is in the memtable.
     Record(Arc<Record>),
-    /// If there is one, this state has it.
+    /// If the record exists, it is in this state store.
     InState(Arc<S>),
 }
 
-/// A set of records and how much memory it takes.
+/// A set of records and their memory use.
 #[derive(Debug, Default)]
 pub struct Generation {
-    // All but settled entries.
+    // Everything except resolved entries.
     records: Table,
     settled: Journal,
 }
@@ -127,43 +127,43 @@ pub struct MemtablePage<S> {
     pub records: Vec<Entry>,
     /// Whether the budget is spent. If so, the last record is not empty, and the memtable may have more after it.
     pub is_full: bool,
-    /// Where the ledger's settled entries are, which come behind them.
+    /// The journals of the ledger's resolved entries, which sort after the records.
     pub(crate) settled: Vec<Journal>,
-    /// The state below, at that moment.
+    /// The underlying state store at that moment.
     pub state: Arc<S>,
-    /// How often the memtable had been frozen when they were read.
+    /// How often the memtable had been frozen when the records were read.
     pub freezes: u64,
 }
 
 impl<S> Memtable<S> {
-    /// An empty one over a state.
+    /// An empty memtable over a state store.
     pub fn new(state: Arc<S>) -> Self {
         let (active, frozen) = (Generation::default(), None);
         Self { generations: RwLock::new(Generations { active, frozen, cached: None, state, freezes: 0 }) }
     }
 
-    /// The newest published record, or the state that may have it. Not for settled entries, of which both may have parts:
-    /// [`StateReader::get`](crate::StateReader::get) unites them.
+    /// The newest published record, or the state store that may have it. Do not use it for resolved entries, whose
+    /// parts can be in both: [`StateReader::get`](crate::StateReader::get) combines them.
     pub fn get(&self, key: &RecordKey) -> Found<S> {
         let generations = self.generations.read();
         generations.get(key).map_or_else(|| Found::InState(Arc::clone(&generations.state)), Found::Record)
     }
 
-    /// The state below.
+    /// The underlying state store.
     pub fn state(&self) -> Arc<S> {
         Arc::clone(&self.generations.read().state)
     }
 
-    /// Puts another state, which has all that is here and more, in the place of the state and of all
-    /// generations, at one moment. Gives back the old one.
+    /// Atomically replaces the state store and all generations with a state store that contains at least their data.
+    /// Returns the old state store.
     pub fn replace(&self, state: Arc<S>) -> Arc<S> {
         let mut generations = self.generations.write();
         let old = (mem::replace(&mut generations.state, state), mem::take(&mut generations.active));
         let (frozen, cached) = (generations.frozen.take(), generations.cached.take());
-        // A scan that is under way begins again.
+        // A running scan restarts.
         generations.freezes += 1;
         drop(generations);
-        // Freed behind the lock: they may be large.
+        // Freed after the lock is released, because they may be large.
         let (state, active) = old;
         drop((active, frozen, cached));
         state
@@ -183,17 +183,17 @@ impl<S> Memtable<S> {
         let (state, freezes) = (Arc::clone(&generations.state), generations.freezes);
         let copies = generations.records(range, &mut budget);
         let is_full = budget.is_spent();
-        // They lie behind all others.
+        // Resolved entries sort after all records.
         let settled = if is_full { Vec::new() } else { generations.settled(range) };
         drop(generations);
         MemtablePage { records: copies.decoded(), is_full, settled, state, freezes }
     }
 
-    /// Most keys are put in order before a scan holds the lock, for which a writer would have to wait.
+    /// Sorts most keys before a scan takes the lock, which would block the writer.
     fn put_in_order(&self) {
         let orders: Vec<_> = loop {
             let generations = self.generations.read();
-            // It ends: to copy a key takes a small part of what it takes to write one.
+            // The loop ends, because copying a key is much faster than writing one.
             if generations.iter().all(|generation| generation.records.note_keys(KEYS_NOTED_MAX)) {
                 break generations.iter().map(|generation| Arc::clone(generation.records.order())).collect();
             }
@@ -201,20 +201,21 @@ impl<S> Memtable<S> {
         orders.iter().for_each(|order| order.sort());
     }
 
-    /// How often the memtable was frozen: as long as that is the same, the state's visible
-    /// contents apart from the frozen records' are the same too.
+    /// How often the memtable was frozen. While this count is unchanged, so are the state store's visible contents,
+    /// apart from the frozen records.
     pub fn freezes(&self) -> u64 {
         self.generations.read().freezes
     }
 
-    /// Makes records visible, and what was settled with them, all at one moment. Of two records with one key the later counts.
+    /// Atomically publishes records and the conflicts that were resolved with them. Of two records with the same key,
+    /// the later wins.
     pub fn publish(&self, settled: &mut SettledFields, records: impl IntoIterator<Item = Changed>) {
         let active = &mut self.generations.write().active;
         active.settled.append(settled);
         records.into_iter().for_each(|changed| active.records.insert(changed));
     }
 
-    /// The bytes of what is settled in the active generation.
+    /// The bytes of resolved entries in the active generation.
     pub(crate) fn active_settled_bytes(&self) -> usize {
         self.generations.read().active.settled.bytes()
     }
@@ -224,7 +225,7 @@ impl<S> Memtable<S> {
         self.generations.read().active.bytes()
     }
 
-    /// The same in two: of its records, and of its conflict ledger.
+    /// The bytes of the active generation's records, and of its conflict ledger.
     pub(crate) fn active_bytes_parted(&self) -> (usize, usize) {
         let active = &self.generations.read().active;
         let ledger_bytes = active.records.open_bytes() + active.settled.bytes();
@@ -237,7 +238,7 @@ impl<S> Memtable<S> {
         generations.iter().chain(generations.cached.as_deref()).map(Generation::bytes).sum()
     }
 
-    /// What is settled in both generations.
+    /// The extent of the resolved entries in both generations.
     pub(crate) fn settled_extent(&self) -> Extent {
         self.generations
             .read()
@@ -254,7 +255,7 @@ impl<S> Memtable<S> {
         self.freeze_of_active(mem::take)
     }
 
-    /// The same of its settled entries alone: its records stay active.
+    /// Freezes only the active generation's resolved entries. Its records stay active.
     pub(crate) fn freeze_settled(&self) -> Arc<Generation> {
         self.freeze_of_active(|active| Generation {
             records: Table::default(),
@@ -281,37 +282,36 @@ impl<S> Memtable<S> {
         generations.cached = generations.frozen.take();
     }
 
-    /// Lets go of the frozen generation, whose records the state now has.
+    /// Releases the frozen generation, whose records the state store now has.
     pub fn drop_frozen(&self) {
         let frozen = self.generations.write().frozen.take();
-        // Freed behind the lock: it may be large.
+        // Freed after the lock is released, because it may be large.
         drop(frozen);
     }
 }
 
 impl Generation {
-    /// All records but settled entries, as a state takes them, in no order. Those that have something to absorb are
-    /// decoded.
+    /// All records except resolved entries, as unsorted batch entries. Records with absorb entries are decoded.
     pub(crate) fn records(&self) -> impl Iterator<Item = BatchEntry<'_>> {
         self.records.iter().map(|(key, record)| (key, record.to_batch()))
     }
 
-    /// The ledger's settled entries.
+    /// The ledger's resolved entries.
     pub(crate) fn settled(&self) -> &Journal {
         &self.settled
     }
 
-    /// How many places its records take in a batch at most.
+    /// The most batch entries that the records need.
     pub(crate) fn batch_len(&self) -> usize {
         self.records.len()
     }
 
-    /// Whether it holds a record, or that there is none, for a key that is not of a settled entry.
+    /// Whether the generation has a record or a deletion for a key, which must not be that of a resolved entry.
     pub(crate) fn contains(&self, key: &RecordKey) -> bool {
         self.records.get(key).is_some()
     }
 
-    /// About how many bytes of memory it takes.
+    /// The approximate memory use in bytes.
     pub fn bytes(&self) -> usize {
         self.records.bytes() + self.settled.bytes()
     }
@@ -321,12 +321,12 @@ fn whole_key(bytes: &[u8]) -> RecordKey {
     RecordKey::from_bytes(bytes).expect("they are those of a key")
 }
 
-/// The memory that a record's place in the batch of a checkpoint takes.
+/// The memory that a record's entry uses in the batch of a checkpoint.
 fn batch_bytes(key: &RecordKey) -> usize {
     key.memory_bytes() + size_of::<Option<BatchRecord>>()
 }
 
-/// Merges two sequences in order of keys; of a key that both have the first's value is taken.
+/// Merges two sequences that are sorted by key. For a key in both, the value of `newer` wins.
 pub(crate) fn newest_first<K: Ord, V>(
     newer: impl Iterator<Item = (K, V)>,
     older: impl Iterator<Item = (K, V)>,
@@ -334,7 +334,7 @@ pub(crate) fn newest_first<K: Ord, V>(
     NewestFirst { newer: newer.peekable(), older: older.peekable() }
 }
 
-/// The same of at most two of one kind, the newer first.
+/// Merges at most two sequences of the same type, of which the first is newer.
 fn newest_of_two<K: Ord, V, I: Iterator<Item = (K, V)>>(
     mut sequences: impl Iterator<Item = I>,
 ) -> impl Iterator<Item = (K, V)> {
@@ -382,7 +382,7 @@ mod tests {
 
     pub(super) const OF_CLIENTS: KeyspaceId = KeyspaceId { dot: Dot::new(Origin::new(1, 1), 9), index: 0 };
 
-    /// Keys come in no order and records of one publication together, whoever else scans.
+    /// Keys arrive unsorted, and the records of one publication appear atomically, even during concurrent scans.
     #[test]
     fn a_scan_has_whole_publications_in_order_while_others_scan() {
         const PUBLICATIONS: u32 = 300;
@@ -403,7 +403,7 @@ mod tests {
             let scans = [scope.spawn(scan), scope.spawn(scan)];
             for publication in 0..PUBLICATIONS {
                 let numbers = (0..RECORDS).map(|record| (publication * RECORDS + record).wrapping_mul(2_654_435_761));
-                // Some of them are in order at once.
+                // Some keys are sorted on insertion.
                 let keyspace =
                     |number: u32| if number.is_multiple_of(RECORDS) { KeyspaceId::SYSTEM } else { OF_CLIENTS };
                 let keys = numbers.map(|number| RecordKey::new(keyspace(number), &number.to_be_bytes()));
@@ -422,7 +422,7 @@ mod tests {
         Publish(Vec<(u8, Option<usize>)>),
         Freeze,
         DropFrozen,
-        /// Behind a key, so many.
+        /// A number of records after a key.
         Scan {
             after: u8,
             limit: usize,
@@ -458,7 +458,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever part a key is of, the newest record under it is found, alone and among others.
+        /// In every kind of keyspace, both lookups and scans find the newest record of a key.
         #[test]
         fn all_that_was_published_is_found_until_it_is_dropped(steps in vec(step(), 1..40)) {
             let memtable = Memtable::new(Arc::new(()));
@@ -519,7 +519,7 @@ mod tests {
         }
     }
 
-    /// One that was put as a record, as at the first start after version 1, is older.
+    /// An open entry that was stored as a record, as at the first start after version 1, is older.
     #[test]
     fn open_entries_are_as_their_records() {
         const RECORDS: usize = KEYS_NOTED_MAX / 2 + 3;
@@ -543,7 +543,7 @@ mod tests {
         let older = [(open_key(&key(0)), any_record(Some(0), 1)).into()];
         memtable.publish(&mut SettledFields::default(), (0..RECORDS).map(|number| changed(number, 2)));
         memtable.publish(&mut SettledFields::default(), (0..RECORDS).map(last).chain(older));
-        // A change that is of no conflict leaves it as it is.
+        // A change that involves no conflict leaves the entry unchanged.
         memtable.publish(&mut SettledFields::default(), [Changed { is_contested: false, ..last(1) }]);
         assert_eq!(memtable.page(&ScanRange::prefix(KeyspaceId::OPEN, b""), ScanBudget::UNLIMITED).records, wanted);
         let first = memtable.page(&ScanRange::prefix(KeyspaceId::OPEN, b""), ScanBudget::records(3)).records;

@@ -21,8 +21,8 @@ impl<S: StateStore> Published<S> {
 
     /// The record, empty when there is none.
     ///
-    /// Between the two look-ups a checkpoint may end and drop what it wrote. That does no harm:
-    /// what was not in the memtable then, the state has, or something newer.
+    /// A checkpoint can finish and drop its generation between the two lookups. That is harmless: if the record was not
+    /// in the memtable, the state store has it or a newer version.
     pub(crate) fn get(&self, key: &RecordKey) -> Result<Arc<Record>, StateError> {
         if key.keyspace() == KeyspaceId::SETTLED {
             let next = self.scan(&ScanRange::settled().from(key.clone()), ScanBudget::records(1))?.records.pop();
@@ -41,9 +41,8 @@ impl<S: StateStore> Published<S> {
             let newer = self.memtable.page(range, budget);
             let freezes = newer.freezes;
             let page = merged(newer, range, budget)?;
-            // The frozen records of that moment cover what a checkpoint of them changes in the
-            // state. Those frozen since do not: what they bring may be one half of a write set
-            // whose other half the page has in an older version.
+            // The records frozen at that moment hide what their checkpoint changes in the state store. Records frozen
+            // later are not hidden: they can be half of a write set whose other half the page has in an older version.
             if self.memtable.freezes() == freezes {
                 return Ok(page);
             }
@@ -51,7 +50,7 @@ impl<S: StateStore> Published<S> {
     }
 }
 
-/// Merges a page of the memtable with the state store below it.
+/// Merges a page of the memtable with the underlying state store.
 fn merged<S: StateStore>(
     newer: MemtablePage<S>,
     range: &ScanRange,
@@ -85,8 +84,8 @@ fn merged<S: StateStore>(
 
 /// Reads what a store has published, on any thread, without waiting for its syncs and checkpoints.
 ///
-/// Clones read the same store. One that outlives it goes on seeing its last published records, and
-/// keeps the state open.
+/// Clones read the same store. A reader that outlives the store still sees its last published records, and keeps the
+/// state store open.
 pub struct StateReader<S> {
     published: Arc<Published<S>>,
 }
@@ -96,20 +95,20 @@ impl<S: StateStore> StateReader<S> {
         Self { published }
     }
 
-    /// The record, empty when there is none. Of one reader's answers none is older than one before.
+    /// The record, which is empty if there is none. One reader's reads are monotonic.
     ///
     /// # Errors
-    /// When the state cannot be read.
+    /// When the state store cannot be read.
     pub fn get(&self, key: &RecordKey) -> Result<Arc<Record>, StateError> {
         self.published.get(key)
     }
 
-    /// The first records of a range up to `budget`, in key order, all as they were at one moment, so
-    /// that of a write set all or nothing is seen. A record that shows no value, since all it has
-    /// are dots to absorb, is among them. The next page is the part of the range after the last key.
+    /// The first records of a range up to `budget`, in key order and as they were at one moment, so each write set is
+    /// seen atomically. Records that have only absorb entries and no value are included. The next page is the part of
+    /// the range after the last key.
     ///
     /// # Errors
-    /// When the state cannot be read.
+    /// When the state store cannot be read.
     pub fn scan(&self, range: &ScanRange, budget: ScanBudget) -> Result<ScanPage<Arc<Record>>, StateError> {
         self.published.scan(range, budget)
     }
@@ -120,15 +119,15 @@ impl<S: StateStore> StateReader<S> {
         paged(range, move |rest| self.scan(rest, budget))
     }
 
-    /// The bytes of the state on disk.
+    /// The bytes of the state store on disk.
     ///
     /// # Errors
-    /// When they cannot be counted.
+    /// When they cannot be determined.
     pub fn state_bytes(&self) -> Result<u64, StateError> {
         self.published.memtable.state().size()
     }
 
-    /// The bytes of records that are not in the state yet.
+    /// The bytes of records that are not in the state store yet.
     pub fn memtable_bytes(&self) -> usize {
         self.published.memtable.active_bytes()
     }

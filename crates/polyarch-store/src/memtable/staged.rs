@@ -14,35 +14,36 @@ use crate::memtable::published::Published;
 use crate::memtable::{Changed, Entry, newest_first};
 use crate::state::{ScanBudget, ScanPage, ScanRange, StateError, StateStore, paged, record_footprint};
 
-/// Records changed since the last publication, over those that are published.
+/// The records that changed since the last publication, layered over the published ones.
 pub(crate) struct StagedRecords<S> {
     published: Arc<Published<S>>,
     records: IndexMap<RecordKey, Held, BuildKeyHasher>,
-    /// The index of the one that was changed last: it is mostly the one that is then noted as contested, without a look-up.
+    /// The index of the last changed record. It is usually the next to be marked as conflicting, which saves a lookup.
     changed_last: usize,
-    /// How many of them are staged.
+    /// The number of staged records.
     staged: usize,
-    /// The keys of those in order, from when somebody asks for a range until the next publication: few do.
+    /// Their sorted keys, kept from the first range read until the next publication. Range reads are rare.
     order: Option<BTreeSet<RecordKey>>,
-    // A state that takes the place of all that is published with the next publication.
+    // A state store that replaces all published data at the next publication.
     adopted: Option<Arc<S>>,
-    // For the conflict ledger. Nobody reads what is settled before it is published.
+    // Pending entries of the conflict ledger. Resolved entries are not read before they are published.
     notes: LedgerNotes,
-    // Whether records may be newer than what is replayed over them, as a crash leaves them where batches are not atomic.
+    // Whether records can be newer than the write sets replayed over them, as after a crash of a backend whose batches
+    // are not atomic.
     is_torn: bool,
     deleted_bytes: u64,
 }
 
-/// A record since the last publication.
+/// A record that was read or changed since the last publication.
 ///
-/// Those that were read are kept too: a coordinator reads what its write set will change, and each is looked up below once.
-/// None is out of date, since all changes come by here.
+/// Records that were only read are kept too: a coordinator reads the records that its write set will change, and each
+/// is then looked up only once. They are never stale, because all changes pass through here.
 struct Held {
     record: Arc<Record>,
     is_staged: bool,
-    /// Whether it came into a conflict or out of one: most do several times before they are published.
+    /// Whether the record entered or left a conflict. Most such records do so several times before they are published.
     is_contested: bool,
-    /// Its footprint when it was first held.
+    /// Its footprint when it was first cached.
     bytes_before: usize,
 }
 
@@ -51,16 +52,16 @@ impl Held {
         Self { bytes_before: record_footprint(&record), record, is_staged, is_contested: false }
     }
 
-    /// What it has lost, if that is more than half of it.
+    /// The bytes by which the record has shrunk, if that is more than half of it.
     fn deleted_bytes(&self, key: &RecordKey) -> u64 {
         let bytes = record_footprint(&self.record);
         if bytes < self.bytes_before / 2 { (key.as_bytes().len() + self.bytes_before - bytes) as u64 } else { 0 }
     }
 }
 
-/// Records that are kept because they were read.
+/// The most records that are kept only because they were read.
 const READ_MAX: usize = 4_096;
-/// Room for records that stays from one publication to the next.
+/// The capacity, in records, that is kept between publications.
 const ROOM_KEPT: usize = 4_096;
 
 impl<S: StateStore> StagedRecords<S> {
@@ -84,7 +85,7 @@ impl<S: StateStore> StagedRecords<S> {
         self.is_torn = false;
     }
 
-    /// Applies a write set whose settled entries the state has already.
+    /// Applies a write set whose resolved entries the state store already has.
     pub(crate) fn without_settling<T>(&mut self, apply: impl FnOnce(&mut Self) -> T) -> T {
         let len = self.notes.settled.len();
         let applied = apply(self);
@@ -106,7 +107,7 @@ impl<S: StateStore> StagedRecords<S> {
         self.len() == 0 && self.adopted.is_none()
     }
 
-    /// How many records are not published.
+    /// The number of unpublished records.
     pub(crate) fn len(&self) -> usize {
         self.staged + self.notes.settled.len()
     }
@@ -124,15 +125,14 @@ impl<S: StateStore> StagedRecords<S> {
         Ok(record)
     }
 
-    /// Puts a state in the place of all that is published, as of the next publication. Nothing is
-    /// staged.
+    /// Replaces all published data with a state store at the next publication. Nothing may be staged.
     pub(crate) fn adopt(&mut self, state: Arc<S>) {
         assert!(self.is_empty(), "nothing is staged where a snapshot is joined");
         self.records.clear();
         self.adopted = Some(state);
     }
 
-    /// Staged records of a keyspace whose keys begin with `prefix`, without empty ones, at most so many.
+    /// At most `limit` staged records of a keyspace whose keys begin with `prefix`, without empty ones.
     pub(crate) fn records(
         &mut self,
         keyspace: KeyspaceId,
@@ -166,15 +166,15 @@ impl<S: StateStore> StagedRecords<S> {
 
     /// Does the part of a publication that readers need not wait for.
     pub(crate) fn prepare(&mut self) {
-        // What was only read goes too.
+        // Records that were only read are dropped too.
         if self.records.len() > self.staged {
             self.records.retain(|_, held| held.is_staged);
         }
         self.order = None;
     }
 
-    /// Makes an adopted state visible to readers, and then all staged records, each at one moment.
-    /// Gives back a state that was current.
+    /// Atomically publishes an installed state store, and then all staged records. Returns the replaced state store, if
+    /// any.
     pub(crate) fn publish(&mut self) -> Option<Arc<S>> {
         self.prepare();
         let retired = self.adopted.take().map(|state| self.published.memtable.replace(state));
@@ -190,7 +190,7 @@ impl<S: StateStore> StagedRecords<S> {
         retired
     }
 
-    /// Those of the records that are marked as contested, for whoever reads what is staged.
+    /// Stages the open entries of the records that are marked as conflicting, for readers of staged data.
     fn stage_open_entries(&mut self) {
         let contested = self.records.iter().filter(|(_, held)| held.is_contested);
         let entries: Vec<_> = contested.map(|(key, held)| (open_key(key), open_entry(key, &held.record))).collect();
@@ -208,7 +208,7 @@ impl<S: StateStore> StagedRecords<S> {
         }
     }
 
-    /// The seeded bug that forgets what to absorb as soon as it was absorbed.
+    /// The seeded bug that removes an absorb entry as soon as its dot is applied.
     #[cfg(feature = "seeded-bugs")]
     pub(crate) fn drop_void_absorb(&mut self, applied: &polyarch_crdt::AppliedSet) {
         for held in self.records.values_mut().filter(|held| held.is_staged && held.record.absorb_len() > 0) {
@@ -217,7 +217,7 @@ impl<S: StateStore> StagedRecords<S> {
     }
 }
 
-/// The record that lies below what is staged.
+/// The record without the staged changes.
 fn below<S: StateStore>(
     adopted: &Option<Arc<S>>,
     published: &Published<S>,
@@ -255,7 +255,8 @@ impl<S: StateStore> Records for StagedRecords<S> {
     fn record_mut(&mut self, key: &RecordKey) -> Result<&mut Record, StorageError> {
         if self.is_torn {
             self.held_mut(key)?;
-            // A change that ended a conflict may find it ended, and would note nothing; the ledger's entry may be older.
+            // A change that resolved a conflict may find it already resolved and mark nothing, although the ledger's
+            // entry can be older.
             self.note_contested(key)?;
         }
         self.held_mut(key)
@@ -342,7 +343,7 @@ mod tests {
         );
     }
 
-    /// Those that were read go when they are many; those that are staged never.
+    /// Records that were only read are evicted when there are many. Staged records never are.
     #[test]
     fn whatever_is_read_in_between_all_that_is_staged_is_published() {
         let published = Arc::new(Published::new(Arc::new(MemoryState::default())));
@@ -358,7 +359,7 @@ mod tests {
         }
         let staged: Vec<u32> = (0..all).step_by(1_000).collect();
         assert_eq!(numbers(staged_records.records(KEYSPACE, b"", usize::MAX).unwrap()), staged);
-        // Those that come after somebody asked for a range are in the next.
+        // Records staged after one range read appear in the next.
         change(&mut staged_records, all + 1);
         staged_records.set_record(&key(0), Record::default()).unwrap();
         let staged = [&staged[1..], &[all + 1]].concat();

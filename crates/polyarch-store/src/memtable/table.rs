@@ -1,4 +1,4 @@
-//! The records of a generation but settled entries: found by a hash, and put in order by whoever scans.
+//! The records of a generation, except resolved entries: indexed by hash, and sorted on demand by scans.
 
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
@@ -15,7 +15,7 @@ use super::{Changed, batch_bytes, whole_key};
 use crate::memtable::hashing::BuildKeyHasher;
 use crate::state::ScanRange;
 
-/// What a key takes beside its cell, in tables that are partly empty.
+/// The overhead of a key outside its cell, allowing for partly empty tables.
 const KEY_BYTES: usize = 32;
 
 /// Records by their keys.
@@ -24,24 +24,24 @@ pub(super) struct Table {
     arena: Arena,
     slots: HashTable<Slot>,
     hasher: BuildKeyHasher,
-    /// The first cell of each key, in the order in which they came.
+    /// The first cell of each key, in insertion order.
     arrivals: Vec<Cell>,
     order: Arc<Order>,
-    /// What keys take beside their cells.
+    /// The memory that keys use outside their cells.
     keys_bytes: usize,
-    /// A cell of each record that [is contested](Slot::is_contested), in the order in which they became so.
+    /// A cell of each record that [is conflicting](Slot::is_contested), in the order in which they were marked.
     contested: Vec<Cell>,
-    /// What their open entries take.
+    /// The memory that their open entries use.
     open_bytes: usize,
 }
 
 #[derive(Debug)]
 struct Slot {
-    /// Kept, so that the table grows without a look at any key.
+    /// Stored so that the table can grow without reading any key.
     hash: u32,
     cell: Cell,
-    /// Whether the record came into a conflict or out of one. Its entry in [`KeyspaceId::OPEN`] is then made of it by whoever
-    /// reads that, in the place of any other. (Rejected: to put the entry. That is a second place to find for each write.)
+    /// Whether the record entered or left a conflict. Readers then derive its entry in [`KeyspaceId::OPEN`] from the
+    /// record, instead of using a stored entry. (Rejected: storing the entry. That is a second lookup for each write.)
     is_contested: bool,
 }
 
@@ -89,17 +89,17 @@ impl Table {
         })
     }
 
-    /// How many there are at most.
+    /// An upper bound of the number of records.
     pub(super) fn len(&self) -> usize {
         self.slots.len() + self.contested.len()
     }
 
-    /// About how many bytes of memory it takes, with the copies of its keys that a scan and a checkpoint make.
+    /// The approximate memory use in bytes, including the key copies that a scan and a checkpoint make.
     pub(super) fn bytes(&self) -> usize {
         self.arena.bytes() + self.keys_bytes + self.open_bytes
     }
 
-    /// How many of those are of open entries.
+    /// The part of that memory that belongs to open entries.
     pub(super) fn open_bytes(&self) -> usize {
         self.open_bytes
     }
@@ -108,7 +108,7 @@ impl Table {
         &self.order
     }
 
-    /// Gives its [`Order`] at most `limit` keys that it lacks; says whether it has all now.
+    /// Passes at most `limit` missing keys to the table's [`Order`], and returns whether it now has all keys.
     pub(super) fn note_keys(&self, limit: usize) -> bool {
         let Noted { keys, count, open_count } = &mut *self.order.noted.lock();
         let lacking = self.arrivals[*count..].iter().take(limit);
@@ -119,7 +119,7 @@ impl Table {
         (*count, *open_count) == (self.arrivals.len(), self.contested.len())
     }
 
-    /// All keys of a range, and others.
+    /// A set that contains all keys of a range, and possibly others.
     pub(super) fn keys(&self, range: &ScanRange) -> RwLockReadGuard<'_, BTreeSet<RecordKey>> {
         if Order::is_put_off(range) {
             self.note_keys(usize::MAX);
@@ -133,7 +133,7 @@ impl Table {
         self.slots.find(widened(hash), |slot| slot.is_of(key, hash, &self.arena))
     }
 
-    /// The record of which this is the key of the open entry, if that is to be made of it.
+    /// The record whose open entry has this key, if the entry is derived from the record.
     fn contested_under(&self, key: &RecordKey) -> Option<&Slot> {
         let of = is_open_entry(key).then(|| RecordKey::from_bytes(key.key()))??;
         self.slot(&of).filter(|slot| slot.is_contested)
@@ -146,16 +146,16 @@ impl Slot {
     }
 }
 
-/// The table looks at the lowest bits and the highest.
+/// The table uses both the lowest and the highest bits.
 fn widened(hash: u32) -> u64 {
     u64::from(hash) << 32 | u64::from(hash)
 }
 
-/// The keys of a table in order.
+/// The sorted keys of a table.
 ///
-/// Whoever scans puts them in order: to find one's place among all keys is most of what a write into an ordered set costs,
-/// and many nodes are never scanned between two checkpoints. But those of the system keyspace, which are few, are in order
-/// at once: the thread that writes reads all of them whenever one changes.
+/// Scans do the sorting: finding a key's position is most of the cost of a write to an ordered set, and many nodes are
+/// never scanned between two checkpoints. The few keys of the system keyspace are sorted on insertion, because the
+/// writing thread reads all of them whenever one changes.
 #[derive(Debug, Default)]
 pub(super) struct Order {
     // Locked before `noted`.
@@ -167,25 +167,25 @@ pub(super) struct Order {
 #[derive(Debug, Default)]
 struct Noted {
     keys: Vec<RecordKey>,
-    /// How many there ever were, of records and of open entries.
+    /// The total number of keys copied so far, of records and of open entries.
     count: usize,
     open_count: usize,
 }
 
 impl Order {
-    /// Whether a range may have keys that whoever scans it has to put in order.
+    /// Whether a range can contain keys that a scan has to sort first.
     pub(super) fn is_put_off(range: &ScanRange) -> bool {
         !range.is_within(KeyspaceId::SYSTEM) && !range.is_within(KeyspaceId::SETTLED)
     }
 
-    /// Takes in the keys that were noted.
+    /// Inserts the copied keys into the sorted set.
     pub(super) fn sort(&self) {
         if self.noted.lock().keys.is_empty() {
             return;
         }
         let mut sorted = self.sorted.write();
         let noted = mem::take(&mut self.noted.lock().keys);
-        // Many are sorted together, and then go in side by side.
+        // Many keys are sorted first, and then merged in one pass.
         match noted.len() > sorted.len() / 8 {
             true => sorted.append(&mut noted.into_iter().collect()),
             false => sorted.extend(noted),

@@ -10,16 +10,16 @@ use crate::log::LogReader;
 use crate::memtable::published::StateReader;
 use crate::state::{ScanBudget, ScanPage, ScanRange, StateStore};
 
-/// A store as a donor's walk reads it, on any thread, under a [`Pin`](crate::Pin).
+/// The view of a store that a donor's scan reads, on any thread, under a [`Pin`](crate::Pin).
 ///
-/// `published_end` says up to where the log goes whose write sets readers see now: asked behind the
-/// last record.
+/// `published_end` returns the end of the log whose write sets are visible to readers. It is called after the last
+/// record.
 pub struct DonorRecords<'a, F: Files, S, P> {
     /// The published records.
     pub records: &'a StateReader<S>,
     /// The durable log.
     pub log: &'a LogReader<F>,
-    /// Up to where the log goes that is published.
+    /// Returns the end of the published log.
     pub published_end: P,
 }
 
@@ -35,7 +35,7 @@ impl<F: Files, S, P> LogSource for DonorRecords<'_, F, S, P> {
 
 impl<F: Files, S: StateStore, P: Fn() -> LogPosition> SnapshotRecords for DonorRecords<'_, F, S, P> {
     fn records(&self, after: Option<&RecordKey>, budget: ScanBudget) -> Result<ScanPage<Arc<Record>>, String> {
-        // Whoever asks for a snapshot knows what a conflict ledger is: version 1 has neither.
+        // Every node that requests a snapshot supports the conflict ledger: version 1 has neither feature.
         let range = match after {
             Some(after) => ScanRange::with_ledger().after(after.clone()),
             None => ScanRange::with_ledger(),

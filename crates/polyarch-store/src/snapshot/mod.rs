@@ -1,4 +1,4 @@
-//! A snapshot on its way in: the parts of a walk as they came from the donor, in one file.
+//! The file of an incoming snapshot, which stores the parts as the donor sent them.
 //!
 //! ```text
 //! file "incoming.snapshot"
@@ -19,12 +19,11 @@
 //! +--------+------+-----------------------------------------------------------------+
 //! ```
 //!
-//! Numbers are little-endian, checksums CRC-32C. The first part is a `Begin`. The file ends at the
-//! first frame that is not valid; what lies behind is overwritten when the fetch goes on. Nothing but
-//! time is lost with any of it, so it is synced only every few MiB and at the end.
+//! Numbers are little-endian, checksums CRC-32C. The first part is a `Begin`. The file ends at the first frame that is
+//! not valid, and a resumed fetch overwrites the rest. Losing any of it costs only time, so it is synced only every few
+//! MiB and at the end.
 //!
-//! The file of a backup is the same under the name `backup.snapshot`, and is not removed when it was
-//! joined.
+//! A backup's file has the same format and the name `backup.snapshot`. It is not removed after a merge.
 
 mod donor;
 pub(crate) mod merge;
@@ -48,89 +47,89 @@ pub(crate) use read::{Frames, SnapshotRecordReader};
 use sequence::Phase;
 pub(crate) use sequence::Sequence;
 
-/// The file of a snapshot that is to be joined here.
+/// The file of a snapshot that this node will merge.
 pub(crate) const INCOMING: &str = "incoming.snapshot";
-/// The file of a snapshot that is kept: a backup.
+/// The file of a backup.
 pub(crate) const BACKUP: &str = "backup.snapshot";
 const MAGIC: [u8; 8] = *b"polysnap";
 const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 16;
 const FRAME_HEADER_BYTES: usize = 8;
-/// Bytes that are written before they are synced: what a power cut may take.
+/// The bytes written between syncs, which a power failure can lose.
 const SYNC_BYTES: u64 = 8 << 20;
 
-/// Takes a snapshot into a file, part by part, and takes a fetch up again that broke off.
+/// Writes a snapshot to a file, part by part, and resumes an interrupted fetch.
 ///
-/// It belongs to one thread, which waits for the disk in [`SnapshotReceiver::push`]. Dropped, it
-/// leaves the file for [`SnapshotReceiver::open`].
+/// One thread owns it, and blocks on the disk in [`SnapshotReceiver::push`]. Dropping it leaves the file for
+/// [`SnapshotReceiver::open`].
 pub struct SnapshotReceiver<F: Files> {
     files: F,
     name: &'static str,
     file: F::File,
-    // Boxed, for a receiver is handed about whole.
+    // Boxed, because a receiver is passed by value.
     sequence: Box<Sequence>,
-    /// Where the next frame goes, and the CRC it begins with.
+    /// The offset of the next frame, and its initial CRC.
     end: u64,
     crc: u32,
     synced: u64,
-    // A failed sync is never tried again.
+    // A failed sync is never retried.
     sync_failed: bool,
 }
 
-/// How far a fetch is.
+/// The progress of a fetch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SnapshotProgress {
-    /// What comes next.
+    /// The part that is expected next.
     pub phase: SnapshotPhase,
-    /// Records of clients that are there whole.
+    /// The number of completely received client records.
     pub records: u64,
-    /// Write sets of the donor's log that are there; after a resume some may be there twice.
+    /// The number of received write sets of the donor's log. After a resume, some can be counted twice.
     pub write_sets: u64,
     /// Bytes of the file.
     pub bytes: u64,
 }
 
-/// What comes next of a snapshot.
+/// The part of a snapshot that is expected next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SnapshotPhase {
     /// Records, or the log.
     Records,
     /// The log, or the end.
     Log,
-    /// Nothing: it is whole.
+    /// Nothing: the snapshot is complete.
     Whole,
 }
 
-/// Why a part was not taken, or the file is not to be read. What was taken before is still there.
+/// Why a part was rejected, or the file cannot be read. The earlier parts are still stored.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
-    /// The disk is full or fails. A write may be tried again when there is space; after a failed sync
-    /// the file is to be opened again, which finds what of it is sound.
+    /// The disk is full or has failed. A write can be retried once there is space. After a failed sync, open the file
+    /// again to find its valid part.
     #[error("cannot {operation} the snapshot: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// What the system said.
+        /// The system error.
         source: io::Error,
     },
-    /// A sync failed before. Open the file again.
+    /// An earlier sync failed. Open the file again.
     #[error("the snapshot file accepts no more data because a sync failed")]
     Poisoned,
-    /// What came is no part of a snapshot.
+    /// The received bytes are not a part of a snapshot.
     #[error("the donor sent an invalid snapshot part: {0}")]
     Codec(#[from] CodecError),
-    /// What came is longer than any part.
+    /// The received part is too long.
     #[error("the donor sent a part of {0} bytes")]
     TooLong(usize),
-    /// What came does not follow on what was there.
+    /// The received part is out of sequence.
     #[error("the donor sent a snapshot part out of sequence: {0}")]
     Sequence(#[from] SequenceError),
-    /// The donor cannot go on.
+    /// The donor cannot continue.
     #[error("the donor aborted the transfer: {0}")]
     GivenUp(String),
-    /// The file is not what was written: fetch the snapshot again.
+    /// The file is damaged. Fetch the snapshot again.
     #[error("the snapshot is damaged at byte {0}")]
     Damaged(u64),
     /// A newer version of polyarch wrote the file.
@@ -145,11 +144,11 @@ impl SnapshotError {
 }
 
 impl<F: Files> SnapshotReceiver<F> {
-    /// Begins a snapshot with its first part, a `Begin`, in the place of one that is there.
+    /// Begins a snapshot with its first part, a `Begin`, and replaces an existing snapshot.
     ///
     /// # Errors
-    /// When it is no `Begin`, then nothing was changed; or when the disk fails, then either is there,
-    /// or none.
+    /// If the part is not a `Begin`; nothing was changed. If the disk fails; the old snapshot, the new one or neither
+    /// remains.
     pub fn begin(files: F, begin: &[u8]) -> Result<Self, SnapshotError> {
         Self::begin_as(INCOMING, files, begin)
     }
@@ -180,7 +179,7 @@ impl<F: Files> SnapshotReceiver<F> {
         Ok(receiver)
     }
 
-    /// Takes up what is there of a snapshot; `None` when nothing is. Reads the whole file.
+    /// Opens a partly or fully received snapshot; `None` if there is none. Reads the entire file.
     ///
     /// # Errors
     /// When it cannot be read, or a newer version wrote it.
@@ -189,7 +188,7 @@ impl<F: Files> SnapshotReceiver<F> {
         Self::open_as(INCOMING, files, file)
     }
 
-    /// Takes up what is there of a backup, to go on with it.
+    /// Opens the received part of a backup, to resume it.
     ///
     /// # Errors
     /// As [`SnapshotReceiver::open`].
@@ -198,7 +197,7 @@ impl<F: Files> SnapshotReceiver<F> {
         Self::open_as(BACKUP, files, file)
     }
 
-    /// The same for one that is only read from, and joined: it need not be writable, and takes no more.
+    /// Opens a backup only to read and merge it. The file need not be writable, and accepts no more parts.
     ///
     /// # Errors
     /// As [`SnapshotReceiver::open`].
@@ -218,17 +217,17 @@ impl<F: Files> SnapshotReceiver<F> {
         Ok(Some(Self { files, name, file, sequence, end, crc, synced: end, sync_failed: false }))
     }
 
-    /// What the snapshot began with.
+    /// The first part of the snapshot.
     pub fn begun(&self) -> &SnapshotBegin {
         self.sequence.begin()
     }
 
-    /// The walk it is of.
+    /// The id of the donor's scan.
     pub fn id(&self) -> SnapshotId {
         self.begun().id
     }
 
-    /// What to ask the donor for, to go on.
+    /// The point from which the donor should resume.
     pub fn resume(&self) -> Resume {
         let keys = match self.sequence.phase() {
             Phase::Records => {
@@ -244,12 +243,10 @@ impl<F: Files> SnapshotReceiver<F> {
         SnapshotFetch { resume: Some(self.resume()), log_held: self.sequence.log_held().clone() }
     }
 
-    /// Takes the next part, as the donor sent it. The last one is durable, with all before it, when
-    /// this returns.
+    /// Stores the next part, as the donor sent it. After the last part, the entire file is durable when this returns.
     ///
     /// # Errors
-    /// When the part is not the next of this snapshot, or the donor has given up, or the disk is full
-    /// or fails. Nothing was taken.
+    /// If the part is out of sequence, the donor has aborted, or the disk is full or fails. The part was not stored.
     pub fn push(&mut self, part: &[u8]) -> Result<(), SnapshotError> {
         if self.sync_failed {
             return Err(SnapshotError::Poisoned);
@@ -267,30 +264,30 @@ impl<F: Files> SnapshotReceiver<F> {
         }
     }
 
-    /// Whether all of it is there.
+    /// Whether the snapshot is complete.
     pub fn is_whole(&self) -> bool {
         self.sequence.phase() == Phase::Whole
     }
 
-    /// W: what the snapshot adds up to, once it is whole.
+    /// W: the chain heads at the end of the snapshot, once it is complete.
     pub fn heads(&self) -> Option<&ChainHeads> {
         self.sequence.end().map(Arc::as_ref)
     }
 
-    /// How far it is.
+    /// The progress of the fetch.
     pub fn progress(&self) -> SnapshotProgress {
         progress(&self.sequence, self.end)
     }
 
-    /// Removes it, durably.
+    /// Removes the snapshot durably.
     ///
     /// # Errors
-    /// When it may still be there.
+    /// If the file may still exist.
     pub fn remove(self) -> Result<(), SnapshotError> {
         remove(&self.files, self.name)
     }
 
-    /// Lets go of it once it was joined: an incoming one is removed, a backup stays.
+    /// Releases the snapshot after its merge. An incoming snapshot is removed, and a backup stays.
     pub(crate) fn joined(self) -> Result<(), SnapshotError> {
         match self.name {
             BACKUP => Ok(()),
@@ -326,7 +323,7 @@ impl<F: Files> SnapshotReceiver<F> {
     }
 }
 
-/// Removes what is there of a snapshot, durably.
+/// Durably removes a snapshot's file, if it exists.
 fn remove<F: Files>(files: &F, name: &str) -> Result<(), SnapshotError> {
     match files.remove(name) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -351,7 +348,7 @@ fn header() -> [u8; HEADER_BYTES] {
     header
 }
 
-/// How far a snapshot is that is there, for whoever only looks; `None` when none is.
+/// The progress of a stored snapshot, without opening it for writing; `None` if there is none.
 pub(crate) fn look<F: Files>(files: &F) -> Result<Option<SnapshotProgress>, SnapshotError> {
     let file = match files.open_to_read(INCOMING) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

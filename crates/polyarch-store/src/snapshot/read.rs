@@ -12,7 +12,7 @@ use crate::files::LogFile;
 /// Bytes read from the file at once, unless a frame is longer.
 const READ_BYTES: usize = 1 << 20;
 
-/// What a file holds.
+/// The valid contents of a file.
 pub(super) struct Read {
     pub(super) sequence: Sequence,
     /// Where the last valid frame ends, and its CRC.
@@ -20,7 +20,7 @@ pub(super) struct Read {
     pub(super) crc: u32,
 }
 
-/// Reads a file to its first frame that is not valid; `None` when there is not even a beginning.
+/// Reads a file up to its first invalid frame. Returns `None` if it has no valid `Begin`.
 pub(super) fn read<L: LogFile>(file: L) -> Result<Option<Read>, SnapshotError> {
     let mut frames = match Frames::new(file, None) {
         Ok(frames) => frames,
@@ -29,7 +29,7 @@ pub(super) fn read<L: LogFile>(file: L) -> Result<Option<Read>, SnapshotError> {
     };
     let Some(SnapshotPart::Begin(begin)) = frames.next()? else { return Ok(None) };
     let mut read = Read { sequence: Sequence::new(begin), end: frames.at, crc: frames.crc };
-    // What was taken once follows on what was there, unless the file was altered.
+    // A stored part is always in sequence, unless the file was altered.
     while let Some(part) = frames.next()?
         && let Ok(sequence) = read.sequence.followed_by(&part)
     {
@@ -38,10 +38,10 @@ pub(super) fn read<L: LogFile>(file: L) -> Result<Option<Read>, SnapshotError> {
     Ok(Some(read))
 }
 
-/// The frames of a file, one after the other.
+/// A sequential reader of a file's frames.
 pub(crate) struct Frames<L> {
     file: L,
-    /// Up to where it is known to be sound; if it is not known, that is what is found out.
+    /// The offset up to which the file is known to be valid; `None` if reading has to determine that.
     sound: Option<u64>,
     len: u64,
     at: u64,
@@ -99,7 +99,7 @@ impl<L: LogFile> Frames<L> {
         Ok(Some(part))
     }
 
-    /// The bytes at `offset`, fewer where the file ends.
+    /// The bytes at `offset`, or fewer at the end of the file.
     fn bytes(&mut self, offset: u64, len: usize) -> Result<Bytes, SnapshotError> {
         let left = usize::try_from(self.len.saturating_sub(offset)).unwrap_or(usize::MAX);
         let len = len.min(left);
@@ -119,13 +119,13 @@ fn u32_at(bytes: &[u8], offset: usize) -> u32 {
     u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
 }
 
-/// The records of a whole snapshot, in order of keys, and then its log.
+/// A reader of a complete snapshot's records in key order, and then of its log.
 pub(crate) struct SnapshotRecordReader<L> {
     frames: Frames<L>,
     page: VecDeque<SnapshotRecord>,
-    /// The record at hand, to which the next piece may be another.
+    /// The current record, which the next piece may continue.
     open: Option<(RecordKey, Record)>,
-    /// Whether the last record of the part at hand goes on in the next.
+    /// Whether the last record of the current part continues in the next part.
     cut: bool,
     /// The first write sets of the log, which end the records.
     log: Option<Vec<Bytes>>,
@@ -160,7 +160,7 @@ impl<L: LogFile> SnapshotRecordReader<L> {
                     self.page = records.into();
                     self.cut = cut;
                 }
-                // The pieces of a record whose rest did not come; the record comes again.
+                // Discard the pieces of an incomplete record. The donor sends the record again.
                 Some(SnapshotPart::Resumed(_)) => {
                     (self.cut, self.open) = (false, None);
                 }
@@ -171,7 +171,7 @@ impl<L: LogFile> SnapshotRecordReader<L> {
         }
     }
 
-    /// The next write sets of the log, behind all records; `None` when there are no more.
+    /// The next write sets of the log, after all records; `None` when there are no more.
     pub(crate) fn next_write_sets(&mut self) -> Result<Option<Vec<Bytes>>, SnapshotError> {
         if let Some(write_sets) = self.log.as_mut().filter(|write_sets| !write_sets.is_empty()) {
             return Ok(Some(std::mem::take(write_sets)));

@@ -5,38 +5,38 @@ use polyarch_protocol::{
     ChainHeads, LogPosition, RecordKey, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord, WriteSet,
 };
 
-/// Bytes that the pieces of one record may have: what a join holds in memory of it.
+/// The size limit of all pieces of one record, which a merge holds in memory together.
 const RECORD_BYTES_MAX: usize = 1 << 30;
 
-/// Why a part cannot come where it came.
+/// Why a part is out of sequence.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SequenceError {
-    /// A snapshot begins with its beginning.
+    /// The first part is not a `Begin`.
     #[error("it is not the start of a snapshot")]
     NoBegin,
-    /// And has one only.
+    /// There is a second `Begin`.
     #[error("a second start of the snapshot")]
     SecondBegin,
-    /// Another walk goes on.
+    /// The part resumes a different scan.
     #[error("it continues a different snapshot, {0}")]
     AnotherWalk(SnapshotId),
-    /// Keys that are not behind those before.
+    /// The keys are not in ascending order.
     #[error("the key {0:?} is out of order")]
     KeyOrder(RecordKey),
-    /// A cut record that does not go on.
+    /// A split record is not continued.
     #[error("the continuation of record {0:?} is missing")]
     CutShort(RecordKey),
-    /// A record of more bytes than can be.
+    /// A record exceeds the size limit.
     #[error("the record {0:?} is longer than {RECORD_BYTES_MAX} bytes")]
     RecordTooLong(RecordKey),
-    /// Records behind the log.
+    /// Records follow the log.
     #[error("records after the log")]
     RecordsBehindLog,
-    /// Something behind the end.
+    /// A part follows the end.
     #[error("it came after the end of the snapshot")]
     BehindEnd,
-    /// An end that lacks what the beginning had.
+    /// The end is missing write sets that the beginning had.
     #[error("the final applied-set is behind the initial one")]
     EndsBeforeBeginning,
 }
@@ -49,21 +49,21 @@ pub(super) enum Phase {
     Whole,
 }
 
-/// Checks that parts follow on each other, and knows what the parts so far are.
+/// Checks that parts are in sequence, and summarizes the parts so far.
 #[derive(Debug, Clone)]
 pub(crate) struct Sequence {
     begin: Arc<SnapshotBegin>,
     phase: Phase,
-    /// The last key whose record is whole.
+    /// The last key whose record is complete.
     last_key: Option<RecordKey>,
-    /// The record that goes on in the next part, and its bytes so far.
+    /// The record that continues in the next part, and its bytes so far.
     cut: Option<(RecordKey, usize)>,
-    /// Of keyspaces that were created, and not the cluster's own or the ledger's.
+    /// The number of records in client keyspaces, excluding system records and the ledger.
     records: u64,
     write_sets: u64,
     /// The newest write set of each origin in the log parts so far.
     log_held: AppliedSet,
-    /// Where the donor's log was that it ends with; a donor before 0.2 did not say.
+    /// The position in the donor's log at which the snapshot ends. Donors before 0.2 do not send it.
     log_end: Option<LogPosition>,
     end: Option<Arc<ChainHeads>>,
 }
@@ -115,14 +115,14 @@ impl Sequence {
         self.end.as_ref()
     }
 
-    /// The same with one part more.
+    /// The sequence with one more part.
     pub(crate) fn followed_by(&self, part: &SnapshotPart) -> Result<Self, SequenceError> {
         let mut next = self.clone();
         match part {
             _ if self.phase == Phase::Whole => return Err(SequenceError::BehindEnd),
             SnapshotPart::Begin(_) => return Err(SequenceError::SecondBegin),
             SnapshotPart::Resumed(id) if *id != self.begin.id => return Err(SequenceError::AnotherWalk(*id)),
-            // Pieces whose rest did not come are forgotten: the record comes again.
+            // Discard the pieces of an incomplete record. The donor sends the record again.
             SnapshotPart::Resumed(_) => next.cut = None,
             SnapshotPart::Records { .. } if self.phase != Phase::Records => {
                 return Err(SequenceError::RecordsBehindLog);
@@ -132,7 +132,7 @@ impl Sequence {
                 self.check_not_cut()?;
                 next.phase = Phase::Log;
                 next.write_sets += write_sets.len() as u64;
-                // The join rejects a malformed write set.
+                // The merge rejects a malformed write set.
                 next.log_held.join(&write_sets.iter().filter_map(|bytes| WriteSet::peek_dot(bytes).ok()).collect());
             }
             SnapshotPart::LogEnd(position) => {
@@ -148,7 +148,7 @@ impl Sequence {
                 next.phase = Phase::Whole;
                 next.end = Some(Arc::new(heads.clone()));
             }
-            // Never kept.
+            // This part is never stored.
             SnapshotPart::GivenUp(_) => return Err(SequenceError::BehindEnd),
         }
         Ok(next)
@@ -193,7 +193,7 @@ impl Sequence {
         Ok(())
     }
 
-    /// The record at hand is whole.
+    /// Marks the current record as complete.
     fn close(&mut self) {
         if let Some((key, _)) = self.cut.take() {
             self.records += u64::from(key.keyspace().is_of_clients());

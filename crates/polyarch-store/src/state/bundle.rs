@@ -1,11 +1,11 @@
-//! Records that lie together under what their keys begin with, as one value of a backend.
+//! Bundles: records that are stored together under a common key prefix, as one value of a backend.
 //!
 //! ```text
 //! plain        1 | in postcard, a map from the rest of each key to the record as it would lie alone
 //! compressed   2 | length (4) | all of the plain one, as an LZ4 block
 //! ```
 //!
-//! The backends compress too, but keep in their memory what they were given.
+//! The backends compress too, but cache values uncompressed.
 
 use std::borrow::Cow;
 
@@ -16,13 +16,13 @@ use super::StateError;
 use super::layout::{decode, encode};
 
 const COMPRESSED_VERSION: u8 = 2;
-/// What is shorter is not worth it.
+/// Shorter bundles are not worth compressing.
 const COMPRESSED_BYTES_MIN: usize = 1 << 10;
 
 /// The rest of a record's key, and the record as in [`BatchRecord::Encoded`](super::BatchRecord::Encoded).
 pub(super) type BundleEntry<'a> = (&'a [u8], &'a [u8]);
 
-/// Makes bundles, one after the other in the same memory.
+/// Encodes bundles into a reused buffer.
 #[derive(Default)]
 pub(super) struct Packer {
     plain: Vec<u8>,
@@ -30,11 +30,11 @@ pub(super) struct Packer {
 }
 
 impl Packer {
-    /// A bundle as it lies on a disk, of entries in order of their keys.
+    /// Encodes a bundle of entries that are sorted by key.
     pub(super) fn pack(&mut self, entries: &[BundleEntry<'_>]) -> &[u8] {
         self.plain.clear();
         encode(&entries.len(), &mut self.plain);
-        // Not by serde, which takes the bytes of a slice one by one.
+        // Serde would process a slice byte by byte.
         for bytes in entries.iter().flat_map(|(rest, record)| [rest, record]) {
             append_encoded(&bytes.len(), &mut self.plain);
             self.plain.extend_from_slice(bytes);
@@ -50,14 +50,14 @@ impl Packer {
 pub(super) struct Unpacked<'a>(Cow<'a, [u8]>);
 
 impl<'a> Unpacked<'a> {
-    /// Of what a [`Packer`] made.
+    /// Unpacks the output of a [`Packer`].
     pub(super) fn of(packed: &'a [u8]) -> Result<Self, StateError> {
         let [COMPRESSED_VERSION, compressed @ ..] = packed else { return Ok(Self(packed.into())) };
         let plain = decompress(compressed, usize::MAX).ok_or_else(|| damaged("cannot be decompressed"))?;
         Ok(Self(plain.into()))
     }
 
-    /// All, in order.
+    /// All entries, in order.
     pub(super) fn entries(&self) -> Result<Vec<BundleEntry<'_>>, StateError> {
         let entries: Vec<BundleEntry<'_>> = decode(&self.0, damaged)?;
         match entries.is_sorted_by(|one, next| one.0 < next.0) {
@@ -66,7 +66,7 @@ impl<'a> Unpacked<'a> {
         }
     }
 
-    /// The record whose key has this rest.
+    /// The record with this key suffix.
     pub(super) fn get(&self, rest: &[u8]) -> Result<Option<&[u8]>, StateError> {
         Ok(self.entries()?.into_iter().find(|entry| entry.0 == rest).map(|(_, record)| record))
     }

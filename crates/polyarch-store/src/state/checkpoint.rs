@@ -10,40 +10,40 @@ use super::StateError;
 
 /// The layout of an encoded checkpoint.
 const VERSION: u8 = 2;
-/// The one before, which is read and no longer written.
+/// The previous layout, which is read but no longer written.
 const VERSION_1: u8 = 1;
 
-/// What a state knows about itself: how far it is, and which of its records await a clean-up.
+/// The metadata of a state store: its position, and which of its records need a cleanup.
 ///
-/// On disk: version (1), then in postcard the position, the frontier, the keys in [`Checkpoint::absorbing`] as byte strings,
-/// the provenance, and [`Checkpoint::spilled`] unless that is empty. Version 1, of polyarch 0.1.0, has no provenance, and in
-/// its frontier no stamps of each server.
+/// On disk: version (1), then in postcard the position, the frontier, the keys in [`Checkpoint::absorbing`] as byte
+/// strings, the provenance, and [`Checkpoint::spilled`] unless that is empty. Version 1, of polyarch 0.1.0, has no
+/// provenance, and its frontier has no per-server timestamps.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// Replay goes on from here: all that lies before is in the records.
+    /// The position at which replay continues. The records contain all earlier write sets.
     pub position: LogPosition,
-    /// The frontier there: applied-set, chain heads, digest, greatest stamp.
+    /// The frontier there: applied-set, chain heads, digest, greatest timestamp.
     pub frontier: Frontier,
-    /// The records that hold absorb entries. Without this index an entry of a record that nobody
-    /// writes again would stay for ever.
+    /// The records that hold absorb entries. Without this index the entries of a record that is never written again
+    /// would stay forever.
     pub absorbing: BTreeSet<RecordKey>,
-    /// Whether the log adds up to it.
+    /// Whether the state store is the result of the log alone.
     pub provenance: Provenance,
-    /// Write sets whose settled conflicts the state has, though some lie behind the position: replay does not note them again.
-    /// Empty unless the ledger was spilled since.
+    /// The write sets whose resolved conflicts the state store has, although some are after the position. Replay does
+    /// not record them again. Empty unless the ledger was spilled since the checkpoint.
     pub spilled: AppliedSet,
 }
 
-/// How a state came to what it holds. Variants are appended only.
+/// How a state store got its contents. Variants are only appended.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Provenance {
-    /// It is what it was before with the log up to its position applied.
+    /// By applying the log up to its position.
     #[default]
     Log,
-    /// A snapshot is being joined into it, and not to its end: it is of no use.
+    /// By a snapshot merge that is incomplete. The state store is unusable.
     Joining,
-    /// A snapshot was joined into it at its position. The log before that adds up to these heads
-    /// only; the segment that is begun there begins with the heads of the frontier.
+    /// By a snapshot merge at its position. The log before that position reaches only these chain heads, and the
+    /// segment that begins there has the heads of the frontier.
     Joined(ChainHeads),
 }
 
@@ -55,7 +55,7 @@ struct Body<F> {
 }
 
 impl Checkpoint {
-    /// The bytes that a backend keeps.
+    /// The bytes that a backend stores.
     pub fn encode(&self) -> Vec<u8> {
         let body = Body {
             position: self.position,
@@ -73,7 +73,7 @@ impl Checkpoint {
     /// Reads what [`Checkpoint::encode`] wrote.
     ///
     /// # Errors
-    /// When the bytes are of a newer version, or no checkpoint.
+    /// When the bytes are of a newer version, or are not a checkpoint.
     pub fn decode(bytes: &[u8]) -> Result<Self, StateError> {
         let damaged = |what: &str| StateError::Damaged(format!("its checkpoint {what}"));
         let undecodable = || damaged("cannot be decoded");

@@ -16,15 +16,14 @@ use crate::host::CpuClock;
 
 use super::{DiskState, StateBackend, StateConfig, StateError, StateOpener, StateStore, Succession};
 
-/// The state's place in a data directory.
+/// The state store's directory within a data directory.
 pub(crate) const STATE: &str = "state";
-/// A file that a backend leaves beside its own when it met damage, so that the next open knows.
+/// The marker file that a backend writes next to its own files when it finds damage, for the next open.
 const SUSPECT: &str = "DAMAGED";
 
-/// What the name of a state begins with that was set aside.
+/// The name prefix of a state store that was set aside.
 const SET_ASIDE: &str = "state.damaged-";
-/// What the name of a state that is not yet the current one is followed by, in the name of a file
-/// beside it. Without the file it is the current one.
+/// The suffix of the marker file next to a state store that is not yet current. Removing the file makes it current.
 const JOINING: &str = ".joining";
 
 /// The CPU time that an open may use however short the timeout is.
@@ -34,7 +33,7 @@ const BUSY_SHARE: u32 = 100;
 
 type Open<S> = dyn Fn(&Path) -> Result<S, StateError> + Send + Sync;
 
-/// A state in a data directory, opened under a watchdog.
+/// A state store in a data directory, opened under a watchdog.
 ///
 /// ```text
 /// data/state/0001/            the backend's files
@@ -43,28 +42,27 @@ type Open<S> = dyn Fn(&Path) -> Result<S, StateError> + Send + Sync;
 /// data/state.damaged-1/0001/  a state that was set aside; the next is data/state/0002/
 /// ```
 ///
-/// The current state is the one with the greatest number and no such file. An open removes those with
-/// one, and those with smaller numbers. (A directory that is renamed would serve as well, had sled not
-/// opened it by its name.)
+/// The current state store is the one with the greatest number and no such marker file. An open removes those with a
+/// marker and those with smaller numbers. (Renaming a directory would also work, but sled opens its files by path.)
 ///
-/// Another reason for the numbers is that an open that hung cannot be ended, only left behind:
-/// should it wake up, it works on paths that are gone, and not on its successor's files.
+/// The numbers have a second purpose. A hung open cannot be cancelled, only abandoned. If it resumes, it uses paths
+/// that no longer exist instead of its successor's files.
 pub struct StateDirectory<S> {
     place: Arc<Place<S>>,
 }
 
-/// Where the states are, and how one is opened.
+/// The location of the state stores, and the function that opens one.
 struct Place<S> {
     data: PathBuf,
     patience: Duration,
     open: Arc<Open<S>>,
-    /// Held while a state is marked as not yet current and while older ones are removed, which goes by
-    /// these marks and runs on a thread of its own.
+    /// Held while a state store is marked as not yet current, and while older ones are removed. The removal depends on
+    /// these markers and runs on another thread.
     marking: Mutex<()>,
 }
 
 impl StateDirectory<DiskState> {
-    /// The state in the data directory `data`.
+    /// The state store in the data directory `data`.
     pub fn on_disk(data: impl Into<PathBuf>, config: StateConfig) -> Self {
         let data = data.into();
         Self::new(data.clone(), config.open_timeout, move |dir| {
@@ -99,7 +97,7 @@ impl StateBackend {
 }
 
 impl<S: StateStore> StateDirectory<S> {
-    /// A state that `open` opens in a directory it is given, within `patience`.
+    /// A state store that `open` opens in a given directory, within `timeout`.
     pub fn new(
         data: impl Into<PathBuf>,
         patience: Duration,
@@ -110,8 +108,8 @@ impl<S: StateStore> StateDirectory<S> {
 }
 
 impl<S: StateStore> StateDirectory<S> {
-    /// Opens the current state though it is marked as damaged: for who reads and counts all of it next. The
-    /// mark is gone then, for it may have been a disk that stood still.
+    /// Opens the current state store even if it is marked as damaged, for a caller that then checks all of its records.
+    /// The marker is removed, because a stalled disk may have caused it.
     pub(crate) fn open_suspect(&mut self) -> Result<S, StateError> {
         let number = self.place.current().map_err(StateError::io("found"))?;
         match fs::remove_file(self.place.directory(number).join(SUSPECT)) {
@@ -140,7 +138,7 @@ impl<S: StateStore> Place<S> {
         numbers_in(&self.state())
     }
 
-    /// The number of the current state, or of the first.
+    /// The number of the current state store, or the number for a new one.
     fn current(&self) -> io::Result<u64> {
         match self.numbers()?.current() {
             Some(number) => Ok(number),
@@ -148,7 +146,7 @@ impl<S: StateStore> Place<S> {
         }
     }
 
-    /// The greatest number that a state had which was set aside.
+    /// The greatest number of a state store that was set aside.
     fn greatest_set_aside(&self) -> io::Result<u64> {
         let set_aside = set_aside_count(&self.data)?;
         let mut greatest = set_aside;
@@ -159,7 +157,7 @@ impl<S: StateStore> Place<S> {
         Ok(greatest)
     }
 
-    /// Creates the directory so that it outlasts a power cut.
+    /// Creates the directory durably.
     fn create(&self, dir: &Path) -> io::Result<()> {
         private_directory().recursive(true).create(dir)?;
         for dir in [dir, &self.state(), &self.data] {
@@ -189,7 +187,7 @@ impl<S: StateStore> Place<S> {
     fn begin_next(&self) -> io::Result<u64> {
         let _marking = self.marking.lock();
         let number = self.current()? + 1;
-        // Before the directory: at no moment may it be taken for the current state.
+        // The marker is created first, so that the directory is never mistaken for the current state store.
         private_directory().recursive(true).create(self.state())?;
         private_file().create(true).truncate(false).open(self.marker(number))?;
         self.sync()?;
@@ -204,11 +202,11 @@ impl<S: StateStore> Place<S> {
         self.sync()
     }
 
-    /// Removes what is not yet the current state.
+    /// Removes the state stores that are not yet current.
     fn remove_joining(&self) -> io::Result<()> {
         for number in self.numbers()?.joining {
             remove_directory(&self.directory(number))?;
-            // What is left of the directory, should the power go, is still marked.
+            // After a power failure, the remains of the directory must still be marked.
             self.sync()?;
             fs::remove_file(self.marker(number))?;
             self.sync()?;
@@ -228,7 +226,7 @@ impl<S: StateStore> Place<S> {
     }
 }
 
-/// The numbers of states.
+/// The numbers of state stores.
 #[derive(Default)]
 struct Numbers {
     directories: BTreeSet<u64>,
@@ -242,7 +240,7 @@ impl Numbers {
     }
 }
 
-/// What is in a directory of states, which need not exist.
+/// The numbers in a directory of state stores, which need not exist.
 fn numbers_in(dir: &Path) -> io::Result<Numbers> {
     let mut numbers = Numbers::default();
     let entries = match fs::read_dir(dir) {
@@ -328,7 +326,7 @@ impl<S: StateStore> StateOpener for StateDirectory<S> {
         &self,
         read: impl FnOnce() -> Result<T, StateError> + Send + 'static,
     ) -> Result<T, StateError> {
-        // A read goes over all records; an open only over an index.
+        // A read scans all records, whereas an open reads only an index.
         watched(self.place.patience.saturating_mul(10), read).map_err(|error| {
             // The backend's own watchdog may have found the read in an endless loop.
             let current = self.place.current().ok().filter(|_| matches!(error, StateError::Hung(_)));
@@ -337,7 +335,7 @@ impl<S: StateStore> StateOpener for StateDirectory<S> {
     }
 }
 
-/// Notes that the state in `dir` was met damaged: the next open refuses it, and it is rebuilt.
+/// Marks the state store in `dir` as damaged. The next open rejects it, and it is rebuilt.
 pub(super) fn suspect(dir: &Path, why: &str) {
     let noted = fs::write(dir.join(SUSPECT), why).and_then(|()| File::open(dir)?.sync_all());
     if let Err(error) = noted {
@@ -349,11 +347,11 @@ fn suspicion(dir: &Path) -> Option<String> {
     fs::read(dir.join(SUSPECT)).ok().map(|why| String::from_utf8_lossy(&why).into_owned())
 }
 
-/// Runs `work` on a thread of its own, and gives it up when it panics or takes longer than `patience`.
+/// Runs `work` on its own thread, and abandons it if it panics or takes longer than `timeout`.
 ///
 /// # Errors
-/// Those of `work`, [`StateError::Panicked`] and [`StateError::Hung`]; after the latter the thread
-/// is left behind, since there is no way to end it, and what it returns is dropped.
+/// The errors of `work`, [`StateError::Panicked`] and [`StateError::Hung`]. After a timeout the thread keeps running,
+/// because it cannot be cancelled, and its result is dropped.
 pub fn watched<T: Send + 'static>(
     patience: Duration,
     work: impl FnOnce() -> Result<T, StateError> + Send + 'static,
@@ -409,13 +407,12 @@ fn wait<T>(outcome: &Receiver<Result<T, StateError>>, timeout: Duration) -> Opti
     }
 }
 
-/// Turns a panic of `work` into an error. The caller sees to it that nothing is used again that a
-/// panic may have left half changed.
+/// Turns a panic of `work` into an error. The caller must not reuse anything that a panic may have left half changed.
 pub(super) fn caught<T>(work: impl FnOnce() -> Result<T, StateError>) -> Result<T, StateError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(StateError::Panicked(panic_message(&*panic))))
 }
 
-/// What a panic said.
+/// The message of a panic.
 pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().copied().or_else(|| panic.downcast_ref::<String>().map(String::as_str));
     text.unwrap_or("without a message").chars().take(400).collect()

@@ -12,7 +12,7 @@ use super::sled::SledState;
 use super::{BatchEntry, Checkpoint, ScanBudget, ScanPage, ScanRange, StateError, StateStore, WeightVisitor};
 use crate::files::exists;
 
-/// What keeps a state on a disk.
+/// The storage engine of a state store on disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
@@ -25,7 +25,7 @@ pub enum StateBackend {
 }
 
 impl StateBackend {
-    /// Whether this build has it.
+    /// Whether this build includes the backend.
     pub const fn is_built(self) -> bool {
         match self {
             Self::Sled => true,
@@ -33,7 +33,8 @@ impl StateBackend {
         }
     }
 
-    /// What made the state in `dir`, by a directory that only it has; `None` when there is no state yet.
+    /// The backend of the state store in `dir`, recognized by a subdirectory that only it creates; `None` if there is
+    /// no state store yet.
     pub(super) fn of(dir: &Path) -> io::Result<Option<Self>> {
         for (backend, mark) in [(Self::Sled, "slabs"), (Self::Sled, "metadata"), (Self::Fjall, "keyspaces")] {
             if exists(&dir.join(mark))? {
@@ -53,11 +54,11 @@ impl fmt::Display for StateBackend {
     }
 }
 
-/// How a state on a disk is kept.
+/// The settings of a state store on disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateConfig {
-    /// What the state is kept in: a new one is made in it, and one that is in another is refused. `None` takes what is
-    /// there, and makes a new one in sled. Default `None`.
+    /// The required backend. A new state store uses it, and one with another backend is rejected. `None` accepts an
+    /// existing backend, and uses sled for a new state store. Default `None`.
     pub backend: Option<StateBackend>,
     /// Bytes of records that the backend keeps in memory. Default 128 MiB.
     pub cache_bytes: usize,
@@ -74,15 +75,15 @@ impl Default for StateConfig {
     }
 }
 
-/// A [`StateStore`] on a disk, in the backend that it was made in.
+/// A [`StateStore`] on disk, with the backend that it was created with.
 pub struct DiskState(Box<dyn StateStore>);
 
 impl DiskState {
-    /// Opens or creates the state in `dir`. May hang or panic on a damaged directory: see
+    /// Opens or creates the state store in `dir`. May hang or panic on a damaged directory: see
     /// [`StateDirectory`](super::StateDirectory), which guards against it.
     ///
     /// # Errors
-    /// When the backend refuses the directory, is not in this build, or is not the one that is asked for.
+    /// If the backend rejects the directory, is not in this build, or is not the configured one.
     pub fn open(dir: &Path, config: &StateConfig) -> Result<Self, StateError> {
         let backend = StateBackend::of(dir).map_err(StateError::io("found"))?.or(config.backend).unwrap_or_default();
         if backend.is_built()

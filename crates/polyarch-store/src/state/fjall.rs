@@ -1,23 +1,25 @@
-//! The state in fjall 3.
+//! The state store backend for fjall 3.
 //!
-//! Layout: one keyspace. The checkpoint's metadata is under the key `z`, so that both come and go in one. Behind the
-//! records, so that tables of records that come in order, as in a join, overlap there alone.
+//! Layout: one keyspace. The checkpoint's metadata is under the key `z`, so that it is written atomically with the
+//! records. It sorts after them, so that tables of records that arrive in order, as in a snapshot merge, overlap only
+//! at that key.
 //!
-//! What one has to know about this fjall, read from its source:
+//! Relevant behaviour of this version, from its source:
 //!
-//! - It writes to a journal and to memory first, and sorts later; its persist modes say how far that journal is synced. A
-//!   checkpoint is sorted, and the log is its journal: so it is *ingested*. Its tables are written and synced, then a
-//!   manifest that names them, and one rename, synced too, makes that the current one. So a crash leaves all of a batch
-//!   or nothing, and what [`apply_sorted`](StateStore::apply_sorted) has returned from outlasts a power cut: a
-//!   [`flush`](StateStore::flush) finds nothing to do. (Rejected: its batches. They write everything twice, and take
-//!   memory for all that is not in tables yet.)
-//! - Its workers compact tables in the background. One that finds no room, or damage, ends, and says why to nobody. So it
-//!   has none here, and who writes a checkpoint compacts before it, if the disk has room for that.
-//! - A failed compaction, or ingestion, may have made a manifest the current one that fjall does not know of: after an
-//!   error nothing is written any more. The next open removes what it left.
+//! - fjall normally writes to a journal and to memory, and sorts later. Its persist modes control how that journal is
+//!   synced. A checkpoint is already sorted, and the log is its journal, so it is *ingested*: its tables are written
+//!   and synced, then a manifest that lists them, and one synced rename makes that manifest current. A crash therefore
+//!   leaves all of a batch or none of it. A batch is durable when [`apply_sorted`](StateStore::apply_sorted) returns,
+//!   and [`flush`](StateStore::flush) has nothing to do. (Rejected: fjall's batches. They write everything twice, and
+//!   use memory for all data that is not in tables yet.)
+//! - Its workers compact tables in the background. A worker that finds a full disk or damage exits without reporting
+//!   it. This backend therefore has no workers, and compacts before each checkpoint if there is enough disk space.
+//! - A failed compaction or ingestion may have installed a manifest that fjall does not know of, so nothing is written
+//!   after an error. The next open removes the leftover files.
 //! - Reads wait while a manifest is synced, once for each ingestion and compaction.
-//! - All blocks have checksums that are compared. The manifest has one that is not; without the journal's file older values
-//!   are taken for newer; and a tree without a manifest is removed: hence [`check_files`].
+//! - The checksums of all blocks are verified, but that of the manifest is not. Without the journal's file, older
+//!   values are mistaken for newer ones, and a tree without a manifest is removed. [`check_files`] guards against
+//!   these.
 
 use std::error::Error;
 use std::fs::{self, File};
@@ -46,7 +48,7 @@ use crate::host::{HostFault, descriptor_limit};
 /// Files of tables that are kept open: at least what fjall requires, and otherwise at most a quarter of the process's limit.
 const OPEN_FILES_MIN: usize = 10;
 const OPEN_FILES_MAX: usize = 256;
-/// What a batch may write beside records: metadata, indexes and filters.
+/// The disk space that a batch can need in addition to its records: metadata, indexes and filters.
 const FLUSH_BYTES: u64 = 8 << 20;
 /// The size of the largest tables.
 const TABLE_BYTES_MAX: u64 = 64 << 20;
@@ -54,14 +56,15 @@ const TABLE_BYTES_MAX: u64 = 64 << 20;
 /// Smaller tables grow with the state store, so that it has about this many. fjall skips a compaction that would rewrite
 /// more than 50 times the table size.
 const SMALL_TABLES_MAX: u64 = 32;
-/// Compactions before each batch, at most. Its records go down a level with each, and there are three levels from some
-/// 3 GB on, four from 30 GB. One that finds nothing to do costs nothing.
+/// The most compactions before each batch. Each moves the batch's records down one level. There are three levels from
+/// about 3 GB on, and four from 30 GB. A compaction with nothing to do costs nothing.
 const COMPACTIONS_MAX: usize = 4;
-/// Tables of the next level that a compaction writes anew, at most: a level has ten times as many as the one above it.
+/// The most tables of the next level that a compaction rewrites. A level has ten times as many as the one above it.
 const OVERLAPPING_TABLES: u64 = 16;
-/// Tables that may wait until the disk has room to compact them. A read looks into each, and a manifest counts 255 at most.
+/// The most tables that can wait for the disk space to compact them. A read looks into each, and a manifest can list at
+/// most 255.
 const WAITING_TABLES_MAX: usize = 64;
-/// A key of fjall's has at most 65,535 bytes, the prefix included.
+/// A key in fjall has at most 65,535 bytes, the prefix included.
 const LAYOUT: Layout = Layout { key_bytes_max: u16::MAX as usize - 1 };
 const METADATA_KEY: &[u8] = b"z";
 /// fjall's files and directories.
@@ -71,7 +74,7 @@ const TREES: &str = "keyspaces";
 
 /// A [`StateStore`] in fjall.
 pub(super) struct FjallState {
-    // Taken by the drop alone.
+    // `None` only during the drop.
     handles: Option<Handles>,
     health: Health,
     memtable_bytes: u64,
@@ -85,7 +88,7 @@ struct Handles {
 }
 
 impl FjallState {
-    /// Opens or creates the state in `dir`. May panic on a damaged directory.
+    /// Opens or creates the state store in `dir`. May panic on a damaged directory.
     pub(super) fn open(dir: &Path, config: &StateConfig) -> Result<Self, StateError> {
         check_files(dir)?;
         let database = Database::builder(dir)
@@ -95,20 +98,20 @@ impl FjallState {
             .open()
             .map_err(failed("opened"))?;
         let records = database.keyspace("records", options).map_err(failed("opened"))?;
-        // fjall does not sync what names its trees, and nothing of what is written next may go with that.
+        // fjall does not sync the directory of its trees. Later writes would be lost with its entries.
         sync(&dir.join(TREES))?;
         let handles = Handles { records, _database: database, directory: Directory::unopened(dir) };
         Ok(Self { handles: Some(handles), health: Health::of(dir), memtable_bytes: config.memtable_bytes })
     }
 
-    /// A panic ends the use of this state; damage is noted for the next open.
+    /// A panic disables this state store. Damage is recorded for the next open.
     fn read<T>(&self, work: impl FnOnce(&Handles) -> Result<T, StateError>) -> Result<T, StateError> {
         self.health.check_read()?;
         let handles = self.handles.as_ref().expect("only the drop takes them");
         caught(|| work(handles)).inspect_err(|error| self.health.note(error))
     }
 
-    /// Writes; after a failure never again.
+    /// Writes, unless the state store has failed.
     fn write(&self, work: impl FnOnce(&Handles) -> Result<(), StateError>) -> Result<(), StateError> {
         self.health.check_write()?;
         self.read(work)
@@ -120,13 +123,13 @@ impl Handles {
         self.records.get(key).map_err(failed("read"))
     }
 
-    /// What lies where records do, from the start of a range on.
+    /// The stored entries of records, from the start of a range on.
     fn entries(&self, range: &ScanRange) -> impl Iterator<Item = Result<fjall::KvPair, StateError>> {
         let entries = self.records.range(LAYOUT.first(range)..vec![RECORD_PREFIX + 1]);
         entries.map(|entry| entry.into_inner().map_err(failed("read")))
     }
 
-    /// Whether a compaction finds room, and as much again for what the log takes meanwhile.
+    /// Whether there is disk space for a compaction, and as much again for concurrent writes to the log.
     fn has_room_to_compact(&self) -> bool {
         let tables = self.records.l0_table_count() as u64 + OVERLAPPING_TABLES;
         let bytes = self.records.disk_space().min(tables * TABLE_BYTES_MAX);
@@ -139,7 +142,7 @@ impl Handles {
         let table_bytes = (2 * memtable_bytes).max(self.records.disk_space() / SMALL_TABLES_MAX).min(TABLE_BYTES_MAX);
         let strategy = Arc::new(Leveled::default().with_table_target_size(table_bytes));
         for _ in 0..COMPACTIONS_MAX {
-            // Readers want the newest value only, and keep the tables that they began with.
+            // Readers need the newest value only, and keep the tables that they began with.
             let compacted = self.records.tree.compact(strategy.clone(), SeqNo::MAX);
             compacted.map_err(|error| failed("compacted")(error.into()))?;
         }
@@ -186,7 +189,7 @@ impl StateStore for FjallState {
         let (has_room, waiting) =
             self.read(|handles| Ok((handles.has_room_to_compact(), handles.records.l0_table_count())))?;
         if !has_room && waiting > WAITING_TABLES_MAX {
-            // Nothing failed: with room it goes on.
+            // The state store has not failed, and continues once there is space.
             let why = format!("not enough disk space to compact {waiting} of its tables");
             return Err(StateError::io("written")(io::Error::new(io::ErrorKind::StorageFull, why)));
         }
@@ -239,18 +242,18 @@ fn options() -> KeyspaceCreateOptions {
         .filter_block_partitioning_policy(PartitioningPolicy::all(true))
 }
 
-/// Looks at what fjall takes on trust or would remove. What a kill left in the page cache is synced before fjall removes
-/// what it replaced.
+/// Checks the files that fjall would trust or remove. Data that a killed process left in the page cache is synced
+/// before fjall removes the files that it replaced.
 fn check_files(dir: &Path) -> Result<(), StateError> {
     let trees = entries(&dir.join(TREES))?;
     if trees.is_empty() {
-        // Its making was cut short, if it was ever begun: fjall begins anew only where these are not.
+        // Creation never began or was interrupted. fjall starts again only if these files do not exist.
         return [VERSION_FILE, JOURNAL].iter().try_for_each(|name| match fs::remove_file(dir.join(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(StateError::io("recreated")(error)),
             _ => Ok(()),
         });
     }
-    // The first tree says which others there are.
+    // The first tree lists the others.
     let first_manifest = format!("{TREES}/0/current");
     let holds_tables = trees.iter().map(|tree| has_tables(tree)).collect::<Result<Vec<_>, _>>()?.contains(&true);
     for name in [VERSION_FILE, JOURNAL].into_iter().chain(holds_tables.then_some(first_manifest.as_str())) {
@@ -283,7 +286,7 @@ fn has_tables(tree: &Path) -> Result<bool, StateError> {
     Ok(!entries(&tree.join("tables"))?.is_empty())
 }
 
-/// What is in a directory, which need not exist.
+/// The entries of a directory, which need not exist.
 fn entries(dir: &Path) -> Result<Vec<PathBuf>, StateError> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -296,7 +299,7 @@ fn sync(dir: &Path) -> Result<(), StateError> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(StateError::io("synced"))
 }
 
-/// An error of fjall's: the system's, where that is at the bottom of it, or else damage.
+/// Converts an error of fjall: to an I/O error if the system caused it, and otherwise to damage.
 fn failed(doing: &'static str) -> impl FnOnce(fjall::Error) -> StateError {
     move |error| {
         if matches!(error, fjall::Error::Locked) {

@@ -6,23 +6,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::StateError;
 use super::directory::{caught, suspect};
 
-/// What went wrong with a state since it was opened, and what follows from it: after a failure it is written no
-/// more, after a panic not even read, and one that was met damaged is not taken at the next open.
+/// The failures of a state store since it was opened. After a failure it rejects writes, and after a panic also reads.
+/// After damage, the next open rejects it.
 pub(super) struct Health {
     dir: PathBuf,
-    // What failed first, a write, a read or a panic.
+    // The first failure: a write, a read or a panic.
     stopped: OnceLock<Stop>,
     panicked: AtomicBool,
 }
 
 struct Stop {
     cause: String,
-    // Whether there was no room on the disk.
+    // Whether the disk was full.
     is_full: bool,
 }
 
 impl Health {
-    /// That of the state which is opened in `dir`.
+    /// The health of the state store that is opened in `dir`.
     pub(super) fn of(dir: &Path) -> Self {
         Self { dir: dir.to_path_buf(), stopped: OnceLock::new(), panicked: AtomicBool::new(false) }
     }
@@ -31,7 +31,7 @@ impl Health {
         self.stopped.get().is_some()
     }
 
-    /// Whether it may be read.
+    /// Checks that the state store can be read.
     pub(super) fn check_read(&self) -> Result<(), StateError> {
         match self.panicked.load(Ordering::Acquire) {
             true => Err(StateError::Panicked("earlier; restart the node".into())),
@@ -39,7 +39,7 @@ impl Health {
         }
     }
 
-    /// Whether it may be written.
+    /// Checks that the state store can be written.
     pub(super) fn check_write(&self) -> Result<(), StateError> {
         match self.stopped.get() {
             Some(Stop { cause, is_full: true }) => Err(StateError::StoppedFull(cause.clone())),
@@ -48,7 +48,8 @@ impl Health {
         }
     }
 
-    /// Takes note of a failure. Damage, and a panic that the host did not cause is taken for that, ends the state's life.
+    /// Records a failure. Damage marks the state store for a rebuild, and a panic that the host did not cause counts as
+    /// damage.
     pub(super) fn note(&self, error: &StateError) {
         let stop = Stop { cause: error.to_string(), is_full: error.is_full() };
         if self.stopped.set(stop).is_ok() {
@@ -62,7 +63,7 @@ impl Health {
         self.panicked.fetch_or(matches!(error, StateError::Panicked(_)), Ordering::AcqRel);
         let is_damage = match error {
             StateError::Damaged(_) | StateError::Panicked(_) => true,
-            // The second is a file that was cut short.
+            // The second kind indicates a truncated file.
             StateError::Io { source, .. } => {
                 matches!(source.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
             }
@@ -73,7 +74,7 @@ impl Health {
         }
     }
 
-    /// Closes what the state is read and written by. A backend that panics over it ends nobody but itself.
+    /// Closes the backend's handles. A panic of the backend is contained.
     pub(super) fn close<T>(&self, handles: T) {
         let closed = caught(|| {
             drop(handles);

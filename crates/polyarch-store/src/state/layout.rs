@@ -1,8 +1,8 @@
-//! How records lie in a backend on disk, whichever orders them: a record's key is `r` and the bytes of its
-//! [`RecordKey`], its value a version byte (1) and the record in postcard.
+//! The layout of records in every on-disk backend. A record's key is `r` followed by the bytes of its [`RecordKey`].
+//! Its value is a version byte (1) followed by the record in postcard.
 //!
-//! Those with keys that are too long for the backend lie together in a *bundle*, under as much of their keys as fits.
-//! `bundle.rs` has its form.
+//! Records whose keys are too long for the backend are stored together in a *bundle*, under the longest key prefix that
+//! fits. `bundle.rs` has the format.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,18 +15,18 @@ use serde::{Deserialize, Serialize};
 use super::bundle::{Packer, Unpacked};
 use super::{BatchEntry, BatchRecord, ScanBudget, ScanPage, ScanRange, StateError, WeightVisitor};
 
-/// Sets the keys of records apart from that of the metadata.
+/// Distinguishes the keys of records from the key of the metadata.
 pub(super) const RECORD_PREFIX: u8 = b'r';
 pub(super) const VERSION: u8 = 1;
 
-/// Where records lie in a backend.
+/// The mapping of records to a backend's keys and values.
 pub(super) struct Layout {
-    /// How many bytes of a record's key fit into one of the backend's.
+    /// The most bytes of a record's key that fit in a backend key.
     pub(super) key_bytes_max: usize,
 }
 
 impl Layout {
-    /// A record's key in two: under what it lies, and the rest if it lies there in a bundle.
+    /// Splits a record's key into the part that is in the backend key and, for a record in a bundle, the suffix.
     fn parted<'a>(&self, key: &'a RecordKey) -> (&'a [u8], Option<&'a [u8]>) {
         let bytes = key.as_bytes();
         match bytes.split_at_checked(self.key_bytes_max) {
@@ -35,12 +35,12 @@ impl Layout {
         }
     }
 
-    /// The key in the backend under which a record lies.
+    /// The backend key under which a record is stored.
     pub(super) fn place(&self, key: &RecordKey) -> Vec<u8> {
         place(self.parted(key).0)
     }
 
-    /// The record, if it is in what lies at its place.
+    /// The record, if the value under its backend key contains it.
     pub(super) fn record(&self, key: &RecordKey, value: &[u8]) -> Result<Option<Record>, StateError> {
         match self.parted(key).1 {
             None => decode_record(key, value).map(Some),
@@ -48,8 +48,8 @@ impl Layout {
         }
     }
 
-    /// Calls `write` with what is to lie at each place that a sorted batch changes, in order: nothing where nothing is
-    /// left. `held` gives what lies there now.
+    /// Calls `write` in key order with each backend key that a sorted batch changes and its new value, which is `None`
+    /// if nothing remains. `held` returns the current value.
     pub(super) fn write<V: AsRef<[u8]>>(
         &self,
         mut batch: &[BatchEntry],
@@ -80,7 +80,7 @@ impl Layout {
         Ok(())
     }
 
-    /// Where a scan begins, in order of the backend's keys.
+    /// The backend key at which a scan begins.
     pub(super) fn first(&self, range: &ScanRange) -> Vec<u8> {
         match range.start() {
             Bound::Included(key) | Bound::Excluded(key) => self.place(key),
@@ -88,7 +88,7 @@ impl Layout {
         }
     }
 
-    /// The first records of `range` up to `budget`, out of what lies there from [`Layout::first`] on.
+    /// The first records of `range` up to `budget`, read from the backend's entries from [`Layout::first`] on.
     pub(super) fn scan<K: AsRef<[u8]>, V: AsRef<[u8]>>(
         &self,
         range: &ScanRange,
@@ -106,8 +106,8 @@ impl Layout {
         Ok(found)
     }
 
-    /// [`StateStore::weigh`](super::StateStore::weigh), out of what lies there from [`Layout::first`] on.
-    /// `len`: of the record that a value stands for.
+    /// [`StateStore::weigh`](super::StateStore::weigh) over the backend's entries from [`Layout::first`] on. `len`
+    /// returns the length of the record that a value represents.
     pub(super) fn weigh<K: AsRef<[u8]>, V: AsRef<[u8]>>(
         &self,
         range: &ScanRange,
@@ -121,7 +121,7 @@ impl Layout {
         })
     }
 
-    /// Calls `visit` with each key of `range` and its record, encoded, until it has enough.
+    /// Calls `visit` with each key of `range` and its encoded record, until it breaks.
     fn walk<K: AsRef<[u8]>, V: AsRef<[u8]>>(
         &self,
         range: &ScanRange,
@@ -154,7 +154,7 @@ impl Layout {
     }
 }
 
-/// The key in a backend of what lies under the beginning of a record's key, or under all of it.
+/// The backend key for a record's key or for a prefix of it.
 fn place(head: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(1 + head.len());
     bytes.push(RECORD_PREFIX);
@@ -171,7 +171,8 @@ fn whole_key(head: &RecordKey, rest: &[u8]) -> RecordKey {
     RecordKey::from_bytes([head.as_bytes(), rest].concat()).expect("it is longer than its beginning")
 }
 
-/// A bundle with some of its records changed, if any are left. `head_len`: how much of their keys is not in it.
+/// A bundle with some of its records changed; `None` if none remain. `head_len` is the length of the key prefix that
+/// the bundle does not store.
 fn changed_bundle<'a>(
     held: Option<&[u8]>,
     changes: &[BatchEntry],
@@ -200,14 +201,14 @@ pub(crate) fn encode(value: &impl Serialize, buffer: &mut Vec<u8>) {
     append_encoded(value, buffer);
 }
 
-/// What [`encode`] makes of a record.
+/// The output of [`encode`] for a record.
 fn encoded(record: &Record) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode(record, &mut bytes);
     bytes
 }
 
-/// Reads what [`encode`] wrote; `damaged` makes an error of what is wrong.
+/// Reads what [`encode`] wrote; `damaged` converts a description of a problem into an error.
 pub(crate) fn decode<'a, T: Deserialize<'a>>(
     value: &'a [u8],
     damaged: impl FnOnce(&str) -> StateError,

@@ -12,40 +12,39 @@ use super::{
     Succession, footprint,
 };
 
-/// How many flushed images are kept to roll back to.
+/// The number of flushed images that are kept for rollbacks.
 const FLUSHED_MAX: usize = 4;
 
-/// A state in memory that forgets like a disk: for tests and for the simulator.
+/// An in-memory state store that loses data like a disk, for tests and the simulator.
 ///
-/// Clones are handles of one place; what is in it lives on when all but one are dropped, as files do.
-/// What is not flushed is lost in a [`MemoryState::crash`]. A new one is a handle of whatever state is
-/// current there; one that was opened stays with the state it was opened on when a joined one takes
-/// its place.
+/// Clones are handles to the same storage, whose contents persist like files as long as one handle exists.
+/// [`MemoryState::crash`] loses unflushed data. A new handle refers to whichever state is current. An opened handle
+/// stays with its state when a merged one replaces it.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryState {
     place: Arc<RwLock<Place>>,
     opened: Option<Arc<RwLock<Images>>>,
 }
 
-/// The current state, and the one that may take its place.
+/// The current state and its possible successor.
 #[derive(Debug, Default)]
 struct Place {
     current: Arc<RwLock<Images>>,
     next: Option<Arc<RwLock<Images>>>,
-    // How many more batches, flushes and adoptions succeed.
+    // How many more batches, flushes and installations succeed.
     writes_left: Option<usize>,
 }
 
 /// What a crash does to a [`MemoryState`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rollback {
-    /// All that was flushed stays, and what was applied since is gone.
+    /// Flushed data stays, and later changes are lost.
     Unflushed,
-    /// The state is back at the `n`-th flush before the newest, or as far back as it remembers:
-    /// what sled does when its metadata log is cut.
+    /// The state rolls back to the `n`-th flush before the newest, or to the oldest that is kept. sled does this when
+    /// its metadata log is truncated.
     Flushes(usize),
-    /// Of the records applied since the flush some stay, chosen by the seed, and the metadata is
-    /// that of the flush: a backend whose batch is not atomic.
+    /// The seed selects which unflushed records stay, and the metadata is that of the last flush. This simulates a
+    /// backend whose batches are not atomic.
     Torn(u64),
 }
 
@@ -70,7 +69,7 @@ impl MemoryState {
         Self::default()
     }
 
-    /// Another place that holds the same, as a copied disk does.
+    /// An independent copy, like a copied disk.
     pub fn copy(&self) -> Self {
         let copied = |images: &Arc<RwLock<Images>>| Arc::new(RwLock::new(images.read().clone()));
         let place = self.place.read();
@@ -78,7 +77,7 @@ impl MemoryState {
         Self { place: Arc::new(RwLock::new(Place { current, next, writes_left: None })), opened: None }
     }
 
-    /// Loses what a crash would lose: also a next state that was not adopted.
+    /// Simulates a crash. A successor that was not installed is lost too.
     pub fn crash(&self, keep: Rollback) {
         let place = &mut *self.place.write();
         place.next = None;
@@ -91,8 +90,7 @@ impl MemoryState {
         self.place.read().current.write().damaged = true;
     }
 
-    /// Makes every batch, flush and adoption after the next `writes` of them fail, until the next
-    /// crash.
+    /// Makes every batch, flush and installation after the next `writes` of them fail, until the next crash.
     pub fn fail_after(&self, writes: usize) {
         self.place.write().writes_left = Some(writes);
     }
@@ -107,7 +105,7 @@ impl MemoryState {
         self.len() == 0
     }
 
-    /// Whether there is a next state that was not adopted.
+    /// Whether there is a successor that was not installed.
     pub fn has_next(&self) -> bool {
         self.place.read().next.is_some()
     }
@@ -249,7 +247,7 @@ impl StateStore for MemoryState {
     }
 }
 
-/// Opens one [`MemoryState`] again and again.
+/// Opens one [`MemoryState`] repeatedly.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryOpener {
     state: MemoryState,

@@ -1,12 +1,11 @@
-//! What the log adds up to, behind one narrow trait.
+//! The state store: the result of applying the log, behind one narrow trait.
 //!
-//! A [`StateStore`] is written by checkpoints only, never on the path of an acknowledgement, so it
-//! needs no more than one ordered map that takes a sorted batch whole. With the records of a
-//! checkpoint go its metadata (a [`Checkpoint`]): after a crash a state says by itself which
-//! position of the log it stands at, and replay goes on from there.
+//! Only checkpoints write to a [`StateStore`], never the path of an acknowledgement. It therefore needs only one
+//! ordered map that applies a sorted batch atomically. Each batch includes its metadata (a [`Checkpoint`]), so after a
+//! crash the state store reports its own log position, and replay continues from there.
 //!
-//! **Architecture Invariant:** nothing above this module depends on which backend there is, but for the setting
-//! that names one. That all of them pass one test suite (`tests/it/storage_suite.rs`) keeps the trait honest.
+//! **Architecture Invariant:** nothing above this module depends on the backend, except the setting that selects it.
+//! All backends pass the same test suite (`tests/it/storage_suite.rs`), which checks the trait's contract.
 
 mod bundle;
 mod checkpoint;
@@ -50,15 +49,15 @@ pub use polyarch_protocol::{ScanBudget, ScanPage};
 /// One record of a batch; `None` removes it.
 pub type BatchEntry<'a> = (RecordKey, Option<BatchRecord<'a>>);
 
-/// Is told a key and the bytes under it, and says whether to go on.
+/// Receives a key and the size of its entry, and returns whether to continue.
 pub type WeightVisitor<'a> = dyn FnMut(RecordKey, usize) -> ControlFlow<()> + 'a;
 
-/// A record on its way into a state.
+/// A record to be written to a state store.
 #[derive(Debug, Clone)]
 pub enum BatchRecord<'a> {
-    /// As it is in memory.
+    /// The in-memory form.
     Decoded(Arc<Record>),
-    /// As it lies on a disk, alone or in a bundle: a version byte and the record in postcard.
+    /// The on-disk form, the same alone and in a bundle: a version byte and the record in postcard.
     Encoded(Cow<'a, [u8]>),
 }
 
@@ -68,25 +67,25 @@ impl From<Arc<Record>> for BatchRecord<'_> {
     }
 }
 
-/// Records in order of their keys, and the metadata of the checkpoint they belong to.
+/// Records in key order, and the metadata of their checkpoint.
 ///
-/// One thread writes ([`StateStore::apply_sorted`], then [`StateStore::flush`]); any number read
-/// meanwhile and do not wait for it longer than a part of the batch takes.
+/// One thread writes ([`StateStore::apply_sorted`], then [`StateStore::flush`]). Any number read concurrently, and wait
+/// at most for one part of a batch.
 pub trait StateStore: Send + Sync + 'static {
     /// The record; `None` when there is none.
     ///
     /// # Errors
-    /// When it cannot be read, or what was read is no record.
+    /// If it cannot be read or decoded.
     fn get(&self, key: &RecordKey) -> Result<Option<Record>, StateError>;
 
     /// The first records of `range`, in key order, up to `budget`. No record beyond the budget is decoded.
     ///
     /// # Errors
-    /// When they cannot be read, or what was read is no record.
+    /// If they cannot be read or decoded.
     fn scan(&self, range: &ScanRange, budget: ScanBudget) -> Result<ScanPage<Record>, StateError>;
 
-    /// Calls `visit` with each key of `range`, in order, and about how many bytes key and record have before compression.
-    /// It may read the state meanwhile. Default: decodes each record.
+    /// Calls `visit` in order with each key of `range` and the approximate uncompressed size of the key and record.
+    /// `visit` may read the state store. The default implementation decodes each record.
     ///
     /// # Errors
     /// When they cannot be read.
@@ -96,22 +95,21 @@ pub trait StateStore: Send + Sync + 'static {
         })
     }
 
-    /// Writes a batch, sorted by key without repetitions, and the metadata that goes with it. What
-    /// a crash leaves is all of it or nothing, and after [`StateStore::flush`] all of it. A reader
-    /// may see it half done: the caller covers its keys until it is, but for what the ledger forgets.
+    /// Writes a batch that is sorted by key without duplicates, together with its metadata. A crash leaves all of it or
+    /// none, and all of it after [`StateStore::flush`]. A reader can see it partly applied, so the caller hides its
+    /// keys until it is complete, except for pruned ledger entries.
     ///
     /// # Errors
-    /// When the backend fails. The state is then what it was or is not to be written any more.
+    /// If the backend fails. The state store is then unchanged, or must not be written again.
     fn apply_sorted(&self, batch: Vec<BatchEntry>, checkpoint: &Checkpoint) -> Result<(), StateError>;
 
-    /// Returns when all that was applied outlasts a power cut.
+    /// Makes all applied batches durable.
     ///
     /// # Errors
-    /// When the backend fails; it is not to be written any more, since a failed sync may not be
-    /// tried again.
+    /// If the backend fails. The state store must not be written again, because a failed sync cannot be retried.
     fn flush(&self) -> Result<(), StateError>;
 
-    /// The metadata of the newest batch applied; `None` in a state that never took one.
+    /// The metadata of the newest applied batch; `None` if there was none.
     ///
     /// # Errors
     /// When it cannot be read.
@@ -120,92 +118,91 @@ pub trait StateStore: Send + Sync + 'static {
     /// Bytes on disk, or in memory for a backend without a disk.
     ///
     /// # Errors
-    /// When they cannot be counted.
+    /// When they cannot be determined.
     fn size(&self) -> Result<u64, StateError>;
 
-    /// How many records or bundles it may write anew where one of them changes. Default 0: no others.
+    /// How many records or bundles the backend may rewrite when one of them changes. Default 0: no others.
     fn leaf_len(&self) -> usize {
         0
     }
 
-    /// Bytes of the disk that a batch and its flush may take beside its records. Default 0.
+    /// The disk space that a batch and its flush can need in addition to the records. Default 0.
     fn flush_bytes(&self) -> u64 {
         0
     }
 
-    /// Why it takes no more batches until it is opened anew, once that is so. Default: it never is.
+    /// Why the state store rejects batches until it is reopened, if it does. Default: `None`.
     fn failure(&self) -> Option<StateError> {
         None
     }
 
-    /// Whether a crash leaves all of a batch or nothing. Of a state that does not promise it, the
-    /// records may be newer than the metadata: the digest is counted anew at every open, and replay writes the ledger's
-    /// open entry of each record anew that it changes. Of what it settles over newer records the ledger has the GTIDs alone.
+    /// Whether a crash leaves all of a batch or none of it. Without that guarantee, the records can be newer than the
+    /// metadata. Every open then recomputes the digest, and replay rewrites the open ledger entry of each record that
+    /// it changes. For conflicts that replay resolves over newer records, the ledger has only the GTIDs.
     fn is_atomic(&self) -> bool {
         true
     }
 }
 
-/// The place of a state, in which the next one may be made while the current one is in use: that of
-/// a join. There is one next at most.
+/// The location of a state store, in which a snapshot merge can build a successor while the current one is in use.
+/// There is at most one successor.
 ///
-/// At any moment a crash leaves the current one or, once it is adopted, the next: an open removes
-/// what is neither.
+/// A crash at any moment leaves the current state store or, once it is installed, the successor. An open removes all
+/// others.
 pub trait Succession<S>: Send + Sync {
-    /// Begins an empty next state. One that was begun before and not adopted is removed; nobody may
-    /// have it open.
+    /// Creates an empty successor. An earlier successor that was not installed is removed, and must not be open.
     ///
     /// # Errors
-    /// When it cannot be made. The current one is as it was in every case.
+    /// If it cannot be created. The current state store is never affected.
     fn begin(&self) -> Result<S, StateError>;
 
-    /// Makes the next state the current one, in one durable step. The state that was current stays
-    /// where it is until [`Succession::remove_previous`].
+    /// Installs the successor as the current state store in one durable step. The previous one stays until
+    /// [`Succession::remove_previous`].
     ///
     /// # Errors
-    /// When the step failed: which of the two an open finds is then unknown.
+    /// If the step failed. It is then unknown which of the two an open finds.
     fn adopt(&self) -> Result<(), StateError>;
 
-    /// Removes the next state. Nobody may have it open.
+    /// Removes the successor, which must not be open.
     ///
     /// # Errors
-    /// When it cannot be removed; the next open, or the next [`Succession::begin`], does.
+    /// If it cannot be removed. The next open or [`Succession::begin`] removes it.
     fn abandon(&self) -> Result<(), StateError>;
 
-    /// Removes states that were current before. Nobody may have them open.
+    /// Removes the previous state stores, which must not be open.
     ///
     /// # Errors
-    /// When they cannot be removed; the next open does.
+    /// If they cannot be removed. The next open removes them.
     fn remove_previous(&self) -> Result<(), StateError>;
 }
 
-/// Opens a [`StateStore`], and puts one out of the way that is of no use.
+/// Opens a [`StateStore`], and sets aside an unusable one.
 pub trait StateOpener {
-    /// What it opens.
+    /// The type of state store.
     type State: StateStore;
 
-    /// Opens the state, an empty one when there is none.
+    /// Opens the state store, or creates an empty one if there is none.
     ///
     /// # Errors
     /// When it is damaged, unreadable, or does not open in time.
     fn open(&mut self) -> Result<Self::State, StateError>;
 
-    /// Puts the state out of the way, so that the next [`StateOpener::open`] begins an empty one,
-    /// and says where it is now.
+    /// Sets the state store aside, so that the next [`StateOpener::open`] creates an empty one. Returns its new
+    /// location.
     ///
     /// # Errors
-    /// When it cannot be moved; it is then where it was.
+    /// If it cannot be moved. It then stays in place.
     fn set_aside(&mut self) -> Result<String, StateError>;
 
-    /// How the state it opens can get a successor. Without one no snapshot can be joined.
+    /// The means to give the state store a successor, which a snapshot merge requires.
     fn succession(&self) -> Arc<dyn Succession<Self::State>> {
         Arc::new(NoSuccession)
     }
 
-    /// Runs a long read of a state that may be damaged, as guarded as [`StateOpener::open`] is.
+    /// Runs a long read of a possibly damaged state store, with the same guards as [`StateOpener::open`].
     ///
     /// # Errors
-    /// Those of `read`, and that it panicked or did not end in time.
+    /// The errors of `read`, and a panic or timeout.
     fn guarded<T: Send + 'static>(
         &self,
         read: impl FnOnce() -> Result<T, StateError> + Send + 'static,
@@ -214,7 +211,7 @@ pub trait StateOpener {
     }
 }
 
-/// The succession of a state that can have none.
+/// The succession of a state store that supports no successor.
 struct NoSuccession;
 
 impl<S> Succession<S> for NoSuccession {
@@ -235,54 +232,53 @@ impl<S> Succession<S> for NoSuccession {
     }
 }
 
-/// Why a state cannot be used. The log still has whatever the state should hold beyond its newest
-/// checkpoint.
+/// Why a state store cannot be used. The log still has all changes after its newest checkpoint.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StateError {
-    /// The disk does not answer, or the backend found what it read damaged.
+    /// An I/O error occurred, or the backend read damaged data.
     #[error("the state store cannot be {doing}: {source}")]
     Io {
-        /// What was tried: "read", "written".
+        /// The operation that failed: "read", "written".
         doing: &'static str,
-        /// What the backend said.
+        /// The backend's error.
         source: io::Error,
     },
-    /// What was read is not what was written.
+    /// The stored data is damaged.
     #[error("the state store is damaged: {0}")]
     Damaged(String),
-    /// Written by a newer version: upgrade this node. The state is as it was.
+    /// Written by a newer version: upgrade this node. The state store is unchanged.
     #[error(
         "the state store contains a value of format version {0}, which this version of polyarch does not support; \
          upgrade this node"
     )]
     Version(u8),
-    /// It was made in another backend than the configuration asks for. The state is as it was.
+    /// The state store was created with a different backend than the configured one. It is unchanged.
     #[error(
         "the state store uses {found}, but the configuration specifies {wanted}. Nothing was changed. Remove the \
          setting, set `storage.state_backend = \"{found}\"`, or run `polyarch storage convert --to {wanted}`"
     )]
     OtherBackend {
-        /// What it was made in.
+        /// The backend that it was created with.
         found: StateBackend,
-        /// What is asked for.
+        /// The configured backend.
         wanted: StateBackend,
     },
-    /// This program was built without the backend. The state is as it was.
+    /// This binary was built without the backend. The state store is unchanged.
     #[error("the state store uses {0}, which this binary was built without; use a binary built with `--features {0}`")]
     NotBuilt(StateBackend),
     /// The backend panicked. It is not used any more in this process.
     #[error("the state store's backend panicked: {0}")]
     Panicked(String),
-    /// The backend did not come back. A thread of it may be left running until the process ends.
+    /// The backend timed out. One of its threads may keep running until the process ends.
     #[error("the state store did not respond within {}", seconds(*.0))]
     Hung(Duration),
-    /// It failed before, with what is said here: it takes no more writes, and what it reads from the
-    /// disk may fail too. The log has what is missing.
+    /// The state store failed earlier with this message. It accepts no more writes, and reads from disk can fail too.
+    /// The log has the missing data.
     #[error("the state store accepts no more writes because it failed ({0}); check the disk and restart the node")]
     Stopped(String),
-    /// It found the disk full before, with what is said here: it takes no more writes, and what it reads
-    /// from the disk may fail too. The log has what is missing.
+    /// The state store ran out of disk space earlier with this message. It accepts no more writes, and reads from disk
+    /// can fail too. The log has the missing data.
     #[error(
         "the state store accepts no more writes because the disk was full ({0}); free disk space and restart the node"
     )]
@@ -290,7 +286,7 @@ pub enum StateError {
 }
 
 impl StateError {
-    /// Whether there was no room on the disk.
+    /// Whether the disk was full.
     pub fn is_full(&self) -> bool {
         match self {
             Self::Io { source, .. } => is_full(source),
@@ -319,23 +315,23 @@ fn seconds(duration: Duration) -> String {
     format!("{} s", duration.as_secs_f32())
 }
 
-/// Which records a scan visits: all from a point on whose keys begin with a prefix.
+/// The records that a scan visits: all from a start key on whose keys begin with a prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScanRange {
     start: Bound<RecordKey>,
-    // Of whole record keys; empty, or a keyspace's 18 bytes and more.
+    // A prefix of entire record keys: empty, or at least the 18 bytes of a keyspace.
     prefix: Bytes,
-    /// The first part of the ledger that it does not have.
+    /// The first ledger keyspace that the range excludes.
     end: Option<KeyspaceId>,
 }
 
 impl ScanRange {
-    /// All records of all keyspaces: what members hold alike.
+    /// All records of all keyspaces, which is the replicated data.
     pub fn everything() -> Self {
         Self { start: Bound::Unbounded, prefix: Bytes::new(), end: Some(KeyspaceId::OPEN) }
     }
 
-    /// The same, and behind it this node's conflict ledger.
+    /// All records, followed by this node's conflict ledger.
     pub fn with_ledger() -> Self {
         Self { end: None, ..Self::everything() }
     }
@@ -355,17 +351,17 @@ impl ScanRange {
         }
     }
 
-    /// The ledger's entries of settled conflicts, which lie behind all else; in a state, the runs that have them.
+    /// The ledger's resolved entries, which sort after everything else. In a state store, the runs that contain them.
     pub fn settled() -> Self {
         Self::prefix(KeyspaceId::SETTLED, b"")
     }
 
-    /// The part from `key` on, with it.
+    /// The part from `key` on, inclusive.
     pub fn from(self, key: RecordKey) -> Self {
         self.starting(Bound::Included(key))
     }
 
-    /// The part behind `key`, without it.
+    /// The part after `key`, exclusive.
     pub fn after(self, key: RecordKey) -> Self {
         self.starting(Bound::Excluded(key))
     }
@@ -375,17 +371,17 @@ impl ScanRange {
         Self { end: self.end.or(Some(KeyspaceId::SETTLED)), ..self }
     }
 
-    /// Whether it may have keys of this keyspace.
+    /// Whether the range can contain keys of this keyspace.
     pub(crate) fn reaches_into(&self, keyspace: KeyspaceId) -> bool {
         self.reaches_some(&keyspace.to_bytes()) && self.end.is_none_or(|end| keyspace.to_bytes() < end.to_bytes())
     }
 
-    /// Where it starts.
+    /// The start of the range.
     pub fn start(&self) -> Bound<&RecordKey> {
         self.start.as_ref()
     }
 
-    /// Whether `key` lies before the start.
+    /// Whether `key` is before the start.
     pub(crate) fn starts_behind(&self, key: &RecordKey) -> bool {
         match &self.start {
             Bound::Included(start) => key < start,
@@ -399,22 +395,22 @@ impl ScanRange {
         key.starts_with(&self.prefix) && self.end.is_none_or(|end| key < end.to_bytes().as_slice())
     }
 
-    /// Whether `key` lies behind its end, with all that begin so.
+    /// Whether `key` and all keys with that prefix are after the end.
     pub(crate) fn ends_before(&self, key: &RecordKey) -> bool {
         !self.starts_behind(key) && !self.reaches(key.as_bytes())
     }
 
-    /// Whether it may have keys that begin so, and do not lie before the start.
+    /// Whether the range can contain keys with this prefix, if they are not before the start.
     pub(crate) fn reaches_some(&self, beginning: &[u8]) -> bool {
         self.reaches(beginning) || self.prefix.starts_with(beginning)
     }
 
-    /// Whether it has keys of this keyspace alone.
+    /// Whether the range contains only keys of this keyspace.
     pub(crate) fn is_within(&self, keyspace: KeyspaceId) -> bool {
         RecordKey::from_bytes(&self.prefix).is_some_and(|first| first.keyspace() == keyspace)
     }
 
-    /// Those of some keys that are in it, in order.
+    /// The keys of a set that are in the range, in order.
     pub(crate) fn of<'a>(&self, keys: &'a BTreeSet<RecordKey>) -> impl Iterator<Item = &'a RecordKey> {
         let from = keys.range::<RecordKey, _>((self.start(), Bound::Unbounded));
         from.take_while(|key| self.reaches(key.as_bytes()))
@@ -435,10 +431,10 @@ impl ScanRange {
     }
 }
 
-/// Counts the digest of all records of a state anew. Records are read a page at a time.
+/// Recomputes the digest of all records of a state store. Records are read a page at a time.
 ///
 /// # Errors
-/// When the state cannot be read.
+/// When the state store cannot be read.
 pub fn count_digest(state: &impl StateStore) -> Result<Digest, StateError> {
     let mut digest = Digest::default();
     for_each_record(state, |key, record| {
@@ -449,10 +445,10 @@ pub fn count_digest(state: &impl StateStore) -> Result<Digest, StateError> {
     Ok(digest)
 }
 
-/// Calls `visit` for every record of a state, in order of keys.
+/// Calls `visit` for every record of a state store, in key order.
 ///
 /// # Errors
-/// When the state cannot be read.
+/// When the state store cannot be read.
 pub fn for_each_record(state: &impl StateStore, mut visit: impl FnMut(&RecordKey, &Record)) -> Result<(), StateError> {
     for_each_of(state, ScanRange::everything(), |key, record| {
         visit(key, record);

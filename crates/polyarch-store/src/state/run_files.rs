@@ -1,18 +1,19 @@
-//! Long runs of the conflict ledger, in files beside sled, which has a pointer to each (as in WiscKey, Lu et al. 2016).
+//! Separate files for long runs of the conflict ledger. sled stores a pointer to each run (as in WiscKey, Lu et al.
+//! 2016).
 //!
-//! To take in one value sled compresses and writes a hundred others anew, and it keeps all of them in memory. For runs, which
-//! are never changed and hardly ever read, that was nearly half of what the ledger cost.
+//! To insert one value, sled compresses and rewrites a hundred others, and it keeps all of them in memory. Runs never
+//! change and are hardly ever read, so storing them in sled nearly doubles the ledger's cost.
 //!
 //! ```text
 //! file      named by a random number: the values of one batch, one behind the other
 //! pointer   3 | in postcard: the file's number, offset, length, XXH3 of the value
 //! ```
 //!
-//! A file is durable before anything that points into it can be, and is removed once a flush has made durable that nothing
-//! does. Runs are forgotten in about the order in which they came, so that is mostly all. But a join writes them by keys, and
-//! one with a stamp far ahead stays long: so when files have more that is forgotten than is not, what is left in the *sparse*
-//! ones is moved. A run whose file is gone counts as forgotten. Where a damaged state rolls back so it is, or it had been
-//! moved, and is then lost to this node.
+//! A file is durable before any pointer into it is, and is removed once a flush has durably removed the last pointer.
+//! Runs are pruned roughly in arrival order, so that is usually enough. However, a snapshot merge writes runs in key
+//! order, and a run with a timestamp far in the future stays long. When the files hold more pruned than live data, the
+//! live runs of the *sparse* files are therefore moved. A run whose file is missing counts as pruned. After a damaged
+//! state store rolls back, such a run was either pruned or moved, and a moved run is lost on this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -26,22 +27,22 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::StateError;
 use crate::files::{Files, LogFile};
 
-/// Their directory, in that of the state.
+/// The files' directory within that of the state store.
 pub(super) const RUNS: &str = "runs";
-/// What a pointer begins with; no record and no bundle does.
+/// The first byte of a pointer. No record or bundle begins with it.
 const POINTER_VERSION: u8 = 3;
-/// A shorter value is worth no read of its own.
+/// A shorter value is not worth a separate read.
 const LONG_BYTES_MIN: usize = 1 << 10;
-/// So much is moved after one flush, or else what one file has.
+/// The most bytes that are moved after one flush, unless a single file has more.
 const MOVED_BYTES_MAX: u64 = 64 << 20;
-/// So much is written at once.
+/// The bytes that are written at a time.
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// The files of one state. One thread writes and removes, any number read.
+/// The files of one state store. One thread writes and removes, any number read.
 pub(super) struct RunFiles<F>(pub(super) F);
 
 impl<F: Files> RunFiles<F> {
-    /// For one batch. It makes a file once it is given a value.
+    /// A writer for one batch. It creates a file when it receives the first value.
     pub(super) fn writer(&self) -> RunWriter<'_, F> {
         RunWriter {
             files: &self.0,
@@ -52,10 +53,10 @@ impl<F: Files> RunFiles<F> {
         }
     }
 
-    /// `None` where its file is gone.
+    /// Reads a run; `None` if its file is missing.
     ///
     /// # Errors
-    /// When the file cannot be read, or has something else there. Nothing but this run need be amiss.
+    /// If the file cannot be read, or has other data at that offset. The damage may be limited to this run.
     pub(super) fn read(&self, pointer: &Pointer) -> Result<Option<Vec<u8>>, StateError> {
         let name = name_of(pointer.file);
         let remedy = "move that file away; this node then loses only the resolved conflicts in it";
@@ -73,8 +74,8 @@ impl<F: Files> RunFiles<F> {
         }
     }
 
-    /// Copies runs into a new file, durably, and returns their pointers there. One that cannot be read stays where it is, for
-    /// whoever wants it to be told.
+    /// Durably copies runs into a new file, and returns their new pointers. An unreadable run stays in place, so that
+    /// its readers get the error.
     pub(super) fn copy<K>(&self, runs: Vec<(K, Pointer)>) -> io::Result<Vec<(K, Vec<u8>)>> {
         let (mut writer, mut copied) = (self.writer(), Vec::new());
         for (key, pointer) in runs {
@@ -84,8 +85,8 @@ impl<F: Files> RunFiles<F> {
         writer.finish().map(|()| copied)
     }
 
-    /// Removes the files that are of no use; `used_bytes` has what is pointed to in the others. Returns the sparse ones, if it
-    /// is time to move what they have, and as far as the disk has room for that.
+    /// Removes the unused files. `used_bytes` has the referenced bytes of the others. Returns the sparse files if it is
+    /// time to move their runs, as far as there is disk space for that.
     pub(super) fn remove_unused(&self, used_bytes: &BTreeMap<u64, u64>) -> io::Result<BTreeSet<u64>> {
         let mut files = Vec::new();
         for name in self.0.list()? {
@@ -99,7 +100,7 @@ impl<F: Files> RunFiles<F> {
         if !is_sparse(files.iter().map(|(used, ..)| used).sum(), files.iter().map(|(_, len, _)| len).sum()) {
             return Ok(BTreeSet::new());
         }
-        // The log is written meanwhile.
+        // The log needs space too, because it is written concurrently.
         let room = self.0.free_bytes().unwrap_or(u64::MAX) / 4;
         files.retain(|(used, len, _)| is_sparse(*used, *len));
         files.sort_unstable();
@@ -123,7 +124,7 @@ impl<F: Files> RunFiles<F> {
     }
 }
 
-/// Where a value lies.
+/// The location of a value.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Pointer {
     pub(super) file: u64,
@@ -133,7 +134,7 @@ pub(super) struct Pointer {
 }
 
 impl Pointer {
-    /// `None` for a value that is none.
+    /// Returns `None` if the value is not a pointer.
     pub(super) fn of(value: &[u8]) -> Option<Self> {
         postcard::from_bytes(value.strip_prefix(&[POINTER_VERSION])?).ok()
     }
@@ -149,7 +150,7 @@ pub(super) struct RunWriter<'a, F: Files> {
 }
 
 impl<F: Files> RunWriter<'_, F> {
-    /// Returns its pointer, encoded, which may be followed after [`RunWriter::write_out`].
+    /// Returns the run's encoded pointer, which is valid after [`RunWriter::write_out`].
     pub(super) fn append(&mut self, value: &[u8]) -> io::Result<Vec<u8>> {
         let offset = self.written_bytes + self.buffer.len() as u64;
         let mut pointer = vec![POINTER_VERSION];
@@ -161,7 +162,7 @@ impl<F: Files> RunWriter<'_, F> {
         Ok(pointer)
     }
 
-    /// Lets readers find all that was appended.
+    /// Makes all appended runs readable.
     pub(super) fn write_out(&mut self) -> io::Result<()> {
         if self.buffer.is_empty() {
             return Ok(());
@@ -176,14 +177,14 @@ impl<F: Files> RunWriter<'_, F> {
         Ok(())
     }
 
-    /// Makes it durable.
+    /// Makes the file durable.
     pub(super) fn finish(mut self) -> io::Result<()> {
         self.write_out()?;
         self.file.map_or(Ok(()), |file| file.sync().and_then(|()| self.files.sync_directory()))
     }
 }
 
-/// Whether a value belongs into a file, by the bytes of its record's key.
+/// Whether a value belongs in a file, given the bytes of its record's key.
 pub(super) fn is_long_run(key: &[u8], value: &[u8]) -> bool {
     value.len() >= LONG_BYTES_MIN && is_of_a_run(key)
 }

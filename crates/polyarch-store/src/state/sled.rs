@@ -1,28 +1,27 @@
-//! The state in sled 1.0.0-alpha.124.
+//! The state store backend for sled 1.0.0-alpha.124.
 //!
-//! Layout: one tree. The checkpoint's metadata is under the key `m`, with the records, so that both come
-//! and go in one. Long runs of the conflict ledger lie in files beside it (`run_files.rs`).
+//! Layout: one tree. The checkpoint's metadata is under the key `m`, so that it is written atomically with the records.
+//! Long runs of the conflict ledger are in separate files (`run_files.rs`).
 //!
-//! What one has to know about this sled, read from its source and tried:
+//! Relevant behaviour of this version, from its source and from tests:
 //!
-//! - All that is written between two flushes becomes durable together: a flush ends with one frame
-//!   in its metadata log, and nothing is evicted to disk before. So a batch is given to it in parts,
-//!   which keeps readers from waiting on the locks of one great batch, and is atomic all the same,
-//!   *as long as nobody else flushes*. Hence the next point.
+//! - All writes between two flushes become durable together: a flush ends with one frame in sled's metadata log, and
+//!   nothing is evicted to disk earlier. A batch is therefore applied in parts, so that readers do not wait for the
+//!   locks of one large batch. It is still atomic *as long as nothing else flushes*, which leads to the next point.
 //! - With `flush_every_ms(None)` every drop of a handle flushes, iterators included: each scan by a
 //!   reader would sync the half-written batch of a checkpoint. With a period that never ends none
 //!   does.
-//! - Handles can be sent to other threads but not shared, so they are lent from a pool.
-//! - A failed read, too, makes it refuse everything that is not in its memory, for good, and its lock on
-//!   the directory keeps a second handle from being opened: only a restart helps.
-//! - It never evicts a leaf that it has written since it was opened, whatever its cache is to have: a flush marks the leaf
-//!   as not yet flushed, and nothing takes the mark away. The node raises an alarm in time. (Rejected: to open it anew now and then.
-//!   One checkpoint of random keys writes nearly all leaves, and an open syncs all disks of the machine, twice.)
-//! - Its errors begin with where in its source they arose, which says nothing to an operator.
-//! - A failed flush may have marked what it did not write as clean: after an error nothing is
-//!   written any more. Nor are the handles then dropped, since the last one flushes, and aborts
-//!   the process when that fails.
-//! - Its own comments name a deadlock between node merges and batches. Batches merge nothing, and
+//! - Handles can be sent to other threads but not shared, so they are borrowed from a pool.
+//! - Even a failed read makes sled permanently reject everything that is not in its memory, and its lock on the
+//!   directory prevents opening a second handle. Only a restart helps.
+//! - sled never evicts a leaf that it has written since it was opened, regardless of the cache size: a flush marks the
+//!   leaf as not yet flushed, and nothing clears the mark. The node raises an alarm in time. (Rejected: reopening sled
+//!   periodically. One checkpoint of random keys writes nearly all leaves, and an open syncs all disks of the machine
+//!   twice.)
+//! - Its errors begin with a location in its source, which is useless to an operator.
+//! - A failed flush may have marked unwritten data as clean, so nothing is written after an error. The handles are then
+//!   not dropped either, because the last one flushes, and aborts the process when that fails.
+//! - Its own comments mention a deadlock between node merges and batches. Batches merge nothing, and
 //!   [`Tree::remove`](sled::Tree::remove), which does, is not called.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,9 +51,10 @@ use crate::files::Directory;
 const LEAF_FANOUT: usize = 128;
 /// Records given to sled at once; their leaves are locked against readers meanwhile.
 const PART_RECORDS: usize = 256;
-/// What a flush may write beside records: now and then sled writes the whole of its metadata anew.
+/// The disk space that a flush can need in addition to the records, because sled occasionally rewrites all of its
+/// metadata.
 const FLUSH_BYTES: u64 = 8 << 20;
-/// A period of flushes that does not end; see the module's documentation.
+/// A flush period that never ends; see the module's documentation.
 const NEVER_MS: usize = usize::MAX;
 const METADATA_KEY: &[u8] = b"m";
 const LAYOUT: Layout = Layout { key_bytes_max: usize::MAX };
@@ -63,10 +63,10 @@ type Tree = sled::Tree<LEAF_FANOUT>;
 
 /// A [`StateStore`] in sled.
 pub(super) struct SledState {
-    // Taken by the drop alone.
+    // `None` only during the drop.
     handles: Option<Handles>,
     runs: RunFiles<Directory>,
-    /// Whether some of those may be of no more use: runs were removed, or a crash left what nothing points into.
+    /// Whether some run files may be unused, because runs were removed or a crash left unreferenced files.
     may_reclaim: AtomicBool,
     health: Health,
     watch: Arc<Watch>,
@@ -77,20 +77,20 @@ struct Handles {
     idle: Mutex<Vec<Handle>>,
 }
 
-/// What sled has under a key.
+/// The value that sled stores under a key.
 enum Lying {
     Here(Option<Record>),
     InFile(Pointer),
 }
 
-/// sled's handle, and what its user is at.
+/// sled's handle, and its user's heartbeat.
 struct Handle {
     tree: Tree,
     beat: Beat,
 }
 
-/// A handle that is lent, whose every step is watched: there is no other way to tell that sled goes round in
-/// a circle.
+/// A borrowed handle. The watchdog monitors each of its steps, because there is no other way to detect an endless loop
+/// in sled.
 struct Lent<'a> {
     tree: &'a Tree,
     beat: &'a Beat,
@@ -98,20 +98,20 @@ struct Lent<'a> {
 }
 
 impl Lent<'_> {
-    /// A step begins: what it does to one record or a few.
+    /// Begins a step, which is an operation on one or a few records.
     fn step(&self) -> &Tree {
         self.watch.step(self.beat);
         self.tree
     }
 
-    /// What lies where records do, from the start of a range on.
+    /// The stored entries of records, from the start of a range on.
     fn entries(&self, range: &ScanRange) -> impl Iterator<Item = Result<(InlineArray, InlineArray), StateError>> {
         let (first, end) = (InlineArray::from(LAYOUT.first(range)), InlineArray::from(vec![RECORD_PREFIX + 1]));
         let mut last = None;
         self.step().range::<InlineArray, _>(first.clone()..end).map(move |entry| {
             self.step();
             let (key, value) = entry.map_err(failed("read"))?;
-            // Where a leaf stands in the place of another, whoever goes on behind the last key would do so for ever.
+            // If one leaf has taken the position of another, a scan that continues after the last key would never end.
             let is_next = match last.replace(key.clone()) {
                 Some(last) => key > last,
                 None => key >= first,
@@ -125,7 +125,7 @@ impl Lent<'_> {
 }
 
 impl SledState {
-    /// Opens or creates the state in `dir`. May hang or panic on a damaged directory.
+    /// Opens or creates the state store in `dir`. May hang or panic on a damaged directory.
     pub(super) fn open(dir: &Path, config: &StateConfig) -> Result<Self, StateError> {
         let sled = sled::Config::new()
             .path(dir)
@@ -142,8 +142,8 @@ impl SledState {
         })
     }
 
-    /// Lends a handle to `work`. A panic ends the use of this state, and so does a step that does not end;
-    /// damage is noted for the next open.
+    /// Lends a handle to `work`. A panic or an endless step disables this state store. Damage is recorded for the next
+    /// open.
     fn with_tree<T>(&self, work: impl FnOnce(&Lent<'_>) -> Result<T, StateError>) -> Result<T, StateError> {
         self.health.check_read()?;
         if self.watch.is_stuck() {
@@ -164,13 +164,13 @@ impl SledState {
         self.handles.as_ref().expect("only the drop takes them")
     }
 
-    /// Writes; after a failure never again.
+    /// Writes, unless the state store has failed.
     fn write(&self, work: impl FnOnce(&Lent<'_>) -> Result<(), StateError>) -> Result<(), StateError> {
         self.health.check_write()?;
         self.with_tree(work)
     }
 
-    /// What sled is to take of a part of a batch. The runs that it points to can be read.
+    /// The writes to sled for one part of a batch. The runs that they point to are already readable.
     fn writes_of(
         &self,
         part: &[BatchEntry],
@@ -196,7 +196,7 @@ impl SledState {
         Ok(writes)
     }
 
-    /// Calls `visit` with each pointer and its place.
+    /// Calls `visit` with each pointer and its backend key.
     fn for_each_pointer(&self, mut visit: impl FnMut(InlineArray, Pointer)) -> Result<(), StateError> {
         self.with_tree(|lent| {
             for entry in lent.entries(&ScanRange::settled()) {
@@ -207,7 +207,7 @@ impl SledState {
         })
     }
 
-    /// Gives the disk back what forgotten runs took, when all is flushed. What fails with a file is tried again after the
+    /// Reclaims the disk space of pruned runs, once everything is flushed. A failed file operation is retried after the
     /// next flush.
     fn reclaim(&self) -> Result<(), StateError> {
         let Some(mut sparse) = self.remove_unused_files()? else { return Ok(()) };
@@ -228,7 +228,7 @@ impl SledState {
         Ok(())
     }
 
-    /// Returns those that are to be emptied.
+    /// Removes the unused run files, and returns those whose runs should be moved.
     fn remove_unused_files(&self) -> Result<Option<BTreeSet<u64>>, StateError> {
         let mut used_bytes = BTreeMap::new();
         self.for_each_pointer(|_, pointer| *used_bytes.entry(pointer.file).or_default() += pointer.len as u64)?;
@@ -236,7 +236,7 @@ impl SledState {
     }
 
     fn flush_tree(&self) -> Result<(), StateError> {
-        // As long as the disk takes.
+        // This waits for the disk without a timeout.
         self.write(|lent| lent.tree.flush().map(drop).map_err(failed("flushed")))
     }
 }
@@ -257,7 +257,7 @@ impl StateStore for SledState {
                 Lying::InFile(pointer) if gone.as_ref() == Some(&pointer) => return Ok(None),
                 Lying::InFile(pointer) => pointer,
             };
-            // Without a handle: what is amiss with a file says nothing of sled, which stays in use.
+            // Read without a handle: a damaged run file is no evidence about sled, which stays in use.
             if let Some(value) = self.runs.read(&pointer)? {
                 return LAYOUT.record(key, &value);
             }
@@ -272,7 +272,7 @@ impl StateStore for SledState {
         if found.is_full() || !range.reaches_into(KeyspaceId::SETTLED) {
             return Ok(found);
         }
-        // Runs may lie in files.
+        // Runs may be stored in files.
         let (runs, mut read) = (range.clone().from(RecordKey::new(KeyspaceId::SETTLED, b"")), Ok(()));
         self.weigh(&runs, &mut |key, _| {
             read = self.get(&key).map(|run| found.fill(run.map(|run| (key, run))));
@@ -290,7 +290,7 @@ impl StateStore for SledState {
         debug_assert!(batch.windows(2).all(|pair| pair[0].0 < pair[1].0), "a batch is sorted");
         let mut runs = self.runs.writer();
         self.write(|lent| {
-            // Who was told to move a file away may have taken all.
+            // An operator who was advised to move a damaged file away may have moved the entire directory.
             Directory::open(self.runs.0.path()).map_err(failed("written"))?;
             for part in batch.chunks(PART_RECORDS) {
                 let writes = self.writes_of(part, lent, &mut runs)?;
@@ -300,7 +300,7 @@ impl StateStore for SledState {
             writes.insert(METADATA_KEY, checkpoint.encode());
             lent.step().apply_batch(writes).map_err(failed("written"))
         })?;
-        // As long as the disk takes. After a failure nothing is flushed.
+        // This waits for the disk without a timeout. After a failure nothing is flushed.
         self.write(|_| runs.finish().map_err(failed("written")))
     }
 
@@ -356,7 +356,7 @@ fn unless_failed<T>(reclaimed: io::Result<T>) -> Option<T> {
     reclaimed.inspect_err(warn).ok()
 }
 
-/// An error of sled's, without the places in its source that it went through.
+/// Converts an error of sled, and removes the source locations from its message.
 fn failed(doing: &'static str) -> impl FnOnce(io::Error) -> StateError {
     move |error| {
         let text = error.to_string();
@@ -368,7 +368,7 @@ fn failed(doing: &'static str) -> impl FnOnce(io::Error) -> StateError {
     }
 }
 
-/// Keeps the pool and its owner able to cross threads.
+/// Checks that the pool and its owner can be shared between threads.
 const _: () = {
     const fn shared<T: Send + Sync>() {}
     shared::<SledState>();

@@ -9,12 +9,11 @@ use parking_lot::Mutex;
 use super::directory::suspect;
 use crate::host::CpuClock;
 
-/// Watches steps that take no time as long as a state is whole, and never end in one that is damaged so
-/// that its pages lead round in a circle.
+/// A watchdog for steps that are fast in an intact state store, but never end if damaged pages form a cycle.
 ///
-/// A thread counts ticks. Whoever begins a step notes at which tick, and that it has ended; one that has
-/// lasted for some ticks is stuck. Nothing can end it, but others are kept from going the same way. The
-/// state is marked as damaged only if the step also keeps using the CPU: a step that waits has met a stalled disk.
+/// A thread counts ticks. Each step records the tick at which it began, and its end. A step that lasts several ticks is
+/// stuck. It cannot be cancelled, but later operations are rejected. The state store is marked as damaged only if the
+/// step also keeps using the CPU: a step that waits has met a stalled disk.
 pub(super) struct Watch {
     dir: PathBuf,
     patience: Duration,
@@ -24,7 +23,7 @@ pub(super) struct Watch {
     is_stuck: AtomicBool,
 }
 
-/// What one user of the state is at.
+/// The heartbeat of one user of the state store.
 #[derive(Debug, Default)]
 pub(super) struct Beat(Arc<Step>);
 
@@ -51,11 +50,11 @@ impl Step {
 
 /// The CPU time that a step may use however short the timeout is.
 const STEP_CPU_MIN: Duration = Duration::from_secs(1);
-/// Ticks that a step may take, about.
+/// The approximate number of ticks that a step may take.
 const TICKS_MAX: u64 = 8;
 
 impl Watch {
-    /// Watches the state in `dir` until it is dropped. Where there is no thread to be had, nobody watches.
+    /// Watches the state store in `dir` until the watchdog is dropped. If no thread can be started, nothing is watched.
     pub(super) fn begin(dir: PathBuf, patience: Duration) -> Arc<Self> {
         let (tick, beats, is_stuck) = (AtomicU64::new(1), Mutex::default(), AtomicBool::new(false));
         let watch = Arc::new(Self { dir, patience, tick, beats, is_stuck });
@@ -85,19 +84,19 @@ impl Watch {
         self.patience
     }
 
-    /// A new user.
+    /// Registers a new user.
     pub(super) fn beat(&self) -> Beat {
         let beat = Beat::default();
         self.beats.lock().push(Arc::downgrade(&beat.0));
         beat
     }
 
-    /// A step begins, and the one before has ended.
+    /// Ends the previous step and begins a new one.
     pub(super) fn step(&self, beat: &Beat) {
         beat.0.began.store(self.tick.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
-    /// Counts a tick. Returns false once the state is marked as damaged.
+    /// Counts a tick. Returns false once the state store is marked as damaged.
     fn look(&self) -> bool {
         let now = self.tick.fetch_add(1, Ordering::Relaxed) + 1;
         let Some(cpu_time) = self.overdue_cpu_time(now) else { return true };
@@ -139,7 +138,7 @@ impl Beat {
         *self.0.clock.lock() = CpuClock::of_this_thread();
     }
 
-    /// What comes now may take its time.
+    /// Ends the current step. The following work has no timeout.
     pub(super) fn rest(&self) {
         self.0.began.store(0, Ordering::Relaxed);
     }

@@ -16,14 +16,14 @@ use crate::snapshot::{SnapshotError, SnapshotReceiver};
 use crate::state::{StateError, StateStore};
 
 impl<F: Files, S: StateStore> Store<F, S> {
-    /// The directory for a snapshot on its way in: for [`SnapshotReceiver::begin`].
+    /// The directory for an incoming snapshot, for [`SnapshotReceiver::begin`].
     pub fn snapshot_files(&self) -> &F {
         &self.snapshot
     }
 
-    /// A snapshot that was on its way in when the store was closed, or whose join did not end. If it
-    /// is whole, it may be joined; if not, its fetch may go on. One that brings nothing which
-    /// `frontier` lacks is removed: a crash came between its adoption and that. Reads the whole file.
+    /// A snapshot whose fetch or merge was unfinished when the store was closed. A complete snapshot can be merged, and
+    /// the fetch of an incomplete one can resume. A snapshot that adds nothing to `frontier` is removed: a crash
+    /// occurred between its installation and its removal. Reads the entire file.
     ///
     /// # Errors
     /// When it cannot be read.
@@ -36,17 +36,16 @@ impl<F: Files, S: StateStore> Store<F, S> {
         }
     }
 
-    /// Begins to join a whole snapshot. `frontier` is that of all that was appended; it may be the
-    /// empty one of a new store, which then becomes what the snapshot is.
+    /// Begins to merge a complete snapshot. `frontier` must cover all appended write sets. It can be the empty frontier
+    /// of a new store, which then becomes a copy of the snapshot.
     ///
-    /// The job runs on a thread in the background, and what it returns goes to [`Store::adopt`]. Until
-    /// then the store goes on as before, but for what a [`Store::pin`] holds on to.
+    /// Run the job on a background thread, and pass its result to [`Store::adopt`]. Until then the store works as
+    /// before, except that it retains what a [`Store::pin`] does.
     ///
-    /// To be called right after [`Store::sync`].
+    /// Call this right after [`Store::sync`].
     ///
     /// # Errors
-    /// While anything is staged, while another join is not over, or when the snapshot is not whole: it
-    /// is given back.
+    /// Returns the snapshot if anything is staged, another merge is unfinished, or the snapshot is incomplete.
     pub fn begin_join(
         &mut self,
         snapshot: SnapshotReceiver<F>,
@@ -72,29 +71,29 @@ impl<F: Files, S: StateStore> Store<F, S> {
         })
     }
 
-    /// Whether a joined state may be adopted now: nothing is staged, and no checkpoint is running or
-    /// waits for [`Store::finish_checkpoint`]. A driver that holds one begins no checkpoint until it is
-    /// adopted.
+    /// Whether a merged state store can be installed now: nothing is staged, and no checkpoint is running or waiting
+    /// for [`Store::finish_checkpoint`]. A driver that has a merged state store begins no checkpoint until it is
+    /// installed.
     pub fn may_adopt(&self) -> bool {
         self.is_all_durable() && !self.checkpointer.is_running()
     }
 
-    /// Takes a joined state in the place of the current one, and returns the frontier that goes with
-    /// it. `frontier` is that of all that was appended, and included in it.
+    /// Replaces the current state store with a merged one, and returns the new frontier. `frontier` must cover all
+    /// appended write sets, and the result includes it.
     ///
-    /// When this returns, the joined state is durably the current one, the log goes on with a segment
-    /// that begins with its frontier, all pins are void, and the snapshot's file is gone. The caller
-    /// reads and writes the new records from here on; readers see them, at one moment, with the next
-    /// [`Store::publish_staged`] (or [`Store::sync`]), so that the caller can publish its frontier at
-    /// the same moment. Waits for the disk: for what was written since the join ended, and some syncs.
+    /// When this returns, the merged state store is durably installed, the log continues with a segment that begins
+    /// with its frontier, all pins are invalid, and the snapshot's file is removed. The caller reads and writes the new
+    /// records from then on. Readers see them atomically at the next [`Store::publish_staged`] (or [`Store::sync`]), so
+    /// that the caller can publish its frontier at the same moment. The call blocks on the disk, for the writes since
+    /// the merge ended and for a few syncs.
     ///
-    /// A crash within leaves the old state and the snapshot's file, or the new state.
+    /// A crash during the call leaves either the old state store and the snapshot's file, or the new state store.
     ///
     /// # Errors
-    /// See [`AdoptError`]: either nothing has changed, or the store takes nothing more.
+    /// See [`AdoptError`]: either nothing has changed, or the store accepts no more writes.
     ///
     /// # Panics
-    /// When it may not be adopted now: see [`Store::may_adopt`]; or is of another store.
+    /// If it cannot be installed now (see [`Store::may_adopt`]), or belongs to another store.
     pub fn adopt(&mut self, mut joined: Joined<F, S>, frontier: &Frontier) -> Result<Frontier, AdoptError> {
         assert!(self.may_adopt(), "a joined state is adopted when nothing is staged and no checkpoint runs");
         assert!(self.pins.holds(&joined.pin), "a joined state is adopted by the store that began the join");
@@ -115,8 +114,8 @@ impl<F: Files, S: StateStore> Store<F, S> {
         Ok(joined)
     }
 
-    /// Completes what was joined, and makes the room that its adoption needs: behind the step that makes
-    /// it the current state it is too late to find the disk full.
+    /// Completes the merged state store, and allocates the disk space for its installation. After the step that
+    /// installs it, a full disk could no longer be handled.
     fn complete(&mut self, joined: &mut Joined<F, S>, own: &ChainHeads) -> Result<(), AdoptError> {
         let spare = self.log.begin_spare_segment(own);
         spare.map_err(|error| self.not_adopted(error))?;
@@ -135,51 +134,49 @@ impl<F: Files, S: StateStore> Store<F, S> {
         }
     }
 
-    /// What follows on the step that made the joined state the current one. A crash before the end of
-    /// it is made good by the next open.
+    /// The steps that follow the installation of the merged state store. After a crash, the next open completes them.
     fn commit(&mut self, adopted: &Adopted<F, S>, frontier: &Frontier) -> Result<(), AdoptError> {
         self.log.begin_boundary(&frontier.heads, &adopted.held.frontier.heads)?;
         match write_mark(&self.data, adopted.held.position) {
-            // The mark says from where on the state is, at least; the next checkpoint writes another.
+            // The marker records the state store's minimum position. The next checkpoint writes a new one.
             Err(error) if is_full(&error) => Ok(()),
             written => written.map_err(AdoptError::Mark),
         }
     }
 
-    /// The state that was current before the one that was adopted last, to be removed from the disk.
+    /// The state store that the last installation replaced, which is to be removed from the disk.
     pub fn take_retired(&mut self) -> Option<RetiredState<S>> {
         self.retired.take()
     }
 }
 
-/// Why a joined state was not adopted.
+/// Why a merged state store was not installed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AdoptError {
-    /// The rest of the own log could not be applied to it. The store goes on as it was, and the
-    /// snapshot may be joined once more.
+    /// The rest of the local log could not be applied to it. The store continues unchanged, and the snapshot can be
+    /// merged again.
     #[error("the merged state store was not installed, and nothing was changed: {0}")]
     Join(#[from] JoinError),
-    /// The disk has no room for the log's next segments. The store goes on as it was, and the snapshot
-    /// may be joined once more when there is.
+    /// The disk has no space for the log's next segments. The store continues unchanged, and the snapshot can be merged
+    /// again once there is space.
     #[error("the merged state store was not installed, and nothing was changed: {0}")]
     NoRoom(LogError),
-    /// Whether it became the current state is unknown. The store takes nothing more; start the node
-    /// again.
+    /// It is unknown whether the state store was installed. The store accepts no more writes; restart the node.
     #[error("the merged state store may not have been installed: {0}; check the disk and restart the node")]
     State(StateError),
-    /// The log failed. Whether it is the current state is found by the next start; the store takes
-    /// nothing more.
+    /// The log failed. The next start determines whether the state store was installed. The store accepts no more
+    /// writes.
     #[error("the log failed while a merged state store was installed: {0}; restart the node")]
     Log(#[from] LogError),
-    /// It is the current state, and `checkpoint.toml` does not say so. The store takes nothing more;
-    /// start the node again.
+    /// The state store was installed, but `checkpoint.toml` could not be updated. The store accepts no more writes;
+    /// restart the node.
     #[error("the merged state store was installed, but {CHECKPOINT} could not be updated: {0}; restart the node")]
     Mark(io::Error),
 }
 
 impl AdoptError {
-    /// Whether the store takes nothing more.
+    /// Whether the store accepts no more writes.
     pub fn is_fatal(&self) -> bool {
         !matches!(self, Self::Join(_) | Self::NoRoom(_))
     }

@@ -1,4 +1,4 @@
-//! A store on a simulated disk is stopped at any point, and comes back as what was synced.
+//! A store on a simulated disk is stopped at any point, and recovers all synced data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,14 +24,14 @@ enum Op {
         now: bool,
     },
     RemoveLog,
-    /// The state takes that many more batches and flushes.
+    /// The state store accepts this many more batches and flushes.
     StateFailsAfter(usize),
-    /// The power goes after that many more changes to the disk.
+    /// The power fails after this many more changes to the disk.
     PowerFailsAfter(u64),
-    /// The disk has room for so much more, or for all.
+    /// The disk has this much free space, or no limit.
     Room(Option<u64>),
     Crash(Rollback),
-    /// The process is killed, and the system goes on.
+    /// The process is killed, but the system keeps running.
     Kill,
 }
 
@@ -68,14 +68,14 @@ fn config() -> StoreConfig {
     }
 }
 
-/// Most of what it writes to the state is a spill of the ledger.
+/// A configuration in which most writes to the state store are spills of the ledger.
 fn spilling_config() -> StoreConfig {
     let mut config = config();
     (config.checkpoint.journal_bytes_max, config.checkpoint.memtable_bytes_max) = (1, 20_000);
     config
 }
 
-/// The values of each conflict, by the key that the ledger has them under.
+/// The values of each conflict, by its key in the ledger.
 type Conflicts = BTreeMap<RecordKey, Vec<Sibling>>;
 
 struct World {
@@ -83,15 +83,16 @@ struct World {
     state: MemoryState,
     config: StoreConfig,
     node: Node<SimulatedDisk, MemoryState>,
-    /// What the node was after each write set, the first being none.
+    /// The node's model after each write set, starting with the empty model.
     history: Vec<Model>,
-    /// What each write set settled.
+    /// The conflicts that each write set resolved.
     settled: Vec<Conflicts>,
     /// How many write sets are known to be durable.
     synced: usize,
-    /// Whether the state flushed since it rolled back: it is not expected to do so twice.
+    /// Whether the state store has flushed since it rolled back. It is not expected to roll back twice in a row.
     may_roll_back: bool,
-    /// Whether a crash has left half a batch, as no backend on a disk does: replay may then not know the values it settles.
+    /// Whether a crash has left half a batch, which no on-disk backend does. Replay may then not know the values that
+    /// it resolves.
     was_torn: bool,
 }
 
@@ -160,7 +161,7 @@ impl World {
 
     fn note(&mut self, write_set: &WriteSet, bytes: &Bytes) {
         let mut model = self.history.last().unwrap().clone();
-        // Whoever supersedes several has seen all.
+        // A write that supersedes several values has seen all of them.
         let settling = write_set.changes.iter().filter(|change| change.supersedes.len() > 1);
         let settled = settling.map(|change| {
             let key = change.record_key();
@@ -214,7 +215,7 @@ impl World {
         self.check()
     }
 
-    /// With nothing staged the node is what the model is.
+    /// With nothing staged, the node matches the model.
     fn check(&self) -> Result<(), TestCaseError> {
         let model = self.history.last().unwrap();
         prop_assert_eq!(&self.node.frontier, &model.frontier);
@@ -254,7 +255,7 @@ proptest! {
         for op in ops {
             world.step(op)?;
         }
-        // Only where there is room a state that rolled back is brought up again.
+        // Recovering a state store that rolled back needs disk space.
         for op in [Op::Room(None), Op::Crash(Rollback::Unflushed), Op::Checkpoint { now: true }, Op::Kill] {
             world.step(op)?;
         }
@@ -282,7 +283,7 @@ fn a_conflict_is_spilled_where_that_is_wanted_and_one_behind_it_is_noted_again()
     assert_eq!(world.conflicts_in_ledger().len(), 2);
 }
 
-/// The header of the last segment says less than the frames before it add up to, and a write set comes again.
+/// The last segment's header has lower chain heads than the preceding frames, and a write set is repeated.
 #[test]
 fn a_segment_that_does_not_fit_is_told_and_ends_the_comparison() {
     let disk = SimulatedDisk::new(1, 512);
@@ -312,14 +313,14 @@ fn put(number: u32, origin: u32, sees: Sees) -> Write {
     Write { origin, changes: vec![(number, sees, true)] }
 }
 
-/// A value that was superseded before it came is not shown after a crash that goes back to before
-/// it came, over records that are from after that. Returns what key 1 shows then.
+/// A value that was superseded before it arrived must stay hidden after a crash that replays from before its arrival
+/// over newer records. Returns the values of key 1 afterwards.
 fn absorbed_across_a_torn_checkpoint(config: StoreConfig, seed: u64) -> (String, String) {
     let mut world = World::new(1, config);
     world.write(&put(1, 0, Sees::Ahead(1, 1)));
     world.checkpoint(true).unwrap();
     world.write(&put(1, 1, Sees::Nothing));
-    // The seeded bug strikes at the next append.
+    // The seeded bug takes effect at the next append.
     world.write(&put(2, 2, Sees::Nothing));
     world.sync().unwrap();
     world.state.fail_after(1);
@@ -476,12 +477,12 @@ fn the_log_goes_up_to_the_checkpoint_before_last_and_no_further() {
     let second = world.node.store.durable_end();
     assert!(!round(&mut world).is_empty());
     assert!(world.node.store.remove_log_before(LogPosition { segment: 1, offset: 0 }).unwrap().is_empty());
-    // One flush may be lost even so.
+    // One flush can still be lost.
     world.disk.crash();
     world.state.crash(Rollback::Flushes(1));
     world.reopen().unwrap();
     assert!(matches!(world.node.report.state, StateReport::Behind { held, .. } if held == second));
-    // But not two, for the log has gone.
+    // Two cannot, because that part of the log was removed.
     world.state.crash(Rollback::Flushes(9));
     let (disk, opener) = (world.disk.clone(), MemoryOpener::new(world.state.clone()));
     drop(world);
@@ -495,7 +496,7 @@ fn refused(disk: &SimulatedDisk, state: &MemoryState) -> OpenError {
     Node::open(disk.clone(), opener, &config()).err().expect("it does not open")
 }
 
-/// Everything on a disk.
+/// The entire contents of a disk.
 fn contents(disk: &SimulatedDisk) -> Vec<(String, Option<Vec<u8>>)> {
     disk.list().unwrap().into_iter().map(|name| (name.clone(), disk.contents(&name))).collect()
 }
@@ -505,7 +506,7 @@ fn a_state_ahead_of_the_log_stops_the_node_and_nothing_is_changed() {
     let mut ahead = World::new(10, config());
     (0..50).for_each(|n| ahead.write(&put(n % 12, 0, Sees::All)));
     ahead.checkpoint(true).unwrap();
-    // Another disk, whose log ends earlier, and which does not know of the checkpoint; and an empty one.
+    // Uses an empty disk, and one whose log ends earlier and that has no checkpoint marker.
     let mut world = World::new(11, config());
     (0..20).for_each(|n| world.write(&put(n % 12, 0, Sees::All)));
     let end = world.node.store.sync().unwrap();
@@ -524,7 +525,7 @@ fn a_state_ahead_of_the_log_stops_the_node_and_nothing_is_changed() {
     }
 }
 
-/// A world whose log has lost its first segments by right, and no other.
+/// A world whose log has removed its first segments regularly, and lost no others.
 fn shortened() -> World {
     let mut world = World::new(15, config());
     for _ in 0..3 {
@@ -602,7 +603,7 @@ fn a_state_that_rolled_back_and_is_not_what_it_says_is_rebuilt() {
     let early = world.state.checkpoint().unwrap().unwrap();
     (0..20).for_each(|n| world.write(&put(n % 12, 0, Sees::All)));
     world.checkpoint(true).unwrap();
-    // The records of today under the metadata of before.
+    // Current records with older metadata.
     world.state.apply_sorted(Vec::new(), &early).unwrap();
     world.state.flush().unwrap();
     world.disk.restart();

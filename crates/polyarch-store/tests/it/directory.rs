@@ -1,5 +1,4 @@
-//! What a store does with a directory of a real file system, and what becomes of those who may not
-//! write it.
+//! Tests of a store in a real directory, including a read-only one.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -28,7 +27,7 @@ fn open(path: &Path) -> DiskNode {
     Node { store, frontier, report }
 }
 
-/// A data directory with a few segments and a checkpoint, which is closed.
+/// A closed data directory with a few segments and a checkpoint.
 fn data() -> (TempDir, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("data");
@@ -46,7 +45,7 @@ fn verified(dir: &TempDir, path: &Path) -> Result<VerifyReport, VerifyError> {
     verify(path, &VerifyConfig { scratch: dir.path().into(), ..VerifyConfig::default() })
 }
 
-/// Everything below a directory, with what it may be used for.
+/// Everything below a directory, with its permissions.
 fn all_below(dir: &Path) -> BTreeMap<PathBuf, (u32, std::time::SystemTime)> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
@@ -65,7 +64,7 @@ fn what_the_store_creates_is_for_its_owner_only() {
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
     let sled = path.join("state/0001");
     for (path, (mode, _)) in all_below(&path) {
-        // What sled creates lies within a directory that nobody else may enter.
+        // sled's files are in a directory that only the owner can enter.
         match path.is_dir() {
             _ if path.starts_with(&sled) && path != sled => {}
             true => assert_eq!(mode, 0o700, "{}", path.display()),
@@ -168,7 +167,7 @@ fn the_check_of_the_log_ends_with_the_store() {
     let (tell, told) = mpsc::channel();
     node.store.begin_log_check(move |finding| tell.send(finding).unwrap()).unwrap();
     drop(node);
-    // Through or not, nobody holds the other end any more.
+    // Whether or not the check has finished, its sender has been dropped.
     assert!(told.iter().all(|finding| matches!(finding, LogFinding::Done(_))));
     drop(open(&path));
 }

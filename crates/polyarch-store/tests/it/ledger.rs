@@ -1,4 +1,4 @@
-//! The conflict ledger over starts, checkpoints and snapshots: what becomes of entries that nobody replicates.
+//! Tests of the conflict ledger, whose entries are not replicated, across restarts, checkpoints and snapshots.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +41,7 @@ impl Place {
     }
 }
 
-/// The first write set of an origin: it puts its GTID under one key, in the place of these.
+/// The first write set of an origin. It writes its GTID under one key and supersedes these dots.
 fn write_set(number: u32, supersedes: &[Dot]) -> WriteSet {
     let (dot, field) = (Dot::new(origin(number), 1), FieldPath::opaque());
     let (effect, supersedes) = (Effect::Put(dot.to_string().into()), supersedes.to_vec());
@@ -57,7 +57,7 @@ fn apply(node: &mut MemoryNode, write_set: &WriteSet) {
     node.store.sync().unwrap();
 }
 
-/// Two values that were written concurrently, and what took the place of both.
+/// Two concurrently written values, and the write that superseded both.
 fn conflict() -> [WriteSet; 3] {
     let (one, two) = (write_set(0, &[]), write_set(1, &[]));
     let settler = write_set(2, &[one.dot, two.dot]);
@@ -68,7 +68,7 @@ fn entries(node: &MemoryNode, part: KeyspaceId) -> Vec<(RecordKey, Arc<Record>)>
     node.store.reader().scan(&ScanRange::prefix(part, b""), ScanBudget::UNLIMITED).unwrap().records
 }
 
-/// Writes a checkpoint if one is due once the ledger was reviewed at that time; says whether one was.
+/// Reviews the ledger at that time, and writes a checkpoint if one is due. Returns whether one was.
 fn review(node: &mut MemoryNode, now_ms: u64) -> bool {
     node.store.review_ledger(now_ms);
     let job = node.store.begin_checkpoint(&node.frontier);
@@ -86,7 +86,7 @@ fn open_bounded(place: &Place, bytes_max: u64) -> MemoryNode {
     node
 }
 
-/// A conflict that is settled on that day.
+/// Resolves a conflict on that day.
 fn settle_on(node: &mut MemoryNode, day: u32) {
     let (one, two) = (write_set(3 * day, &[]), write_set(3 * day + 1, &[]));
     let settler = write_set(3 * day + 2, &[one.dot, two.dot]);
@@ -95,7 +95,7 @@ fn settle_on(node: &mut MemoryNode, day: u32) {
     }
 }
 
-/// When what the ledger has was settled, the newest first.
+/// The days on which the ledger's entries were resolved, newest first.
 fn days(node: &MemoryNode) -> Vec<u64> {
     let day = |(key, _): &(RecordKey, _)| Settled::split_key(key).unwrap().1.millis() / DAY_MS;
     entries(node, KeyspaceId::SETTLED).iter().map(day).collect()
@@ -129,8 +129,8 @@ fn a_ledger_that_grows_stays_near_its_bound_though_no_time_passes_and_the_node_s
         let settled = entries(&node, KeyspaceId::SETTLED);
         let bytes: usize = settled.iter().map(|(key, entry)| key.as_bytes().len() + entry.encoded_bytes()).sum();
         let kept = days(&node);
-        // The bound and the entry that fills it, and half as much again by an estimate that is for a disk: here an entry
-        // counts a tenth more.
+        // The limit plus the entry that reaches it, and another 50 %. The estimate is for a disk, and an entry counts
+        // 10 % more here.
         assert!(bytes <= BYTES_MAX * 5 / 3 && (bytes > BYTES_MAX * 9 / 10 || kept.len() == day as usize), "{bytes}");
         assert!(kept.iter().copied().eq((1..=u64::from(day)).rev().take(kept.len())), "{kept:?}");
     }
@@ -163,7 +163,7 @@ fn what_was_forgotten_stays_so_over_a_crash_and_comes_back_with_a_snapshot() {
     assert!(review(&mut one, 40 * DAY_MS));
     let mut one = places[0].reopen(one);
     assert_eq!((settled.len(), days(&one)), (2, vec![40]));
-    // The donor has it still, and may have more room for it.
+    // The donor still has the entry, and may have a higher limit.
     two.put(2);
     two.store.sync().unwrap();
     join(&mut two, &mut one);
@@ -171,10 +171,10 @@ fn what_was_forgotten_stays_so_over_a_crash_and_comes_back_with_a_snapshot() {
     assert_eq!(entries(&places[0].reopen(one), KeyspaceId::SETTLED), settled);
 }
 
-/// Keys of a flood: the ledger is spilled after each.
+/// The number of keys in a flood. The ledger is spilled after each flood.
 const FLOODED_KEYS: u32 = 6_000;
 
-/// Settles a conflict of two long values in each of many keys, on that day.
+/// Resolves a conflict of two long values in each of many keys, on that day.
 fn flood_on(node: &mut MemoryNode, day: u32) {
     let held = node.store.record(&key(0)).unwrap();
     let held: Vec<Dot> = held.siblings(&FieldPath::opaque()).iter().map(|sibling| sibling.dot).collect();
@@ -248,14 +248,14 @@ fn spills_keep_the_ledger_within_its_bound_and_let_no_log_go_and_a_snapshot_has_
     assert_eq!(days(&place.reopen(node)), [3; FLOODED_KEYS as usize], "what was forgotten does not come back");
 }
 
-/// A backend whose batches are not atomic may have a record as a later write left it, and of its ledger entry what was there
-/// before.
+/// A backend whose batches are not atomic can have a newer version of a record together with its older ledger entry.
 #[test]
 fn what_ended_a_conflict_ends_it_again_over_a_record_that_is_newer() {
     for seed in [0, 1] {
         let place = Place::new(seed);
         let mut node = place.open();
-        // Of so many some lie in the half that a crash leaves, with their entries in the other.
+        // With this many keys, some records are in the half that survives a crash while their entries are in the other
+        // half.
         let keys = 1..=16;
         let everywhere = |mut write_set: WriteSet| {
             let [change] = &write_set.changes[..] else { panic!("{write_set:?}") };
@@ -282,7 +282,7 @@ fn what_ended_a_conflict_ends_it_again_over_a_record_that_is_newer() {
     }
 }
 
-/// The values of the one settled conflict, as far as they are known, and who settled it.
+/// The known values of the only resolved conflict, and the write that resolved it.
 fn told(node: &MemoryNode) -> (Vec<String>, Option<String>) {
     let entries = entries(node, KeyspaceId::SETTLED);
     let [(key, entry)] = &entries[..] else { panic!("{entries:?}") };
@@ -298,7 +298,7 @@ fn a_join_knows_each_value_that_one_of_the_two_knew() {
     let [left, right, mut settler] = conflict();
     let (keyspace, key) = (KeyspaceId::REVIEWS, Review::key(&key(1)).key_bytes());
     settler.changes.push(Change { keyspace, key, field: "ada".into(), supersedes: Vec::new(), effect: Effect::Delete });
-    // The settler had seen both. To each of the two nodes one of them has not come.
+    // The resolving write had seen both values. Each of the two nodes is missing one of them.
     for (node, value) in [(&mut one, &left), (&mut two, &right)] {
         apply(node, value);
         apply(node, &settler);
@@ -313,8 +313,8 @@ fn a_join_knows_each_value_that_one_of_the_two_knew() {
     assert_eq!(told(&new), (vec![left, right], ada));
 }
 
-/// One side has both values, the other only the write that takes their place: a snapshot brings the two together,
-/// whichever way it goes.
+/// One side has both values, and the other has only the write that supersedes them. A snapshot in either direction
+/// combines the two.
 #[test]
 fn a_join_loses_no_value_that_one_side_had_settled_before_it_came() {
     for from_settler in [true, false] {
@@ -337,7 +337,7 @@ fn a_join_loses_no_value_that_one_side_had_settled_before_it_came() {
     }
 }
 
-/// Whoever was shown the two at the receiver may settle them yet.
+/// A client that read both values at the receiver can still resolve them.
 #[test]
 fn a_join_keeps_a_value_that_it_takes_from_its_siblings() {
     let [mut receiver, mut donor] = [1, 2].map(|seed| Place::new(seed).open());
@@ -354,7 +354,7 @@ fn a_join_keeps_a_value_that_it_takes_from_its_siblings() {
     assert_eq!(entry.fields().count(), 0, "nobody has settled anything");
 }
 
-/// Makes of a state what version 1 would have written: no ledger, and a frontier without stamps.
+/// Converts a state store to version 1, which has no ledger and no timestamps in its frontier.
 fn take_back_to_version_1(state: &MemoryState) {
     let mut held = state.checkpoint().unwrap().expect("there was a checkpoint");
     let frontier = postcard::to_allocvec(&held.frontier).unwrap();

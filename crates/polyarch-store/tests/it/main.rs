@@ -1,4 +1,4 @@
-//! Log, memtable and state, from the outside: one binary, so that it is built once.
+//! Integration tests of the log, the memtable and the state store, in one binary so that they are built once.
 
 #[path = "../support/mod.rs"]
 mod support;

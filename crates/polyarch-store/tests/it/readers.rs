@@ -1,4 +1,4 @@
-//! Readers beside a writer and its checkpoints.
+//! Tests of readers that run concurrently with a writer and its checkpoints.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -20,17 +20,17 @@ use crate::support::{Node, Sees, Write, key, keyspace};
 const PAIRS: u32 = 300;
 const WRITES: u32 = 6_000;
 
-/// The seq of the write that a key shows.
+/// The seq of the write that is visible under a key.
 fn shown(record: &Record) -> u64 {
     record.siblings(&FieldPath::opaque()).first().map_or(0, |sibling| sibling.dot.seq)
 }
 
-/// Every write set changes two keys that lie far from each other, or deletes both.
+/// Every write set changes two keys that are far apart, or deletes both.
 fn pair(number: u32) -> [u32; 2] {
     [number % PAIRS, number % PAIRS + PAIRS]
 }
 
-/// What one reader saw: it may only see more from then on.
+/// The newest writes that one reader has seen. Its later reads must not be older.
 #[derive(Default)]
 struct Witness {
     seen: BTreeMap<RecordKey, u64>,
@@ -42,7 +42,7 @@ impl Witness {
         assert!(seq >= before, "{key:?} went from {before} back to {seq}");
     }
 
-    /// Looks at single keys and at all of them.
+    /// Reads single keys, and scans all of them.
     fn look<S: StateStore>(&mut self, reader: &StateReader<S>, round: u32) {
         for number in [round % PAIRS, (round * 7) % PAIRS + PAIRS] {
             self.see(&key(number), shown(&reader.get(&key(number)).unwrap()));
@@ -73,7 +73,7 @@ impl Witness {
     }
 }
 
-/// Ends the readers, also when the writer fails.
+/// Stops the readers, even if the writer fails.
 struct StopAtEnd<'a>(&'a AtomicBool);
 
 impl Drop for StopAtEnd<'_> {

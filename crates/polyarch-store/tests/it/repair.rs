@@ -1,5 +1,4 @@
-//! Repairing data directories that are damaged in every way we could think of: whatever is whole comes
-//! back, and nothing else.
+//! Repairs of data directories with many kinds of damage. All intact data is recovered, and nothing else.
 
 use std::fs;
 use std::io;
@@ -21,7 +20,7 @@ use crate::support::{Node, Sees, Write, origin};
 type DiskNode = Node<Directory, DiskState>;
 
 const WRITES: u64 = 200;
-/// How many of them are in the state.
+/// How many of them are in the state store.
 const CHECKPOINTED: u64 = 120;
 
 fn config() -> StoreConfig {
@@ -38,7 +37,7 @@ fn open_with(path: &Path, config: &StoreConfig) -> Result<DiskNode, OpenError> {
     Ok(Node { store, frontier, report })
 }
 
-/// A closed data directory with some segments and a checkpoint in their middle, and what it shows.
+/// A closed data directory with several segments and a checkpoint in the middle, and its live values.
 struct Data {
     _dir: TempDir,
     path: PathBuf,
@@ -65,7 +64,7 @@ impl Data {
         Self { live: live(&node), _dir: dir, path }
     }
 
-    /// The log's segments but for the file that is made ahead.
+    /// The log's segments, except the preallocated file.
     fn segments(&self) -> Vec<PathBuf> {
         let entries = fs::read_dir(self.path.join("log")).unwrap().map(Result::unwrap);
         let mut found: Vec<PathBuf> =
@@ -90,7 +89,7 @@ impl Data {
     }
 }
 
-/// Takes what is left out.
+/// Collects the discarded write sets.
 #[derive(Debug, Default, PartialEq)]
 struct Listed {
     dots: Vec<Dot>,
@@ -109,7 +108,7 @@ impl LeftOut for Listed {
     }
 }
 
-/// Takes nothing.
+/// Rejects every write set.
 struct Refusing;
 
 impl LeftOut for Refusing {
@@ -126,7 +125,7 @@ fn live(node: &DiskNode) -> Vec<String> {
     node.live().into_values().collect()
 }
 
-/// Applies what waits and is due; says how much is left.
+/// Applies the salvaged write sets whose dependencies are applied, and returns how many remain.
 fn pour(node: &mut DiskNode, path: &Path) -> u64 {
     let Some(salvage) = Salvage::open(path).unwrap() else { return 0 };
     let (mut from, mut left) = (LogPosition::default(), 0);
@@ -170,7 +169,7 @@ fn damage_before_the_checkpoint_loses_nothing(backend: StateBackend) {
     drop(node);
     assert_eq!(data.verified(), Vec::<String>::new());
     assert!(data.path.join("log.damaged-1").exists());
-    // A new life: it can be written, closed and opened.
+    // The repaired store can be written, closed and reopened.
     let mut node = try_open(&data.path).unwrap();
     node.put(7);
     node.checkpoint();
@@ -191,7 +190,7 @@ fn damage_before_the_checkpoint_loses_nothing_in_fjall() {
 #[test]
 fn what_lies_behind_the_damage_waits() {
     let data = Data::new();
-    // Behind the checkpoint, and not at the end.
+    // The damage is after the checkpoint, but not at the end.
     let segments = data.segments();
     data.damage(segments.last().unwrap(), |bytes| bytes[1_000] ^= 1);
     assert!(try_open(&data.path).is_err());
@@ -237,7 +236,7 @@ fn segments_that_are_gone_or_swapped_give_what_is_left() {
     let data = Data::new();
     let segments = data.segments();
     fs::remove_file(&segments[1]).unwrap();
-    // Two pages of one segment in each other's place.
+    // Swaps two pages of one segment.
     data.damage(&segments[2], |bytes| {
         let (one, other) = bytes.split_at_mut(1_024);
         one.swap_with_slice(&mut other[..1_024]);
@@ -276,14 +275,14 @@ fn a_repair_that_was_cut_short_is_ended_or_done_anew() {
     assert!(matches!(repair(&data.path, &config(), None, |_| false), Ok(_) | Err(RepairError::Stopped)));
     let data = Data::new();
     data.damage(&data.segments()[0], |bytes| bytes[2_000] ^= 1);
-    // Cut short before all was made.
+    // Interrupted before the new files were ready.
     fs::create_dir(data.path.join("repair")).unwrap();
     fs::create_dir(data.path.join("repair/log")).unwrap();
     fs::write(data.path.join("repair/log/0000000009.log"), "half").unwrap();
     drop(try_open(&data.path).unwrap());
     data.repair();
     assert!(!data.path.join("repair").exists());
-    // Cut short behind each step of the end of it.
+    // Interrupted after each step of the installation.
     for steps in 0..4 {
         let data = Data::new();
         data.damage(&data.segments()[0], |bytes| bytes[2_000] ^= 1);
@@ -343,7 +342,8 @@ fn one_side_of_a_fork_is_left_out_with_all_that_builds_on_it() {
     assert_eq!([0, 1, 2].map(|number| applied.seq(origin(number))), [10, 0, 20]);
 }
 
-/// Its conflicts would be listed under the GTIDs of the other side, and theirs not be noted by a replay.
+/// Otherwise its conflicts would be listed under the other branch's GTIDs, and replay would not record that branch's
+/// conflicts.
 #[test]
 fn a_state_is_not_kept_whose_ledger_was_spilled_behind_a_fork() {
     for (spilled_seq, is_kept) in [(10, true), (11, false)] {
@@ -374,7 +374,7 @@ fn a_side_is_not_given_up_while_only_its_records_have_what_is_to_be_kept() {
     (0..9).for_each(|number| drop(node.write(&Write { origin: 2, changes: vec![(number, Sees::Nothing, true)] })));
     node.checkpoint();
     drop(node);
-    // Behind this the log begins with the records.
+    // After this, the log begins at the state store's position.
     data.repair();
     let give_up = |kept: &[Dot]| {
         let (kept, mut left_out) = (kept.iter().copied().collect(), Listed::default());
@@ -393,7 +393,7 @@ fn a_side_is_not_given_up_while_only_its_records_have_what_is_to_be_kept() {
 #[test]
 fn a_write_set_of_no_number_does_not_stand_for_those_that_only_the_records_have() {
     let data = Data::new();
-    // Behind this the log begins with the records.
+    // After this, the log begins at the state store's position.
     data.repair();
     let mut node = try_open(&data.path).unwrap();
     let (write_set, ..) = node.write(&Write { origin: 0, changes: vec![(1, Sees::Nothing, true)] });
@@ -444,7 +444,7 @@ fn damage_to_what_waits_is_found_and_the_rest_taken_by_another_repair() {
 fn segments_of_two_logs_are_not_mixed() {
     let data = Data::new();
     let segments = data.segments();
-    // Of another node, with another salt.
+    // A segment of another node, with another salt.
     let dir = tempfile::tempdir().unwrap();
     let log = LogConfig { salt: 7, ..config().log };
     let (mut store, frontier, _) =

@@ -1,4 +1,4 @@
-//! A state directory is destroyed in every way, on a real disk, and comes back from the log.
+//! A state store on a real disk is damaged in many ways, and is recovered from the log.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -39,12 +39,12 @@ fn config_in(backend: StateBackend) -> StoreConfig {
     }
 }
 
-/// A data directory with two checkpoints and some log behind them, and what is in it.
+/// A data directory with two checkpoints followed by some log, and its live values.
 struct Data {
     dir: TempDir,
     frontier: Frontier,
     live: Live,
-    /// The state as the first checkpoint left it.
+    /// The state store as the first checkpoint left it.
     early_state: PathBuf,
 }
 
@@ -81,7 +81,7 @@ impl Data {
     }
 
     fn verify(&self) -> polyarch_store::VerifyReport {
-        // Whatever it is in.
+        // With any backend.
         let state = StateConfig { backend: None, ..config().state };
         let config = VerifyConfig { scratch: self.dir.path().into(), state, ..VerifyConfig::default() };
         verify(&self.path(), &config).unwrap()
@@ -92,7 +92,7 @@ impl Data {
         assert_eq!(node.live(), self.live);
     }
 
-    /// It comes back as it was, and with the next checkpoint all is well again.
+    /// Checks that the store recovers its contents, and is consistent after the next checkpoint.
     fn comes_back(&self, config: &StoreConfig) -> StateReport {
         let mut node = open(&self.path(), config).unwrap();
         self.check(&node);
@@ -105,7 +105,7 @@ impl Data {
         report
     }
 
-    /// The same; before, `verify` finds that something is wrong.
+    /// The same, and checks first that `verify` finds a problem.
     fn is_found_and_comes_back(&self, config: &StoreConfig) -> StateReport {
         let before = self.verify();
         assert!(!before.is_clean());
@@ -118,7 +118,7 @@ fn open(path: &Path, config: &StoreConfig) -> Result<DiskNode, OpenError> {
     Ok(Node { store, frontier, report })
 }
 
-/// Opens with another way to open the state.
+/// Opens the store with a custom function for opening the state store.
 fn open_with(path: &Path, state: StateDirectory<DiskState>) -> Result<(DiskStore, Frontier, OpenReport), OpenError> {
     let log = Directory::open(path.join("log")).unwrap();
     let snapshot = Directory::open(path.join("snapshot")).unwrap();
@@ -171,7 +171,7 @@ fn records(data: &Data, backend: StateBackend) -> Vec<PathBuf> {
     files.into_iter().filter(|path| fs::metadata(path).unwrap().len() > 0).collect()
 }
 
-/// The files in which sled says where each leaf is.
+/// The files in which sled records where each leaf is.
 fn metadata(data: &Data) -> Vec<PathBuf> {
     let files = files_below(&data.state().join("metadata"));
     files
@@ -247,7 +247,7 @@ fn a_reader_meets_a_flipped_byte(backend: StateBackend) {
     let data = Data::new_in(backend);
     for path in records(&data, backend) {
         change(&path, |bytes| {
-            // Not sled's leaf of the metadata, which every open reads: it is larger than the others.
+            // Skip sled's leaf with the metadata, which every open reads. It is larger than the others.
             let half = bytes.len() / 2;
             if !path.to_str().is_some_and(|path| bytes.len() > 60_000 && path.contains("slabs")) {
                 bytes[half] ^= 1;
@@ -256,7 +256,7 @@ fn a_reader_meets_a_flipped_byte(backend: StateBackend) {
     }
     let config = config_in(backend);
     let met = match open(&data.path(), &config) {
-        // Where leaves lie differs from run to run, and the log may go on with a key of this one.
+        // The leaves' locations differ between runs, and the log may continue with a key of this leaf.
         Err(OpenError::Replay(_)) => true,
         Err(error) => panic!("{error}"),
         Ok(node) if matches!(node.report.state, StateReport::Rebuilt { .. }) => true,
@@ -332,7 +332,7 @@ fn a_state_that_rolled_back_is_brought_up_by_the_log() {
     }
 }
 
-/// What fjall itself does not look at, though the order of values hangs on it, or takes for a reason to begin anew.
+/// fjall does not check these files, although the order of values depends on them, or it starts empty without them.
 #[test]
 fn files_that_fjall_takes_on_trust_are_checked_at_the_open() {
     let is_manifest = |path: &PathBuf| path.file_name().unwrap().to_str().unwrap().starts_with('v');
@@ -362,7 +362,7 @@ fn files_that_fjall_takes_on_trust_are_checked_at_the_open() {
     }
 }
 
-/// As a process leaves it that was killed while it made it.
+/// Simulates a process that was killed while it created the state store.
 #[test]
 fn a_state_that_fjall_began_and_did_not_finish_is_begun_anew() {
     let dir = tempfile::tempdir().unwrap();
@@ -386,7 +386,7 @@ fn a_state_stays_in_the_backend_that_it_was_made_in() {
         assert!(contents(&data.path().join("state")) == before, "nothing was changed");
         assert_eq!(data.comes_back(&config_in(backend)), StateReport::Intact);
 
-        // So does what takes its place, also where no backend is named.
+        // Its replacement keeps the backend too, even if none is configured.
         let mut unnamed = StateDirectory::on_disk(data.path(), StateConfig::default());
         let states = (unnamed.open().unwrap(), unnamed.succession().begin().unwrap());
         drop(states);
@@ -440,7 +440,7 @@ fn a_compaction_keeps_concurrent_writes_and_yields_to_a_checkpoint() {
 #[test]
 fn a_state_that_rolled_back_in_part_is_rebuilt() {
     let data = Data::new();
-    // The index of before, over leaves of today: sled takes their checksums for good.
+    // An older index over current leaves, whose checksums sled accepts.
     fs::remove_dir_all(data.state().join("metadata")).unwrap();
     copy_tree(&data.early_state.join("0001/metadata"), &data.state().join("metadata"));
     assert_ne!(data.is_found_and_comes_back(&config()), StateReport::Intact);
@@ -503,7 +503,7 @@ fn a_lost_state_whose_log_was_cut_is_an_error_that_changes_nothing() {
     drop(node);
     fs::write(data.state().join("metadata/log_0000000000000001"), b"rubbish").unwrap();
     files_below(&data.state()).iter().for_each(|path| fs::write(path, b"rubbish").unwrap());
-    // A damaged end looks like one that was never synced, and would be cut off.
+    // A damaged end looks like one that was never synced, and would be truncated.
     let last = files_below(&data.path().join("log")).into_iter().max().unwrap();
     let mut bytes = fs::read(&last).unwrap();
     let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();

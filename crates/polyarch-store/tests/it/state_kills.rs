@@ -1,4 +1,5 @@
-//! A process is killed while it writes to a state: what it leaves is one whole batch, and no older one than it had flushed.
+//! A process is killed while it writes to a state store. It must leave one complete batch, no older than the last that
+//! it flushed.
 
 use std::env;
 use std::io::{BufRead, BufReader};
@@ -18,9 +19,9 @@ use crate::state_damage::BACKENDS;
 use crate::support::{key, origin};
 
 const KILLS: u64 = 6;
-/// More than any backend takes at once.
+/// More than any backend writes in one part.
 const RECORDS: u32 = 1_000;
-/// What says to the process that is killed where it writes, and in what.
+/// The environment variables that pass the directory and the backend to the writer process.
 const DIRECTORY: &str = "POLYARCH_KILLED_STATE";
 const BACKEND: &str = "POLYARCH_KILLED_BACKEND";
 const FLUSHED: &str = "flushed ";
@@ -39,7 +40,7 @@ fn a_killed_writer_leaves_one_whole_batch() {
     }
 }
 
-/// Kills a writer at work behind so many batches; says which was the last that it had flushed.
+/// Kills a running writer after this many batches, and returns the last batch that it had flushed.
 fn write_and_kill(dir: &Path, backend: StateBackend, batches: u64) -> u64 {
     let mut writer = Command::new(env::current_exe().unwrap())
         .args(["state_kills::writes_until_it_is_killed", "--exact", "--ignored", "--nocapture"])
@@ -49,7 +50,7 @@ fn write_and_kill(dir: &Path, backend: StateBackend, batches: u64) -> u64 {
         .spawn()
         .unwrap();
     let lines = BufReader::new(writer.stdout.take().unwrap()).lines();
-    // Each line is one write to the pipe: none is cut off. Before the first may stand what the test is called.
+    // Each line is one write to the pipe, so none is truncated. The test's name can precede the first line.
     let mut flushed = lines.map_while(Result::ok).filter_map(|line| line.split_once(FLUSHED)?.1.parse::<u64>().ok());
     let awaited = flushed.by_ref().take(batches as usize).last();
     writer.kill().unwrap();
@@ -57,7 +58,7 @@ fn write_and_kill(dir: &Path, backend: StateBackend, batches: u64) -> u64 {
     flushed.last().or(awaited).expect("it writes until it is killed")
 }
 
-/// The batch whose records a state holds, all of them, with its metadata.
+/// The batch of which a state store holds all records and the metadata.
 fn whole_batch(state: &DiskState) -> u64 {
     let batch = state.checkpoint().unwrap().expect("one was flushed").position.offset;
     let expected = record(batch);
@@ -79,7 +80,7 @@ fn writes_until_it_is_killed() {
     let backend = BACKENDS.into_iter().find(|known| known.to_string() == backend).unwrap();
     let state = open(dir.as_ref(), backend);
     let held = state.checkpoint().unwrap().map_or(0, |held| held.position.offset);
-    // Should nobody read any more, to print is what ends it.
+    // If the parent stops reading, the failed print ends the process.
     for batch in held + 1.. {
         let written = Some(BatchRecord::from(Arc::new(record(batch))));
         let position = LogPosition { segment: 1, offset: batch };

@@ -1,4 +1,4 @@
-//! What every state backend must do, as one suite that each of them passes.
+//! The contract of a state store, as one suite that every backend passes.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -104,7 +104,7 @@ fn record(value: impl Into<Bytes>) -> Record {
     record
 }
 
-/// In one of the two forms that a batch may have it in, by its value's length.
+/// The value's length selects one of the two forms that a batch entry can have.
 fn put(key: RecordKey, value: &str) -> BatchEntry<'static> {
     let record = record(value.to_owned());
     let put = match value.len().is_multiple_of(2) {
@@ -243,7 +243,7 @@ fn large_values_and_keys_fit(backend: &mut impl Backend) {
     assert_eq!(state.get(&long_key).unwrap(), Some(record(value)));
 }
 
-/// A backend may have a longest key, and records with longer ones.
+/// A backend can have a key length limit that some records exceed.
 fn keys_that_are_alike_for_long_stay_apart(backend: &mut impl Backend) {
     let state = backend.opener().open().unwrap();
     let alike = |len: usize, end: &[u8]| RecordKey::new(keyspace(), &[&vec![b'k'; len][..], end].concat());
@@ -270,7 +270,7 @@ fn keys_that_are_alike_for_long_stay_apart(backend: &mut impl Backend) {
     assert!(scan(ScanRange::everything(), 10) == [&all[..2], &all[6..]].concat());
 }
 
-/// However its runs lie: among the records, in a file, or under a key that is too long.
+/// Covers each way of storing runs: among the records, in a file, and under a key that is too long.
 fn what_is_weighed_of_the_ledger_can_be_removed_by_its_time(backend: &mut impl Backend) {
     const VALUE_BYTES: usize = 2_000;
     let state = backend.opener().open().unwrap();
@@ -303,7 +303,7 @@ fn what_is_weighed_of_the_ledger_can_be_removed_by_its_time(backend: &mut impl B
     assert!(keys(&state.scan(&ScanRange::with_ledger(), ScanBudget::UNLIMITED).unwrap().records) == settled(32..50));
 }
 
-/// A state in sled with three batches of a hundred runs, which lie in three files; and where those are.
+/// A sled state store with three batches of a hundred runs in three files, and the files' directory.
 fn with_files_of_runs(backend: &mut Disk) -> (DiskState, PathBuf) {
     let state = backend.opener().open().unwrap();
     for batch in 0..3 {
@@ -348,7 +348,7 @@ fn in_sled_the_room_of_removed_runs_is_given_back_though_one_of_each_file_stays(
     });
     assert_eq!((files_in(&dir).len(), runs_on_disk()), (1, 2));
     drop(state);
-    // As a crash in a checkpoint leaves it.
+    // Simulates a crash during a checkpoint.
     fs::write(dir.join("00000000000000ff.runs"), [0; 40_000]).unwrap();
     let state = backend.opener().open().unwrap();
     state.flush().unwrap();
@@ -423,7 +423,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![6 => batch.prop_map(Step::Batch), 1 => Just(Step::Reopen)]
 }
 
-/// A record of a client's, or of the conflict ledger.
+/// The key of a client's record or of a conflict ledger record.
 fn place(number: u32) -> RecordKey {
     if number < 200 {
         return key(number);

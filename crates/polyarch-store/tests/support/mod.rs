@@ -29,11 +29,11 @@ pub fn key(number: u32) -> RecordKey {
 /// What a write replaces.
 #[derive(Debug, Clone, Copy)]
 pub enum Sees {
-    /// What the node shows.
+    /// The values that are visible on the node.
     All,
     /// Nothing.
     Nothing,
-    /// A write of another origin that is not here yet, so that it is absorbed when it comes.
+    /// A write of another origin that has not arrived yet, so that it is absorbed on arrival.
     Ahead(u32, u64),
 }
 
@@ -91,7 +91,7 @@ pub fn encode(write: &Write, frontier: &Frontier, mut record: impl FnMut(&Record
     WriteSet { dot, hlc: Hlc::new(1_000 + applied.write_sets(), 0), dependencies, changes }
 }
 
-/// Records in memory that forget nothing, not even what they absorb.
+/// In-memory records that never drop anything, including absorb entries.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Model {
     pub records: BTreeMap<RecordKey, Record>,
@@ -111,7 +111,7 @@ impl Model {
         self.frontier = frontier;
     }
 
-    /// What is live, as text.
+    /// The live values, as text.
     pub fn live(&self) -> BTreeMap<RecordKey, String> {
         self.records.iter().filter_map(|(key, record)| live(key, record)).collect()
     }
@@ -144,7 +144,7 @@ impl<F: Files, S: StateStore> Node<F, S> {
         self.try_write(write).unwrap()
     }
 
-    /// The same, on a disk that may not take it.
+    /// The same, on a disk that may reject the write.
     pub fn try_write(&mut self, write: &Write) -> Result<(WriteSet, Bytes, LogPosition), StorageError> {
         let write_set = encode(write, &self.frontier, |key| self.store.record(key).unwrap());
         let bytes = write_set.encode();
@@ -164,14 +164,14 @@ impl<F: Files, S: StateStore> Node<F, S> {
         self.store.finish_checkpoint(job.run().unwrap());
     }
 
-    /// What readers see as live, as text.
+    /// The live values that readers see, as text.
     pub fn live(&self) -> BTreeMap<RecordKey, String> {
         let records = self.store.reader().scan(&ScanRange::everything(), ScanBudget::UNLIMITED).unwrap().records;
         records.iter().filter_map(|(key, record)| live(key, record)).collect()
     }
 }
 
-/// What a state holds as live, as text.
+/// The live values in a state store, as text.
 pub fn live_in_state(state: &impl StateStore) -> BTreeMap<RecordKey, String> {
     let mut found = BTreeMap::new();
     for_each_record(state, |key, record| found.extend(live(key, record))).unwrap();

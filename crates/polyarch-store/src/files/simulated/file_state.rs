@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use super::SplitMix64;
 
-/// Versions of a page between two syncs that a crash may choose from, besides the last.
+/// The number of earlier versions of an unsynced page that a crash can choose from, in addition to the latest.
 const PAGE_VERSIONS_MAX: usize = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct FileState {
-    /// As processes see it.
+    /// The contents that processes see.
     pub(super) bytes: Vec<u8>,
-    /// As a power cut leaves it, where it keeps nothing that is not synced.
+    /// The contents after a power failure that loses all unsynced data.
     pub(super) durable: Vec<u8>,
-    /// Pages that the next sync writes, with what they held since the last one.
+    /// The pages that the next sync writes, each with its versions since the last sync.
     pub(super) dirty: BTreeMap<usize, Vec<Vec<u8>>>,
 }
 
@@ -42,7 +42,7 @@ impl FileState {
         }
     }
 
-    /// Writes some pages and takes all for clean.
+    /// Writes some pages and marks all of them as clean.
     pub(super) fn fail_sync(&mut self, random: &mut SplitMix64, page_bytes: usize) {
         let keep = random.below(5);
         for page in std::mem::take(&mut self.dirty).into_keys() {
@@ -55,7 +55,7 @@ impl FileState {
         }
     }
 
-    /// Says of each page that was not synced, in order, whether it is there.
+    /// Returns, for each unsynced page in order, whether it survived.
     pub(super) fn crash(&mut self, random: &mut SplitMix64, keep: u64, page_bytes: usize) -> Vec<bool> {
         let mut kept = Vec::new();
         let grown = (self.bytes.len() - self.durable.len()) as u64;

@@ -1,4 +1,4 @@
-//! The check of what an opening did not read.
+//! Tests of the check of segments that opening the log did not read.
 
 use polyarch_protocol::LogPosition;
 
@@ -7,7 +7,7 @@ use crate::files::simulated::SimulatedDisk;
 use crate::log::format::segment_name;
 use crate::log::{LogChecked, LogError};
 
-/// A log of several segments that was opened behind all but the last.
+/// A log of several segments that was opened without reading any but the last.
 fn reopened() -> (SimulatedDisk, Life<SimulatedDisk>) {
     let disk = SimulatedDisk::new(5, 512);
     let mut life = Life::open(&disk, small_config(), None).unwrap();

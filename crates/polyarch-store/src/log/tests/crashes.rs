@@ -1,7 +1,7 @@
 //! Power cuts, kills and failing disks at any moment.
 //!
-//! The law, checked after each: the log holds all that was ever reported as durable, then some
-//! first part of what was staged behind it, and nothing else.
+//! The invariant that is checked after each: the log contains everything that was ever reported as durable, then a
+//! prefix of the frames staged after that, and nothing else.
 
 use bytes::Bytes;
 use polyarch_protocol::LogPosition;
@@ -11,26 +11,26 @@ use super::life::{Life, small_config};
 use crate::files::simulated::{SimulatedDisk, SplitMix64};
 use crate::log::{LogConfig, LogError};
 
-/// A disk and all that was promised about the log on it.
+/// A disk, and the guarantees that the log on it has given.
 struct Ordeal {
     disk: SimulatedDisk,
     config: LogConfig,
     random: SplitMix64,
     lives: u64,
-    /// What the log said is durable, since its first retained segment.
+    /// The frames that the log reported as durable, from its first retained segment on.
     durable: Vec<(LogPosition, Bytes)>,
-    /// What it may hold behind that.
+    /// The frames that may follow them.
     staged: Vec<(LogPosition, Bytes)>,
-    /// What a checkpoint would say.
+    /// The position that a checkpoint would record.
     known_synced: Option<LogPosition>,
-    /// Segments before this may be gone.
+    /// Segments before this may have been removed.
     kept: LogPosition,
 }
 
-/// The fault of a life whose disk is full and does all else that it should.
+/// The fault of a run whose disk is full but otherwise works.
 const DISK_FULL: u64 = 3;
 
-/// What went wrong, in words.
+/// A description of a violation.
 type Broken = String;
 
 impl Ordeal {
@@ -68,7 +68,7 @@ impl Ordeal {
         }
     }
 
-    /// Opens the log, perhaps after some attempts that the power cut short, and compares.
+    /// Opens the log, possibly after attempts that a power failure interrupts, and compares it with the model.
     fn open(&mut self) -> Result<Life<SimulatedDisk>, Broken> {
         while self.random.below(4) == 0 {
             self.disk.stop_after(self.random.below(8));
@@ -107,7 +107,7 @@ impl Ordeal {
         Ok(())
     }
 
-    /// Appends, syncs and removes until something fails or it is enough.
+    /// Appends, syncs and removes until something fails or the step limit is reached.
     fn live(&mut self, mut life: Life<SimulatedDisk>) {
         let fault = self.random.below(6);
         match fault {
@@ -118,7 +118,7 @@ impl Ordeal {
             _ => {}
         }
         for _ in 0..self.random.below(30) {
-            // Frames of one length: then old and new frames begin at the same places.
+            // With frames of equal length, old and new frames begin at the same offsets.
             let bytes = if self.random.below(4) > 0 { 60 } else { self.random.below(900) as usize };
             let appended = (0..self.random.below(12)).try_for_each(|_| life.append(bytes));
             self.staged = life.frames[self.durable.len()..].to_vec();
@@ -173,7 +173,7 @@ proptest! {
     }
 }
 
-/// Every single moment of an opening, of a first one as of one after a torn group.
+/// Covers every step of an open, both of a new log and after a torn group.
 #[test]
 fn a_crash_at_any_moment_of_an_opening_loses_nothing() {
     for seed in 0..60 {

@@ -1,4 +1,4 @@
-//! Bytes that no log ever wrote, and bytes that changed since.
+//! Tests with files that no log wrote, and with files that were corrupted later.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -22,7 +22,7 @@ fn written(seed: u64) -> (SimulatedDisk, Life<SimulatedDisk>) {
     (disk, life)
 }
 
-/// What an opened log gives; errors of the reader count as an error.
+/// The contents of an opened log. An error of the reader counts as an error.
 fn opened(disk: &SimulatedDisk, known_synced: Option<LogPosition>) -> Result<Vec<(LogPosition, Bytes)>, String> {
     let (log, _) = Log::open(disk.clone(), small_config(), known_synced).map_err(|error| error.to_string())?;
     let mut frames = Vec::new();
@@ -80,12 +80,12 @@ impl Mutation {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(600))]
 
-    /// With a checkpoint at the end nothing is lost in silence, whatever happens to the files.
+    /// With a checkpoint at the end, no change to the files causes silent data loss.
     #[test]
     fn what_is_known_as_synced_is_given_or_missed(seed in 0..8u64, mutations in prop::collection::vec(mutations(), 1..4)) {
         let (disk, life) = written(seed);
         mutations.iter().for_each(|mutation| mutation.apply(&disk));
-        // Segments that were lost at the front were perhaps removed: the store's mark knows.
+        // Missing leading segments may have been removed on purpose. Only the store's marker file records that.
         if let Ok(frames) = opened(&disk, Some(life.log.durable_end())) {
             prop_assert!(life.frames.ends_with(&frames));
             let segments_lost = life.frames.len() != frames.len();
@@ -93,7 +93,7 @@ proptest! {
         }
     }
 
-    /// Without one the log may end early, by its law, but never holds what was not written.
+    /// Without a checkpoint the log is allowed to end early, but never contains data that was not written.
     #[test]
     fn a_damaged_log_opens_as_a_part_of_itself_or_not(seed in 0..8u64, mutations in prop::collection::vec(mutations(), 1..4)) {
         let (disk, life) = written(seed);
@@ -120,7 +120,7 @@ proptest! {
     }
 }
 
-/// Each bit of each synced frame but the last group's: later frames say that it was synced.
+/// Flips each bit of each synced frame before the last group. Later frames prove that it was synced.
 #[test]
 fn a_flipped_bit_before_the_last_group_is_always_damage() {
     let (disk, life) = written(3);
@@ -137,7 +137,7 @@ fn a_flipped_bit_before_the_last_group_is_always_damage() {
         for at in (0..end as usize).step_by(3) {
             disk.damage(name, |bytes| bytes[at] ^= 1 << (at % 8));
             match opened(&disk, None) {
-                // In the zeros behind a write set or header, which mean nothing.
+                // The bit is in the padding after a write set or header, which has no meaning.
                 Ok(frames) => assert_eq!(frames, life.frames, "{name} byte {at}"),
                 Err(error) => assert!(error.contains("damaged") || error.contains("version"), "{error}"),
             }
@@ -163,7 +163,7 @@ fn a_lost_end_is_damage_when_the_checkpoint_knows_of_it() {
     let before = disk.contents(&last);
     assert!(matches!(Log::open(disk.clone(), small_config(), Some(end)), Err(LogError::Damaged(_))));
     assert_eq!(disk.contents(&last), before, "nothing was changed");
-    // Nothing else can know of the last group.
+    // There is no other evidence of the last group.
     assert!(opened(&disk, None).is_ok());
     disk.lose(&last);
     let lost = Log::open(disk.clone(), small_config(), Some(end)).unwrap_err();
@@ -179,7 +179,7 @@ fn a_lost_end_is_damage_when_the_checkpoint_knows_of_it() {
     assert_eq!(opened(&disk, None), Ok(Vec::new()));
 }
 
-/// A value that looks like a frame must not be believed after its own frame was torn.
+/// A value that looks like a frame must not be trusted after the enclosing frame was torn.
 #[test]
 fn a_value_that_looks_like_a_frame_is_no_evidence() {
     let disk = SimulatedDisk::new(1, 512);
@@ -198,7 +198,7 @@ fn a_value_that_looks_like_a_frame_is_no_evidence() {
     disk.damage(&segment_name(1), torn);
     assert_eq!(opened(&disk, None), Ok(Vec::new()));
 
-    // With the salt it would be: that is what the salt is for.
+    // With the correct salt the value would be trusted, which is why the salt exists.
     let disk = SimulatedDisk::new(1, 512);
     let mut life = Life::open(&disk, small_config(), None).unwrap();
     life.log.append(&forge(small_config().salt), &Default::default()).unwrap();
@@ -216,7 +216,7 @@ fn a_reader_says_where_a_file_is_damaged() {
     let reader = life.log.reader();
     let read = reader.read(at, 1);
     assert!(matches!(read, Err(LogReadError::Damaged { position, .. }) if position == at), "{read:?}");
-    // What lies before is given first.
+    // The frames before the damage are returned first.
     let batch = reader.read(segments[0].start, usize::MAX).unwrap();
     assert!(!batch.write_sets.is_empty());
     assert!(reader.read(batch.next, 1).is_err());
@@ -241,8 +241,8 @@ fn no_bytes_make_the_formats_panic() {
     assert!(catch_unwind(run).is_ok());
 }
 
-/// What is taken out of a log of two frames, "one" and "two", the first of which has a damaged header, as has the
-/// segment at this byte.
+/// Salvages a log of two frames, "one" and "two". The first frame's header is damaged, and so is this byte of the
+/// segment's header.
 fn salvaged_of_two(seed: u64, segment_byte: usize) -> (Vec<Vec<u8>>, u64) {
     let disk = SimulatedDisk::new(seed, 512);
     let (mut log, _) = Log::open(disk.clone(), small_config(), None).unwrap();
@@ -268,7 +268,7 @@ fn a_frame_with_a_damaged_header_does_not_speak_for_the_others() {
     assert_eq!(salvaged_of_two(3, SEGMENT_HEADER_BYTES - 1), (vec![b"two".to_vec()], 1));
 }
 
-/// Each of the two speaks for another salt, and the segment for a third.
+/// The two frames vote for different salts, and the segment header for a third.
 #[test]
 fn where_nothing_tells_the_salt_no_whole_frame_is_left_out() {
     const SALT_AT: usize = 32;

@@ -1,4 +1,4 @@
-//! A log with a model of what it must hold beside it.
+//! A log together with a model of its expected contents.
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin};
@@ -9,7 +9,7 @@ use crate::log::{Log, LogConfig, LogError, Recovery};
 
 pub(super) const ORIGIN: Origin = Origin::new(1, 1);
 
-/// Segments of some twenty frames.
+/// Segments of about twenty frames.
 pub(super) fn small_config() -> LogConfig {
     LogConfig {
         segment_bytes: 3_000,
@@ -22,18 +22,18 @@ pub(super) fn small_config() -> LogConfig {
     }
 }
 
-/// One process with a log, and what it appended, was told to be durable, and must find again.
+/// One process with a log, and the frames that it appended, saw reported as durable, and must find again.
 pub(super) struct Life<F: Files> {
     pub(super) log: Log<F>,
     pub(super) recovery: Recovery,
     files: F,
     config: LogConfig,
     heads: ChainHeads,
-    /// Counts lives: the same place in the log has other bytes in another life.
+    /// The number of the process. Each process writes different bytes at the same log position.
     number: u64,
-    /// All write sets ever appended that the log still owes or may owe, each with where it ends.
+    /// All appended write sets that the log must or may still contain, each with its end position.
     pub(super) frames: Vec<(LogPosition, Bytes)>,
-    /// Where the first of them begins, and how many came before.
+    /// The start of the first of them, and the number of earlier write sets.
     start: LogPosition,
     forgotten: u64,
 }
@@ -72,7 +72,7 @@ impl<F: Files> Life<F> {
         Ok(life)
     }
 
-    /// The next life's number, so that it writes other bytes.
+    /// Sets the process number, so that it writes different bytes.
     pub(super) fn numbered(mut self, number: u64) -> Self {
         self.number = number;
         self
@@ -94,8 +94,7 @@ impl<F: Files> Life<F> {
         Ok(())
     }
 
-    /// Where the log stands after so many write sets: at the end of the last, or at the start of
-    /// the segment that begins behind it.
+    /// The position after this many write sets: the end of the last, or the start of the segment that follows it.
     pub(super) fn position_after(&self, write_sets: u64) -> LogPosition {
         let index = write_sets.checked_sub(self.forgotten + 1);
         let end = index.map_or(self.start, |index| self.frames[index as usize].0);
@@ -113,7 +112,7 @@ impl<F: Files> Life<F> {
         Ok(frames)
     }
 
-    /// From every mark and in batches of every kind, reads give what was appended.
+    /// Checks that reads from every seek point, with various batch sizes, return the appended write sets.
     pub(super) fn check_all_reads(&self) {
         let durable = self.log.durable_end();
         let expected: Vec<_> = self.frames.iter().filter(|(end, _)| *end <= durable).cloned().collect();

@@ -1,22 +1,22 @@
 //! Repair of a damaged data directory, keeping all intact data.
 //!
-//! A node does not start over a log that is damaged, or a state that is lost and cannot be rebuilt. What
-//! other members have it can get from them. What only it has is in its state, if that is whole, and in the
-//! whole frames of its log. So:
+//! A node does not start with a damaged log, or with a lost state store that cannot be rebuilt. It can fetch the data
+//! that other members have. Data that only this node has is in its state store, if that is intact, and in the intact
+//! frames of its log. A repair has three steps:
 //!
-//! 1. The state is opened and its records are counted. If they are those of its checkpoint, it is kept, and
-//!    with it all that it adds up to. If not, it is set aside, and the node begins with nothing.
-//! 2. Every whole frame of the log is taken, whatever lies between. Those that the state does not have go
-//!    into the [salvage](crate::Salvage), from where they are applied when all that they follow on is: what
-//!    lay in the damaged places comes from peers first.
-//! 3. A new log begins behind the state, and the damaged one is set aside. Nothing is deleted.
+//! 1. The state store is opened and the digest of its records is computed. If that matches its checkpoint, the state
+//!    store is kept with all write sets that it contains. Otherwise it is set aside, and the node starts empty.
+//! 2. Every intact frame of the log is extracted, regardless of damage in between. Those that the state store does not
+//!    contain go into the [salvage](crate::Salvage), and are applied once their dependencies are. The write sets of the
+//!    damaged ranges have to come from peers first.
+//! 3. A new log begins after the state store's position, and the damaged log is set aside. Nothing is deleted.
 //!
-//! To take one side of a fork ([`Parting`]) is the same, but for the other side's write sets and what builds
-//! on them: they are handed to the caller, and the state is of no use, since it adds up to them.
+//! Discarding one branch of a fork ([`Parting`]) works the same way, with two differences. The write sets of that
+//! branch and their dependents are passed to the caller, and a state store that contains them is unusable.
 //!
-//! What is new is made in the directory `repair`. With `repair/ready.toml` it is whole, and every step from
-//! there on can be done again: before that a repair that was cut short has changed nothing, and behind it the
-//! directory does not open until the next repair has ended it.
+//! The new files are built in the directory `repair`. `repair/ready.toml` marks them as complete, and every later step
+//! can be repeated. A repair that is interrupted before that marker has changed nothing. After the marker, the
+//! directory does not open until another repair completes the work.
 
 mod rebuild;
 
@@ -39,41 +39,40 @@ use crate::state::{Checkpoint, STATE, StateConfig, StateDirectory, StateError, S
 use crate::store::LOG;
 pub use rebuild::{RepairPart, RepairParts, Repaired, make_repair, settle, whole_checkpoint, write_marks};
 
-/// What the name of a log begins with that was set aside.
+/// The name prefix of a log that was set aside.
 const LOG_SET_ASIDE: &str = "log.damaged-";
-/// And an earlier salvage.
+/// The name prefix of an earlier salvage that was set aside.
 const SALVAGE_SET_ASIDE: &str = "salvage.damaged-";
 
-/// Takes write sets that a node goes on without.
+/// Receives the write sets that a repair discards.
 pub trait LeftOut {
-    /// Takes the next.
+    /// Receives the next write set.
     ///
     /// # Errors
-    /// When it cannot be kept: the node goes on with all of them.
+    /// If it cannot be saved. The node then keeps all write sets.
     fn take(&mut self, write_set: &WriteSet) -> io::Result<()>;
 
-    /// Makes all of them durable, for they are let go of next.
+    /// Makes all of them durable, because the node discards them next.
     ///
     /// # Errors
     /// As [`LeftOut::take`].
     fn sync(&mut self) -> io::Result<()>;
 }
 
-/// One side of a fork, which a repair is to leave out.
+/// The branch of a fork that a repair discards.
 pub struct Parting<'a> {
-    /// The origin of which there are two histories.
+    /// The origin that has two histories.
     pub origin: Origin,
     /// The last seq that both have in common.
     pub common: u64,
-    /// What the member has applied that holds the history which is kept.
+    /// The applied-set of the member that has the branch to keep.
     pub kept: &'a AppliedSet,
-    /// Takes each write set that is left out: those of the origin behind `common`, and those that build on
-    /// one which is left out.
+    /// Receives each discarded write set: those of the origin after `common`, and those that depend on a discarded one.
     pub left_out: &'a mut dyn LeftOut,
 }
 
 impl Parting<'_> {
-    /// Whether a state adds up to what is left out, or its ledger does: the other history has the same GTIDs.
+    /// Whether a state store or its ledger contains discarded write sets. The other branch has the same GTIDs.
     fn is_in(&self, held: &Checkpoint) -> bool {
         held.frontier.heads.applied().seq(self.origin).max(held.spilled.seq(self.origin)) > self.common
     }
@@ -83,47 +82,46 @@ impl Parting<'_> {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RepairReport {
-    /// An earlier one had been cut short when all was made, and was ended; the rest of this is unknown.
+    /// Whether this repair only completed an interrupted one whose files were ready. The other fields are then unknown.
     pub is_resumed: bool,
-    /// What was whole in the log.
+    /// The intact part of the log.
     pub log: LogSalvaged,
-    /// Write sets that wait in the salvage: all but those that the records have.
+    /// The number of write sets in the salvage: all that the records do not contain.
     pub waiting: u64,
-    /// Write sets that are of the side of a fork which was left out, or build on it.
+    /// The number of write sets that belong to the discarded branch or depend on it.
     pub left_out: u64,
-    /// What is wrong with the state, where it is not kept.
+    /// Why the state store was not kept, if it was not.
     pub state_lost: Option<String>,
-    /// Where the state was put that is not kept, and the log.
+    /// The new paths of the log and of a state store that was not kept.
     pub set_aside: Vec<PathBuf>,
 }
 
-/// Why a directory was not repaired. Unless it says otherwise nothing was changed that counts, and the same
-/// may be tried again.
+/// Why a directory was not repaired. Unless stated otherwise, no data was changed and the repair can be repeated.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RepairError {
-    /// Another process has it.
+    /// Another process has locked the directory.
     #[error(transparent)]
     Locked(#[from] LockError),
-    /// It holds no log and no state.
+    /// It contains no log and no state store.
     #[error("{} contains no node data; there is nothing to repair", .0.display())]
     Nothing(PathBuf),
     /// A part of it cannot be read or written.
     #[error("{}: {source}", path.display())]
     Io {
-        /// Which.
+        /// The part's path.
         path: PathBuf,
-        /// What the system said.
+        /// The system error.
         source: io::Error,
     },
-    /// The log cannot be read, or the new one not be written.
+    /// The log cannot be read, or the new log cannot be written.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The state cannot be opened, for a reason that another one would meet too.
+    /// The state store cannot be opened, for a reason that would also affect a new one.
     #[error(transparent)]
     State(StateError),
-    /// Records that nobody else has would be lost: their write sets are no longer in the log, and the member
-    /// whose history is kept does not have them.
+    /// Records that no other member has would be lost: their write sets are no longer in the log, and the member with
+    /// the kept branch does not have them.
     #[error(
         "write sets of {} exist only in this node's state store, which also contains the branch to discard. \
          Nothing was changed. Run the node until a member with the other branch has those write sets (see `polyarch \
@@ -131,16 +129,16 @@ pub enum RepairError {
         origins.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     )]
     OnlyInState {
-        /// Of these origins.
+        /// The origins of those write sets.
         origins: Vec<Origin>,
     },
-    /// All is made, and not yet in its place.
+    /// The new files are complete, but are not installed yet.
     #[error("the repair is incomplete: {0}. Run the same command again to complete it")]
     NotEnded(Box<RepairError>),
-    /// The caller did not take what is left out.
+    /// The caller could not save the discarded write sets.
     #[error("cannot write the discarded write sets: {0}")]
     LeftOut(io::Error),
-    /// It was told to stop.
+    /// The caller stopped the repair.
     #[error("the repair was stopped; nothing was changed")]
     Stopped,
 }
@@ -157,11 +155,11 @@ impl RepairError {
     }
 }
 
-/// How far a repair is that can be ended.
+/// The marker of a repair whose new files are ready to be installed.
 #[derive(Debug, Serialize, Deserialize)]
 struct Ready {
     version: u32,
-    /// Where the state is that is kept.
+    /// The position of the state store, if it is kept.
     segment: Option<u64>,
     offset: Option<u64>,
 }
@@ -179,9 +177,9 @@ impl Ready {
     }
 }
 
-/// Repairs a data directory, or takes one side of a fork in it. Asks `goes_on` now and then, with the
-/// number of frames so far. Takes as long as to read the log and, once, all records; room for the write sets
-/// that the state does not have.
+/// Repairs a data directory, or discards one branch of a fork in it. Calls `may_continue` regularly with the number of
+/// frames so far. It reads the log and all records once, and needs disk space for the write sets that the state store
+/// does not contain.
 ///
 /// # Errors
 /// See [`RepairError`].
@@ -202,14 +200,14 @@ pub fn repair(
     }
     let made = place.make(config, parting, &mut goes_on);
     let (ready, mut report) = made.inspect_err(|_| {
-        // It is in nobody's way, and the next one removes it.
+        // A leftover directory is harmless, and the next repair removes it.
         let _ = remove_directory(&place.path(REPAIR));
     })?;
     report.set_aside = place.finish(config, &ready)?;
     Ok(report)
 }
 
-/// Ends a repair that was cut short when all was made; `None` when there is none.
+/// Completes an interrupted repair whose new files are ready. Returns `None` if there is none.
 ///
 /// # Errors
 /// See [`RepairError`].
@@ -253,7 +251,7 @@ impl Place<'_> {
         self.0.join(name)
     }
 
-    /// The data directory's and the repair's small files.
+    /// The marker files of the data directory or of the repair.
     fn files(&self, name: &str) -> Directory {
         Directory::unopened(self.path(name))
     }
@@ -272,7 +270,7 @@ impl Place<'_> {
         }
     }
 
-    /// Ends what was cut short.
+    /// Completes an interrupted repair.
     fn resume(&self, config: &StoreConfig) -> Result<Option<RepairReport>, RepairError> {
         let Some(ready) = self.ready()? else { return Ok(None) };
         let set_aside = self.finish(config, &ready)?;
@@ -286,7 +284,7 @@ impl Place<'_> {
         noted.map_err(io_error(&path))
     }
 
-    /// Makes all that is new, and notes that it is whole.
+    /// Builds all new files, and marks them as ready.
     fn make(
         &self,
         config: &StoreConfig,
@@ -300,7 +298,7 @@ impl Place<'_> {
         Ok((ready, report))
     }
 
-    /// Removes what a repair left that was cut short before all was made.
+    /// Removes the files of a repair that was interrupted before they were ready.
     fn begin(&self) -> Result<(), RepairError> {
         let path = self.path(REPAIR);
         remove_directory(&path)?;
@@ -312,7 +310,7 @@ impl Place<'_> {
         self.files(".").sync_directory().map_err(io_error(self.0))
     }
 
-    /// The checkpoint of the state, if that is whole.
+    /// The checkpoint of the state store, if that is intact.
     fn kept(&self, config: &StoreConfig) -> Result<Checkpoint, StateError> {
         let lost = |why: String| Err(StateError::Damaged(why));
         if !exists(&self.path(STATE)).map_err(StateError::io("found"))? {
@@ -323,7 +321,7 @@ impl Place<'_> {
         whole_checkpoint(&opener, state)
     }
 
-    /// Puts what was made in its place. Each step may have been done before.
+    /// Installs the new files. Each step is idempotent.
     fn finish(&self, config: &StoreConfig, ready: &Ready) -> Result<Vec<PathBuf>, RepairError> {
         self.try_finish(config, ready).map_err(|error| RepairError::NotEnded(Box::new(error)))
     }
@@ -338,7 +336,7 @@ impl Place<'_> {
         if kept.is_some() {
             self.settle(config).map_err(RepairError::State)?;
         }
-        // Without a state the next start begins a log; where it is kept, the log that was made goes on.
+        // Without a state store, the next start creates a log. With one, it continues the new log.
         let made = self.path(REPAIR).join(LOG);
         if is_present(&self.path(LOG))? && (kept.is_none() || is_present(&made)?) {
             let aside = self.free_name(LOG_SET_ASIDE);
@@ -363,7 +361,7 @@ impl Place<'_> {
         Ok(set_aside)
     }
 
-    /// Makes the state that is kept one that goes on with the log which was made.
+    /// Prepares the kept state store to continue with the new log.
     fn settle(&self, config: &StoreConfig) -> Result<(), StateError> {
         settle(&mut StateDirectory::on_disk(self.0, config.state.clone()))
     }
@@ -374,7 +372,7 @@ impl Place<'_> {
         self.files(REPAIR).sync_directory().map_err(io_error(&self.path(REPAIR)))
     }
 
-    /// The first name that is free.
+    /// The first unused name.
     fn free_name(&self, begins: &str) -> PathBuf {
         let mut names = (1..).map(|number: u64| self.path(&format!("{begins}{number}")));
         names.find(|path| !path.exists()).expect("numbers do not end")

@@ -17,15 +17,15 @@ use crate::open::would_recur;
 use crate::state::{Checkpoint, Provenance, StateError, StateOpener, StateStore, count_digest};
 use crate::store::LOG;
 
-/// Write sets after which `goes_on` is asked again.
+/// The number of write sets between two calls of `may_continue`.
 const ASK_EVERY: u64 = 1_024;
 
-/// A part of a data directory that a repair reads, and makes anew.
+/// A part of a data directory that a repair reads and rebuilds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RepairPart {
     /// The log.
     Log,
-    /// What waits for its place.
+    /// The write sets that wait for their dependencies.
     Salvage,
 }
 
@@ -38,33 +38,33 @@ impl RepairPart {
     }
 }
 
-/// Where these parts are.
+/// Access to these parts.
 pub trait RepairParts {
     /// Their files.
     type Files: Files;
 
-    /// The part as it is.
+    /// The existing part.
     fn damaged(&self, part: RepairPart) -> Self::Files;
 
-    /// Room for a new one, empty.
+    /// Creates an empty directory for the rebuilt part.
     ///
     /// # Errors
-    /// When there is none.
+    /// If it cannot be created.
     fn make(&self, part: RepairPart) -> Result<Self::Files, RepairError>;
 }
 
-/// What a repair made. Nothing of it is in its place yet.
+/// The files that a repair built. None of them is installed yet.
 #[derive(Debug)]
 pub struct Repaired {
-    /// Where the state is, if it is kept: a log was made that begins behind it. If not, it is to be set aside,
-    /// and the next open begins a log.
+    /// The position of the state store, if it is kept; a new log then begins after it. Otherwise the state store must
+    /// be set aside, and the next open creates a log.
     pub kept: Option<LogPosition>,
-    /// What it found.
+    /// The repair's findings.
     pub report: RepairReport,
 }
 
-/// Makes a log that goes on behind the state, if that is whole, and a salvage of all that it does not have.
-/// `held`: what [`whole_checkpoint`] says of the state. Changes nothing of what is there.
+/// Builds a log that continues after the state store, if that is intact, and a salvage of the write sets that the state
+/// store does not contain. `held` is the result of [`whole_checkpoint`]. Existing files are not changed.
 ///
 /// # Errors
 /// See [`RepairError`].
@@ -78,7 +78,7 @@ pub fn make_repair<P: RepairParts>(
     let mut report = RepairReport::default();
     let mut only_here = None;
     let kept = match held {
-        // It adds up to what is left out. What only it has must not go with that.
+        // The state store contains discarded write sets. Other data that only it has must not be lost with them.
         Ok(held) if parting.as_ref().is_some_and(|parting| parting.is_in(&held)) => {
             report.state_lost = Some("it contains the discarded branch".into());
             only_here = Some(held.frontier.heads.applied().clone());
@@ -113,10 +113,10 @@ pub fn make_repair<P: RepairParts>(
     Ok(Repaired { kept: kept.map(|held| held.position), report })
 }
 
-/// The checkpoint of a state that is open, if its records are those of it.
+/// The checkpoint of an open state store, if its records match it.
 ///
 /// # Errors
-/// When they are not, or it cannot be read.
+/// If they do not match, or the state store cannot be read.
 pub fn whole_checkpoint<O: StateOpener>(opener: &O, state: O::State) -> Result<Checkpoint, StateError> {
     let lost = |why: &str| Err(StateError::Damaged(why.into()));
     let state = Arc::new(state);
@@ -131,8 +131,8 @@ pub fn whole_checkpoint<O: StateOpener>(opener: &O, state: O::State) -> Result<C
     Ok(held)
 }
 
-/// Makes a state that is kept one that goes on with a log which begins behind it. Its checkpoint is written
-/// twice: a state may roll back by one flush, and there is nothing to bring it up again.
+/// Prepares a kept state store to continue with a log that begins after it. The checkpoint is written twice, because a
+/// state store can roll back by one flush and no log could then restore it.
 ///
 /// # Errors
 /// When it cannot be written.
@@ -140,7 +140,7 @@ pub fn settle<O: StateOpener>(opener: &mut O) -> Result<(), StateError> {
     let state = opener.open()?;
     opener.guarded(move || {
         let Some(held) = state.checkpoint()? else { return Ok(()) };
-        // What was spilled is of a log that is gone.
+        // The spilled entries refer to a log that no longer exists.
         let held = Checkpoint { provenance: Provenance::Log, spilled: AppliedSet::new(), ..held };
         for _ in 0..2 {
             state.apply_sorted(Vec::new(), &held)?;
@@ -150,10 +150,10 @@ pub fn settle<O: StateOpener>(opener: &mut O) -> Result<(), StateError> {
     })
 }
 
-/// Writes the small files that go with what was made, or removes them.
+/// Writes or removes the marker files to match the new files.
 ///
 /// # Errors
-/// When that failed, with the name of the file.
+/// If that fails. The error includes the file's name.
 pub fn write_marks(data: &impl Files, kept: Option<LogPosition>) -> Result<(), (&'static str, io::Error)> {
     match kept {
         Some(position) => {
@@ -167,14 +167,14 @@ pub fn write_marks(data: &impl Files, kept: Option<LogPosition>) -> Result<(), (
     }
 }
 
-/// What is made before anything is changed.
+/// The builder of the new files, which runs before anything is changed.
 struct Rebuild<'a, P> {
     parts: &'a P,
     log: &'a LogConfig,
 }
 
 impl<P: RepairParts> Rebuild<'_, P> {
-    /// Takes the whole frames of the log, and of an earlier salvage, whose damage is not counted.
+    /// Extracts the intact frames of the log and of an earlier salvage. Damage to the salvage is not counted.
     fn salvage(
         &self,
         sorting: &mut Sorting<'_, '_, P::Files>,
@@ -188,11 +188,11 @@ impl<P: RepairParts> Rebuild<'_, P> {
             }
             sorting.take(bytes, self)
         };
-        // What waits since an earlier repair may build on what the log has, and not the other way round.
+        // The salvage of an earlier repair can depend on the log's write sets, but not the reverse.
         let mut salvaged = salvage(&self.parts.damaged(RepairPart::Log), &mut take)?;
         let earlier = salvage(&self.parts.damaged(RepairPart::Salvage), &mut take)?;
         if earlier.segments > 0 {
-            // Also an empty one takes the place of the one before.
+            // Even an empty salvage replaces the previous one.
             sorting.writer(self)?;
         }
         salvaged.frames += earlier.frames;
@@ -200,23 +200,23 @@ impl<P: RepairParts> Rebuild<'_, P> {
         Ok(salvaged)
     }
 
-    /// A log that goes on behind the state.
+    /// Creates a log that continues after the state store.
     fn log_behind(&self, previous: LogPosition, heads: &ChainHeads) -> Result<(), RepairError> {
         Log::begin_behind(self.parts.make(RepairPart::Log)?, self.log.clone(), previous, heads)?;
         Ok(())
     }
 }
 
-/// What becomes of each write set.
+/// Decides whether each write set is skipped, salvaged or discarded.
 struct Sorting<'a, 'p, F: Files> {
-    /// What the records have.
+    /// The write sets that the records contain.
     applied: &'a AppliedSet,
     parting: Option<Parting<'p>>,
-    /// The first seq of each origin that was left out.
+    /// The first discarded seq of each origin.
     lost: BTreeMap<Origin, u64>,
     /// The first seq of each origin that was found.
     found: BTreeMap<Origin, u64>,
-    /// Begun with the first write set that waits.
+    /// Created with the first salvaged write set.
     writer: Option<SalvageWriter<F>>,
     left_out: u64,
 }
@@ -229,7 +229,7 @@ impl<'a, 'p, F: Files> Sorting<'a, 'p, F> {
 
     fn take(&mut self, bytes: &[u8], rebuild: &Rebuild<'_, impl RepairParts<Files = F>>) -> Result<(), RepairError> {
         let dot = WriteSet::peek_dot(bytes).ok();
-        // A number below the first is nobody's, and stands for no other.
+        // Seq 0 is invalid, and must not count as the first seq found.
         if let Some(dot) = dot.filter(|dot| dot.seq > 0) {
             let first = self.found.entry(dot.origin).or_insert(dot.seq);
             *first = (*first).min(dot.seq);
@@ -250,11 +250,11 @@ impl<'a, 'p, F: Files> Sorting<'a, 'p, F> {
         })
     }
 
-    /// The origins of which a state has write sets that were not found, and that the member which is gone over to
-    /// does not have.
+    /// The origins with write sets that the state store contains, but that are neither in the log nor on the member
+    /// with the kept branch.
     fn only_in(&self, state: &AppliedSet, parting: &Parting<'_>) -> Vec<Origin> {
         let is_only_here = |dot: &Dot| {
-            // Those behind what both have in common are given up.
+            // Write sets after the common prefix are discarded anyway.
             let last = if dot.origin == parting.origin { dot.seq.min(parting.common) } else { dot.seq };
             let unfound = self.found.get(&dot.origin).map_or(last, |first| last.min(first - 1));
             unfound > parting.kept.seq(dot.origin)
@@ -262,7 +262,7 @@ impl<'a, 'p, F: Files> Sorting<'a, 'p, F> {
         state.iter().filter(is_only_here).map(|dot| dot.origin).collect()
     }
 
-    /// Hands the write set over if it is to be left out; says whether it was.
+    /// Passes the write set to the caller if it is to be discarded, and returns whether it was.
     fn leave_out(&mut self, bytes: &[u8]) -> Result<bool, RepairError> {
         let Some(parting) = &mut self.parting else { return Ok(false) };
         let Ok(write_set) = WriteSet::decode(bytes) else { return Ok(false) };

@@ -22,7 +22,7 @@ use crate::state::{
 };
 use crate::store::LOG;
 
-/// The state, when it can be read and knows where it is; an empty one when there is none.
+/// A readable state store with its checkpoint, or an empty one if none exists.
 pub(super) struct Base<S> {
     state: Arc<S>,
     held: Checkpoint,
@@ -83,18 +83,19 @@ impl<S: StateStore> Base<S> {
     }
 }
 
-/// The log, frame by frame, applied to whatever it can be applied to.
+/// A scan of the log that applies each frame to the replicas below.
 pub(super) struct Walk<S> {
-    /// State and the log behind its position.
+    /// The state store, plus the log after its position.
     upon_state: Option<Replica<StagedRecords<S>>>,
-    /// The whole log, from nothing. Its records, and therefore its digest, have fingerprints instead of values.
+    /// The entire log, applied to an empty state. Its records, and therefore its digest, have fingerprints instead of
+    /// values.
     upon_nothing: Option<Replica<Memory>>,
     held: Option<Checkpoint>,
-    /// What the frames so far add up to; unknown before the first segment.
+    /// The chain heads after the frames so far; unknown before the first segment.
     heads: Option<ChainHeads>,
-    /// Whether a frame or segment was seen to begin where the state is.
+    /// Whether a frame or segment begins at the state store's position.
     met_state: bool,
-    /// Whether the segment at hand has no frames so far.
+    /// Whether the current segment has no frames so far.
     is_segment_empty: bool,
 }
 
@@ -113,7 +114,7 @@ impl Records for Memory {
     }
 }
 
-/// Whether segments are missing at the front of the log. Where `log.toml` is of no use nobody knows.
+/// Checks whether leading segments of the log are missing. That is unknown if `log.toml` is unusable.
 fn check_first(first: u64, begins: Option<u64>, findings: &mut Findings) {
     let checked = begins.map_or(Ok(()), |begins| check_begins(first, begins));
     if let Err(error) = checked {
@@ -152,7 +153,7 @@ impl<S: StateStore> Walk<S> {
                     }
                     self.segment(start, heads, findings);
                     if is_first {
-                        // Of the segment that ended there nothing more may be left.
+                        // The segment that ended there may have been removed.
                         self.meet_state(previous, findings);
                     }
                 }
@@ -174,7 +175,7 @@ impl<S: StateStore> Walk<S> {
         }
     }
 
-    /// The log cannot be read on: nothing after this can be compared.
+    /// Handles a log that cannot be read further. Nothing after this point can be compared.
     fn stop(&mut self, findings: &mut Findings, error: LogError) -> Result<(), VerifyError> {
         if let LogError::Io { file, source, .. } = error {
             return Err(VerifyError::Unreadable { path: Path::new(LOG).join(file), source });
@@ -209,12 +210,12 @@ impl<S: StateStore> Walk<S> {
         self.meet_state(start, findings);
     }
 
-    /// Whether a snapshot was joined between two segments.
+    /// Whether a snapshot was merged between two segments.
     fn is_boundary(&self, before: &ChainHeads, after: &ChainHeads) -> bool {
         self.is_segment_empty && after.applied().includes_all(before.applied())
     }
 
-    /// From here on the log goes on with what it does not have.
+    /// Handles a snapshot gap, after which the chain heads include write sets that are not in the log.
     fn boundary(&mut self, start: LogPosition, heads: &ChainHeads, findings: &mut Findings) {
         findings.report.boundaries += 1;
         findings.report.from_the_beginning = false;
@@ -230,7 +231,7 @@ impl<S: StateStore> Walk<S> {
         }
     }
 
-    /// A log whose beginning was removed must begin before the state's position.
+    /// A log whose beginning was removed must begin before the state store's position.
     fn check_start(&mut self, start: LogPosition, heads: &ChainHeads, findings: &mut Findings) {
         let reaches = self.held.as_ref().is_none_or(|held| held.frontier.heads.applied().includes_all(heads.applied()));
         if !reaches {
@@ -249,7 +250,7 @@ impl<S: StateStore> Walk<S> {
         self.met_state = true;
         let logged = match &held.provenance {
             Provenance::Joined(logged) => {
-                // The boundary comes next, or a crash came before it.
+                // The snapshot gap comes next, or a crash occurred before it was written.
                 self.upon_nothing = None;
                 findings.report.from_the_beginning = false;
                 logged
@@ -281,7 +282,7 @@ impl<S: StateStore> Walk<S> {
         self.meet_state(end, findings);
     }
 
-    /// A write set that cannot be applied: the log is walked on, and records are no longer compared.
+    /// Handles a write set that cannot be applied. The scan continues, but records are no longer compared.
     fn pass_over(&mut self, end: LogPosition, findings: &mut Findings, what: impl fmt::Display) {
         findings.add(format!("log, before {end}"), what);
         self.cannot_compare();
@@ -312,7 +313,7 @@ impl<S: StateStore> Walk<S> {
         }
     }
 
-    /// Compares what was reached on the two ways.
+    /// Compares the results of the two replays.
     pub(super) fn compare(mut self, findings: &mut Findings) {
         if !self.met_state {
             let position = self.held.map(|held| held.position).unwrap_or_default();
@@ -369,7 +370,7 @@ fn compare_replicas<S: StateStore>(
     }
 }
 
-/// A record without what checkpoints may have removed.
+/// A record without the absorb entries that checkpoints may have removed.
 fn essence(record: &Record, applied: &AppliedSet) -> Record {
     let mut record = record.clone();
     record.drop_void_absorb(applied);

@@ -10,7 +10,7 @@ use crate::lock::DirectoryLock;
 use crate::log::{Inspected, LogError, LogInspection};
 use crate::marks::read_mark;
 
-/// A write set in a log, for whoever wants to look at it.
+/// A write set in a log, for inspection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEntry {
     /// Where its frame begins.
@@ -19,9 +19,9 @@ pub struct LogEntry {
     pub end: LogPosition,
     /// The position known synced when it was staged.
     pub known_synced: LogPosition,
-    /// How many bytes it has.
+    /// Its length in bytes.
     pub bytes: usize,
-    /// Its dot, stamp, dependencies and changes; or why it is none.
+    /// Its dot, timestamp, dependencies and changes, or why it cannot be decoded.
     pub write_set: Result<WriteSet, polyarch_protocol::WriteSetError>,
 }
 
@@ -29,7 +29,7 @@ pub struct LogEntry {
 /// is an error when the log cannot be read to its end. Nothing is changed.
 ///
 /// # Errors
-/// When there is no log, a process has the directory, or the log does not begin as one.
+/// If there is no log, a process has locked the directory, or the start of the log is invalid.
 pub fn dump(directory: &Path) -> Result<impl Iterator<Item = Result<LogEntry, LogError>>, DumpError> {
     let files = existing(directory)?;
     let lock = DirectoryLock::share_existing(directory).map_err(VerifyError::Locked)?;
@@ -51,12 +51,12 @@ pub fn dump(directory: &Path) -> Result<impl Iterator<Item = Result<LogEntry, Lo
     }))
 }
 
-/// The heads of an origin's chain, in order, at each place at which the log of a data directory tells them:
-/// the first retained segment's start, if the origin was known there, and behind each of its write sets. No
-/// process has the directory open. Nothing is changed.
+/// All heads of an origin's chain that a data directory's log determines, in order: the head at the start of the first
+/// retained segment, if the origin was known there, and the head after each of its write sets. No process may have the
+/// directory open. Nothing is changed.
 ///
 /// # Errors
-/// When there is no log, a process has the directory, or the log cannot be read to its end.
+/// When there is no log, a process has locked the directory, or the log cannot be read to its end.
 pub fn chain_heads(directory: &Path, origin: Origin) -> Result<Vec<ChainHead>, DumpError> {
     let files = existing(directory)?;
     let _lock = DirectoryLock::share_existing(directory).map_err(VerifyError::Locked)?;
@@ -65,7 +65,7 @@ pub fn chain_heads(directory: &Path, origin: Origin) -> Result<Vec<ChainHead>, D
     for inspected in LogInspection::new(files.log, mark)? {
         let last = heads.last().copied().unwrap_or(ChainHead::NONE);
         match inspected? {
-            // Behind a boundary the chain goes on with more than the log has.
+            // After a snapshot gap, the chain includes write sets that are not in the log.
             Inspected::Segment { heads: at, .. } if at.head(origin).seq > last.seq => heads.push(at.head(origin)),
             Inspected::Frame { write_set, .. } => match WriteSet::peek_dot(&write_set) {
                 Ok(dot) if dot.origin == origin && dot.seq == last.seq + 1 => {
@@ -83,10 +83,10 @@ pub fn chain_heads(directory: &Path, origin: Origin) -> Result<Vec<ChainHead>, D
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DumpError {
-    /// The directory is not to be read.
+    /// The directory cannot be read.
     #[error(transparent)]
     Directory(#[from] VerifyError),
-    /// The log is not to be read.
+    /// The log cannot be read.
     #[error(transparent)]
     Log(#[from] LogError),
 }

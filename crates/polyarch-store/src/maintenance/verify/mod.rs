@@ -1,14 +1,12 @@
 //! Offline verification of a data directory. It changes nothing, so the directory can be read-only.
 //!
-//! The parts of a store say the same thing several times, and [`verify`] compares all of it: the
-//! frames of the log with their checksums and links; each origin's write sets with their sequence
-//! and with the chain heads in the segments' headers; the state with its digest, with the log's
-//! chain heads at its position, and with `checkpoint.toml`; the log's first segment with `log.toml`;
-//! and, where the log still begins at the
-//! beginning, all records with what the log adds up to from nothing. A *boundary*, where a joined
-//! snapshot brought what the log does not have, is none of these differences, and ends that last
-//! comparison. A snapshot on its way in is looked at, and how far it is is told. The conflict ledger is
-//! read, with nothing to compare it to.
+//! The parts of a store are redundant, and [`verify`] compares all of them: the log's frames with their checksums and
+//! links; each origin's write sets with their sequence and with the chain heads in the segment headers; the state store
+//! with its digest, with the log's chain heads at its position, and with `checkpoint.toml`; the log's first segment
+//! with `log.toml`; and, if the log is complete, all records with a replay of the entire log. A *snapshot gap*, where a
+//! merged snapshot brought write sets that the log does not contain, is not a problem, but ends that last comparison.
+//! An incoming snapshot is inspected and its progress is reported. The conflict ledger is only read, because there is
+//! nothing to compare it with.
 
 mod compare;
 mod dump;
@@ -34,15 +32,15 @@ use compare::{Base, Walk};
 pub use dump::{DumpError, LogEntry, chain_heads, dump};
 use scratch::Scratch;
 
-/// How a directory is verified.
+/// The settings of a verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VerifyConfig {
-    /// Where a copy of the state may lie for a while: a backend changes what it opens. Default: the
-    /// system's directory for temporary files.
+    /// The directory for a temporary copy of the state store, which is needed because a backend modifies the files that
+    /// it opens. Default: the system's temporary directory.
     pub scratch: PathBuf,
-    /// How the copy is kept.
+    /// The settings of the copy.
     pub state: StateConfig,
-    /// Most problems that are listed. Default 1,000.
+    /// The most problems that are listed. Default 1,000.
     pub problems_max: usize,
 }
 
@@ -52,35 +50,34 @@ impl Default for VerifyConfig {
     }
 }
 
-/// What was found.
+/// The result of a verification.
 #[derive(Debug, Clone, Default)]
 pub struct VerifyReport {
     /// The log's segments.
     pub segments: u64,
     /// Its write sets.
     pub write_sets: u64,
-    /// Where its last whole frame ends.
+    /// The end of its last intact frame.
     pub log_end: LogPosition,
-    /// Bytes behind that of a group that was never synced; the next start removes them.
+    /// The bytes of an unsynced group after that frame. The next start removes them.
     pub unsynced_bytes: u64,
     /// A last segment that was begun and never synced; the next start removes it.
     pub unborn_segment: Option<u64>,
-    /// Whether the log goes back to the beginning, without a boundary, so that all records were
-    /// compared with it.
+    /// Whether the log is complete and has no snapshot gap, so that all records were compared with it.
     pub from_the_beginning: bool,
-    /// Places where the log goes on with more than it adds up to, since a snapshot was joined there.
+    /// The number of snapshot gaps in the log.
     pub boundaries: u64,
-    /// How far a snapshot is that is on its way in; `None` when there is none.
+    /// The progress of an incoming snapshot; `None` if there is none.
     pub snapshot: Option<SnapshotProgress>,
-    /// How far the state holds the log; `None` when there is none.
+    /// The state store's position in the log; `None` if there is no state store.
     pub state_position: Option<LogPosition>,
-    /// Records in the state.
+    /// The number of records in the state store.
     pub state_records: u64,
-    /// Where state and log together are, if both could be read.
+    /// The frontier of the state store plus the log, if both could be read.
     pub frontier: Option<Frontier>,
-    /// What is wrong, in the order it was found. Empty: all is well.
+    /// The problems, in the order in which they were found. Empty if there are none.
     pub problems: Vec<Problem>,
-    /// Problems beyond the most that are listed.
+    /// The number of problems beyond the limit of the list.
     pub problems_unlisted: u64,
 }
 
@@ -91,12 +88,12 @@ impl VerifyReport {
     }
 }
 
-/// Something that should not be.
+/// A problem that a verification found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// Where: a file, a position in the log, a key.
+    /// The location: a file, a log position or a key.
     pub place: String,
-    /// What.
+    /// The description.
     pub what: String,
 }
 
@@ -110,31 +107,31 @@ impl fmt::Display for Problem {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum VerifyError {
-    /// It holds nothing of a node's, or is no directory.
+    /// The path is not a directory, or contains no node data.
     #[error("{} is not a data directory: {source}", directory.display())]
     Directory {
         /// The directory.
         directory: PathBuf,
-        /// What the system said.
+        /// The system error.
         source: io::Error,
     },
-    /// A part of it cannot be read, which says nothing about what is in it.
+    /// A part of it cannot be read, which is no evidence about its contents.
     #[error("cannot read {}: {source}", path.display())]
     Unreadable {
-        /// Which.
+        /// The part's path.
         path: PathBuf,
-        /// What the system said.
+        /// The system error.
         source: io::Error,
     },
-    /// A process has it.
+    /// Another process has locked the directory.
     #[error(transparent)]
     Locked(#[from] LockError),
-    /// The state could not be copied.
+    /// The state store could not be copied.
     #[error("cannot copy the state store to {}: {source}", scratch.display())]
     Scratch {
         /// The file or directory of the copy.
         scratch: PathBuf,
-        /// What the system said.
+        /// The system error.
         source: io::Error,
     },
     /// A fault of the host prevented reading the state store. That is no evidence of damage.
@@ -160,10 +157,10 @@ impl VerifyError {
     }
 }
 
-/// Verifies a data directory. Takes memory for all records where the log goes back to the beginning.
+/// Verifies a data directory. If the log is complete, this needs memory for all records.
 ///
 /// # Errors
-/// When it could not be verified; whatever is wrong with it is in the report.
+/// If the verification could not run. Problems of the directory are in the report.
 pub fn verify(directory: &Path, config: &VerifyConfig) -> Result<VerifyReport, VerifyError> {
     let files = existing(directory)?;
     let _lock = DirectoryLock::share_existing(directory)?;
@@ -185,8 +182,8 @@ pub fn verify(directory: &Path, config: &VerifyConfig) -> Result<VerifyReport, V
     Ok(report)
 }
 
-/// Verifies the parts of a store. Opens the state, which a backend may take for a reason to change
-/// its files; [`verify`] gives it a copy.
+/// Verifies the parts of a store. This opens the state store, whose backend may modify its files, so [`verify`] passes
+/// a copy.
 ///
 /// # Errors
 /// When a file cannot be read.
@@ -209,7 +206,7 @@ pub fn verify_parts<F: Files, O: StateOpener>(
 struct Findings {
     report: VerifyReport,
     problems_max: usize,
-    /// The first fault of the host, which makes the report void.
+    /// The first fault of the host, which invalidates the report.
     host_error: Option<VerifyError>,
 }
 
@@ -226,7 +223,7 @@ impl Findings {
         }
     }
 
-    /// What a small file says; nothing when it is of no use.
+    /// The contents of a marker file; `None` if it is unusable.
     fn read<T>(&mut self, read: Result<T, MarkError>) -> Result<Option<T>, VerifyError> {
         match read {
             Ok(read) => Ok(Some(read)),
@@ -238,7 +235,7 @@ impl Findings {
         }
     }
 
-    /// A snapshot on its way in. Whatever part of it is unsound is fetched again.
+    /// Inspects an incoming snapshot. The node fetches any invalid part of it again.
     fn snapshot(&mut self, files: &impl Files) -> Result<(), VerifyError> {
         match look(files) {
             Ok(progress) => self.report.snapshot = progress,
@@ -264,10 +261,10 @@ impl Findings {
     }
 }
 
-/// The parts of a data directory, of which it has one at least.
+/// The parts of a data directory. At least one must exist.
 const PARTS: [&str; 5] = ["identity.toml", LOG, STATE, CHECKPOINT, SALVAGE];
 
-/// The files of a data directory that exists; its log need not.
+/// The files of an existing data directory, whose log need not exist.
 fn existing(directory: &Path) -> Result<StoreFiles<Directory>, VerifyError> {
     let failed = |source: io::Error| match source.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => {

@@ -9,7 +9,7 @@ use super::VerifyError;
 use crate::files::{private_directory, private_file};
 use crate::state::STATE;
 
-/// A copy of a data directory's state, removed when it is no longer needed.
+/// A copy of a data directory's state store, which is removed on drop.
 pub(super) struct Scratch(PathBuf);
 
 impl Scratch {
@@ -23,7 +23,7 @@ impl Scratch {
         Ok(scratch)
     }
 
-    /// A data directory with that state.
+    /// The data directory that contains the copy.
     pub(super) fn path(&self) -> &Path {
         &self.0
     }
@@ -37,8 +37,8 @@ impl Drop for Scratch {
     }
 }
 
-/// Copies a directory and all in it; one that does not exist is not copied. The copy is its owner's
-/// and writable, whatever the original is.
+/// Copies a directory recursively, if it exists. The copy is private and writable, whatever the original's permissions
+/// are.
 fn copy_tree(from: &Path, to: &Path) -> Result<(), VerifyError> {
     let unreadable = |source| VerifyError::Unreadable { path: from.to_path_buf(), source };
     let entries = match fs::read_dir(from) {

@@ -1,20 +1,20 @@
 //! Merging of a received snapshot with the local records, concurrently with the running store and without the network.
 //!
-//! 1. The store's own records, as its readers see them while it goes on, and the snapshot's are
-//!    merged, both in order of keys, into a new state: each record under C, what was applied here when
-//!    the join began, with the snapshot's under V, what the donor had applied when its walk began. A
-//!    key that one side does not have is an empty record. The result goes with C ⊔ V. Of the conflict
-//!    ledger behind them all that either side knows is kept, with the values that one side still had and a write of the
-//!    other had already settled. Which records are in conflict is noted anew.
-//! 2. Over it the donor's log from V to W is applied, then the own log from where C was to its end.
-//!    Both sides' records may be newer than C and V; that does no harm, since both sides kept their
-//!    absorb entries and their log from there on (a [`Pin`]).
-//! 3. Between two groups of writes, with nothing staged, the rest of the own log is applied, and in one
-//!    durable step the new state takes the old one's place ([`Store::adopt`](crate::Store::adopt)).
+//! 1. The local records, as readers see them while the store runs, and the snapshot's records are merged in key order
+//!    into a new state store. A local record is interpreted under C, the local applied-set when the merge began. A
+//!    snapshot record is interpreted under V, the donor's applied-set when its scan began. A key that one side does not
+//!    have is an empty record. The result has the applied-set C ⊔ V. The conflict ledger, which sorts after the
+//!    records, keeps the entries of both sides, plus the values that one side still had and a write of the other had
+//!    already resolved. The open entries are rebuilt.
+//! 2. The donor's log from V to W is applied, and then the local log from C to its end. The records of both sides can
+//!    be newer than C and V. That is harmless, because both sides retained their absorb entries and their log from
+//!    there on (a [`Pin`]).
+//! 3. Between two groups of writes, with nothing staged, the rest of the local log is applied, and the new state store
+//!    replaces the old one in one durable step ([`Store::adopt`](crate::Store::adopt)).
 //!
-//! Neither half may be seen before the whole: records of step 1 show values beyond C ⊔ V until the
-//! logs are applied. So readers go on with the old state until step 3, and a crash before that finds
-//! the old state and the snapshot's file, with which the join begins again.
+//! A partial result must not be visible: until the logs are applied, the records of step 1 contain values beyond C ⊔ V.
+//! Readers therefore use the old state store until step 3. A crash before that leaves the old state store and the
+//! snapshot's file, from which the merge restarts.
 
 mod writer;
 
@@ -45,23 +45,23 @@ const PAGE_RECORDS_MAX: usize = 1_024;
 /// Records, and bytes of write sets, that are changed between two publications.
 const REPLAY_RECORDS: usize = 1_024;
 const REPLAY_BYTES: usize = 8 << 20;
-/// Bytes of the own log that are read at once.
+/// Bytes of the local log that are read at once.
 const LOG_BYTES: usize = 1 << 20;
-/// The own log is followed in rounds until one has no more write sets than this: the rest is left for
-/// the adoption, while which nobody writes.
+/// The local log is applied in rounds until a round has at most this many write sets. The rest is applied during the
+/// installation, which blocks writes.
 const REST_WRITE_SETS: u64 = 512;
-/// Rounds at most, should writers be faster.
+/// The most rounds, in case writers are faster than the merge.
 const ROUNDS_MAX: u32 = 32;
 
-/// How much a join does at once: what it takes of memory.
+/// The batch sizes of a snapshot merge, which determine its memory use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinConfig {
-    /// Bytes of own records that are read at once, about. Default 1 MiB.
+    /// The approximate bytes of local records that are read at a time. Default 1 MiB.
     pub page_bytes: usize,
-    /// Bytes of joined records that are written at once; behind each such batch the join asks whether
-    /// to go on. Default 8 MiB.
+    /// The bytes of merged records that are written at a time. After each batch the caller can stop the merge. Default
+    /// 8 MiB.
     pub batch_bytes: usize,
-    /// Bytes of joined records after which the new state is flushed. Default 16 MiB.
+    /// The bytes of merged records after which the new state store is flushed. Default 16 MiB.
     pub flush_bytes: usize,
 }
 
@@ -71,66 +71,66 @@ impl Default for JoinConfig {
     }
 }
 
-/// What a join is at.
+/// The phase of a snapshot merge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JoinPhase {
     /// The records of both sides are merged.
     Records,
     /// The snapshot's log is applied.
     SnapshotLog,
-    /// The own log is applied.
+    /// The local log is applied.
     OwnLog,
 }
 
-/// How far a join is.
+/// The progress of a snapshot merge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JoinProgress {
-    /// What it is at.
+    /// The current phase.
     pub phase: JoinPhase,
     /// Records that were written.
     pub records: u64,
-    /// Write sets of both logs that were looked at.
+    /// Write sets of both logs that were processed.
     pub write_sets: u64,
 }
 
-/// Why a snapshot was not joined. The store is as it was, and so is the snapshot's file.
+/// Why a snapshot was not merged. The store and the snapshot's file are unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum JoinError {
-    /// It was told to stop.
+    /// The caller stopped the merge.
     #[error("the snapshot merge was stopped because the node is stopping or disk space is low")]
     Stopped,
     /// The snapshot's file cannot be read.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// A state cannot be read, or the new one not be written.
+    /// A state store cannot be read, or the new one cannot be written.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The new state did not take what the logs changed.
+    /// The changes from the logs could not be written to the new state store.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     /// A record cannot be read while a log is applied.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The own log cannot be read.
+    /// The local log cannot be read.
     #[error(transparent)]
     Log(#[from] LogReadError),
-    /// One of the logs holds what no node may have written.
+    /// One of the logs contains an invalid write set.
     #[error("a log contains an invalid write set: {0}")]
     WriteSet(#[from] WriteSetError),
-    /// One of the logs does not follow on the records.
+    /// One of the logs does not continue from the records.
     #[error("a log continues with {dot}, but the records are at seq {applied} of that origin")]
     Gap {
         /// The write set.
         dot: Dot,
-        /// What was applied of its origin.
+        /// The last applied seq of its origin.
         applied: u64,
     },
-    /// The two sides do not hold the same history of an origin.
+    /// The two sides have different histories of an origin.
     #[error("the snapshot and this node have different histories of {0}")]
     Fork(Origin),
-    /// The snapshot does not add up to what it ends with.
+    /// The snapshot's contents do not reach the chain heads at its end.
     #[error("the snapshot is missing write sets of {0} that it claims to contain")]
     Incomplete(Origin),
     /// The job panicked, or there was no thread to run it.
@@ -139,8 +139,8 @@ pub enum JoinError {
 }
 
 impl JoinError {
-    /// Whether the snapshot is at fault: to join it again would fail again, and another is to be
-    /// fetched, from another donor if possible.
+    /// Whether the snapshot is at fault. Merging it again would fail again, so another must be fetched, from another
+    /// donor if possible.
     pub fn is_of_the_snapshot(&self) -> bool {
         match self {
             Self::Snapshot(error) => !matches!(error, SnapshotError::Io { .. }),
@@ -150,11 +150,11 @@ impl JoinError {
     }
 }
 
-/// A join that is to be run, on a thread of its own: it takes as long as to read and write all
-/// records of both sides. Writers and readers do not wait for it. Memory is bounded by two batches of
-/// records and what the checkpoint configuration gives a memtable.
+/// A snapshot merge, to be run on its own thread. It reads and writes all records of both sides. Writers and readers do
+/// not wait for it. Its memory is bounded by two batches of records plus the memtable limit of the checkpoint
+/// configuration.
 ///
-/// It holds all it needs. Dropped without being run, it leaves everything as it was.
+/// The job is self-contained. Dropping it without running it changes nothing.
 #[must_use]
 pub struct JoinJob<F: Files, S: StateStore> {
     pub(crate) snapshot: SnapshotReceiver<F>,
@@ -164,28 +164,28 @@ pub struct JoinJob<F: Files, S: StateStore> {
     pub(crate) succession: Arc<dyn Succession<S>>,
     pub(crate) config: JoinConfig,
     pub(crate) checkpoint: CheckpointConfig,
-    /// Seeded bug: the donor's log is not applied, as if one applied-set could be that of a walk.
+    /// Seeded bug: the donor's log is not applied, as if a scan had a single applied-set.
     #[cfg(feature = "seeded-bugs")]
     pub(crate) leaves_out_log: bool,
     pub(crate) running: Arc<()>,
 }
 
-/// A joined state, with all but the last of the own log. The store takes it with
-/// [`Store::adopt`](crate::Store::adopt); dropped, it is removed.
+/// A merged state store that is missing only the end of the local log. [`Store::adopt`](crate::Store::adopt) installs
+/// it, and dropping it removes it.
 #[must_use]
 pub struct Joined<F: Files, S: StateStore> {
     replay: Replay<S>,
-    /// Where the own log goes on that was not applied yet.
+    /// The position of the first local write set that is not applied yet.
     position: LogPosition,
     log: LogReader<F>,
     pub(crate) snapshot: SnapshotReceiver<F>,
     pub(crate) pin: Pin,
-    // Behind all that has the new state open.
+    // Declared after all fields that keep the new state store open.
     next: NextState<S>,
     _running: Arc<()>,
 }
 
-/// A state that is being made. Dropped before it is adopted, it is removed.
+/// A state store that is being built. It is removed if it is dropped before it is installed.
 pub(crate) struct NextState<S: StateStore> {
     state: Option<Arc<S>>,
     succession: Arc<dyn Succession<S>>,
@@ -201,7 +201,7 @@ impl<S: StateStore> NextState<S> {
         Arc::clone(self.state.as_ref().expect("it is taken when the guard ends"))
     }
 
-    /// Makes it the current state, durably.
+    /// Durably installs it as the current state store.
     pub(crate) fn adopt(mut self) -> Result<Arc<S>, StateError> {
         self.succession.adopt()?;
         Ok(self.state.take().expect("it is taken here"))
@@ -211,7 +211,7 @@ impl<S: StateStore> NextState<S> {
 impl<S: StateStore> Drop for NextState<S> {
     fn drop(&mut self) {
         let Some(state) = self.state.take() else { return };
-        // Files that are open are left for the next open to remove.
+        // If files are still open, the next open removes them.
         if Arc::try_unwrap(state).map(drop).is_ok()
             && let Err(error) = self.succession.abandon()
         {
@@ -221,14 +221,14 @@ impl<S: StateStore> Drop for NextState<S> {
 }
 
 impl<F: Files, S: StateStore> JoinJob<F, S> {
-    /// Joins. Asks `goes_on` every few thousand records and write sets.
+    /// Runs the merge. Calls `may_continue` every few thousand records and write sets.
     ///
     /// # Errors
-    /// When a part cannot be read or written, the snapshot is not what it says, `goes_on` said no, or
-    /// the job panicked: whoever waits for the result has one in every case. The snapshot's file is
-    /// still there ([`Store::pending_snapshot`](crate::Store::pending_snapshot)).
+    /// If a part cannot be read or written, the snapshot is inconsistent, `may_continue` returned false, or the job
+    /// panicked. The caller always gets a result. The snapshot's file still exists
+    /// ([`Store::pending_snapshot`](crate::Store::pending_snapshot)).
     pub fn run(self, mut goes_on: impl FnMut(&JoinProgress) -> bool) -> Result<Joined<F, S>, JoinError> {
-        // What a panic leaves half made is a state that nobody has seen.
+        // A panic leaves only a partial state store that no reader has seen.
         catch_unwind(AssertUnwindSafe(|| self.join(&mut goes_on)))
             .unwrap_or_else(|panic| Err(JoinError::Abandoned(panic_message(&*panic))))
     }
@@ -240,7 +240,7 @@ impl<F: Files, S: StateStore> JoinJob<F, S> {
         let mut told = Told { goes_on, progress: JoinProgress::new() };
         let start = &snapshot.begun().start;
         let mut reader = snapshot.reader()?;
-        // Seeded bug: the records are taken for those of the donor's end.
+        // Seeded bug: the records are interpreted under the donor's final applied-set.
         let end = snapshot.heads().filter(|_| seeded_bug("join-under-the-end")).unwrap_or(&start.heads);
         let hlc = pin.start().hlc.max(start.hlc);
         let ours = Sides { applied: pin.start().heads.applied(), other_applied: end.applied(), hlc };
@@ -287,7 +287,7 @@ impl<F: Files, S: StateStore> JoinJob<F, S> {
     }
 }
 
-/// Whether the snapshot held what it says at its end.
+/// Checks that the snapshot's contents reach the chain heads at its end.
 fn check_end(frontier: &Frontier, end: Option<&ChainHeads>) -> Result<(), JoinError> {
     for (origin, theirs) in end.into_iter().flat_map(ChainHeads::iter) {
         let ours = frontier.heads.head(origin);
@@ -302,7 +302,7 @@ fn check_end(frontier: &Frontier, end: Option<&ChainHeads>) -> Result<(), JoinEr
 }
 
 impl<F: Files, S: StateStore> Joined<F, S> {
-    /// Applies the own log that has become durable; says how many write sets it had.
+    /// Applies the local write sets that have become durable, and returns their number.
     fn follow(&mut self, mut told: Option<&mut Told<'_>>) -> Result<u64, JoinError> {
         let end = self.log.durable_end();
         let mut count = 0;
@@ -321,27 +321,28 @@ impl<F: Files, S: StateStore> Joined<F, S> {
         Ok(count)
     }
 
-    /// Applies the rest of the own log, which ends at `end` and adds up to `own`, and writes all of it
-    /// to the new state.
+    /// Applies the rest of the local log, which ends at `end` with the chain heads `own`, and writes everything to the
+    /// new state store.
     pub(crate) fn complete(&mut self, end: LogPosition, own: &ChainHeads) -> Result<(), JoinError> {
         self.follow(None)?;
         check_end(&self.replay.frontier, Some(own))?;
-        // Twice, for the log lets a state roll back by one flush, and before these it is of no use.
+        // Twice, because recovery lets a state store roll back by one flush, and this one is unusable before these
+        // checkpoints.
         self.replay.checkpoint(end, Provenance::Joined(own.clone()))?;
         self.replay.checkpoint(end, Provenance::Joined(own.clone()))
     }
 
-    /// W of the snapshot: what its donor had at its end.
+    /// W of the snapshot: the donor's chain heads at its end.
     pub fn snapshot_heads(&self) -> &ChainHeads {
         self.snapshot.heads().expect("only a whole snapshot is joined")
     }
 
-    /// What it adds up to, as far as the own log was applied.
+    /// The chain heads of the merged state store, including the local log applied so far.
     pub(crate) fn heads(&self) -> &ChainHeads {
         &self.replay.frontier.heads
     }
 
-    /// Makes it the current state, durably, and gives it away.
+    /// Durably installs it as the current state store, and returns it.
     pub(crate) fn adopt(self) -> Result<Adopted<F, S>, StateError> {
         let Self { replay, snapshot, mut next, .. } = self;
         next.succession.adopt()?;
@@ -351,18 +352,17 @@ impl<F: Files, S: StateStore> Joined<F, S> {
     }
 }
 
-/// What was adopted.
+/// An installed state store with its checkpoint and snapshot.
 pub(crate) struct Adopted<F: Files, S> {
     pub(crate) state: Arc<S>,
     pub(crate) held: Checkpoint,
     pub(crate) snapshot: SnapshotReceiver<F>,
 }
 
-/// A state that was current before, until it is removed from the disk.
+/// A replaced state store that is still on disk.
 ///
-/// Readers that found it current may still read it. Give it to a thread in the background, where
-/// [`RetiredState::remove`] takes as long as it takes to delete its files. Dropped, it is removed at the
-/// next start.
+/// Readers that obtained it before the replacement may still use it. Call [`RetiredState::remove`] on a background
+/// thread, because that blocks while it deletes the files. If it is dropped instead, the next start removes it.
 #[must_use]
 pub struct RetiredState<S> {
     pub(crate) state: Arc<S>,
@@ -370,13 +370,13 @@ pub struct RetiredState<S> {
 }
 
 impl<S: StateStore> RetiredState<S> {
-    /// Closes and removes it; gives it back as long as somebody reads it: try again later.
+    /// Closes and removes the state store. If a reader still uses it, it is returned for a later retry.
     ///
     /// # Errors
-    /// When it cannot be removed; the next start does.
+    /// If it cannot be removed. The next start removes it.
     pub fn remove(self) -> Result<Option<Self>, StateError> {
         match Arc::try_unwrap(self.state) {
-            // Closed before its files go, for a backend may still write some.
+            // Close it before removing its files, because a backend may still write some.
             Ok(state) => {
                 drop(state);
                 self.succession.remove_previous()?;
@@ -393,7 +393,7 @@ impl JoinProgress {
     }
 }
 
-/// Whoever is told how far the join is.
+/// Reports the progress of the merge to the caller.
 struct Told<'a> {
     goes_on: &'a mut dyn FnMut(&JoinProgress) -> bool,
     progress: JoinProgress,
@@ -419,16 +419,16 @@ impl Told<'_> {
     }
 }
 
-/// What was applied on either side when its walk began.
+/// The applied-set of each side when its scan began.
 struct Sides<'a> {
     applied: &'a AppliedSet,
     other_applied: &'a AppliedSet,
-    /// The greatest stamp of the two.
+    /// The greater timestamp of the two sides.
     hlc: Hlc,
 }
 
 impl Sides<'_> {
-    /// Joins all records of the two sides, in order of keys.
+    /// Merges all records of the two sides in key order.
     fn merge<L: LogFile, S: StateStore>(
         &self,
         mut ours: impl Iterator<Item = Result<Entry, StateError>>,
@@ -452,7 +452,7 @@ impl Sides<'_> {
             let key = one.as_ref().map(|(key, _)| key).or(two.as_ref().map(|(key, _)| key));
             let key = key.expect("one of the two is next").clone();
             if is_open_entry(&key) {
-                // What is in conflict once it is joined, the writer notes.
+                // The writer derives the open entries from the merged records.
                 continue;
             }
             let joined = match is_of_the_ledger(key.as_bytes()) {
@@ -476,7 +476,7 @@ impl Sides<'_> {
     }
 }
 
-/// Applies logs to a state that is being made.
+/// Applies logs to a state store that is being built.
 struct Replay<S> {
     staged_records: StagedRecords<S>,
     checkpointer: Checkpointer<S>,
@@ -526,7 +526,7 @@ impl<S: StateStore> Replay<S> {
         self.bytes = 0;
     }
 
-    /// Writes all that was applied to the state.
+    /// Writes all applied changes to the state store.
     fn checkpoint(&mut self, position: LogPosition, provenance: Provenance) -> Result<(), JoinError> {
         self.publish();
         let purpose = Purpose::<Directory>::Join(provenance);

@@ -1,6 +1,6 @@
 //! Batched writing of merged records to the new state store.
 //!
-//! A thread writes one batch while the next is made: each takes about half of the time.
+//! A thread writes one batch while the next is built. Each takes about half of the time.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -15,17 +15,17 @@ use super::JoinConfig;
 use crate::ledger::{Journal, SortedRuns};
 use crate::state::{BatchEntry, Checkpoint, Provenance, StateError, StateStore, footprint};
 
-/// Writes records, in order of keys, to a state that holds none.
+/// Writes records in key order to an empty state store.
 pub(super) struct Writer<'scope, 'env, S> {
     scope: &'scope Scope<'scope, 'env>,
     state: &'env S,
     config: &'env JoinConfig,
-    // The batch before, on its thread.
+    // The thread that writes the previous batch.
     writing: Option<ScopedJoinHandle<'scope, Result<(), StateError>>>,
     batch: Vec<BatchEntry<'static>>,
-    // Which of these records are in conflict. That is noted behind all others, so it is a batch of its own.
+    // The open entries of these records. They sort after all records, so they are a separate batch.
     open: Vec<BatchEntry<'static>>,
-    // The ledger's entries of settled conflicts: those of either side, and of values that the join leaves out.
+    // The ledger's resolved entries: those of both sides, and those of values that the merge drops.
     settled: Journal,
     bytes: usize,
     unflushed: usize,
@@ -36,7 +36,7 @@ pub(super) struct Writer<'scope, 'env, S> {
 /// Records, each part sorted.
 struct Batch {
     parts: [Vec<BatchEntry<'static>>; 3],
-    /// Whether the state is flushed behind it.
+    /// Whether the state store is flushed after this batch.
     ends_with_flush: bool,
 }
 
@@ -66,15 +66,16 @@ impl<'scope, 'env, S: StateStore> Writer<'scope, 'env, S> {
         }
     }
 
-    /// Takes an entry that neither side has, of a value that came late or that the join parts from its siblings.
+    /// Adds an entry that neither side has, for a value that arrived late or that the merge separates from its
+    /// siblings.
     pub(super) fn note(&mut self, entry: &Settled) {
         self.settled.push_entry(entry);
     }
 
-    /// Takes a record, or an entry of a settled conflict; says whether a batch was made.
+    /// Adds a record or a resolved entry, and returns whether that completed a batch.
     pub(super) fn push(&mut self, key: RecordKey, record: Record) -> Result<bool, StateError> {
         match is_of_the_ledger(key.as_bytes()) {
-            // Of what is no entry nobody would be told.
+            // A record that is not a valid entry is dropped, because no read would return it.
             true => Settled::read(&key, record).iter().for_each(|entry| self.settled.push_entry(entry)),
             false => self.push_record(key, record),
         }
@@ -100,7 +101,7 @@ impl<'scope, 'env, S: StateStore> Writer<'scope, 'env, S> {
         self.batch.push((key, Some(Arc::new(record).into())));
     }
 
-    /// Has a thread write what was taken, once the batch before is written.
+    /// Starts writing the batch on a thread, once the previous batch is written.
     fn hand_over(&mut self) -> Result<(), StateError> {
         self.wait()?;
         let (batch, state) = (self.take_batch(), self.state);
@@ -110,7 +111,7 @@ impl<'scope, 'env, S: StateStore> Writer<'scope, 'env, S> {
         Ok(())
     }
 
-    /// Waits until all that was handed over is written.
+    /// Waits until all submitted batches are written.
     fn wait(&mut self) -> Result<(), StateError> {
         let written = self.writing.take().map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
         written.unwrap_or(Ok(()))
@@ -118,7 +119,7 @@ impl<'scope, 'env, S: StateStore> Writer<'scope, 'env, S> {
 
     fn take_batch(&mut self) -> Batch {
         let settled = mem::take(&mut self.settled);
-        // They come in order, so nothing that the state has is written anew for them.
+        // The runs arrive in order, so the state store rewrites no existing data for them.
         let parts =
             [mem::take(&mut self.batch), mem::take(&mut self.open), SortedRuns::of(&settled, Vec::new()).loose()];
         self.unflushed += mem::take(&mut self.bytes) + settled.bytes();
@@ -129,7 +130,7 @@ impl<'scope, 'env, S: StateStore> Writer<'scope, 'env, S> {
         Batch { parts, ends_with_flush }
     }
 
-    /// The digest of all records, and the keys of those that absorb.
+    /// Returns the digest of all records, and the keys of those with absorb entries.
     pub(super) fn finish(mut self) -> Result<(Digest, BTreeSet<RecordKey>), StateError> {
         self.wait()?;
         self.take_batch().write(self.state)?;

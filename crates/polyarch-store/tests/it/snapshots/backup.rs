@@ -1,4 +1,4 @@
-//! A snapshot that is kept: a directory with a manifest.
+//! Tests of backups: stored snapshots in a directory with a manifest.
 
 use std::fs;
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::support::{Model, Node, Sees, Write};
 
 type MemoryNode = Node<SimulatedDisk, MemoryState>;
 
-/// A donor, its walk with some write sets behind V, and what both add up to.
+/// A donor, its scan with some write sets after V, and the resulting model.
 fn donor() -> (MemoryNode, Walk<SimulatedDisk, MemoryState>, Model) {
     let config = StoreConfig::default();
     let (mut donor, mut both) = (
@@ -29,7 +29,7 @@ fn donor() -> (MemoryNode, Walk<SimulatedDisk, MemoryState>, Model) {
         both.apply(&write_set, &bytes);
     };
     (0..600).for_each(|number| write(&mut donor, 0, number, Sees::All));
-    // The ledger has an entry of either kind, which nobody would call a record.
+    // The ledger has an open and a resolved entry, which do not count as records.
     (0..2).for_each(|number| write(&mut donor, 1, number, Sees::Nothing));
     write(&mut donor, 1, 0, Sees::All);
     donor.checkpoint();
@@ -44,7 +44,7 @@ fn origin() -> BackupOrigin {
     BackupOrigin { cluster, authority, version, time }
 }
 
-/// Takes `parts` parts, and gives the directory back.
+/// Receives `parts` parts, and returns the directory.
 fn take(walk: &mut Walk<SimulatedDisk, MemoryState>, path: &Path, parts: usize) -> BackupDirectory {
     let directory = BackupDirectory::open(path).unwrap();
     let mut receiver = match directory.begun().unwrap() {
@@ -108,7 +108,7 @@ fn an_altered_byte_is_found_wherever_it_is() {
     for file in ["backup.snapshot", "manifest.toml"] {
         let path = dir.path().join(file);
         let sound = fs::read(&path).unwrap();
-        // The manifest's comment and the words of its maker say nothing that could be compared.
+        // The manifest's comment and the creator's own fields cannot be compared with anything.
         let said = String::from_utf8_lossy(&sound).find("\nrecords").filter(|_| file == "manifest.toml");
         for at in (said.unwrap_or(0)..sound.len()).step_by(97) {
             let mut bytes = sound.clone();

@@ -1,4 +1,4 @@
-//! The power goes at any point of a join and of its adoption.
+//! Power failures at every point of a snapshot merge and its installation.
 
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::state::{DiskState, MemoryOpener, MemoryState, Rollback};
@@ -10,7 +10,7 @@ use crate::support::{Model, Node, Sees, Write};
 
 type MemoryNode = Node<SimulatedDisk, MemoryState>;
 
-/// A receiver that was fetched a whole snapshot, and what it is to be when that is joined.
+/// A receiver that has fetched a complete snapshot, and its expected contents after the merge.
 struct Scene {
     disk: SimulatedDisk,
     state: MemoryState,
@@ -46,7 +46,7 @@ impl Scene {
         self.both.apply(&write_set, &bytes);
     }
 
-    /// Joins the snapshot that is there.
+    /// Merges the stored snapshot.
     fn joined(&mut self) -> Option<Joined<SimulatedDisk, MemoryState>> {
         let pending = self.node.store.pending_snapshot(&self.node.frontier).unwrap().expect("it is whole");
         let job = self.node.store.begin_join(pending, &self.node.frontier).ok().expect("all is quiet");
@@ -69,7 +69,7 @@ impl Scene {
         self.state.crash(Rollback::Unflushed);
     }
 
-    /// Opens as often as it takes; the power goes once more after so many changes.
+    /// Reopens until it succeeds. The power fails once more after this many changes.
     fn reopen(&mut self, changes: u64) {
         self.disk.stop_after(changes);
         if let Ok(node) = open(&self.disk, &self.state) {
@@ -80,7 +80,7 @@ impl Scene {
         assert!(!self.state.has_next(), "what was not adopted is removed");
     }
 
-    /// Whatever the crash left, the join can be brought to its end, and the store goes on.
+    /// Checks that, whatever the crash left, the merge can be completed and the store continues.
     fn ends_well(mut self) -> bool {
         let was_adopted = self.node.frontier.heads == self.both.frontier.heads;
         if !was_adopted {
@@ -120,7 +120,7 @@ fn a_power_cut_within_an_adoption_leaves_the_old_state_or_the_new_one() {
         let adopted = scene.adopt(joined);
         scene.power_cut();
         scene.reopen(changes % 7);
-        // What is cut off behind the removal of the marker is made good by the open.
+        // The open completes the steps that were interrupted after the removal of the marker.
         assert!(scene.ends_well() || !adopted);
         match adopted {
             true => whole += 1,
@@ -173,7 +173,7 @@ fn a_log_with_a_boundary_rebuilds_nothing_and_says_what_to_do() {
     scene.node.checkpoint();
     let Scene { disk, state, node, .. } = scene;
     drop(node);
-    // A new state, one that is damaged, one that went back into the join.
+    // A new state store, a damaged one, and one that rolled back into the merge.
     disk.restart();
     refused(&MemoryState::new(), &disk);
     let report = verify_parts(&disk.clone().into(), &mut MemoryOpener::default(), 10).unwrap();
@@ -187,7 +187,7 @@ fn a_log_with_a_boundary_rebuilds_nothing_and_says_what_to_do() {
     let Scene { disk, state, node, .. } = scene;
     drop(node);
     disk.restart();
-    // By one flush it may go back, as any state.
+    // Like any state store, it may roll back by one flush.
     state.crash(Rollback::Flushes(1));
     drop(open(&disk, &state).unwrap());
     disk.restart();
@@ -197,7 +197,7 @@ fn a_log_with_a_boundary_rebuilds_nothing_and_says_what_to_do() {
     }
 }
 
-/// The real state's directories at each step.
+/// Checks the directories of a real state store at each step.
 #[test]
 fn kills_between_the_steps_on_a_real_disk() {
     let dir = tempfile::tempdir().unwrap();
@@ -219,7 +219,7 @@ fn kills_between_the_steps_on_a_real_disk() {
     two.checkpoint();
     drop(Walk::begin(&mut one, 1).fetch(two.store.snapshot_files().clone()));
 
-    // As a kill leaves it within the join: copied while the new state is open.
+    // Simulates a kill during the merge, by copying the directory while the new state store is open.
     let pending = two.store.pending_snapshot(&two.frontier).unwrap().unwrap();
     let joined = two.store.begin_join(pending, &two.frontier).ok().unwrap().run(|_| true).unwrap();
     let state = path.join("state");
@@ -231,7 +231,7 @@ fn kills_between_the_steps_on_a_real_disk() {
     assert!(!state.join("0002").exists() && !state.join("0002.joining").exists());
     assert_eq!(two.frontier, before);
 
-    // Within the adoption: the marker is gone, and the log does not say so yet.
+    // During the installation: the marker is removed, but the log has no snapshot gap yet.
     let pending = two.store.pending_snapshot(&two.frontier).unwrap().unwrap();
     let joined = two.store.begin_join(pending, &two.frontier).ok().unwrap().run(|_| true).unwrap();
     let mark_before = std::fs::read(path.join("checkpoint.toml")).unwrap();
@@ -239,7 +239,7 @@ fn kills_between_the_steps_on_a_real_disk() {
     two.store.adopt(joined, &two.frontier).unwrap();
     two.store.publish_staged();
     drop(two);
-    // The spare segment was begun before, and that with the joined heads behind it.
+    // The spare segment was begun earlier, and the segment with the merged heads follows it.
     std::fs::remove_file(path.join("log/0000000003.log")).unwrap();
     restore(&path.join("snapshot"), &snapshot_before);
     std::fs::write(path.join("checkpoint.toml"), mark_before).unwrap();

@@ -1,4 +1,4 @@
-//! The file of a snapshot on its way in.
+//! Tests of the file of an incoming snapshot.
 
 use bytes::Bytes;
 use polyarch_protocol::{KeysHeld, SnapshotId, SnapshotPart, SnapshotRecord};
@@ -16,7 +16,7 @@ fn node(seed: u64, config: &StoreConfig) -> MemoryNode {
     Node::open(SimulatedDisk::new(seed, 512), MemoryOpener::new(MemoryState::new()), config).unwrap()
 }
 
-/// A donor with large records, so that its walk has many parts, and some write sets behind V.
+/// A donor with large records, so that its scan has many parts, and some write sets after V.
 fn donor(both: &mut Model) -> (MemoryNode, Walk<SimulatedDisk, MemoryState>) {
     let mut donor = node(1, &StoreConfig::default());
     let mut write = |donor: &mut MemoryNode, number| {
@@ -110,7 +110,7 @@ fn parts_that_do_not_follow_are_refused_and_change_nothing() {
     refused(&mut receiver, &part(&[7], false));
     refused(&mut receiver, &log);
     assert!(matches!(receiver.resume().keys, KeysHeld::Through(Some(last)) if last == key(6).as_bytes()));
-    // The cut record comes again from its beginning, or not at all.
+    // The split record must be sent again from its beginning.
     receiver.push(&SnapshotPart::Resumed(SnapshotId(1)).encode()).unwrap();
     receiver.push(&part(&[8, 9], false)).unwrap();
     receiver.push(&log).unwrap();
@@ -123,7 +123,7 @@ fn parts_that_do_not_follow_are_refused_and_change_nothing() {
     refused(&mut receiver, &end);
     assert_eq!(receiver.progress().phase, SnapshotPhase::Whole);
 
-    // It holds a write set that is none, and says that it has more than it has.
+    // The snapshot contains an invalid write set, and claims more write sets than it has.
     let mut two = Node::open(files, MemoryOpener::new(MemoryState::new()), &StoreConfig::default()).unwrap();
     let error = two.store.begin_join(receiver, &two.frontier).ok().unwrap().run(|_| true).err().unwrap();
     assert!(error.is_of_the_snapshot(), "{error}");
@@ -161,7 +161,7 @@ fn a_full_disk_refuses_a_part_which_may_come_again() {
         receiver.push(&part).unwrap();
     }
     assert_eq!(SnapshotReceiver::open(files.clone()).unwrap().unwrap().progress(), receiver.progress());
-    // A byte that is altered ends what is there, and a whole one that is altered later is not joined.
+    // An altered byte truncates the received part. A complete snapshot that is altered later is not merged.
     let mut two = Node::open(files.clone(), MemoryOpener::new(MemoryState::new()), &StoreConfig::default()).unwrap();
     let job = two.store.begin_join(receiver, &two.frontier).ok().unwrap();
     files.damage("incoming.snapshot", |bytes| {
@@ -184,7 +184,7 @@ fn any_bytes_in_the_place_of_the_file_are_no_snapshot() {
     }
     files.damage("incoming.snapshot", |bytes| *bytes = vec![0xff; 4_000]);
     assert!(SnapshotReceiver::open(files.clone()).unwrap().is_none());
-    // A frame that claims to be long takes no memory for it.
+    // A frame that claims a large length causes no allocation of that size.
     files.damage("incoming.snapshot", |bytes| {
         *bytes = whole[..16].to_vec();
         bytes.extend_from_slice(&[0xff, 0xff, 0x0f, 0x01, 1, 2, 3, 4, 5]);
@@ -210,7 +210,7 @@ fn a_snapshot_larger_than_the_memtable_is_joined_part_by_part() {
     let snapshot = walk.fetch(two.store.snapshot_files().clone());
     let (mut asked, mut records) = (0, 0);
     let joined = two.store.begin_join(snapshot, &two.frontier).ok().unwrap().run(|progress| {
-        // Between two questions no more was gathered than a batch holds.
+        // At most one batch was collected between two progress calls.
         assert!(progress.records - records < 60);
         records = progress.records;
         asked += 1;

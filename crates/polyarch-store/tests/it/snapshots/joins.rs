@@ -1,4 +1,4 @@
-//! What a join makes of two stores.
+//! Tests of the result of merging two stores.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +69,7 @@ fn two_stores_that_each_have_what_the_other_lacks_become_equal() {
     join(&mut two, &mut one);
     assert_eq!((one.live(), &one.frontier), (both.live(), &both.frontier));
 
-    // It goes on from there, over checkpoints and starts.
+    // The store continues from there, across checkpoints and restarts.
     write(&mut two, &mut both, 250..260, 1);
     let before = two.frontier.clone();
     drop(two);
@@ -96,7 +96,7 @@ fn a_snapshot_is_joined_on_a_real_disk_in_fjall() {
 fn a_snapshot_is_joined_in(backend: StateBackend) {
     let dir = tempfile::tempdir().unwrap();
     let [one_at, two_at] = ["one", "two"].map(|name| dir.path().join(name));
-    // From one backend to the other: what is sent does not show what it comes from.
+    // The transfer works between backends, because its format does not depend on the source's backend.
     let (mut one, mut two) = (on_disk(&one_at), on_disk_in(&two_at, backend));
     let mut both = Model::default();
     write(&mut one, &mut both, 0..500, 0);
@@ -134,8 +134,8 @@ fn an_empty_directory_becomes_what_the_snapshot_is() {
     assert_eq!((new.live(), &new.frontier), (both.live(), &both.frontier));
 }
 
-/// The donor had superseded a write when its walk began, which came while it walked; before it read
-/// the record, two checkpoints had that write. Says what the receiver shows then, and what it should.
+/// When its scan began, the donor had superseded a write that arrived during the scan. Two checkpoints included that
+/// write before the scan read the record. Returns the receiver's actual and expected values.
 fn absorbed_while_it_is_walked(config: &StoreConfig) -> (Shown, Shown) {
     let open = |seed| {
         let files = SimulatedDisk::new(seed, 512);

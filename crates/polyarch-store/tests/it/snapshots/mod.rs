@@ -1,4 +1,4 @@
-//! Snapshots: walked at one node, fetched into a file, joined at another beside its running store.
+//! Tests of snapshots, which one node scans and another fetches into a file and merges while its store runs.
 
 mod backup;
 mod crashes;

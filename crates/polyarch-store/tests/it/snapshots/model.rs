@@ -1,7 +1,6 @@
-//! Seeded histories of a few stores that write with current, stale and foreign contexts, are fed,
-//! take checkpoints, remove their logs, crash, walk for each other and join what they fetched, all
-//! of it interleaved. At every moment every store shows what the one-sentence oracle says of what it
-//! has applied: the writes that no applied write superseded.
+//! Seeded, interleaved histories of a few stores. They write with current, stale and foreign contexts, replicate, take
+//! checkpoints, remove their logs, crash, and send and merge snapshots. At every moment, every store must match the
+//! oracle: the live values are the applied writes that no applied write superseded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,19 +32,19 @@ struct Member {
     disk: SimulatedDisk,
     state: MemoryState,
     node: Node<SimulatedDisk, MemoryState>,
-    /// Numbers its origins: every start has another.
+    /// Distinguishes the member's origins. Every start has a new one.
     boots: u32,
     fetch: Option<Fetch>,
 }
 
-/// A snapshot on its way from another member.
+/// A snapshot that is being fetched from another member.
 struct Fetch {
     donor: usize,
     walk: Walk,
     receiver: SnapshotReceiver<SimulatedDisk>,
 }
 
-/// A walk that reads one record at a time, so that writes come between any two.
+/// A scan that reads one record at a time, so that writes can occur between any two.
 struct Walk {
     pin: Pin,
     begin: SnapshotBegin,
@@ -67,7 +66,7 @@ struct World {
     written: BTreeMap<Dot, Written>,
     contexts: Vec<(u32, Vec<Dot>)>,
     walks: u128,
-    /// How often what may happen did.
+    /// How often each event occurred.
     joins: u32,
     joined_anew: u32,
 }
@@ -76,7 +75,7 @@ fn config() -> StoreConfig {
     StoreConfig {
         log: LogConfig { segment_bytes: 600, allocate_bytes: 600, ..LogConfig::default() },
         checkpoint: CheckpointConfig { retry_log_bytes: 0, ..CheckpointConfig::default() },
-        // Writes come between any two records of a join.
+        // Writes can occur between any two records of a merge.
         join: JoinConfig { page_bytes: 1, batch_bytes: 1, flush_bytes: 500 },
         ..StoreConfig::default()
     }
@@ -107,7 +106,7 @@ impl World {
         (at + 1 + self.random.below(self.members.len() as u64 - 1) as usize) % self.members.len()
     }
 
-    /// What happens beside all else: writes, feeds, checkpoints.
+    /// Background activity: writes, feeds and checkpoints.
     fn small_step(&mut self) -> Result<(), Failed> {
         let at = self.any();
         match self.random.below(100) {
@@ -160,7 +159,7 @@ impl World {
             if !self.chance(30) {
                 continue;
             }
-            // Mostly new ones: what another member showed and is not here yet.
+            // Mostly new dots, which another member returned and this one has not applied yet.
             let seen = self.contexts.iter().rev().filter(|(of, _)| *of == number).take(4);
             let seen: Vec<_> = seen.cloned().collect();
             let supersedes = match self.random.below(100) {
@@ -223,7 +222,7 @@ impl World {
         }
     }
 
-    /// Back to what is durable, at times with some records of a checkpoint that was cut short.
+    /// Rolls back to the durable data, sometimes keeping some records of an interrupted checkpoint.
     fn crash(&mut self, at: usize) -> Result<(), Failed> {
         self.members.iter_mut().for_each(|member| drop(member.fetch.take_if(|fetch| fetch.donor == at)));
         let torn = self.random.below(4);
@@ -238,7 +237,7 @@ impl World {
         let opened = Node::open(member.disk.clone(), MemoryOpener::new(member.state.clone()), &self.config);
         member.node = opened.map_err(|error| format!("{at} does not open: {error}"))?;
         member.boots += 1;
-        // A fetch goes on where its file ends, if the donor still holds what it had pinned.
+        // A fetch resumes at the end of its file, if the donor's pin is still valid.
         let pending = member.node.store.pending_snapshot(&member.node.frontier).map_err(|error| error.to_string())?;
         if let (Some(receiver), Some(fetch)) = (pending, member.fetch.take())
             && receiver.id() == fetch.walk.begin.id
@@ -307,7 +306,7 @@ impl World {
             self.small_step()?;
         }
         match self.random.below(10) {
-            // The power goes, or somebody changes their mind: the file is still there.
+            // The power fails, or the merge is cancelled. The file remains.
             0 => {
                 drop(joined);
                 let node = &self.members[at].node;
@@ -329,7 +328,7 @@ impl World {
         }
     }
 
-    /// Every store shows what the oracle says, and its digest is that of what it shows.
+    /// Checks that every store matches the oracle, and that its digest matches its values.
     fn judge(&mut self) -> Result<(), Failed> {
         for (number, member) in self.members.iter_mut().enumerate() {
             member.node.store.sync().unwrap();
@@ -353,7 +352,7 @@ impl World {
         Ok(())
     }
 
-    /// Feeds and snapshots go on until all have all.
+    /// Runs feeds and snapshots until all members have all writes.
     fn converge(&mut self) -> Result<(), Failed> {
         for _ in 0..5_000 {
             let first = self.members[0].node.frontier.heads.clone();
@@ -447,7 +446,7 @@ impl Walk {
     }
 }
 
-/// The register shows the writes that no applied write superseded.
+/// The register's values are the writes that no applied write superseded.
 fn oracle(written: &BTreeMap<Dot, Written>, applied: &AppliedSet) -> BTreeMap<RecordKey, String> {
     let applied: Vec<&WriteSet> =
         written.iter().filter(|(dot, _)| applied.includes(**dot)).map(|(_, written)| &written.write_set).collect();
@@ -465,7 +464,7 @@ fn oracle(written: &BTreeMap<Dot, Written>, applied: &AppliedSet) -> BTreeMap<Re
     shown.into_iter().map(|(key, values)| (key, values.join(" "))).collect()
 }
 
-/// One history; says how many joins it had, and how many that were begun again.
+/// Runs one history, and returns the number of merges and of restarted merges.
 fn run(seed: u64, config: &StoreConfig) -> Result<(u32, u32), Failed> {
     let mut world = World::new(seed, config.clone());
     for _ in 0..[80, 150, 250][world.random.below(3) as usize] {

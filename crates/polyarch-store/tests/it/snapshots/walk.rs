@@ -1,4 +1,4 @@
-//! A donor's walk over a store, as the node serves it.
+//! A donor's scan of a store, as the node serves it.
 
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{KeysHeld, SnapshotBegin, SnapshotId, SnapshotSource, SnapshotStep};
@@ -9,7 +9,7 @@ use polyarch_store::{DonorRecords, Pin, SnapshotReceiver, StateReader};
 
 use crate::support::Node;
 
-/// A walk and what it reads.
+/// A scan and the store that it reads.
 pub(crate) struct Walk<F: Files, S: StateStore> {
     pin: Pin,
     begin: SnapshotBegin,
@@ -33,12 +33,12 @@ impl<F: Files, S: StateStore> Walk<F, S> {
         Self { pin, begin, source, donor }
     }
 
-    /// Goes on from where a receiver has it.
+    /// Resumes from a receiver's position.
     pub(crate) fn resume(&mut self, keys: KeysHeld) {
         self.source = SnapshotSource::resumed(self.begin.clone(), self.pin.position(), keys);
     }
 
-    /// The next part; `None` behind the last.
+    /// The next part; `None` after the last.
     pub(crate) fn next(&mut self) -> Option<Vec<u8>> {
         let Donor { records, log } = &self.donor;
         let records = DonorRecords { records, log, published_end: || log.durable_end() };
@@ -49,7 +49,7 @@ impl<F: Files, S: StateStore> Walk<F, S> {
         }
     }
 
-    /// All of it, into a file.
+    /// Writes the entire snapshot to a file.
     pub(crate) fn fetch(mut self, files: F) -> SnapshotReceiver<F> {
         let mut receiver = SnapshotReceiver::begin(files, &self.next().unwrap()).unwrap();
         while let Some(part) = self.next() {
