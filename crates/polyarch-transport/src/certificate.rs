@@ -16,13 +16,13 @@ use crate::identity::{ClusterName, Identity, IdentityParseError};
 use crate::revocation::KeyFingerprint;
 use crate::{pem, tls};
 
-/// Files of certificates and keys are a few kilobytes; more than this is refused unread.
+/// Certificate and key files are a few kilobytes. A file larger than this is rejected without being read.
 const PEM_FILE_BYTES_MAX: u64 = 256 * 1024;
 
-/// What a certificate is for, as its one alternative name says.
+/// The purpose of a certificate, according to its `polyarch://` name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum CertificateName {
-    /// `polyarch://CLUSTER/ca`: the authority of a cluster, which issues the others and never speaks itself.
+    /// `polyarch://CLUSTER/ca`: the CA of a cluster, which issues the other certificates and opens no connections.
     Authority(ClusterName),
     /// A node or a client.
     Member(Identity),
@@ -59,14 +59,14 @@ impl FromStr for CertificateName {
     }
 }
 
-/// What an operator wants to know of a certificate file.
+/// The facts about a certificate file that an operator needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateSummary {
-    /// Whose it is.
+    /// The certificate's holder.
     pub name: CertificateName,
-    /// The moment from which it is valid.
+    /// The start of the validity period.
     pub not_before: SystemTime,
-    /// The last moment at which it is valid. Issue a new one before.
+    /// The end of the validity period. Issue a new certificate before then.
     pub not_after: SystemTime,
     /// SHA-256 over the DER form, as 64 lower-case hexadecimal digits: what `openssl x509 -fingerprint -sha256` prints
     /// with colons.
@@ -74,20 +74,20 @@ pub struct CertificateSummary {
 }
 
 impl CertificateSummary {
-    /// Reads the first certificate of a PEM file's text. Nothing is verified, least of all who issued it.
+    /// Reads the first certificate of a PEM file's text. Nothing is verified, not even the issuer.
     ///
     /// # Errors
     ///
-    /// When it is none, or names nobody.
+    /// If the text is not a certificate, or the certificate has no Polyarch name.
     pub fn from_pem(pem: &[u8]) -> Result<Self, CertificateError> {
         Ok(Self::from_der(&pem::certificates(pem)?[0])?)
     }
 
-    /// The same of a certificate in DER.
+    /// Like `from_pem`, for a certificate in DER.
     ///
     /// # Errors
     ///
-    /// When it is none, or names nobody.
+    /// If the bytes are not a certificate, or the certificate has no Polyarch name.
     pub fn from_der(der: &[u8]) -> Result<Self, CertificateNameError> {
         let certificate = parse(der)?;
         let validity = certificate.validity();
@@ -154,7 +154,7 @@ pub enum CertificateError {
     /// The file cannot be read.
     #[error("cannot be read: {0}")]
     Io(#[from] io::Error),
-    /// The file is far greater than any certificate. Give the right file.
+    /// The file is far larger than any certificate. Check the path.
     #[error("is larger than {max} bytes, so it is not a certificate or key file")]
     FileTooLarge {
         /// The limit in bytes.
@@ -163,7 +163,7 @@ pub enum CertificateError {
     /// The file has no `-----BEGIN CERTIFICATE-----` block, or an incomplete one.
     #[error("is not a PEM file with complete certificates")]
     NotOneCertificate,
-    /// The certificate does not carry exactly one name of ours.
+    /// The certificate does not carry exactly one Polyarch name.
     #[error(transparent)]
     Name(#[from] CertificateNameError),
     /// The file is binary. Convert it to PEM.
@@ -177,7 +177,7 @@ pub enum CertificateError {
     Encrypted,
 }
 
-/// Why a certificate identifies nobody. Such a certificate was not made for a cluster; issue one that was.
+/// Why a certificate has no identity. It was not issued for a cluster; issue one that is.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CertificateNameError {
@@ -190,19 +190,19 @@ pub enum CertificateNameError {
     /// The certificate has several `polyarch://` URIs. One certificate is one identity; issue one for each.
     #[error("has {names} polyarch:// URIs; exactly one is allowed")]
     SeveralNames {
-        /// How many.
+        /// The number of URIs.
         names: usize,
     },
     /// The certificate has only host names, addresses or other names that are not URIs.
     #[error("has a subject alternative name that is not a URI; a polyarch:// URI is required")]
     NotAUri,
-    /// The one name is a URI, but none of ours.
+    /// The only name is a URI, but not a valid Polyarch URI.
     #[error("has a URI that is not a valid identity: {0}")]
     Uri(#[from] IdentityParseError),
-    /// The certificate is that of an authority where one of a node or client was expected.
+    /// A CA certificate was found where that of a node or client was expected.
     #[error("is a CA certificate; a node or client certificate is required")]
     IsAuthority,
-    /// The certificate is that of a node or client where an authority's was expected.
+    /// A node or client certificate was found where that of a CA was expected.
     #[error("is a node or client certificate; the CA certificate is required")]
     IsNoAuthority,
     /// A certificate in the CA file cannot issue certificates.
@@ -210,7 +210,7 @@ pub enum CertificateNameError {
     NotACa,
 }
 
-/// The identity in a certificate that was already verified against the authority.
+/// The identity in a certificate that was already verified against the CA.
 pub(crate) fn identity_of(der: &[u8]) -> Result<Identity, CertificateNameError> {
     match name_of(&parse(der)?)? {
         CertificateName::Member(identity) => Ok(identity),
@@ -240,7 +240,7 @@ fn parse(der: &[u8]) -> Result<X509Certificate<'_>, CertificateNameError> {
 }
 
 fn name_of(certificate: &X509Certificate<'_>) -> Result<CertificateName, CertificateNameError> {
-    // Also refuses a certificate with the extension twice.
+    // Also rejects a certificate with the extension twice.
     let extension = certificate.subject_alternative_name().map_err(|_| CertificateNameError::Malformed)?;
     let names = extension.map(|extension| extension.value.general_names.as_slice()).unwrap_or_default();
     let uris = names.iter().filter_map(|name| if let GeneralName::URI(uri) = name { Some(*uri) } else { None });
@@ -272,7 +272,7 @@ mod tests {
         assert!(matches!(name, CertificateName::Authority(_)));
         assert!("polyarch://orders/ca".parse::<Identity>().is_err());
         assert!("polyarch://orders/node/ca".parse::<CertificateName>().is_err());
-        // A client may be called "ca"; that does not make it an authority.
+        // A client may be called "ca"; that does not make it a CA.
         let client: CertificateName = "polyarch://orders/client/ca".parse().unwrap();
         assert!(matches!(client, CertificateName::Member(_)));
     }

@@ -1,4 +1,4 @@
-//! Making certificates: the authority of a cluster, its nodes and its clients.
+//! Creation of certificates for a cluster's CA, nodes and clients.
 //!
 //! The layout of a directory is fixed, so that every command and every document can name the files:
 //!
@@ -8,8 +8,8 @@
 //! client-<NAME>.pem  .key             one client
 //! ```
 //!
-//! Keys are ECDSA P-256, created with mode 0600. Nothing is overwritten unless asked for, and a file appears whole or
-//! not at all: it is written beside its place, synced, and then linked or renamed into it.
+//! Keys are ECDSA P-256, created with mode 0600. Nothing is overwritten unless requested. A file appears atomically: it
+//! is written under a temporary name, synced, and then linked or renamed into place.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -27,29 +27,29 @@ use crate::certificate::{self, CertificateName, CertificateNameError};
 use crate::credentials::{self, CredentialsError};
 use crate::identity::{ClusterName, Identity};
 
-/// How long an authority is valid unless told otherwise, in days: ten years.
+/// The default validity of a CA, in days: ten years.
 pub const AUTHORITY_VALIDITY_DAYS: u32 = 3650;
 
-/// How long a node's or client's certificate is valid unless told otherwise, in days.
+/// The default validity of a node or client certificate, in days.
 pub const MEMBER_VALIDITY_DAYS: u32 = 825;
 
-/// So that a machine whose clock is a little behind accepts a certificate made a moment ago.
+/// Backdating lets a machine whose clock is slightly behind accept a new certificate.
 const BACKDATED: Duration = Duration::from_secs(60 * 60);
 
-/// Beyond it lie years that neither X.509 nor the date type can hold.
+/// Neither X.509 nor the date type can represent later years.
 const YEAR_9999: Duration = Duration::from_secs(253_370_764_800);
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How to make a certificate.
+/// The options for creating a certificate.
 #[derive(Clone, Debug)]
 pub struct CertificateOptions {
     /// Validity from [`now`](Self::now) on, in days. Default: none, which means [`AUTHORITY_VALIDITY_DAYS`] or
-    /// [`MEMBER_VALIDITY_DAYS`]. A member's certificate never outlives the authority's: the default is cut, and what was
-    /// asked for by number is refused if a day or more would have to be.
+    /// [`MEMBER_VALIDITY_DAYS`]. A member's certificate never outlives that of the CA. The default is shortened to fit,
+    /// and an explicit validity is rejected if it would have to be shortened by a day or more.
     pub validity_days: Option<u32>,
     /// Whether existing files are replaced. Default: `false`. **Danger:** a replaced `ca.key` is lost, and with it the
-    /// possibility to issue certificates that the running nodes accept.
+    /// ability to issue certificates that the running nodes accept.
     pub overwrite: bool,
     /// The moment from which validity counts; certificates are backdated from it by an hour. Default: the clock.
     pub now: SystemTime,
@@ -71,7 +71,7 @@ pub struct CertificateFiles {
 }
 
 impl CertificateFiles {
-    /// The files of the authority in a directory.
+    /// The files of the CA in a directory.
     pub fn of_authority(directory: impl AsRef<Path>) -> Self {
         Self::named(directory.as_ref(), "ca")
     }
@@ -85,17 +85,17 @@ impl CertificateFiles {
     }
 
     fn named(directory: &Path, stem: &str) -> Self {
-        // Not `with_extension`: a client's name may hold dots.
+        // Not `with_extension`: a client's name may contain dots.
         Self { certificate: directory.join(format!("{stem}.pem")), key: directory.join(format!("{stem}.key")) }
     }
 }
 
-/// Makes the authority of a cluster: `ca.pem` and `ca.key`. The directory is created (mode 0700) if it is missing.
+/// Creates the CA of a cluster: `ca.pem` and `ca.key`. The directory is created (mode 0700) if it is missing.
 ///
 /// # Errors
 ///
-/// [`IssueError::Exists`] when there is an authority already; everything else is about the disk. No existing file was
-/// changed, unless [`overwrite`](CertificateOptions::overwrite) was set.
+/// [`IssueError::Exists`] if a CA already exists; all other errors are from the disk. No existing file was changed,
+/// unless [`overwrite`](CertificateOptions::overwrite) was set.
 pub fn create_ca(
     directory: impl AsRef<Path>,
     cluster: &ClusterName,
@@ -107,7 +107,7 @@ pub fn create_ca(
     check_free(&files, options)?;
 
     let mut params = params_for(&CertificateName::Authority(cluster.clone()), "polyarch CA")?;
-    // Path length 0: the authority issues members, never further authorities.
+    // Path length 0: the CA issues member certificates, never intermediate CAs.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     set_validity(&mut params, options, AUTHORITY_VALIDITY_DAYS, None)?;
@@ -118,14 +118,13 @@ pub fn create_ca(
     Ok(files)
 }
 
-/// Issues the certificate of a node or a client, signed by the authority whose `ca.pem` and `ca.key` are in the
-/// directory.
+/// Issues the certificate of a node or a client, signed by the CA whose `ca.pem` and `ca.key` are in the directory.
 ///
 /// # Errors
 ///
-/// [`IssueError::Authority`] when the authority cannot be loaded, [`IssueError::OtherCluster`] when it belongs to
-/// another cluster than the identity, [`IssueError::Exists`] when the identity has a certificate already,
-/// [`IssueError::OutlivesAuthority`] when it is asked to be valid for longer. No existing file was changed, unless
+/// [`IssueError::Authority`] when the CA cannot be loaded, [`IssueError::OtherCluster`] when it belongs to another
+/// cluster than the identity, [`IssueError::Exists`] when the identity has a certificate already,
+/// [`IssueError::OutlivesAuthority`] when the requested validity exceeds the CA's. No existing file was changed, unless
 /// [`overwrite`](CertificateOptions::overwrite) was set.
 pub fn issue(
     directory: impl AsRef<Path>,
@@ -163,41 +162,41 @@ pub fn issue(
     Ok(files)
 }
 
-/// Why no certificate was made.
+/// Why no certificate was created.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum IssueError {
-    /// A file is there already and was left as it is. Use it, choose another directory, or ask for it to be replaced.
+    /// A file already exists and was not changed. Use it, choose another directory, or request its replacement.
     #[error("{} already exists and was not changed", path.display())]
     Exists {
         /// The file.
         path: PathBuf,
     },
-    /// The authority in the directory is missing or unusable. Make one first, or give its directory.
+    /// The CA in the directory is missing or unusable. Create one first, or specify its directory.
     #[error("the CA cannot be used: {0}")]
     Authority(#[source] CredentialsError),
-    /// The authority belongs to another cluster. Give the directory of the right one.
+    /// The CA belongs to another cluster. Specify the directory of the right CA.
     #[error("the CA is for cluster {authority}, but the certificate is for cluster {identity}")]
     OtherCluster {
-        /// The authority's cluster.
+        /// The CA's cluster.
         authority: ClusterName,
-        /// The cluster of the identity that was asked for.
+        /// The cluster of the requested identity.
         identity: ClusterName,
     },
     /// The period of validity is zero days, or ends beyond what a certificate can express (the year 9999).
     #[error("a validity of {days} days is out of range; use 1 to {max} days")]
     Validity {
-        /// What was asked for, in days.
+        /// The requested validity, in days.
         days: u32,
-        /// The most that there can be.
+        /// The maximum, in days.
         max: u32,
     },
-    /// The period of validity that was asked for ends after the authority's. Ask for less, or renew the authority.
+    /// The requested validity ends after the CA's. Request fewer days, or renew the CA.
     #[error("a validity of {days} days ends after the CA expires; use 1 to {max} days")]
     OutlivesAuthority {
-        /// What was asked for, in days.
+        /// The requested validity, in days.
         days: u32,
-        /// What is left of the authority, a part of a day counted as one.
+        /// The CA's remaining validity, rounded up to days.
         max: u32,
     },
     /// A file or the directory could not be written. Half-written files were removed.
@@ -205,16 +204,16 @@ pub enum IssueError {
     Write {
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The system error.
         #[source]
         cause: io::Error,
     },
-    /// The certificate could not be put together or signed.
+    /// The certificate could not be built or signed.
     #[error("the certificate could not be signed: {0}")]
     Signing(String),
 }
 
-/// An authority that is about to sign.
+/// A CA that is loaded for signing.
 struct Authority {
     cluster: ClusterName,
     certificate: CertificateDer<'static>,
@@ -253,7 +252,8 @@ fn params_for(name: &CertificateName, common_name: &str) -> Result<CertificatePa
     let mut params = CertificateParams::default();
     let uri = name.to_string().try_into().map_err(|cause: rcgen::Error| IssueError::Signing(cause.to_string()))?;
     params.subject_alt_names = vec![SanType::URI(uri)];
-    // For the eyes of people only: nothing here reads the distinguished name. X.509 bounds each part at 64 characters.
+    // The distinguished name is for display only, and this crate does not read it. X.509 limits each part to 64
+    // characters.
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, name.cluster().as_str());
     params.distinguished_name.push(DnType::CommonName, common_name);
@@ -283,7 +283,8 @@ fn set_validity(
         return Err(refused);
     }
     if let (Some(end), Some(days)) = (not_after_max, options.validity_days) {
-        // What is cut off is less than a day: members are often made a moment after their authority, for as long.
+        // Shortening by less than a day is allowed, because members are often issued right after their CA with the same
+        // validity.
         let max = days_between(options.now, end, u128::div_ceil);
         if days > max {
             return Err(IssueError::OutlivesAuthority { days, max });
@@ -321,7 +322,7 @@ fn check_free(files: &CertificateFiles, options: &CertificateOptions) -> Result<
     Ok(())
 }
 
-/// The key first: a key without certificate is useless, a certificate without key looks finished.
+/// The key is written first. A key without a certificate is harmless, but a certificate without a key looks complete.
 fn write_pair(
     files: &CertificateFiles,
     certificate: &str,
@@ -449,7 +450,7 @@ mod tests {
 
         assert!(matches!(create_ca(directory.path(), &cluster("c"), &options), Err(IssueError::Exists { .. })));
         assert!(matches!(issue(directory.path(), &node, &options), Err(IssueError::Exists { .. })));
-        // One file of the pair is enough to refuse.
+        // One existing file of the pair causes the error.
         fs::remove_file(&files.certificate).unwrap();
         assert!(matches!(issue(directory.path(), &node, &options), Err(IssueError::Exists { .. })));
         let after = [&ca.key, &ca.certificate, &files.key].map(|path| fs::read(path).unwrap());

@@ -9,11 +9,11 @@ use crate::congestion::CongestionControl;
 use crate::liveness::EXTENDED_TIMEOUT_MAX;
 use crate::tls::Alpn;
 
-/// How an endpoint behaves. The defaults suit a LAN as well as links with round trips of seconds.
+/// The settings of an endpoint. The defaults suit a LAN as well as links with round trips of seconds.
 ///
-/// Not to be set, because the other choice is wrong here: connections survive a change of the dialler's address,
-/// unreliable datagrams are refused, segmentation offload is on where the system has it (off, it costs 2.6 times the
-/// CPU).
+/// Some behaviour is not configurable, because the alternative would be wrong here: connections survive a change of the
+/// dialler's address, unreliable datagrams are rejected, and segmentation offload is on where the system supports it
+/// (without it, sending costs 2.6 times the CPU time).
 ///
 /// ```
 /// use polyarch_transport::TransportConfig;
@@ -122,7 +122,7 @@ impl TransportConfig {
             ("connections_max", self.connections_max as u64),
         ];
         for (field, value) in at_least_one {
-            // Values travel as integers of 62 bits.
+            // Values are encoded as 62-bit integers.
             if !(1..1 << 62).contains(&value) {
                 return Err(ConfigError::OutOfRange { field, value });
             }
@@ -139,7 +139,7 @@ impl TransportConfig {
         Ok(())
     }
 
-    /// Of [`connections_max`](Self::connections_max), those that clients leave free.
+    /// The part of [`connections_max`](Self::connections_max) that clients cannot use.
     pub(crate) fn kept_for_peers(&self) -> usize {
         self.connections_max / 4
     }
@@ -165,8 +165,8 @@ impl TransportConfig {
         Self { idle_timeout_ms, keep_alive_interval_ms, ..self.clone() }.to_quinn(congestion)
     }
 
-    /// For connections that are accepted. Before it is known who dialled, keep-alives have to suit a member and
-    /// windows are those of a client; a peer's [are widened](Self::widen_for_peer) then.
+    /// For accepted connections. Until the dialler is identified, keep-alives must suit a member and the windows are
+    /// those of a client. A peer's windows [are widened](Self::widen_for_peer) afterwards.
     pub(crate) fn to_quinn_for_accepted(
         &self,
         congestion: CongestionControl,
@@ -181,7 +181,7 @@ impl TransportConfig {
         .to_quinn(congestion)
     }
 
-    /// Gives an accepted connection the windows of one between members.
+    /// Gives an accepted connection the windows of a connection between members.
     pub(crate) fn widen_for_peer(&self, connection: &quinn::Connection) {
         connection.set_send_window(self.send_window_bytes);
         // Checked when the endpoint was opened.
@@ -202,7 +202,7 @@ impl TransportConfig {
             .receive_window(varint("receive_window_bytes", self.receive_window_bytes)?)
             .send_window(self.send_window_bytes)
             .max_concurrent_bidi_streams(self.bi_streams_max.into())
-            // One more than promised: the stream of admission (see `endpoint`) is not the user's.
+            // One more than configured, because the admission stream (see `endpoint`) is internal.
             .max_concurrent_uni_streams(self.uni_streams_max.saturating_add(1).into())
             .datagram_receive_buffer_size(None)
             .enable_segmentation_offload(true);
@@ -210,7 +210,7 @@ impl TransportConfig {
     }
 }
 
-/// Why settings are refused. Nothing was opened.
+/// Why settings are invalid. Nothing was opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
@@ -222,7 +222,7 @@ pub enum ConfigError {
         /// Its value.
         value: u64,
     },
-    /// A quiet connection would time out before its first sign of life.
+    /// A quiet connection would time out before its first keep-alive.
     #[error(
         "keep_alive_interval_ms = {keep_alive_interval_ms} must be below idle_timeout_ms = {idle_timeout_ms}; a \
          quarter of the timeout is typical"

@@ -1,4 +1,4 @@
-//! An authenticated connection, its end, and its figures.
+//! An authenticated connection, its close reason and its statistics.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -14,10 +14,10 @@ use crate::liveness;
 use crate::stream::{FrameReader, FrameWriter};
 use crate::tls::Alpn;
 
-/// The peer's text is for people; more of it than this is not kept.
+/// The peer's reason is only for display, and is truncated to this length.
 const REASON_CHARS_MAX: usize = 256;
 
-/// A connection to a peer that has proved who it is. Cheap to clone; all clones are one connection.
+/// A connection to an authenticated peer. Cheap to clone; all clones share the connection.
 ///
 /// When the last clone and the last stream are dropped, the connection is closed with [`CloseCode::NONE`].
 #[derive(Clone)]
@@ -84,17 +84,17 @@ impl Connection {
         }
     }
 
-    /// Who the peer proved to be. On [`Alpn::Peer`] it is always a node.
+    /// The peer's authenticated identity. On [`Alpn::Peer`] it is always a node.
     pub fn identity(&self) -> &Identity {
         &self.shared.identity
     }
 
-    /// What the connection is for.
+    /// The service that the connection is for.
     pub fn alpn(&self) -> Alpn {
         self.shared.alpn
     }
 
-    /// The version of what is spoken on it: the newest that both sides know, one of [`Alpn::versions`].
+    /// The protocol version: the newest that both sides support, one of [`Alpn::versions`].
     pub fn version(&self) -> u8 {
         self.shared.version
     }
@@ -104,35 +104,35 @@ impl Connection {
         canonical(self.shared.quinn.remote_address())
     }
 
-    /// Opens a stream in both directions. Waits while the peer allows no further one.
+    /// Opens a bidirectional stream. Waits while the peer's stream limit is reached.
     ///
     /// The peer learns of it with the first flushed frame, not before.
     ///
     /// # Errors
     ///
-    /// The reason of the end if the connection is lost.
+    /// The close reason, if the connection is lost.
     pub async fn open_bi(&self) -> Result<(FrameWriter, FrameReader), CloseReason> {
         let (send, receive) = self.shared.quinn.open_bi().await.map_err(|error| self.explain(error))?;
         Ok((FrameWriter::new(send, self.clone()), FrameReader::new(receive, self.clone())))
     }
 
-    /// The next stream in both directions that the peer has opened. Cancel safe.
+    /// The next bidirectional stream that the peer has opened. Cancel safe.
     ///
     /// # Errors
     ///
-    /// The reason of the end if the connection is lost.
+    /// The close reason, if the connection is lost.
     pub async fn accept_bi(&self) -> Result<(FrameWriter, FrameReader), CloseReason> {
         let (send, receive) = self.shared.quinn.accept_bi().await.map_err(|error| self.explain(error))?;
         Ok((FrameWriter::new(send, self.clone()), FrameReader::new(receive, self.clone())))
     }
 
-    /// Opens a stream to the peer. Waits while the peer allows no further one.
+    /// Opens a unidirectional stream to the peer. Waits while the peer's stream limit is reached.
     ///
     /// The peer learns of it with the first flushed frame, not before.
     ///
     /// # Errors
     ///
-    /// The reason of the end if the connection is lost.
+    /// The close reason, if the connection is lost.
     pub async fn open_uni(&self) -> Result<FrameWriter, CloseReason> {
         let send = self.shared.quinn.open_uni().await.map_err(|error| self.explain(error))?;
         Ok(FrameWriter::new(send, self.clone()))
@@ -142,19 +142,19 @@ impl Connection {
     ///
     /// # Errors
     ///
-    /// The reason of the end if the connection is lost.
+    /// The close reason, if the connection is lost.
     pub async fn accept_uni(&self) -> Result<FrameReader, CloseReason> {
         let receive = self.shared.quinn.accept_uni().await.map_err(|error| self.explain(error))?;
         Ok(FrameReader::new(receive, self.clone()))
     }
 
-    /// Closes the connection at once. The peer is told code and reason (a few hundred bytes of it); all streams end, and
-    /// what is not delivered yet may be lost: [`FrameWriter::delivered`] waits for it.
+    /// Closes the connection immediately. The peer receives the code and up to a few hundred bytes of the reason. All
+    /// streams end, and undelivered data may be lost; [`FrameWriter::delivered`] waits for its delivery.
     pub fn close(&self, code: CloseCode, reason: &str) {
         self.shared.quinn.close(code.into(), reason.as_bytes());
     }
 
-    /// Waits for the end of the connection and says how it came.
+    /// Waits until the connection ends, and returns the reason.
     pub async fn closed(&self) -> CloseReason {
         self.explain(self.shared.quinn.closed().await)
     }
@@ -184,7 +184,7 @@ impl Connection {
         liveness::delay_max(self.round_trip())
     }
 
-    /// How much stream data has crossed, on all streams. Keep-alives and acknowledgements do not count.
+    /// How much stream data was transferred, on all streams. Keep-alives and acknowledgements do not count.
     pub fn stream_frames(&self) -> StreamFrames {
         let stats = self.shared.quinn.stats();
         StreamFrames {
@@ -193,10 +193,10 @@ impl Connection {
         }
     }
 
-    /// Figures since the connection was opened.
+    /// Statistics since the connection was opened.
     pub fn stats(&self) -> ConnectionStats {
         let stats = self.shared.quinn.stats();
-        // Of IP and UDP.
+        // The headers of IP and UDP.
         let header_bytes = if self.remote_address().is_ipv4() { 28 } else { 48 };
         ConnectionStats {
             bytes_sent: stats.udp_tx.bytes + header_bytes * stats.udp_tx.datagrams,
@@ -249,25 +249,25 @@ pub struct ConnectionStats {
     pub round_trip_time: Duration,
 }
 
-/// A number that says why a connection or stream was ended. The protocol above chooses it.
+/// The reason code for closing a connection or stream. The application protocol chooses it.
 ///
 /// Codes from `0x7000_0000` to `0x7000_00ff` belong to this crate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CloseCode(u64);
 
 impl CloseCode {
-    /// No particular reason: also what a peer sees when a connection or stream was simply dropped.
+    /// No particular reason. A peer also sees this when a connection or stream was dropped.
     pub const NONE: Self = Self(0);
-    /// Refused by the accepting side: a client certificate does not open a peer link.
+    /// Rejected by the accepting side: a client certificate cannot open a peer link.
     pub const NOT_A_NODE: Self = Self(0x7000_0001);
-    /// Refused by the accepting side: it has as many connections as it may. Come back later, or go elsewhere.
+    /// Rejected by the accepting side: it has reached its connection limit. Retry later, or use another node.
     pub const TOO_MANY_CONNECTIONS: Self = Self(0x7000_0002);
-    /// Refused by the accepting side: the certificate or the service was not acceptable after all.
+    /// Rejected by the accepting side: the certificate or the service was found unacceptable after the handshake.
     pub const NOT_ACCEPTABLE: Self = Self(0x7000_0003);
     /// Nothing was received for the idle timeout.
     const TIMED_OUT: Self = Self(0x7000_0004);
 
-    /// A code of the protocol above.
+    /// A code of the application protocol.
     pub const fn new(code: u32) -> Self {
         Self(code as u64)
     }
@@ -300,36 +300,36 @@ impl From<CloseCode> for VarInt {
     }
 }
 
-/// How a connection ended. What was flushed and not known to be delivered may or may not have arrived.
+/// How a connection ended. Flushed data that is not known to be delivered may or may not have arrived.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CloseReason {
-    /// The peer's program closed it.
+    /// The peer's application closed it.
     #[error("closed by the peer, {code}: {reason:?}")]
     ByPeer {
-        /// Why, in the terms of the protocol above.
+        /// The application protocol's reason code.
         code: CloseCode,
-        /// The peer's words, shortened and without control characters. For people only.
+        /// The peer's message, shortened and without control characters. For display only.
         reason: String,
     },
     /// It was closed here.
     #[error("closed locally")]
     Local,
-    /// Nothing was heard for the idle time-out: the peer or the network is down.
+    /// Nothing was received for the idle timeout: the peer or the network is down.
     #[error("timed out")]
     TimedOut,
     /// The peer does not know the connection any more.
     #[error("reset: the peer has restarted, or has timed the connection out")]
     Reset,
-    /// The peer's QUIC or TLS layer ended it, not its program.
+    /// The peer's QUIC or TLS layer ended it, not its application.
     #[error("aborted by the peer's transport, error {error:#x}: {reason:?}")]
     AbortedByPeer {
         /// The error code of RFC 9000, section 20.1.
         error: u64,
-        /// The peer's words, shortened and without control characters. For people only.
+        /// The peer's message, shortened and without control characters. For display only.
         reason: String,
     },
-    /// The peer broke the rules of QUIC or TLS, or speaks another version, and was cut off here.
+    /// The peer violated QUIC or TLS, or uses another version, and this side closed the connection.
     #[error("protocol error: {detail}")]
     Protocol {
         /// What was wrong.
@@ -358,7 +358,7 @@ impl From<quinn::ConnectionError> for CloseReason {
     }
 }
 
-/// An IPv4 peer of a socket that serves both families appears as `::ffff:a.b.c.d`; everyone expects `a.b.c.d`.
+/// An IPv4 peer of a socket that serves both families appears as `::ffff:a.b.c.d`; callers expect `a.b.c.d`.
 pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
     match address.ip().to_canonical() {
         IpAddr::V4(ip) => SocketAddr::from((ip, address.port())),
@@ -366,7 +366,7 @@ pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
     }
 }
 
-/// A peer's text as it may stand in a log line.
+/// A peer's text, made safe for a log line.
 fn printable(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     text.chars().map(|c| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c }).take(REASON_CHARS_MAX).collect()

@@ -1,7 +1,7 @@
-//! What a process shows to prove who it is, and what it accepts as proof from others.
+//! A process's certificate and key, and the CAs by which it authenticates others.
 //!
-//! Everything that can be wrong with the three files is found when they are loaded, and said with the file's name and
-//! what to do: the same mistake found in a handshake would be a line in the log of the *other* machine.
+//! Every problem of the three files is detected when they are loaded, and is reported with the file's name and a
+//! remedy. If a handshake found the same problem, it would appear only in the log of the *other* machine.
 
 use std::fmt;
 use std::fs::File;
@@ -125,7 +125,7 @@ impl Credentials {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// Who these credentials prove one to be.
+    /// The identity that these credentials prove.
     pub fn identity(&self) -> &Identity {
         &self.shared.identity
     }
@@ -156,7 +156,7 @@ impl Credentials {
         self.shared.certificate.key
     }
 
-    /// The last moment at which others accept them. From then on no new connection succeeds; open ones stay.
+    /// The last moment at which others accept them. After that no new connection succeeds, but open ones stay.
     pub fn not_after(&self) -> SystemTime {
         self.shared.certificate.not_after
     }
@@ -184,7 +184,7 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// Reads the first certificate in a PEM file and says whose it is and how long it is valid.
+/// Reads the first certificate in a PEM file and returns its holder and validity period.
 ///
 /// Nothing is verified: neither who issued it nor whether it is valid now.
 ///
@@ -378,7 +378,7 @@ pub(crate) fn load_key(source: PemSource<'_>) -> Result<PrivateKeyDer<'static>, 
 
 fn read_key(path: &Path) -> Result<Vec<u8>, CredentialsError> {
     let file = File::open(path).map_err(|cause| CredentialsError::io(path, cause))?;
-    // Of the open file, not of the path: it cannot be exchanged in between.
+    // Check the open file instead of the path, so that it cannot be replaced in between.
     let metadata = file.metadata().map_err(|cause| CredentialsError::io(path, cause))?;
     let mode = metadata.permissions().mode() & 0o777;
     if mode & KEY_MODE_FORBIDDEN != 0 {

@@ -1,9 +1,9 @@
-//! Dialling where it is not known who will answer: a staggered race, and what to think of those who lost.
+//! Dialling several addresses in a staggered race, and the classification of failures.
 //!
-//! Over UDP nothing says "refused": a peer that is down is silent, and a handshake fails by its time-out. So the addresses
-//! of a name, or several peers of which any will do, are dialled in a staggered race: when one has failed, or has not
-//! answered for a moment, the next is dialled as well, and the first that answers wins (RFC 8305 does the same with a
-//! host's addresses). Dialled one after the other, one dead address takes all the time that a caller has.
+//! UDP does not report a refused connection: a peer that is down is silent, and the handshake times out. If addresses
+//! were dialled in sequence, one dead address would use all of the caller's time. The addresses of a name, or several
+//! interchangeable peers, are therefore dialled in a staggered race. When an attempt fails or does not respond quickly,
+//! the next one starts too, and the first to respond wins (RFC 8305 does the same with a host's addresses).
 
 use std::future::Future;
 use std::io;
@@ -18,22 +18,22 @@ use crate::connection::{CloseCode, Connection};
 use crate::endpoint::{ConnectError, Endpoint};
 use crate::tls::{Alpn, Expect};
 
-/// How long an attempt has before the next begins as well. A handshake takes two to three round trips.
+/// The delay before the next attempt starts. A handshake takes two to three round trips.
 pub const DIAL_STAGGER: Duration = Duration::from_millis(300);
 
-/// Addresses of one name that are dialled at most.
+/// The most addresses of one name that are dialled.
 pub const ADDRESSES_MAX: usize = 8;
 
 impl Endpoint {
-    /// Opens a connection to a host, `HOST:PORT`. A name is resolved anew each time, and its first [`ADDRESSES_MAX`]
+    /// Opens a connection to a host, `HOST:PORT`. A name is resolved again each time, and its first [`ADDRESSES_MAX`]
     /// addresses race.
     ///
-    /// Each address has [`handshake_timeout_ms`](crate::TransportConfig::handshake_timeout_ms). Dropping the future gives
-    /// up at once.
+    /// Each address has [`handshake_timeout_ms`](crate::TransportConfig::handshake_timeout_ms). Dropping the future
+    /// cancels all attempts.
     ///
     /// # Errors
     ///
-    /// [`DialError`]: the name has no address, or what was wrong with each.
+    /// [`DialError`]: the name has no address, or each address failed.
     pub async fn connect_host(&self, host: &str, expect: Expect, alpn: Alpn) -> Result<Connection, DialError> {
         let addresses: Vec<SocketAddr> = match lookup_host(host).await {
             Ok(addresses) => addresses.take(ADDRESSES_MAX).collect(),
@@ -54,10 +54,10 @@ impl Endpoint {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DialError {
-    /// The host's name has no address, or nobody could say.
+    /// The host's name has no address, or could not be resolved.
     #[error("its name cannot be resolved: {0}")]
     Unresolved(String),
-    /// What was wrong with each address; there is at least one.
+    /// The error of each address. There is at least one.
     #[error("{}", .0.iter().map(ConnectError::to_string).collect::<Vec<_>>().join(", "))]
     Failed(Vec<ConnectError>),
 }
@@ -75,7 +75,7 @@ pub enum Obstacle {
 }
 
 impl ConnectError {
-    /// What stands in the way.
+    /// The kind of failure.
     pub fn obstacle(&self) -> Obstacle {
         match self {
             Self::Peer { .. } => Obstacle::NotTrusted,
@@ -85,7 +85,7 @@ impl ConnectError {
         }
     }
 
-    /// Whether to dial again is of no use before somebody has changed certificates, versions or addresses.
+    /// Whether a retry cannot succeed until certificates, versions or addresses change.
     pub fn is_lasting(&self) -> bool {
         let is_lasting = matches!(self, Self::Alpn { .. } | Self::Address { .. } | Self::EndpointClosed | Self::Tls(_));
         is_lasting || matches!(self, Self::Peer { .. } | Self::CertificateRefused { .. })
@@ -93,7 +93,7 @@ impl ConnectError {
 }
 
 impl DialError {
-    /// What stands in the way of all addresses alike; else that there is no answer.
+    /// The kind of failure that all addresses share, and otherwise `NoAnswer`.
     pub fn obstacle(&self) -> Obstacle {
         let Self::Failed(errors) = self else { return Obstacle::NoAnswer };
         let first = errors.first().map_or(Obstacle::NoAnswer, ConnectError::obstacle);
@@ -103,18 +103,18 @@ impl DialError {
         }
     }
 
-    /// Whether to dial again is of no use, at any of the addresses.
+    /// Whether a retry cannot succeed at any of the addresses.
     pub fn is_lasting(&self) -> bool {
         matches!(self, Self::Failed(errors) if errors.iter().all(ConnectError::is_lasting))
     }
 }
 
-/// Runs attempts side by side until one succeeds, which ends the others. The next begins when one has failed or
-/// [`DIAL_STAGGER`] has passed.
+/// Runs attempts concurrently until one succeeds, which cancels the others. The next attempt begins when one has failed
+/// or [`DIAL_STAGGER`] has passed.
 ///
 /// # Errors
 ///
-/// When all have failed: the error of each, in the order in which they failed. Without any attempt: none.
+/// If all attempts fail, their errors in the order of failure. The list is empty if there were no attempts.
 pub async fn first_success<T, E, A>(attempts: impl IntoIterator<Item = A>) -> Result<T, Vec<E>>
 where
     T: Send + 'static,
@@ -133,17 +133,17 @@ where
         match timeout(DIAL_STAGGER, running.join_next()).await {
             Ok(Some(Ok(Ok(won)))) => return Ok(won),
             Ok(Some(Ok(Err(error)))) => errors.push(error),
-            // A panic of an attempt is a failure without words; else it is time for the next.
+            // A panic counts as a failure without an error. After a timeout, the next attempt starts.
             Ok(Some(Err(_)) | None) | Err(_) => {}
         }
     }
 }
 
-/// Completes once it is certain that nobody listens at any address of a host (`HOST:PORT`); else it never does.
+/// Completes once all addresses of a host (`HOST:PORT`) have reported a closed port. Otherwise it never completes.
 ///
-/// A dial does not learn it: the system passes on that a port is closed (ICMP) to connected sockets only, and those of an
-/// endpoint are not. So this sends one byte, which no endpoint answers, from a socket of its own. Of no use where ICMP is
-/// filtered.
+/// A dial cannot detect this: the system reports a closed port (ICMP) only to connected sockets, and an endpoint's
+/// sockets are not connected. This function therefore sends one byte, which endpoints ignore, from its own socket. It
+/// does not work where ICMP is filtered.
 pub async fn nobody_listens(host: &str) {
     let Ok(addresses) = lookup_host(host).await else { return std::future::pending().await };
     let addresses: Vec<SocketAddr> = addresses.take(ADDRESSES_MAX).collect();
@@ -158,7 +158,7 @@ pub async fn nobody_listens(host: &str) {
     }
 }
 
-/// Sends a byte, and waits for an answer or an error.
+/// Sends a byte, and waits for a response or an error.
 async fn knock(address: SocketAddr) -> io::Result<()> {
     let any = match address.is_ipv4() {
         true => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),

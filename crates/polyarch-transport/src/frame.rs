@@ -1,4 +1,4 @@
-//! Frames: how a stream of bytes is cut into messages.
+//! Framing, which splits a byte stream into messages.
 //!
 //! ```text
 //! +----------------+------------------+
@@ -6,25 +6,25 @@
 //! +----------------+------------------+
 //! ```
 //!
-//! The decoder is a pure value: bytes go in, frames come out, and no stream is needed to test it against hostile input.
-//! Two rules make it safe to feed:
+//! The decoder does no I/O: it takes bytes and returns frames, so it can be tested with hostile input without a stream.
+//! Two rules make it safe:
 //!
-//! - A length is compared with the limit before anything is done with it.
-//! - Memory follows the bytes that came, never the bytes that were announced. A peer that opens a thousand streams and
-//!   announces the greatest permitted frame on each has made us hold four thousand bytes.
+//! - A length is checked against the limit before it is used.
+//! - Memory use depends on the bytes received, never on the announced length. A peer that opens a thousand streams and
+//!   announces the largest permitted frame on each makes the decoders hold four thousand bytes.
 
 use bytes::{Buf, Bytes, BytesMut};
 
-/// The size of what stands before each frame, in bytes.
+/// The size of a frame's header, in bytes.
 pub const FRAME_HEADER_BYTES: usize = 4;
 
 /// A buffer grows at least by this much, so that many small frames share one allocation.
 pub(crate) const BUFFER_BYTES_MIN: usize = 16 * 1024;
 
-/// An empty buffer greater than this is given back rather than kept for the next frame.
+/// An empty buffer larger than this is freed instead of being kept for the next frame.
 const BUFFER_BYTES_KEPT: usize = 64 * 1024;
 
-/// Cuts bytes, in whatever pieces they arrive, into frames.
+/// Splits bytes into frames, in whatever chunks they arrive.
 ///
 /// ```
 /// use polyarch_transport::FrameDecoder;
@@ -39,7 +39,7 @@ const BUFFER_BYTES_KEPT: usize = 64 * 1024;
 /// ```
 #[derive(Debug, Default)]
 pub struct FrameDecoder {
-    /// What came and was not yet handed out. Begins at the header of a frame.
+    /// The received bytes that were not returned yet. They begin at the header of a frame.
     buffer: BytesMut,
 }
 
@@ -52,15 +52,15 @@ impl FrameDecoder {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next whole frame, without its header, or `None` until more bytes are [pushed](Self::push).
+    /// The next complete frame, without its header, or `None` until more bytes are [pushed](Self::push).
     ///
-    /// A frame shares its memory with the frames that arrived beside it (usually 16 KiB). Copy one that is to be kept
-    /// for long.
+    /// A frame shares its memory with the frames that arrived with it (usually 16 KiB). Copy a frame to keep it for
+    /// long.
     ///
     /// # Errors
     ///
-    /// [`FrameError::TooLarge`] when the next frame is longer than `frame_bytes_max`. The decoder stays at that frame:
-    /// there is no way past it, and the same error comes again.
+    /// [`FrameError::TooLarge`] when the next frame is longer than `frame_bytes_max`. The decoder stays at that frame,
+    /// and returns the same error again.
     pub fn next(&mut self, frame_bytes_max: usize) -> Result<Option<Bytes>, FrameError> {
         let Some(len) = self.announced(frame_bytes_max)? else { return Ok(None) };
         if self.buffer.len() - FRAME_HEADER_BYTES < len {
@@ -74,7 +74,7 @@ impl FrameDecoder {
         Ok(Some(frame))
     }
 
-    /// The length of the next frame, without its header, once that is known. The frame need not be whole.
+    /// The length of the next frame, without its header, once that is known. The frame need not be complete.
     ///
     /// # Errors
     ///
@@ -89,7 +89,7 @@ impl FrameDecoder {
         }
     }
 
-    /// Bytes that were pushed and not yet handed out as frames.
+    /// Bytes that were pushed and not yet returned as frames.
     pub fn buffered_bytes(&self) -> usize {
         self.buffer.len()
     }
@@ -98,8 +98,8 @@ impl FrameDecoder {
     ///
     /// # Errors
     ///
-    /// [`FrameError::Truncated`] when it ended inside a frame. Call this once [`next`](Self::next) gives `None`: frames
-    /// that are whole but not yet taken count as the beginning of a truncated one.
+    /// [`FrameError::Truncated`] when it ended inside a frame. Call this once [`next`](Self::next) returns `None`,
+    /// because complete frames that were not yet taken count as the beginning of a truncated one.
     pub fn finish(&self) -> Result<(), FrameError> {
         match self.buffer.len() {
             0 => Ok(()),
@@ -108,12 +108,12 @@ impl FrameDecoder {
     }
 }
 
-/// Why bytes are not a sequence of frames. Frames handed out before are whole and valid.
+/// Why bytes are not a sequence of frames. The frames returned earlier are complete and valid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FrameError {
-    /// The peer announced a frame longer than the caller takes. Nothing was allocated for it. Close the connection:
-    /// the sender does not keep to the limits.
+    /// The peer announced a frame longer than the caller's limit. Nothing was allocated for it. Close the connection:
+    /// the sender does not respect the limits.
     #[error("a frame of {len} bytes was announced, the limit is {max}")]
     TooLarge {
         /// The announced length in bytes, without header.
@@ -122,10 +122,10 @@ pub enum FrameError {
         max: usize,
     },
     /// The stream ended inside a frame: the sender was dropped, or failed, in the middle of a write. The bytes of that
-    /// frame are lost; ask for them again on a new stream.
+    /// frame are lost; request them again on a new stream.
     #[error("the stream ended inside a frame, after {have} bytes of it")]
     Truncated {
-        /// How many bytes of the frame came, with its header.
+        /// The received bytes of the frame, including its header.
         have: usize,
     },
 }
@@ -222,7 +222,8 @@ mod tests {
         }
     }
 
-    /// No panic, no frame beyond the limit, no byte invented, and memory within a constant of what came.
+    /// Checks that there is no panic, no frame beyond the limit and no invented byte, and that memory stays within a
+    /// constant of the input's size.
     fn check_hostile(bytes: &[u8], limit: usize) {
         let mut decoder = FrameDecoder::default();
         let mut handed_out = 0;

@@ -1,4 +1,4 @@
-//! Who speaks: the one name that a certificate of a cluster carries.
+//! Identities: the single name in a cluster's certificate.
 //!
 //! An identity is written as a URI, because a URI is the only kind of certificate name that no host name, address or
 //! mailbox can be mistaken for:
@@ -8,7 +8,7 @@
 //! ```
 //!
 //! There is exactly one spelling of each identity. Two spellings of one name would let one of them pass a check that
-//! was written for the other, so parsing refuses whatever printing would not produce: leading zeros, signs, upper case,
+//! was written for the other, so parsing rejects whatever printing would not produce: leading zeros, signs, upper case,
 //! escapes, trailing slashes.
 
 use std::fmt;
@@ -30,7 +30,7 @@ const NAME_BYTES_MAX: usize = 63;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Identity {
-    /// A server that holds data, and the only kind that may speak as a peer.
+    /// A server that holds data, and the only kind that may connect as a peer.
     Node {
         /// The cluster that it belongs to.
         cluster: ClusterName,
@@ -154,9 +154,9 @@ impl FromStr for ClientName {
     }
 }
 
-/// Why a text is no identity, or no part of one.
+/// Why a text is not a valid identity or part of one.
 ///
-/// The text itself is left out: it may come from a hostile certificate, and errors end up in logs.
+/// The text itself is omitted: it may come from a hostile certificate, and errors end up in logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdentityParseError {
@@ -169,7 +169,7 @@ pub enum IdentityParseError {
     /// The client's name is empty, too long, or has other characters.
     #[error("a client name is 1 to 63 characters of a-z, 0-9, '.', '_' and '-', starting with a letter or digit")]
     ClientName,
-    /// The number is zero, too great, or not in its plain decimal form.
+    /// The number is zero, too large, or not in its plain decimal form.
     #[error("a server id is a decimal number from 1 to 4294967295, without sign or leading zeros")]
     ServerId,
 }
@@ -181,7 +181,7 @@ fn is_name(text: &str, punctuation: &[u8]) -> bool {
         && text.bytes().all(|b| is_alphanumeric(b) || punctuation.contains(&b))
 }
 
-/// `u32::from_str` also takes `+7` and `007`; the printed form is the only one accepted here.
+/// `u32::from_str` also accepts `+7` and `007`; the printed form is the only one accepted here.
 fn parse_server_id(text: &str) -> Result<u32, IdentityParseError> {
     let server_id: u32 = text.parse().map_err(|_| IdentityParseError::ServerId)?;
     if server_id == 0 || server_id.to_string() != text {

@@ -1,14 +1,14 @@
-//! QUIC, TLS and identity: moves opaque frames of bytes between processes that have proved who they are.
+//! QUIC, TLS and identities: transfers opaque frames of bytes between authenticated processes.
 //!
-//! Nothing here knows what a frame means. The crate answers three questions and no other:
+//! The crate does not interpret frames. It has three responsibilities:
 //!
-//! - **Who is at the other end?** Both sides of every connection present a certificate of a trusted CA
-//!   ([`Credentials`], made by [`certs`]), and the certificate's one name is the peer's [`Identity`]. There is no
-//!   anonymous mode, no host name that could stand in for an identity, and no session resumption, which would take
-//!   over an old certificate without looking at it again.
-//! - **Is it allowed to speak at all?** A client certificate never opens a peer link, a member of another cluster
-//!   opens nothing, and whoever dials says whom it [`Expect`]s. What a known identity may *do* is decided elsewhere.
-//! - **How do many small messages travel cheaply?** In long-lived streams of length-prefixed frames, many per write and
+//! - **Authentication.** Both sides of every connection present a certificate of a trusted CA ([`Credentials`], created
+//!   by [`certs`]), and the certificate's one name is the peer's [`Identity`]. There is no anonymous mode, no host name
+//!   that could stand in for an identity, and no session resumption, which would reuse an old certificate without
+//!   verifying it again.
+//! - **Admission.** A client certificate never opens a peer link, a member of another cluster opens no connection, and
+//!   the dialler states which node it [`Expect`]s. Authorization of a known identity is decided elsewhere.
+//! - **Efficient transfer of many small messages.** Long-lived streams carry length-prefixed frames, many per write and
 //!   many per read ([`FrameWriter`], [`FrameReader`]).
 //!
 //! Gateways use [`tcp`] instead, where TLS and client certificates are optional.
@@ -29,9 +29,9 @@
 //! # }
 //! ```
 //!
-//! **Invariant.** This is the only crate of all that is shipped that names quinn, rustls, rcgen, x509-parser or socket2,
-//! and none of their types appears in its public interface: a new major version of one of them is a change of this crate
-//! and of the rogue peers that test it. No process-wide cryptography provider is installed or used.
+//! **Invariant.** This is the only shipped crate that uses quinn, rustls, rcgen, x509-parser or socket2, and none of
+//! their types appears in its public interface. A new major version of one of them changes only this crate and the
+//! malicious peers that test it. No process-wide cryptography provider is installed or used.
 
 mod certificate;
 pub mod certs;

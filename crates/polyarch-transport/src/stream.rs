@@ -1,8 +1,8 @@
 //! Streams of frames on a connection: one half writes, the other reads.
 //!
-//! Both halves work in batches, because a system call or a lock per message is what small messages cost most. A writer
-//! queues any number of frames and hands them over in one write; a reader takes what has arrived in one read and cuts it
-//! into frames without waiting again.
+//! Both halves work in batches, because a system call or a lock per message would dominate the cost of small messages.
+//! A writer queues any number of frames and submits them in one write. A reader gets all received data in one read and
+//! splits it into frames without waiting again.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::connection::{CloseCode, CloseReason, Connection};
 use crate::frame::{BUFFER_BYTES_MIN, FrameDecoder, FrameError};
 
-/// How many pieces of a stream, about a packet each, are taken in one read.
+/// The most chunks of a stream, about a packet each, in one read.
 const CHUNKS_PER_READ: usize = 32;
 
 /// The longest piece that is handed to quinn. It frees send window only when a whole piece is acknowledged, so a longer
@@ -21,14 +21,14 @@ const PIECE_BYTES_MAX: usize = 32 << 10;
 
 /// The sending half of a stream.
 ///
-/// The peer learns of a new stream with the first bytes on it, not before. A writer that is dropped ends its stream after
-/// what was flushed; frames that were only queued are lost.
+/// The peer learns of a new stream with the first bytes on it, not before. A writer that is dropped ends its stream
+/// after the flushed frames; frames that were only queued are lost.
 #[derive(Debug)]
 pub struct FrameWriter {
     stream: quinn::SendStream,
-    /// Being written; the rest of an earlier, cancelled flush comes first.
+    /// The bytes being written. The rest of an earlier, cancelled flush comes first.
     outgoing: Bytes,
-    /// Queued since.
+    /// The frames queued since.
     queued: BytesMut,
     connection: Connection,
 }
@@ -38,20 +38,20 @@ impl FrameWriter {
         Self { stream, outgoing: Bytes::new(), queued: BytesMut::new(), connection }
     }
 
-    /// Appends a frame to what the next [`flush`](Self::flush) writes. The bytes are copied.
+    /// Appends a frame to the queue for the next [`flush`](Self::flush). The bytes are copied.
     ///
     /// # Panics
     ///
-    /// If the frame has 4 GiB or more: no reader takes it.
+    /// If the frame has 4 GiB or more, which no reader accepts.
     pub fn queue(&mut self, frame: &[u8]) {
         self.queue_parts(&[frame]);
     }
 
-    /// Appends one frame that is given in parts, say a head and a body that live in different places.
+    /// Appends one frame that is given in parts, such as a head and a body in separate buffers.
     ///
     /// # Panics
     ///
-    /// If the parts together have 4 GiB or more: no reader takes it.
+    /// If the parts together have 4 GiB or more, which no reader accepts.
     pub fn queue_parts(&mut self, parts: &[&[u8]]) {
         let len: usize = parts.iter().map(|part| part.len()).sum();
         let header = u32::try_from(len).expect("a frame is shorter than 4 GiB").to_le_bytes();
@@ -65,22 +65,22 @@ impl FrameWriter {
         }
     }
 
-    /// Bytes, with headers, that were queued and not yet handed over. Bound it: nothing else does.
+    /// The queued bytes, including headers, that were not submitted yet. The caller must limit them.
     pub fn queued_bytes(&self) -> usize {
         self.outgoing.len() + self.queued.len()
     }
 
-    /// Hands all queued frames over. Waits while the peer, or the link, is
-    /// slower. What was handed over is sent and repeated as needed; it is not known to have arrived.
+    /// Submits all queued frames, and waits while the peer or the link applies backpressure. Submitted data is sent and
+    /// retransmitted as needed, but is not known to have arrived.
     ///
     /// # Cancel safety
     ///
-    /// If it is dropped before it is done, a later flush goes on at the very byte.
+    /// If the future is dropped before it completes, a later flush continues at the same byte.
     ///
     /// # Errors
     ///
-    /// [`StreamError::Stopped`], [`StreamError::ConnectionLost`], [`StreamError::Finished`]. An unknown part of what was
-    /// queued has reached the peer.
+    /// [`StreamError::Stopped`], [`StreamError::ConnectionLost`], [`StreamError::Finished`]. An unknown part of the
+    /// queued data has reached the peer.
     pub async fn flush(&mut self) -> Result<(), StreamError> {
         loop {
             if self.outgoing.is_empty() {
@@ -125,8 +125,9 @@ impl FrameWriter {
         self.stream.finish().map_err(|_| StreamError::Finished)
     }
 
-    /// Waits, after [`finish`](Self::finish), until the peer's transport has acknowledged everything. Do so before the
-    /// connection is closed: closing drops what is under way. It does not say that the peer's program has read it.
+    /// Waits, after [`finish`](Self::finish), until the peer's transport has acknowledged everything. Call this before
+    /// closing the connection, which drops data in flight. It does not mean that the peer's application has read the
+    /// data.
     ///
     /// # Errors
     ///
@@ -142,18 +143,18 @@ impl FrameWriter {
         }
     }
 
-    /// Gives the stream up: what was not yet sent is dropped, and the reader gets [`StreamError::Reset`].
+    /// Aborts the stream. Unsent data is dropped, and the reader gets [`StreamError::Reset`].
     pub fn reset(&mut self, code: CloseCode) {
         self.outgoing = Bytes::new();
         self.queued.clear();
-        // An error only says that the stream has ended already.
+        // An error only means that the stream has ended already.
         let _ = self.stream.reset(code.into());
     }
 
-    /// Sets the priority of this stream among those of the connection: greater goes first, 0 is usual. Streams of equal
-    /// priority take turns.
+    /// Sets the priority of this stream among those of the connection: higher values are sent first, and the default
+    /// is 0. Streams of equal priority take turns.
     pub fn set_priority(&self, priority: i32) {
-        // An error only says that the stream has ended already.
+        // An error only means that the stream has ended already.
         let _ = self.stream.set_priority(priority);
     }
 
@@ -165,7 +166,7 @@ impl FrameWriter {
 
 /// The receiving half of a stream.
 ///
-/// A reader that is dropped before the end tells the peer to stop sending.
+/// A reader that is dropped before the end requests the peer to stop sending.
 #[derive(Debug)]
 pub struct FrameReader {
     stream: quinn::RecvStream,
@@ -180,18 +181,19 @@ impl FrameReader {
 
     /// The next frame, or `None` at the end of the stream. Waits for it.
     ///
-    /// A frame shares its memory with the frames that arrived beside it (usually 16 KiB). Copy one that is to be kept
-    /// for long.
+    /// A frame shares its memory with the frames that arrived with it (usually 16 KiB). Copy a frame to keep it for
+    /// long.
     ///
     /// # Cancel safety
     ///
-    /// No byte is lost if it is dropped before it is done, say in a `select!`: what was read stays with the reader.
+    /// No byte is lost if the future is dropped before it completes, for example in a `select!`. The data stays in the
+    /// reader.
     ///
     /// # Errors
     ///
-    /// [`StreamError::Frame`] when a frame is longer than `frame_bytes_max`, of which nothing was allocated, or when the
-    /// stream ends inside a frame; [`StreamError::Reset`]; [`StreamError::ConnectionLost`]. Frames that arrived whole
-    /// before are given first.
+    /// [`StreamError::Frame`] when a frame is longer than `frame_bytes_max`, in which case nothing was allocated for
+    /// it, or when the stream ends inside a frame; [`StreamError::Reset`]; [`StreamError::ConnectionLost`]. Earlier
+    /// complete frames are returned first.
     pub async fn next(&mut self, frame_bytes_max: usize) -> Result<Option<Bytes>, StreamError> {
         loop {
             if let Some(frame) = self.decoder.next(frame_bytes_max)? {
@@ -223,8 +225,8 @@ impl FrameReader {
         }
     }
 
-    /// How long the next frame is, before it is read: a caller can see to it that there is room. `None` when the stream
-    /// has ended. What comes with its header is read, a few packets. Cancel safe.
+    /// The length of the next frame before it is read, so that the caller can reserve memory for it. `None` at the end
+    /// of the stream. The few packets that arrive with its header are read too. Cancel safe.
     ///
     /// # Errors
     ///
@@ -240,12 +242,12 @@ impl FrameReader {
         }
     }
 
-    /// Bytes that were read and not yet handed out as frames.
+    /// Bytes that were read and not yet returned as frames.
     pub fn buffered_bytes(&self) -> usize {
         self.decoder.buffered_bytes()
     }
 
-    /// Takes what has arrived; `false` at the end of the stream.
+    /// Reads the data that has arrived. Returns `false` at the end of the stream.
     async fn read(&mut self) -> Result<bool, StreamError> {
         let mut chunks = [const { Bytes::new() }; CHUNKS_PER_READ];
         match self.stream.read_chunks(&mut chunks).await.map_err(|error| explain(&self.connection, error))? {
@@ -260,8 +262,8 @@ impl FrameReader {
         }
     }
 
-    /// The next frame if it has been read already; never waits and never reads. So a caller that was woken by
-    /// [`next`](Self::next) drains the batch that came with it. `None` does not mean the end.
+    /// The next frame, if it has already been read. This never waits or reads, so a caller that [`next`](Self::next)
+    /// woke can drain the rest of the batch. `None` does not mean the end of the stream.
     ///
     /// # Errors
     ///
@@ -270,9 +272,9 @@ impl FrameReader {
         Ok(self.decoder.next(frame_bytes_max)?)
     }
 
-    /// Tells the peer to stop sending: its writer gets [`StreamError::Stopped`].
+    /// Requests the peer to stop sending. Its writer gets [`StreamError::Stopped`].
     pub fn stop(&mut self, code: CloseCode) {
-        // An error only says that the stream has ended already.
+        // An error only means that the stream has ended already.
         let _ = self.stream.stop(code.into());
     }
 
@@ -282,29 +284,30 @@ impl FrameReader {
     }
 }
 
-/// Why a stream does not go on.
+/// Why a stream cannot continue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StreamError {
     /// The bytes are not frames, or not within the limit.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// The peer gave the stream up. Other streams are not affected.
+    /// The peer aborted the stream. Other streams are not affected.
     #[error("the peer reset the stream, {code}")]
     Reset {
-        /// Why, in the terms of the protocol above.
+        /// The application protocol's reason code.
         code: CloseCode,
     },
-    /// The peer does not read on. Other streams are not affected.
+    /// The peer has stopped reading. Other streams are not affected.
     #[error("the peer stopped reading the stream, {code}")]
     Stopped {
-        /// Why, in the terms of the protocol above.
+        /// The application protocol's reason code.
         code: CloseCode,
     },
-    /// The whole connection is gone. Open a new one.
+    /// The connection is lost. Open a new one.
     #[error("the connection is lost: {0}")]
     ConnectionLost(CloseReason),
-    /// The stream was used after one's own [`FrameWriter::finish`], [`FrameWriter::reset`] or [`FrameReader::stop`].
+    /// The stream was used after this side called [`FrameWriter::finish`], [`FrameWriter::reset`] or
+    /// [`FrameReader::stop`].
     #[error("the stream was already closed locally")]
     Finished,
     /// No data moved for this long. The stream is still open.

@@ -1,12 +1,12 @@
 //! The TLS configurations. QUIC uses TLS 1.3 with mutual authentication, and nothing else.
 //!
-//! A host name says where a server was reached, not who it is; addresses of nodes change, and certificates would have to
-//! follow. So both sides verify the same things of each other: that a trusted CA issued the certificate,
-//! that it is valid now, that it was issued for this side of a connection, and that its one name is an identity of the
-//! same cluster. Whoever dials also says whom it expects, and refuses anyone else before it shows its own certificate.
+//! A host name shows where a server was reached, not its identity. Node addresses change, and certificates would have
+//! to follow. Both sides therefore verify the same facts about the other's certificate: a trusted CA issued it, it is
+//! valid now, it was issued for that side of a connection, and its single name is an identity of the same cluster. The
+//! dialler also states which node it expects, and rejects any other before it presents its own certificate.
 //!
-//! QUIC excludes TLS 1.2, session tickets and resumption (a resumed session takes over the certificate of
-//! the first one without verifying it again) and early data (it can be replayed).
+//! QUIC excludes TLS 1.2, session tickets and resumption (a resumed session reuses the certificate of the first one
+//! without verifying it again) and early data (it can be replayed).
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -28,8 +28,8 @@ use crate::credentials::Credentials;
 use crate::identity::{ClusterName, Identity};
 use crate::revocation::{KeyFingerprint, RevokedKeys};
 
-/// Which service a connection is for. It is agreed in the handshake (ALPN), together with the version of what is spoken on
-/// it: the newest that both sides know ([`Connection::version`](crate::Connection::version)).
+/// Which service a connection is for. It is negotiated in the handshake (ALPN), together with the protocol version,
+/// which is the newest that both sides support ([`Connection::version`](crate::Connection::version)).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Alpn {
     /// `polyarch-peer/1` to `/4`: a link between two nodes. A client certificate never opens one.
@@ -38,8 +38,8 @@ pub enum Alpn {
     Client,
 }
 
-/// What is spoken here: service, version, and both as they travel. Of each service the newest version comes first, for
-/// the accepting side agrees to the first of its own names that the dialler offers.
+/// The supported protocols: service, version and ALPN name. The newest version of each service comes first, because the
+/// accepting side selects the first of its own names that the dialler offers.
 const SPOKEN: [(Alpn, u8, &str); 6] = [
     (Alpn::Peer, 4, "polyarch-peer/4"),
     (Alpn::Peer, 3, "polyarch-peer/3"),
@@ -50,17 +50,17 @@ const SPOKEN: [(Alpn, u8, &str); 6] = [
 ];
 
 impl Alpn {
-    /// The versions that are spoken of it here, newest first.
+    /// The supported versions of the service, newest first.
     pub fn versions(self) -> impl Iterator<Item = u8> {
         SPOKEN.into_iter().filter(move |(alpn, ..)| *alpn == self).map(|(_, version, _)| version)
     }
 
-    /// Its names as they travel, one for each of [`versions`](Self::versions), in the same order.
+    /// The ALPN names, one for each of [`versions`](Self::versions), in the same order.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         SPOKEN.into_iter().filter(move |(alpn, ..)| *alpn == self).map(|(.., name)| name)
     }
 
-    /// The service and version of a name that was agreed.
+    /// The service and version of a negotiated name.
     pub(crate) fn parse(name: &[u8]) -> Option<(Self, u8)> {
         let spoken = SPOKEN.into_iter().find(|(.., spoken)| spoken.as_bytes() == name);
         spoken.map(|(alpn, version, _)| (alpn, version))
@@ -73,7 +73,7 @@ impl fmt::Display for Alpn {
     }
 }
 
-/// Whom one wants to find at the other end of a connection that one opens.
+/// The node that a dialler expects at the other end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Expect {
     /// The node with this number and no other.
@@ -86,7 +86,7 @@ pub enum Expect {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PeerRefusal {
-    /// Another authority issued it, perhaps one of the same cluster name. Both sides need certificates of one authority.
+    /// Another CA issued it, possibly one with the same cluster name. Both sides need certificates of the same CA.
     #[error("the certificate was not issued by the trusted CA")]
     OtherAuthority,
     /// It has expired. Issue a new one for the peer.
@@ -95,35 +95,36 @@ pub enum PeerRefusal {
     /// It is not valid yet. Compare the clocks.
     #[error("the certificate is not valid yet; compare the clocks")]
     NotYetValid,
-    /// It was issued for the other side of connections: a client's certificate never serves.
+    /// It was issued for the other side of connections: a server cannot use a client's certificate.
     #[error("the certificate was not issued for this side of a connection")]
     WrongPurpose,
     /// It cannot be verified for another reason.
     #[error("the certificate cannot be verified: {0}")]
     Unverified(String),
-    /// It is valid, but names nobody, or somebody in a way that is not unique.
+    /// It is valid, but has no identity or more than one.
     #[error("the certificate {0}")]
     Name(#[from] CertificateNameError),
     /// It is valid in another cluster.
     #[error("the peer belongs to cluster {theirs}, this is cluster {ours}")]
     OtherCluster {
-        /// The cluster of one's own certificate.
+        /// The cluster of this side's certificate.
         ours: ClusterName,
-        /// The cluster of the peer's.
+        /// The cluster of the peer's certificate.
         theirs: ClusterName,
     },
-    /// It is a client's where a node was expected.
+    /// It is a client's certificate, but a node was expected.
     #[error("{found} is not a node")]
     NotANode {
-        /// Who it is.
+        /// The peer's identity.
         found: Identity,
     },
-    /// It is that of another node than the one that was dialled: an address is out of date, or two nodes swapped theirs.
+    /// It belongs to another node than the one that was dialled. An address is out of date, or two nodes swapped
+    /// addresses.
     #[error("expected node {expected} but found node {found} at this address")]
     WrongServerId {
-        /// Whom one expected.
+        /// The expected server id.
         expected: u32,
-        /// Who it is.
+        /// The peer's server id.
         found: u32,
     },
     /// Its key is revoked. Issue a new certificate, with a new key.
@@ -138,13 +139,13 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 }
 
 pub(crate) fn sha256(bytes: &[u8]) -> Vec<u8> {
-    // The suite's hash is SHA-256 by its name; this saves a dependency on a crate of hashes.
+    // The suite's hash is SHA-256, as its name states. Using it saves a dependency on a hash crate.
     let suite = rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().expect("it is a TLS 1.3 suite");
     suite.common.hash_provider.hash(bytes).as_ref().to_vec()
 }
 
-/// What the accepting side of an endpoint presents and demands. If it refuses the caller, the reason is in `refusal`: the
-/// handshake's own error carries only text, and of a valid certificate not even that.
+/// The configuration of an endpoint's accepting side. If it rejects the caller, the reason is in `refusal`. The
+/// handshake's own error carries only text, and for a valid certificate not even that.
 pub(crate) fn server_config(
     credentials: &Credentials,
     revoked: RevokedKeys,
@@ -185,8 +186,8 @@ pub(crate) fn gateway_config(
     Ok(config)
 }
 
-/// What a dialler presents and demands. If it refuses the peer, the reason is in `refusal`: the handshake's own error
-/// carries only text.
+/// The configuration of a dialler. If it rejects the peer, the reason is in `refusal`, because the handshake's own
+/// error carries only text.
 pub(crate) fn client_config(
     credentials: &Credentials,
     revoked: RevokedKeys,
@@ -214,7 +215,7 @@ pub(crate) fn client_config(
     QuicClientConfig::try_from(config).map_err(|cause| rustls::Error::General(cause.to_string()))
 }
 
-/// Whether others will accept this certificate for all that its identity does.
+/// Checks that others will accept this certificate in every role that its identity has.
 pub(crate) fn check_issued(
     roots: &Arc<RootCertStore>,
     certificate: &CertificateDer<'_>,
@@ -231,7 +232,7 @@ pub(crate) fn check_issued(
     Ok(())
 }
 
-/// The identity in a certificate whose chain is verified, if it is of our cluster.
+/// The identity in a certificate whose chain is verified, if it belongs to this cluster.
 pub(crate) fn check_member(certificate: &[u8], cluster: &ClusterName) -> Result<Identity, PeerRefusal> {
     let identity = certificate::identity_of(certificate)?;
     if identity.cluster() != cluster {
@@ -244,7 +245,7 @@ fn check_not_revoked(certificate: &[u8], revoked: &RevokedKeys) -> Result<(), Pe
     if revoked.contains(&KeyFingerprint::of_certificate(certificate)?) { Err(PeerRefusal::Revoked) } else { Ok(()) }
 }
 
-/// The accepting side's demand: a member of the cluster, node or client.
+/// The accepting side's verifier, which requires a node or client of the cluster.
 #[derive(Debug)]
 struct MemberVerifier {
     is_mandatory: bool,
@@ -301,7 +302,7 @@ impl ClientCertVerifier for MemberVerifier {
     }
 }
 
-/// The dialler's demand: a node of the cluster, and the one that is expected.
+/// The dialler's verifier, which requires the expected node of the cluster.
 #[derive(Debug)]
 struct NodeVerifier {
     roots: Arc<RootCertStore>,
@@ -397,7 +398,7 @@ fn refusal_of(error: &rustls::Error) -> PeerRefusal {
     use TlsCertificateError as E;
     match error {
         rustls::Error::InvalidCertificate(cause) => match cause {
-            // An authority of the same name with another key shows as a bad signature.
+            // A CA with the same name and another key appears as a bad signature.
             E::UnknownIssuer | E::BadSignature => PeerRefusal::OtherAuthority,
             E::Expired | E::ExpiredContext { .. } => PeerRefusal::Expired,
             E::NotValidYet | E::NotValidYetContext { .. } => PeerRefusal::NotYetValid,

@@ -1,4 +1,4 @@
-//! Frames, ends and strangers: how endpoints and connections behave over real loopback sockets.
+//! Tests of frames, closing and unauthenticated callers over real loopback sockets.
 
 use std::time::{Duration, Instant};
 
@@ -142,7 +142,7 @@ async fn a_frame_beyond_the_limit_is_refused_and_the_rest_of_the_connection_work
     assert_eq!(soon(reader.next(100)).await, Err(StreamError::Reset { code: CloseCode::new(8) }));
 }
 
-/// A peer that writes bytes of its choice on a stream, and our end of the connection.
+/// A peer that writes arbitrary bytes on a stream, and our end of the connection.
 async fn raw_peer(cluster: &Cluster, server: &Endpoint) -> (quinn::Connection, Connection) {
     let valid = cluster.forge_names(&[uri("polyarch://c/node/2")]);
     let client = raw_client(raw_client_config(Some(&valid), PEER_1));
@@ -182,7 +182,7 @@ async fn a_reader_that_is_cancelled_at_every_byte_loses_none() {
 
     let (mut frames, mut cancelled) = (Vec::new(), 0);
     for byte in &bytes[1..] {
-        // Polled at least once, and dropped wherever it stands.
+        // The future is polled at least once, and then dropped in whatever state it is.
         tokio::select! {
             biased;
             frame = reader.next(100) => frames.push(frame.unwrap().unwrap().to_vec()),
@@ -280,7 +280,7 @@ async fn a_peer_that_falls_silent_times_out() {
     let (one, two) = (cluster.serve_with(1, config.clone()), cluster.serve_with(2, config));
     let wire = Wire::to(two.local_address().unwrap(), true).await;
     let connection = soon(one.connect(wire.address, Expect::Node(2), Alpn::Peer)).await.unwrap();
-    // The signs of life hold it while nothing else is said.
+    // Keep-alives hold the connection open while nothing else is sent.
     let waited = tokio::time::timeout(Duration::from_millis(2_500), connection.closed()).await;
     assert!(waited.is_err(), "{waited:?}");
     wire.cut_answers();
@@ -315,12 +315,12 @@ async fn callers_that_never_finish_their_handshake_hold_nobody_up() {
     pair(&peer, &server, Alpn::Peer).await;
     assert!(begun.elapsed() < Duration::from_millis(3_500), "it waited for the others");
 
-    // One more, and there is no room; until they have had their time.
+    // A further caller is rejected until the pending handshakes have timed out.
     hang(4).await;
     let refused = soon(peer.connect(address, Expect::Node(1), Alpn::Peer)).await;
     assert_eq!(refused.unwrap_err(), ConnectError::Busy { address });
     until(|| server.stats().timed_out >= 4).await;
-    // Callers go on to knock; without the wires they do not reach anybody.
+    // The callers keep retrying, but cannot reach the endpoint without the relays.
     drop((wires, stuck));
     until(|| server.stats().handshakes_pending == 0).await;
     pair(&peer, &server, Alpn::Peer).await;
@@ -388,7 +388,7 @@ async fn what_is_sent_to_a_node_that_does_not_read_is_bounded_more_narrowly_for_
         for _ in 0..3 {
             let mut writer = dialled.open_uni().await.unwrap();
             writer.queue(&vec![0; 7 << 20]);
-            // As much as goes: nobody reads.
+            // Send as much as possible while the node does not read.
             let _ = tokio::time::timeout(Duration::from_millis(500), writer.flush()).await;
             writers.push(writer);
         }

@@ -1,4 +1,4 @@
-//! Who gets in, and who does not: every refusal over a real loopback connection.
+//! Tests of authentication: every kind of rejection, over a real loopback connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -59,7 +59,7 @@ async fn another_authority_of_the_same_cluster_name_is_refused_by_both_sides() {
     assert_eq!(server.stats().accepted, 0);
 }
 
-/// Certificates that our own authority signed and that must count for nothing.
+/// Certificates that our own CA signed and that must be rejected.
 fn wrong_names() -> Vec<(Vec<SanType>, PeerRefusal)> {
     use CertificateNameError as E;
     let ours = || uri("polyarch://c/node/2");
@@ -124,11 +124,11 @@ async fn dial_raw_server(dialler: &Endpoint, identity: &RawIdentity, alpn: &str)
 async fn a_client_certificate_is_never_a_peer() {
     let cluster = Cluster::new("c");
     let server = cluster.serve(1);
-    // Neither of its own accord,
+    // A client does not dial as a peer by itself,
     let ada = Endpoint::client(cluster.client("ada"), TransportConfig::default()).unwrap();
     let refused = soon(ada.connect(server.local_address().unwrap(), Expect::AnyNode, Alpn::Peer)).await;
     assert!(matches!(refused, Err(ConnectError::NotANode { .. })), "{refused:?}");
-    // nor if it does not care,
+    // is rejected if it skips that check,
     let client = cluster.forge(&[uri("polyarch://c/client/ada")], &[ExtendedKeyUsagePurpose::ClientAuth], 0);
     let error = raw_connect_error(&server, Some(&client), PEER_1).await;
     match &error {
@@ -137,7 +137,7 @@ async fn a_client_certificate_is_never_a_peer() {
         }
         _ => panic!("{error}"),
     }
-    // nor as a server.
+    // and is rejected as a server.
     let refused = dial_raw_server(&cluster.serve(2), &client, PEER_1).await;
     assert!(matches!(&refused, ConnectError::Peer { refusal: PeerRefusal::WrongPurpose, .. }), "{refused}");
     let refused = Endpoint::bind(cluster.client("ada"), loopback(), TransportConfig::default());
@@ -262,7 +262,7 @@ async fn no_ticket_is_given_and_the_second_handshake_is_a_full_one() {
         let connecting = client.connect(server.local_address().unwrap(), "whoever").unwrap();
         let connecting = connecting.into_0rtt().map(|_| ()).expect_err("early data was possible");
         let connection = soon(connecting).await.unwrap();
-        // A ticket would come before or with the admission, and everything on the way has come by its end.
+        // A ticket would arrive before or with the admission, and all data in flight has arrived by its end.
         let mut admission = soon(connection.accept_uni()).await.unwrap();
         assert_eq!(soon(admission.read_to_end(8)).await.unwrap(), [1]);
         soon(server.accept()).await.unwrap().close(CloseCode::NONE, "");
@@ -291,7 +291,7 @@ async fn a_dialler_never_resumes_even_where_tickets_are_given() {
         assert_eq!(anyone.asked.load(Ordering::SeqCst), full_handshakes);
         connection.close(CloseCode::NONE, "");
     }
-    // The server can be resumed: whoever wants to does so, and is not asked for a certificate again.
+    // The server supports resumption: a client that resumes is not asked for a certificate again.
     let valid = cluster.forge_names(&[uri("polyarch://c/node/3")]);
     let client = raw_client(raw_client_config(Some(&valid), PEER_1));
     for _ in 0..3 {

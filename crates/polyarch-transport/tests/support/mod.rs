@@ -1,5 +1,5 @@
-//! What the tests of this crate share: clusters in temporary directories, peers that follow no rules, and a wire that
-//! can be cut.
+//! Shared test support: clusters in temporary directories, peers that ignore the protocol's rules, and a relay that can
+//! be cut.
 
 #![allow(dead_code, reason = "each test binary uses its part")]
 
@@ -23,7 +23,7 @@ pub(crate) const FRAME_BYTES_MAX: usize = 1 << 20;
 pub(crate) const PEER_1: &str = "polyarch-peer/1";
 pub(crate) const CLIENT_1: &str = "polyarch-client/1";
 
-/// Far beyond what anything here takes, so that only a hang reaches it.
+/// Applies a timeout that only a hang reaches.
 pub(crate) async fn soon<T>(what: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(20), what).await.expect("not within 20 s")
 }
@@ -42,7 +42,7 @@ pub(crate) fn loopback() -> SocketAddr {
     "127.0.0.1:0".parse().unwrap()
 }
 
-/// A cluster with its authority.
+/// A cluster with its CA.
 pub(crate) struct Cluster {
     directory: tempfile::TempDir,
     name: String,
@@ -78,18 +78,18 @@ impl Cluster {
         Endpoint::bind(self.node(server_id), loopback(), config).unwrap()
     }
 
-    /// A certificate as this authority would never issue it, but signed by it.
+    /// A certificate that this CA signs but would never issue.
     pub(crate) fn forge(&self, names: &[SanType], uses: &[ExtendedKeyUsagePurpose], age_days: i32) -> RawIdentity {
         RawIdentity::forge(self.directory.path(), names, uses, age_days)
     }
 
-    /// A node's certificate, but with names of one's choice.
+    /// A node's certificate, but with arbitrary names.
     pub(crate) fn forge_names(&self, names: &[SanType]) -> RawIdentity {
         self.forge(names, &BOTH_USES, 0)
     }
 }
 
-/// How a peer that follows no rules fares at an endpoint: the error that ends its connection.
+/// Connects a peer that ignores the protocol's rules to an endpoint, and returns the error that ends its connection.
 pub(crate) async fn raw_connect_error(
     endpoint: &Endpoint,
     identity: Option<&RawIdentity>,
@@ -103,7 +103,7 @@ pub(crate) fn alert(error: &quinn::ConnectionError) -> u64 {
     polyarch_rogue::alert(error).unwrap_or_else(|| panic!("no alert: {error}"))
 }
 
-/// A wire to a server for one caller, whose way back can be cut.
+/// A relay to a server for one caller, whose return path can be cut.
 pub(crate) struct Wire {
     pub(crate) address: SocketAddr,
     answers: Arc<AtomicBool>,
