@@ -19,8 +19,8 @@ use crate::{Base, Dot, Origin};
 #[derive(Clone, Default)]
 pub struct AppliedSet {
     base: Option<Arc<Base>>,
-    // What goes beyond the base: no origin with a seq that the base includes, nor with seq 0, so
-    // that equal sets over one base are equal values.
+    // The part beyond the base. It has no origin with seq 0 or with a seq that the base includes, so equal sets over
+    // one base have equal representations.
     rest: VClock<Origin>,
 }
 
@@ -164,7 +164,7 @@ impl AppliedSet {
         holds.then(|| Self { base: Some(Arc::clone(base)), rest: self.beyond(Some(base)).rest })
     }
 
-    /// Whether both are expressed by the very same base, or neither by any.
+    /// Whether both are expressed by the same base instance, or both have none.
     fn shares_base(&self, other: &Self) -> bool {
         match (&self.base, &other.base) {
             (None, None) => true,
@@ -178,7 +178,7 @@ impl AppliedSet {
     }
 }
 
-/// The dots of a base and of what goes beyond it, in order of origins.
+/// The dots of a base and of the part beyond it, in order of origins.
 struct Dots<R: Iterator<Item = Dot>, C: Iterator<Item = Dot>> {
     rest: Peekable<R>,
     closed: Peekable<C>,
@@ -235,7 +235,7 @@ impl PartialOrd for AppliedSet {
 }
 
 impl Serialize for AppliedSet {
-    /// Spelled out, whatever the base.
+    /// Serializes all origins, regardless of the base.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut dots = serializer.serialize_seq(Some(self.len()))?;
         self.iter().try_for_each(|dot| dots.serialize_element(&dot))?;

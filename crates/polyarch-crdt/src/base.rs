@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{Dot, Origin};
 
-/// How an epoch that its server has left behind ended, as far as known.
+/// The known end of an epoch that its server no longer uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClosedEpoch {
     /// Its last write set.
@@ -13,17 +13,16 @@ pub struct ClosedEpoch {
     pub chain: [u8; 32],
 }
 
-/// Closed epochs that sets need not spell out: they name the base, and only what goes beyond it.
+/// A compacted set of closed epochs. An applied-set names the base, and lists only the part beyond it.
 ///
-/// Each process that writes opens an epoch, and none is ever forgotten, so that a set would name one
-/// more origin with every restart of every node. A base is a dictionary of such epochs, named by the
-/// write set that published it, and a *lower bound*: a set that names a base includes all of it, and
-/// may go beyond it with any origin, those in the base too. So which base a set is expressed by
-/// changes nothing about what it includes.
+/// Each writing process opens an epoch, and epochs are never removed, so an applied-set would grow by one origin with
+/// every restart of every node. A base is a dictionary of such epochs, named by the write set that published it. It is
+/// a *lower bound*: a set that names a base includes all of it, and can go beyond it for any origin, including those in
+/// the base. The choice of base therefore does not affect what a set includes.
 ///
-/// A base adds to its parent's epochs. They lie in levels that bases share, each at least twice as
-/// long as the one above it: a look-up asks a handful of levels, and all bases together take the room of
-/// the last of them, times half the logarithm of their number.
+/// A base adds to its parent's epochs. The epochs are stored in levels that bases share, each at least twice as long as
+/// the one above it. A lookup therefore searches few levels, and all bases together use the memory of the last one
+/// times half the logarithm of their number.
 #[derive(Clone)]
 pub struct Base {
     name: Dot,
@@ -33,13 +32,13 @@ pub struct Base {
     top: Arc<Level>,
 }
 
-/// Epochs in order of origins, one each. What lies above goes further than what lies below.
+/// One epoch per origin, sorted by origin. An entry in an upper level has a greater seq than one in a lower level.
 struct Level {
     epochs: Vec<ClosedEpoch>,
     below: Option<Arc<Level>>,
 }
 
-/// Why there is no such base.
+/// Why a base is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BaseError {
@@ -49,7 +48,8 @@ pub enum BaseError {
     /// An epoch without write sets.
     #[error("epoch {0} of a base has no write sets")]
     NothingOf(Origin),
-    /// A set that names it would go without saying that its own write set was applied.
+    /// The base includes the write set that publishes it, so a set that names the base would not show that this write
+    /// set was applied.
     #[error("base {0} contains its own write set")]
     HoldsItself(Dot),
 }
@@ -58,7 +58,7 @@ impl Base {
     /// The base that write set `name` publishes: all of its parent, and these epochs.
     ///
     /// # Errors
-    /// When it holds nothing, or what no base can.
+    /// If the base would be empty or invalid.
     pub fn new(
         name: Dot,
         parent: Option<&Base>,
@@ -82,7 +82,7 @@ impl Base {
         }
     }
 
-    /// `added` goes beyond the parent throughout.
+    /// Every epoch of `added` must go beyond the parent.
     fn over(name: Dot, parent: Option<&Base>, added: Vec<ClosedEpoch>) -> Result<Self, BaseError> {
         let Some(parent) = parent else {
             let write_sets = added.iter().fold(0_u64, |sum, epoch| sum.saturating_add(epoch.last.seq));
@@ -110,7 +110,7 @@ impl Base {
         self.name
     }
 
-    /// How many bases it adds up, itself included.
+    /// The number of bases in its chain, including itself.
     pub fn length(&self) -> u64 {
         self.length
     }
@@ -125,7 +125,7 @@ impl Base {
         self.write_sets
     }
 
-    /// How an epoch ended; `None` for one it does not hold.
+    /// The end of an epoch; `None` if the base does not hold it.
     pub fn epoch(&self, origin: Origin) -> Option<&ClosedEpoch> {
         let mut level = Some(&self.top);
         while let Some(here) = level {
@@ -137,7 +137,7 @@ impl Base {
         None
     }
 
-    /// The last seq of an epoch; 0 for one it does not hold.
+    /// The last seq of an epoch; 0 if the base does not hold it.
     pub fn seq(&self, origin: Origin) -> u64 {
         self.epoch(origin).map_or(0, |epoch| epoch.last.seq)
     }
@@ -155,7 +155,7 @@ impl Base {
 }
 
 impl Level {
-    /// A level on top of others, one with those that are not twice as long.
+    /// Adds a level on top of others, and merges it with those that are less than twice as long.
     fn new(mut epochs: Vec<ClosedEpoch>, below: Option<&Arc<Self>>) -> Arc<Self> {
         let mut below = below;
         while let Some(level) = below.filter(|level| level.epochs.len() < 2 * epochs.len()) {
@@ -166,7 +166,7 @@ impl Level {
     }
 }
 
-/// Levels in one: of an origin, what the uppermost says.
+/// A merge of levels, in which the uppermost entry of an origin wins.
 struct Merged<'a> {
     levels: Vec<&'a [ClosedEpoch]>,
 }

@@ -6,25 +6,25 @@ use serde::{Deserialize, Serialize};
 use crate::document::{self, DocumentError};
 use crate::{Dot, FieldPath, Record};
 
-/// Dots alone.
+/// The version that has only dots.
 const DOTS: u8 = 1;
-/// Dots, and what a document showed of its fields.
+/// The version that has dots and the returned values of a document's fields.
 const DOCUMENT: u8 = 2;
-/// Both of these, and the renewals.
+/// The version that has both of these and the renewals.
 const RENEWED: u8 = 3;
 const MAC_BYTES: usize = 16;
 const HEADER_BYTES: usize = 1 + 4;
 
-/// The exact dots a client was shown of one key, per field: what its next write replaces.
+/// The exact dots of one key that a read returned, per field. The client's next write replaces them.
 ///
 /// Never a per-origin maximum, since a write may only remove what its writer saw.
 ///
-/// That of a document also knows what each field showed, by a hash, so that whoever writes the whole document back
-/// changes only what it changed itself.
+/// The context of a document also has a hash of each field's returned value. A client that writes the whole document
+/// back therefore changes only the fields that it modified.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CausalContext {
     fields: BTreeMap<FieldPath, Vec<Dot>>,
-    /// None of a field that another shape hid.
+    /// Excludes fields that another shape of the document hid.
     shown: BTreeMap<FieldPath, ShownHash>,
     /// Sorted. Only a context of version 3 has them, after the other fields.
     #[serde(skip)]
@@ -39,12 +39,12 @@ fn shown_hash(text: &[u8]) -> ShownHash {
 }
 
 impl CausalContext {
-    /// The context of a client that was shown nothing: its write supersedes nothing.
+    /// The context of a client that has read nothing: its write supersedes nothing.
     pub fn empty() -> Self {
         Self::default()
     }
 
-    /// The context of a client that was shown all of `record`.
+    /// The context of a client that has read all of `record`.
     pub fn of(record: &Record) -> Self {
         let live = record.fields().iter().filter(|f| !f.siblings().is_empty());
         let fields = live.map(|f| (f.path().clone(), f.siblings().iter().map(|s| s.dot).collect())).collect();
@@ -70,7 +70,7 @@ impl CausalContext {
         &self.renewals
     }
 
-    /// The same of a client that was shown this document.
+    /// Adds the field values of the document that the client read.
     ///
     /// # Errors
     /// When it is nested more deeply than a document may be.
@@ -80,27 +80,28 @@ impl CausalContext {
         Ok(self)
     }
 
-    /// Whether the client was shown this text at a field of a document.
+    /// Whether the client read this text in a field of a document.
     pub fn has_shown(&self, path: &FieldPath, text: &[u8]) -> bool {
         self.shown.get(path) == Some(&shown_hash(text))
     }
 
-    /// The fields of a document that the client was shown.
+    /// The fields of a document that the client read.
     pub fn shown_fields(&self) -> impl Iterator<Item = &FieldPath> {
         self.shown.keys()
     }
 
-    /// The dots shown, by fields.
+    /// The returned dots, by field.
     pub fn fields(&self) -> &BTreeMap<FieldPath, Vec<Dot>> {
         &self.fields
     }
 
-    /// The dots shown of one field.
+    /// The returned dots of one field.
     pub fn dots(&self, path: &FieldPath) -> &[Dot] {
         self.fields.get(path).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether the document had values above a field or below it, as [`Record::has_another_shape`] said then.
+    /// Whether the document had values above a field or below it, as [`Record::has_another_shape`] reported at the time
+    /// of the read.
     pub fn has_another_shape(&self, path: &FieldPath) -> bool {
         let is_next_below = || {
             let next = self.fields.range(path.children_from()..).next();
@@ -124,7 +125,7 @@ impl CausalContext {
         self.fields.values().flatten().copied()
     }
 
-    /// Seals the context for one record, so that a client can carry but neither make nor alter it.
+    /// Seals the context for one record, so that a client can pass it on but cannot forge or alter it.
     ///
     /// `scope` names the cluster, keyspace and key; a context opens only under the same scope.
     pub fn seal(&self, key: &ClusterKey, scope: &[&[u8]]) -> SealedContext {
@@ -155,11 +156,11 @@ impl CausalContext {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedContext(Vec<u8>);
 
-/// Why a context a client sent was refused. Nothing was written.
+/// Why a client's context was rejected. Nothing was written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ContextError {
-    /// Altered, cut short, or made for another key, keyspace or cluster.
+    /// The context was altered or truncated, or was issued for another key, keyspace or cluster.
     #[error(
         "this context was not issued by this cluster for this key; read the key again and use the context it returns"
     )]
@@ -173,7 +174,7 @@ pub enum ContextError {
         /// The key's id.
         key_id: u32,
     },
-    /// Of a format this version does not know.
+    /// The context has a format that this version does not support.
     #[error(
         "this context has format version {version}, which this node does not support; read the key again on this node"
     )]
@@ -184,9 +185,9 @@ pub enum ContextError {
     /// More dots than a context may name.
     #[error("this context lists {len} siblings, the limit is {max}")]
     TooManyDots {
-        /// How many it names.
+        /// The number of dots.
         len: usize,
-        /// How many it may.
+        /// The limit.
         max: usize,
     },
 }
@@ -248,7 +249,7 @@ impl fmt::Debug for SealedContext {
 /// A secret that all members of a cluster share and clients never see; contexts are sealed with it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterKey {
-    /// Names the key; the founder's is 1.
+    /// The key's id. The key that the first node creates has id 1.
     pub id: u32,
     /// 256 random bits.
     pub secret: [u8; 32],
@@ -274,7 +275,7 @@ impl fmt::Debug for ClusterKey {
     }
 }
 
-/// The cluster keys a node holds. The one with the greatest id seals, all of them open.
+/// The cluster keys a node holds. The key with the greatest id seals new contexts, and every key can open contexts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterKeys {
     keys: BTreeMap<u32, ClusterKey>,
@@ -286,7 +287,7 @@ impl ClusterKeys {
         self.keys.insert(key.id, key);
     }
 
-    /// The key that seals new contexts; `None` before the node heard from its cluster.
+    /// The key that seals new contexts; `None` until the node has received a key from its cluster.
     pub fn sealing(&self) -> Option<&ClusterKey> {
         self.keys.last_key_value().map(|(_, key)| key)
     }

@@ -1,12 +1,13 @@
-//! Counters: sums that survive concurrent increments, restarts and resets exactly.
+//! Counters: sums that stay exact across concurrent increments, restarts and resets.
 //!
-//! Each origin keeps a running total of what it added, in a sibling of its own, which only that origin supersedes. The
-//! counter is the sum of all totals (the state-based PN-counter of Shapiro et al. 2011, with the origin as the replica).
-//! An origin is one process of a server, never the server: what a process had written before it was lost may come back,
-//! and then counts once, for no later process has taken it into a total of its own.
+//! Each origin keeps a running total of its increments in its own sibling, which only that origin supersedes. The
+//! counter is the sum of all totals (the state-based PN-counter of Shapiro et al. 2011, with the origin as the
+//! replica). An origin is one process of a server, never the server: the writes of a lost process can reappear, and
+//! then count once, because no later process has included them in its own total.
 //!
-//! A reset writes down, for each origin, the total that it saw, and the sum leaves that out. Of two marks for one origin
-//! the one that saw more counts. So two resets subtract once, and increments that neither had seen stay.
+//! A reset records a *mark* with the total that it saw for each origin, and the sum subtracts that. Of two marks for
+//! one origin, the one with the later write counts. Two concurrent resets therefore subtract once, and increments that
+//! neither had seen remain.
 
 use std::collections::BTreeMap;
 
@@ -15,19 +16,19 @@ use serde::{Deserialize, Serialize};
 use crate::document::FieldWrite;
 use crate::{Dot, Origin, Record, Sibling, seeded_bug};
 
-/// The field with a total of each origin. Its name is no JSON Pointer: siblings there are no conflict.
+/// The field with each origin's total. Its name is not a JSON Pointer, so its siblings are not a conflict.
 const TOTALS: &str = "totals";
 /// The field with the marks of resets.
 const MARKS: &str = "marks";
 
-/// What a reset saw of an origin: its last total, and the write that put it.
+/// An origin's last total that a reset saw, and the write that stored it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Mark {
     dot: Dot,
     total: i128,
 }
 
-/// A counter's value; `None` when nobody has added anything since it was last reset.
+/// A counter's value; `None` if there was no increment since the last reset.
 pub fn value(record: &Record) -> Option<i128> {
     let (totals, marks) = (record.siblings(&TOTALS.into()), marks(record));
     let marked = |origin: Origin| marks.get(&origin).map_or(0, |mark| mark.total);
@@ -35,13 +36,13 @@ pub fn value(record: &Record) -> Option<i128> {
     (!totals.is_empty()).then(|| added.fold(0, i128::wrapping_add))
 }
 
-/// The value as text, under the last write that made it.
+/// The value as text, with the dot and timestamp of the counter's last write.
 pub fn shown(record: &Record) -> Option<Sibling> {
     let last = record.fields().iter().flat_map(|field| field.siblings()).max_by_key(|s| (s.hlc, s.dot))?;
     Some(Sibling { value: value(record)?.to_string().into(), ..last.clone() })
 }
 
-/// What each origin added of a counter's value, with the write that said so last.
+/// Each origin's share of a counter's value, with the write that stored its total.
 pub fn parts(record: &Record) -> Vec<(Sibling, i128)> {
     let marks = marks(record);
     let part = |sibling: &Sibling| {
@@ -51,7 +52,7 @@ pub fn parts(record: &Record) -> Vec<(Sibling, i128)> {
     record.siblings(&TOTALS.into()).iter().map(part).collect()
 }
 
-/// What it takes to add to a counter as `origin`, the process that writes; `None` before its first write of all.
+/// The field writes that add to a counter. `origin` is the writing process, and is `None` before its very first write.
 pub fn add(record: &Record, origin: Option<Origin>, amount: i64) -> Vec<FieldWrite> {
     if seeded_bug("increment-replaces-the-sum") {
         let total = value(record).unwrap_or(0).wrapping_add(amount.into());
@@ -64,7 +65,7 @@ pub fn add(record: &Record, origin: Option<Origin>, amount: i64) -> Vec<FieldWri
     vec![FieldWrite { path: TOTALS.into(), supersedes, put: Some(total.to_string().into()) }]
 }
 
-/// What it takes to set a counter to nothing: all that is here is marked, and gone.
+/// The field writes that reset a counter: they mark and remove all current totals.
 pub fn reset(record: &Record) -> Vec<FieldWrite> {
     match record.siblings(&TOTALS.into()).is_empty() {
         true => Vec::new(),
@@ -72,11 +73,11 @@ pub fn reset(record: &Record) -> Vec<FieldWrite> {
     }
 }
 
-/// The greatest number that a counter can be given, and its negative the least: 2^62 increments of the greatest amount
-/// still fit.
+/// The greatest number to which a counter can be set; its negative is the least. Another 2^62 increments of the
+/// greatest amount still fit.
 pub const NUMBER_MAX: i128 = 1 << 126;
 
-/// What it takes to give a counter a number: a reset, and an increment from there. Two at the same time add up.
+/// The field writes that set a counter to a number: a reset followed by an increment. Two concurrent sets add up.
 pub fn set(record: &Record, origin: Option<Origin>, number: i128) -> Vec<FieldWrite> {
     let total = own(record, origin).total.wrapping_add(number);
     let total =
@@ -84,7 +85,7 @@ pub fn set(record: &Record, origin: Option<Origin>, number: i128) -> Vec<FieldWr
     vec![total, mark(record)]
 }
 
-/// What an origin has added so far, and where that stands.
+/// An origin's total so far, and the dot of the sibling that holds it.
 struct Own {
     dot: Option<Dot>,
     total: i128,
@@ -95,12 +96,12 @@ fn own(record: &Record, origin: Option<Origin>) -> Own {
     if let Some(own) = totals.iter().find(|sibling| Some(sibling.dot.origin) == origin) {
         return Own { dot: Some(own.dot), total: total(own) };
     }
-    // Without a total of its own it goes on from the one that a reset saw.
+    // An origin without a total continues from the one that a reset saw.
     let seen = origin.and_then(|origin| marks(record).get(&origin).copied());
     Own { dot: None, total: seen.map_or(0, |mark| mark.total) }
 }
 
-/// Marks all that is here, in place of the marks that are.
+/// Marks all current totals, and replaces the existing marks.
 fn mark(record: &Record) -> FieldWrite {
     let totals = record.siblings(&TOTALS.into());
     let mut marks = marks(record);
@@ -114,11 +115,11 @@ fn dots(record: &Record, field: &str) -> Vec<Dot> {
     record.siblings(&field.into()).iter().map(|sibling| sibling.dot).collect()
 }
 
-/// Of each origin the mark that saw most of it.
+/// The latest mark of each origin.
 fn marks(record: &Record) -> BTreeMap<Origin, Mark> {
     let mut newest: BTreeMap<Origin, Mark> = BTreeMap::new();
     for sibling in record.siblings(&MARKS.into()) {
-        // What is no list of marks was written by nobody here, and marks nothing.
+        // A value that is not a list of marks was not written by this code, and is ignored.
         let marks: Vec<Mark> = postcard::from_bytes(&sibling.value).unwrap_or_default();
         for mark in marks {
             let known = newest.entry(mark.dot.origin).or_insert(mark);

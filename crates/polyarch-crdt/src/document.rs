@@ -1,11 +1,11 @@
 //! JSON documents as records: every leaf is a register of its own.
 //!
-//! A leaf is whatever is no object with members: a scalar, an array, or `{}`. It lies in the record's field that its
-//! JSON Pointer names (RFC 6901), so writes of different leaves never meet. An object is there because something lies
-//! below it, and needs no field of its own.
+//! A leaf is any value other than a non-empty object: a scalar, an array, or `{}`. It is stored in the record's field
+//! that its JSON Pointer names (RFC 6901), so writes of different leaves never conflict. An object exists because it
+//! has members, and needs no field of its own.
 //!
-//! Two writers may give one place different shapes: `/a` is 5 here and `/a/b` is 1 there. Both are kept. What is shown
-//! is the shape that was written later; `{}` gives way to whatever lies below it.
+//! Two writers can give one path different shapes: `/a` is 5 on one node and `/a/b` is 1 on another. Both are kept. A
+//! read returns the shape that was written later, except that `{}` yields to any field below it.
 //!
 //! A write replaces what its writer saw at the leaf, above it and below it ([`field_writes`]), and nothing else.
 
@@ -17,14 +17,14 @@ use serde_json::{Map, Value};
 pub use crate::duplicates::duplicate_name;
 use crate::{CausalContext, Dot, FieldPath, Hlc, Record, Sibling, number, seeded_bug};
 
-/// How deep a document may be nested: what a JSON parser takes.
+/// The greatest nesting depth of a document, which is the JSON parser's limit.
 pub const DOCUMENT_DEPTH_MAX: usize = 127;
 /// Longest path of a field.
 pub const FIELD_BYTES_MAX: usize = 4 << 10;
-/// Bytes of the paths of all fields together: each travels with its field.
+/// The size limit of all field paths together, because each field is sent with its full path.
 const PATHS_BYTES_MAX: usize = 16 << 20;
 
-/// Why something is no document, or no edit of one. Nothing was changed.
+/// Why a document or an edit is invalid. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DocumentError {
@@ -36,24 +36,24 @@ pub enum DocumentError {
         "`{0}` is not a JSON Pointer: a pointer is empty or starts with `/`, and contains `~` only as `~0` or `~1`"
     )]
     NotAPointer(String),
-    /// Nested more deeply than a parser reads.
+    /// The nesting exceeds the parser's limit.
     #[error("the document is nested {depth} levels deep, the limit is {DOCUMENT_DEPTH_MAX}")]
     TooDeep {
-        /// How deeply.
+        /// The depth.
         depth: usize,
     },
-    /// Too long a name of a member, with those above it.
+    /// The path of a member is too long.
     #[error("a field path is {len} bytes, the limit is {FIELD_BYTES_MAX}; use shorter names")]
     PathTooLong {
         /// Its length.
         len: usize,
     },
-    /// More than a write could hold.
+    /// The document has more fields than a write can hold.
     #[error(
         "the document has too many fields: their paths total more than {PATHS_BYTES_MAX} bytes; split the document"
     )]
     TooManyFields,
-    /// One field lies within another.
+    /// One field is within another.
     #[error("`{above}` and `{below}` cannot be written together: one field contains the other")]
     Overlap {
         /// The outer one.
@@ -94,7 +94,7 @@ pub struct FieldEdit {
 pub struct FieldWrite {
     /// The field.
     pub path: FieldPath,
-    /// What its writer saw there.
+    /// The dots that its writer saw in the field.
     pub supersedes: Vec<Dot>,
     /// The new value; `None` deletes.
     pub put: Option<Bytes>,
@@ -119,14 +119,14 @@ pub fn parse(text: &[u8]) -> Result<Value, DocumentError> {
     parsed.map_err(|error| DocumentError::NotJson(error.to_string()))
 }
 
-/// The JSON text that a value is kept as: members in order of their names, no spaces.
+/// The stored form of a value: JSON text with members sorted by name and no spaces.
 pub fn text(value: &Value) -> Bytes {
     let mut text = String::new();
     write_text(value, &mut text);
     text.into()
 }
 
-/// Whatever order this program's `serde_json` keeps members in.
+/// Sorts members regardless of the order in which this build of `serde_json` keeps them.
 fn write_text(value: &Value, text: &mut String) {
     let mut write_all = |open: char, close: char, items: &mut dyn Iterator<Item = (Option<&String>, &Value)>| {
         text.push(open);
@@ -155,12 +155,12 @@ fn write_text(value: &Value, text: &mut String) {
 /// The leaves of a document by their paths.
 ///
 /// # Errors
-/// When it goes beyond a limit.
+/// If the document exceeds a limit.
 pub fn leaves(document: &Value) -> Result<BTreeMap<FieldPath, &Value>, DocumentError> {
     leaves_below("", document)
 }
 
-/// The same of what lies at a path. What goes beyond a limit is refused before it is built.
+/// The leaves of a value at a path. A value that exceeds a limit is rejected before the result is built.
 fn leaves_below<'a>(path: &str, document: &'a Value) -> Result<BTreeMap<FieldPath, &'a Value>, DocumentError> {
     let mut leaves = BTreeMap::new();
     let mut bytes = 0;
@@ -194,7 +194,7 @@ fn below(path: &str, name: &str) -> String {
     format!("{path}/{}", name.replace('~', "~0").replace('/', "~1"))
 }
 
-/// Whether a parser would read a document with this value at this path.
+/// Checks that a parser could read a document with this value at this path.
 fn check_depth(path: &str, value: &Value) -> Result<(), DocumentError> {
     let mut deepest = 0;
     let mut open = vec![(value, path.matches('/').count())];
@@ -212,10 +212,10 @@ fn check_depth(path: &str, value: &Value) -> Result<(), DocumentError> {
     }
 }
 
-/// Edits that came from outside, as they are kept: what is put is taken apart into leaves.
+/// Validates a client's edits, and splits each new value into leaves.
 ///
 /// # Errors
-/// What is wrong with the first that is not sound, or with two values one of which lies within the other.
+/// The problem of the first invalid edit, or an overlap of two edits.
 pub fn checked(edits: &[FieldEdit]) -> Result<Vec<FieldEdit>, DocumentError> {
     if let Some(len) = edits.iter().map(|edit| edit.path.as_str().len()).find(|len| *len > FIELD_BYTES_MAX) {
         return Err(DocumentError::PathTooLong { len });
@@ -231,7 +231,7 @@ pub fn checked(edits: &[FieldEdit]) -> Result<Vec<FieldEdit>, DocumentError> {
         }
         let value = put.as_ref().map(|text| parse(text)).transpose()?;
         if matches!(&value, None | Some(Value::Object(_))) {
-            // What lies there and is not put again goes.
+            // Existing fields at this path that the value does not contain are removed.
             checked.push(FieldEdit { path: path.clone(), put: None });
         }
         if let Some(value) = &value {
@@ -242,7 +242,7 @@ pub fn checked(edits: &[FieldEdit]) -> Result<Vec<FieldEdit>, DocumentError> {
     Ok(checked)
 }
 
-/// What makes one document of another: only leaves that differ.
+/// The edits that turn one document into another. They cover only the leaves that differ.
 ///
 /// # Errors
 /// [`DocumentError::TooDeep`].
@@ -253,8 +253,8 @@ pub fn difference(before: &Value, after: &Value) -> Result<Vec<FieldEdit>, Docum
     Ok(with_removals(puts, before.into_keys(), &after))
 }
 
-/// Adds the removal of each field that is not kept, unless something above it is put. Where an object comes in the place
-/// of a leaf the leaf is removed too, and with it whatever another shape had hidden there.
+/// Adds the removal of each field that is not kept, unless a field above it is written. If an object replaces a leaf,
+/// the leaf is removed too, and with it any other shape that it hid.
 fn with_removals<V>(
     mut puts: Vec<FieldEdit>,
     fields: impl Iterator<Item = FieldPath>,
@@ -267,7 +267,7 @@ fn with_removals<V>(
     puts
 }
 
-/// The outermost member that goes with a field: whoever removes it removes what other shapes of it are hidden, too.
+/// The outermost member that disappears with a field. Removing that member also removes its hidden shapes.
 fn outermost_gone<V>(path: FieldPath, kept: &BTreeMap<FieldPath, V>) -> FieldPath {
     let is_gone = |above: &FieldPath| {
         let next = kept.range(above.children_from()..).next();
@@ -277,7 +277,7 @@ fn outermost_gone<V>(path: FieldPath, kept: &BTreeMap<FieldPath, V>) -> FieldPat
     outermost.unwrap_or(path)
 }
 
-/// What a whole document makes of a record, put in place of all that is held. A leaf that is held as it is, alone, stays.
+/// The edits that replace all values of a record with a document. A leaf whose only sibling is equal is not rewritten.
 ///
 /// # Errors
 /// [`DocumentError::TooDeep`].
@@ -285,7 +285,7 @@ pub fn replacing_held(record: &Record, document: &Value) -> Result<Vec<FieldEdit
     let leaves = leaves(document)?;
     let is_held = |path: &FieldPath, text: &Bytes| matches!(record.siblings(path), [only] if only.value == *text);
     let texts = leaves.iter().map(|(path, value)| (path, text(value)));
-    // What lies below another shape's leaf would go with that.
+    // A field below another shape's leaf would be removed with that leaf, so it is rewritten.
     let is_below_another = |path: &FieldPath| path.ancestors().any(|above| !record.siblings(&above.into()).is_empty());
     let changed = texts.filter(|(path, text)| !is_held(path, text) || is_below_another(path));
     let puts = changed.map(|(path, text)| FieldEdit { path: path.clone(), put: Some(text) }).collect();
@@ -293,7 +293,7 @@ pub fn replacing_held(record: &Record, document: &Value) -> Result<Vec<FieldEdit
     Ok(with_removals(puts, live, &leaves))
 }
 
-/// What a whole document makes of what its writer was shown: only what the writer changed.
+/// The edits that turn the document which a writer read into this one. They cover only the writer's changes.
 ///
 /// # Errors
 /// [`DocumentError::TooDeep`].
@@ -302,19 +302,19 @@ pub fn replacing_shown(context: &CausalContext, document: &Value) -> Result<Vec<
     let texts = leaves.iter().map(|(path, value)| (path, text(value)));
     let changed = texts.filter(|(path, text)| !context.has_shown(path, text));
     let puts = changed.map(|(path, text)| FieldEdit { path: path.clone(), put: Some(text) }).collect();
-    // What was not shown, because another shape was, is not missed.
+    // A field that another shape hid from the writer does not count as removed.
     Ok(with_removals(puts, context.shown_fields().cloned(), &leaves))
 }
 
-/// What a merge patch makes of a record (RFC 7396): `null` removes, members of objects are patched one by one, and
-/// whatever else is put in place of all that is held.
+/// The edits that apply a merge patch to a record (RFC 7396). `null` removes a field, objects are patched member by
+/// member, and any other value replaces all existing values.
 ///
 /// # Errors
 /// [`DocumentError::TooDeep`].
 pub fn patching(record: &Record, patch: &Value) -> Result<Vec<FieldEdit>, DocumentError> {
     let before = show(record, |_, siblings| latest(siblings)).map_or(Value::Null, |shown| shown.value);
     let mut edits = difference(&before, &patched(before.clone(), patch))?;
-    // Whoever names a field settles it, also with the value that is shown already.
+    // A patch that names a field resolves its conflict, even with the value that reads already return.
     let says_something = |value: &Value| !value.is_null() && *value != Value::Object(Map::new());
     for (path, value) in leaves(patch)?.into_iter().filter(|(_, value)| says_something(value)) {
         let is_contested = record.siblings(&path).len() > 1;
@@ -344,8 +344,9 @@ fn patched(target: Value, patch: &Value) -> Value {
     Value::Object(target)
 }
 
-/// What edits do to a record, given what their writer saw: each replaces that at its field and below it, and a value also
-/// what lies above it. (A removal that did would take a list with the element that was never a field.)
+/// The field writes for edits, given the dots that their writer saw. Each edit supersedes those dots at its field and
+/// below it, and a new value also supersedes those above it. (If a removal did that too, removing an array element,
+/// which is not a field, would remove the array.)
 pub fn field_writes(edits: Vec<FieldEdit>, seen: &BTreeMap<FieldPath, Vec<Dot>>) -> Vec<FieldWrite> {
     let mut writes: BTreeMap<FieldPath, FieldWrite> = BTreeMap::new();
     let delete = |path: &FieldPath, supersedes: &Vec<Dot>| FieldWrite {
@@ -362,23 +363,23 @@ pub fn field_writes(edits: Vec<FieldEdit>, seen: &BTreeMap<FieldPath, Vec<Dot>>)
         }
         let supersedes = seen.get(&path).cloned().unwrap_or_default();
         let write = writes.entry(path.clone()).or_insert(FieldWrite { path, supersedes, put: None });
-        // A removal takes nothing from what is put there, or below it, at the same time.
+        // A removal does not cancel a value that the same write puts at or below its path.
         write.put = put.or(write.put.take());
     }
     writes.into_values().collect()
 }
 
-/// A document as it is shown.
+/// A document as a read returns it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ShownDocument {
-    /// All of it.
+    /// The document.
     pub value: Value,
-    /// The write that it was changed by last, and its stamp.
+    /// The timestamp and dot of its last write.
     pub last: (Hlc, Dot),
 }
 
-/// Puts a document together. `merge` gives the value to show for a field, of all its siblings, at least one. `None` when
-/// nothing is live.
+/// Assembles a document. `merge` returns a field's value, given its siblings, of which there is at least one. Returns
+/// `None` if no value is live.
 pub fn show(record: &Record, mut merge: impl FnMut(&FieldPath, &[Sibling]) -> Value) -> Option<ShownDocument> {
     let mut root = Place::default();
     for field in record.fields().iter().filter(|field| !field.siblings().is_empty()) {
@@ -390,7 +391,7 @@ pub fn show(record: &Record, mut merge: impl FnMut(&FieldPath, &[Sibling]) -> Va
     root.show().map(|(value, last)| ShownDocument { value, last })
 }
 
-/// The value of the sibling that `lww` shows; text that is no JSON is shown as a string.
+/// The value of the sibling that `lww` selects. Text that is not JSON becomes a string.
 pub fn latest(siblings: &[Sibling]) -> Value {
     crate::lww(siblings).map_or(Value::Null, value_of)
 }
@@ -400,12 +401,12 @@ pub fn value_of(sibling: &Sibling) -> Value {
     read(&sibling.value)
 }
 
-/// A value as JSON; text that is none counts as a string.
+/// Parses a value as JSON. Text that is not JSON becomes a string.
 pub fn read(text: &[u8]) -> Value {
     serde_json::from_slice(text).unwrap_or_else(|_| Value::String(String::from_utf8_lossy(text).into_owned()))
 }
 
-/// A place in a document: what lies there and what lies below.
+/// A node of a document's tree: its own leaf and its members.
 #[derive(Default)]
 struct Place {
     leaf: Option<Leaf>,
@@ -418,8 +419,8 @@ struct Leaf {
 }
 
 impl Place {
-    /// The place that a pointer names. Beyond the depth that a document may have, the rest is one name: no writer makes
-    /// such a field, and whoever sends one is to exhaust no stack.
+    /// The node that a pointer names. Beyond the depth limit, the rest of the pointer is one name. No writer creates
+    /// such a field, and a peer that sends one must not overflow the stack.
     fn at(&mut self, pointer: &str) -> &mut Self {
         let names = pointer.splitn(DOCUMENT_DEPTH_MAX + 1, '/').skip(1);
         names.fold(self, |place, name| place.members.entry(name.replace("~1", "/").replace("~0", "~")).or_default())

@@ -1,10 +1,10 @@
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 
-/// Appends a value in postcard. (Rejected: `postcard::to_extend`, which takes the bytes one by one.)
+/// Appends a value in postcard. (Rejected: `postcard::to_extend`, which copies byte by byte.)
 ///
 /// # Panics
-/// When postcard has no form for the value, as for a sequence that does not know its length.
+/// If postcard cannot encode the value, such as a sequence of unknown length.
 pub fn append_encoded(value: &(impl Serialize + ?Sized), buffer: &mut Vec<u8>) {
     postcard::serialize_with_flavor(value, Appended(buffer)).expect("a Vec takes all that is written");
 }
@@ -17,7 +17,7 @@ impl Flavor for Appended<'_> {
     #[inline]
     fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
         match data {
-            // Most numbers, for which a call to copy them is dear.
+            // Most numbers are one byte, for which a call to copy a slice is expensive.
             [byte] => self.0.push(*byte),
             _ => self.0.extend_from_slice(data),
         }

@@ -39,19 +39,19 @@ impl fmt::Debug for Hlc {
     }
 }
 
-/// Gives out stamps that only rise, whatever the wall clock does.
+/// Issues strictly increasing timestamps, whatever the wall clock does.
 #[derive(Debug, Clone, Default)]
 pub struct HlcClock {
     last: Hlc,
 }
 
-/// What became of a stamp that another node made.
+/// The result of observing another node's timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
 pub enum Observed {
-    /// Own stamps are now greater.
+    /// This clock's later timestamps are greater.
     Merged,
-    /// So far ahead of the wall clock that it was not merged into one's own clock.
+    /// The timestamp is so far ahead of the wall clock that it was not merged.
     TooFarAhead {
         /// How far ahead, in milliseconds.
         ahead_ms: u64,
@@ -59,29 +59,29 @@ pub enum Observed {
 }
 
 impl HlcClock {
-    /// A clock whose stamps are greater than `last`.
+    /// A clock whose timestamps are greater than `last`.
     pub const fn starting_after(last: Hlc) -> Self {
         Self { last }
     }
 
-    /// The greatest stamp given out or merged.
+    /// The greatest timestamp that was issued or merged.
     pub const fn last(&self) -> Hlc {
         self.last
     }
 
-    /// A stamp greater than every earlier one, and not before `now_ms` (Unix milliseconds).
+    /// A timestamp greater than every earlier one, and not before `now_ms` (Unix milliseconds).
     pub fn tick(&mut self, now_ms: u64) -> Hlc {
         self.last = Hlc((self.last.0.saturating_add(1)).max(Hlc::new(now_ms, 0).0));
         self.last
     }
 
-    /// Goes on behind a stamp of one's own server, however far ahead it lies: no stamp is given out
-    /// twice, whichever process made the first.
+    /// Advances past a timestamp of the same server, however far ahead it is, so that no timestamp is issued twice even
+    /// by different processes.
     pub fn rise_above(&mut self, own: Hlc) {
         self.last = self.last.max(own);
     }
 
-    /// Takes note of another node's stamp, unless it lies more than `ahead_max_ms` before `now_ms`.
+    /// Merges another node's timestamp, unless it is more than `ahead_max_ms` ahead of `now_ms`.
     pub fn observe(&mut self, stamp: Hlc, now_ms: u64, ahead_max_ms: u64) -> Observed {
         let ahead_ms = stamp.millis().saturating_sub(now_ms);
         if ahead_ms > ahead_max_ms {

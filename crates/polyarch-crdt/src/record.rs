@@ -1,14 +1,14 @@
 //! One key's dot store.
 //!
-//! A record holds, per field, the *siblings* that are live and the dots it must *absorb*: those
-//! that a write superseded before they arrived here. The rules, checked against the oracle "a
-//! register shows the writes that no applied write superseded":
+//! A record holds, per field, the *siblings* that are live and the dots it must *absorb*: those that a write superseded
+//! before they arrived here. The rules, checked against the oracle "a register contains the writes that no applied
+//! write superseded":
 //!
-//! - [`Record::apply`] drops the siblings a change supersedes, notes each superseded dot that is
-//!   not yet applied here, and adds the new sibling unless its dot is to be absorbed;
-//! - an absorb entry is void once its dot is applied, but it is *kept* until a checkpoint has it
-//!   in its applied-set ([`Record::drop_void_absorb`]): a crash goes back to the checkpoint and
-//!   replays over records that may be newer, and without the entry a superseded value would return;
+//! - [`Record::apply`] drops the siblings a change supersedes, records each superseded dot that is not yet applied
+//!   here, and adds the new sibling unless its dot is to be absorbed;
+//! - an absorb entry is obsolete (*void*) once its dot is applied, but it is *kept* until a checkpoint has it in its
+//!   applied-set ([`Record::drop_void_absorb`]): a crash returns to the checkpoint and replays over records that may be
+//!   newer, and without the entry a superseded value would reappear;
 //! - [`Record::join`] is the join of two delta-state dot stores, with both sides' absorb entries.
 //!
 //! Absorb is kept per field because one dot is shared by all the fields of a write set.
@@ -23,11 +23,11 @@ use smallvec::SmallVec;
 use crate::document::DocumentError;
 use crate::{AppliedSet, Dot, Hlc, seeded_bug};
 
-/// The most that a dot takes when it is encoded: 5, 5 and 10 bytes.
+/// The maximum encoded size of a dot: 5, 5 and 10 bytes.
 const DOT_BYTES: usize = 20;
-/// The most that a sibling takes beside its value: dot, stamp and length.
+/// The maximum encoded size of a sibling without its value: dot, timestamp and length.
 const SIBLING_BYTES: usize = DOT_BYTES + 15;
-/// Absorb entries that stay together in a piece of a record.
+/// The number of absorb entries that stay together in one piece of a record.
 const ABSORB_AT_ONCE: usize = 1_024;
 
 /// A field of a record: empty for an opaque value, a JSON Pointer within a document.
@@ -103,18 +103,18 @@ impl fmt::Debug for FieldPath {
 pub struct Sibling {
     /// The write set that put it.
     pub dot: Dot,
-    /// That write set's stamp.
+    /// That write set's timestamp.
     pub hlc: Hlc,
     /// The value's bytes.
     pub value: Bytes,
 }
 
-/// A [`Sibling`] whose value lies elsewhere.
+/// A [`Sibling`] with a borrowed value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SiblingRef<'a> {
     /// The write set that put it.
     pub dot: Dot,
-    /// That write set's stamp.
+    /// That write set's timestamp.
     pub hlc: Hlc,
     /// The value's bytes.
     pub value: &'a [u8],
@@ -132,8 +132,7 @@ impl From<SiblingRef<'_>> for Sibling {
     }
 }
 
-/// Several of something that there is one of nearly always: most records have one field with one value, which then lies
-/// within the record.
+/// A list that nearly always has one item. Most records have one field with one value, which is then stored inline.
 type Few<T> = SmallVec<[T; 1]>;
 
 /// The live siblings of one field and the dots it absorbs. Both are sorted by dot.
@@ -147,7 +146,7 @@ pub struct Field {
     absorb: Few<Dot>,
 }
 
-/// A [`Field`] as it is read.
+/// A [`Field`] before its validation.
 #[derive(Deserialize)]
 struct ReadField {
     path: FieldPath,
@@ -162,7 +161,8 @@ impl TryFrom<ReadField> for Field {
 
     fn try_from(ReadField { path, siblings, absorb }: ReadField) -> Result<Self, Self::Error> {
         let field = Self { path, siblings, absorb };
-        // Nobody writes such a one. Three bytes each, a million of them would take a hundred times as much.
+        // No node writes an empty field. It takes three bytes encoded, and a million of them would use a hundred times
+        // as much memory.
         if field.is_empty() { Err("a field is empty") } else { Ok(field) }
     }
 }
@@ -180,7 +180,7 @@ pub struct Record {
 pub struct FieldChange<'a> {
     /// The field.
     pub path: &'a FieldPath,
-    /// The exact dots its writer was shown and replaces.
+    /// The exact dots its writer read and replaces.
     pub supersedes: &'a [Dot],
     /// The new value; `None` deletes.
     pub put: Option<&'a Bytes>,
@@ -194,14 +194,14 @@ pub struct Outcome {
     pub dropped: SmallVec<[Sibling; 1]>,
     /// Whether the change's value is now live and was not before.
     pub added: bool,
-    /// Whether the value was absorbed: a write that saw it came here first.
+    /// Whether the value was absorbed: a write that saw it arrived here first.
     pub absorbed: bool,
     /// How many siblings the field has now.
     pub siblings: usize,
 }
 
 impl Outcome {
-    /// Whether the field now shows values that were written concurrently.
+    /// Whether the field now has values that were written concurrently.
     pub fn is_conflict(&self) -> bool {
         self.added && self.siblings > 1
     }
@@ -210,8 +210,8 @@ impl Outcome {
 impl Record {
     /// Applies the change that write set `dot` makes to one field.
     ///
-    /// `applied` is the applied-set before `dot` joins it. A caller applies each dot once per
-    /// field, in causal order; to apply one again while replaying over a newer record is harmless.
+    /// `applied` is the applied-set before `dot` is added to it. A caller applies each dot once per field, in causal
+    /// order. Applying a dot again during replay over a newer record is harmless.
     pub fn apply(&mut self, dot: Dot, hlc: Hlc, change: &FieldChange<'_>, applied: &AppliedSet) -> Outcome {
         let at = self.field_index(change.path);
         let field = &mut self.fields[at];
@@ -235,8 +235,8 @@ impl Record {
         outcome
     }
 
-    /// Adds siblings to a field; of two with one dot the first stays. Supersedes nothing and heeds no absorb entries, so it
-    /// is for records that have none, such as those of the conflict ledger.
+    /// Adds siblings to a field. Of two with the same dot, the first stays. This supersedes nothing and ignores absorb
+    /// entries, so it is for records that have none, such as those of the conflict ledger.
     pub fn add_siblings(&mut self, path: &FieldPath, siblings: impl IntoIterator<Item = Sibling>) {
         let mut siblings = siblings.into_iter().peekable();
         if siblings.peek().is_some() {
@@ -268,8 +268,8 @@ impl Record {
         Record { fields: fields.filter(|f| !f.is_empty()).collect() }
     }
 
-    /// The values that a join with `other` leaves out because a write there superseded them before they came, with
-    /// their fields.
+    /// The values, with their fields, that a join with `other` drops because a write there superseded them before they
+    /// arrived.
     pub fn absorbed_by<'a>(&'a self, other: &'a Record) -> impl Iterator<Item = (&'a FieldPath, &'a Sibling)> {
         let absorbing = other.fields.iter().filter(|field| !field.absorb.is_empty());
         absorbing.flat_map(|field| {
@@ -278,8 +278,8 @@ impl Record {
         })
     }
 
-    /// The values that stand beside others here, or against another shape, and no longer do in a `later` record: they are
-    /// gone, or alone. With their fields.
+    /// The values, with their fields, that have siblings or conflict with another shape here, and no longer do in a
+    /// `later` record. There they are either removed or alone.
     pub fn siblings_parted_in<'a>(&'a self, later: &'a Record) -> impl Iterator<Item = (&'a FieldPath, &'a Sibling)> {
         let has_several =
             |record: &Self, path: &FieldPath| record.siblings(path).len() > 1 || record.has_another_shape(path);
@@ -290,8 +290,8 @@ impl Record {
         })
     }
 
-    /// Takes in what another piece of the same record holds: the union of both. Neither side takes
-    /// anything from the other, so this is for pieces of one record only ([`Record::pieces`]).
+    /// Adds another piece of the same record, as a union. Neither side supersedes values of the other, so use this only
+    /// for pieces of one record ([`Record::pieces`]).
     pub fn unite(&mut self, piece: Record) {
         for field in piece.fields {
             let at = self.field_index(&field.path);
@@ -299,16 +299,15 @@ impl Record {
             mine.note_absorb(field.absorb.into_iter());
             mine.take_in(field.siblings.into_iter());
         }
-        // A dot that one piece shows and another absorbs was superseded between the two.
+        // A dot that is live in one piece and absorbed in another was superseded between the two.
         for field in &mut self.fields {
             let absorb = &field.absorb;
             field.siblings.retain(|sibling| absorb.binary_search(&sibling.dot).is_err());
         }
     }
 
-    /// Cuts the record into pieces of about `bytes_max` bytes each, in order; [`Record::unite`] puts
-    /// them together again. At least one sibling or absorb entry goes into each, so a piece is
-    /// longer where a value is.
+    /// Splits the record into pieces of about `bytes_max` bytes each, in order; [`Record::unite`] reassembles them.
+    /// Each piece has at least one sibling or absorb entry, so a long value makes its piece longer.
     pub fn pieces(&self, bytes_max: usize) -> Vec<Record> {
         let (mut pieces, mut piece, mut bytes) = (Vec::new(), Record::default(), 0);
         for field in &self.fields {
@@ -334,7 +333,7 @@ impl Record {
         pieces
     }
 
-    /// About how many bytes the record takes when it is encoded.
+    /// The approximate encoded size in bytes.
     pub fn encoded_bytes(&self) -> usize {
         let field = |field: &Field| {
             let values: usize = field.siblings.iter().map(|sibling| SIBLING_BYTES + sibling.value.len()).sum();
@@ -343,8 +342,8 @@ impl Record {
         self.fields.iter().map(field).sum()
     }
 
-    /// Forgets absorb entries that `checkpointed` includes: the applied-set that the newest
-    /// checkpoint holds (and the start set of every running scan). Says whether anything was dropped.
+    /// Drops the absorb entries that `checkpointed` includes: the applied-set that the newest checkpoint holds (and the
+    /// start set of every running scan). Returns whether anything was dropped.
     pub fn drop_void_absorb(&mut self, checkpointed: &AppliedSet) -> bool {
         let before = self.absorb_len();
         for field in &mut self.fields {
@@ -369,8 +368,8 @@ impl Record {
         &self.fields
     }
 
-    /// The fields of which concurrent writes left more than one answer: different values, or another shape of the
-    /// document above or below.
+    /// The fields that concurrent writes left in conflict: they have different values, or another shape of the document
+    /// exists above or below them.
     pub fn contested(&self) -> impl Iterator<Item = &Field> {
         let is_contested = |field: &&Field| {
             field.is_in_conflict() || !field.siblings.is_empty() && self.has_another_shape(&field.path)
@@ -378,14 +377,14 @@ impl Record {
         self.fields.iter().filter(is_contested)
     }
 
-    /// Whether a document has values above a field or below it, so that only one of the two can be shown.
+    /// Whether a document has values above a field or below it, so that only one of the two can be returned.
     pub fn has_another_shape(&self, path: &FieldPath) -> bool {
         self.has_another_shape_with(path, |_| true)
     }
 
-    /// The same, of values that count.
+    /// Like `has_another_shape`, but considers only the values that the predicate accepts.
     pub fn has_another_shape_with(&self, path: &FieldPath, counts: impl Fn(&Sibling) -> bool) -> bool {
-        // What is no document has one field, or parts that are no fields of the application.
+        // A record that is not a document has one field, or internal fields that are not the application's.
         if self.fields.iter().all(|field| field.path == *path) || !path.is_of_the_application() {
             return false;
         }
@@ -414,8 +413,8 @@ impl Record {
         self.fields.iter().map(|f| f.absorb.len()).sum()
     }
 
-    /// Says what is wrong with a record that came from outside, if anything: order, duplicates,
-    /// empty fields, a sibling that its own field absorbs.
+    /// Validates a record from an untrusted source: its order, duplicates, empty fields, and siblings that their own
+    /// field absorbs.
     pub fn validate(&self) -> Result<(), &'static str> {
         let paths_rise = self.fields.windows(2).all(|pair| pair[0].path < pair[1].path);
         let dots_rise = self.fields.iter().all(|f| {
@@ -476,7 +475,7 @@ impl Field {
         self.siblings.is_empty() && self.absorb.is_empty()
     }
 
-    /// Whether this side has nothing against `dot` being live.
+    /// Whether this side allows `dot` to be live.
     fn keeps(&self, dot: Dot, applied: &AppliedSet) -> bool {
         let live = self.siblings.binary_search_by_key(&dot, |s| s.dot).is_ok();
         let absorbs = self.absorb.binary_search(&dot).is_ok() && !seeded_bug("absorb-left-out-of-join");
@@ -487,7 +486,7 @@ impl Field {
         if supersedes.is_empty() {
             return Few::new();
         }
-        // Nodes name them in order. The format does not ask for it, and there may be millions.
+        // Nodes list the dots in order, but the format does not require it, and there can be millions.
         let mut supersedes = Cow::Borrowed(supersedes);
         if !supersedes.is_sorted() {
             supersedes.to_mut().sort_unstable();
@@ -496,7 +495,7 @@ impl Field {
             true => supersedes.iter().any(|old| old.origin == dot.origin && old.seq >= dot.seq),
             false => supersedes.binary_search(&dot).is_ok(),
         };
-        // As nearly always.
+        // The common case.
         if self.siblings.iter().all(|sibling| is_superseded(sibling.dot)) {
             return std::mem::take(&mut self.siblings);
         }
@@ -524,19 +523,19 @@ impl Field {
     }
 }
 
-/// Adds to items that are in order of their dots others in whatever order, and none that is there. All at once: to look
-/// for the place of each would take the square of their number.
+/// Adds unsorted items to a list that is sorted by dot, and skips duplicates. It sorts once, because inserting each
+/// item separately would take quadratic time.
 fn extend_in_order<T>(items: &mut Few<T>, others: impl Iterator<Item = T>, dot: impl Fn(&T) -> Dot) {
     let last = items.len().saturating_sub(1);
     items.extend(others);
     if !items[last..].is_sorted_by(|one, next| dot(one) < dot(next)) {
-        // Stable, so that of two with one dot the first stays.
+        // The sort is stable, so of two items with the same dot the first stays.
         items.sort_by_key(&dot);
         items.dedup_by_key(|item| dot(item));
     }
 }
 
-/// [`Few`] as serde has a `Vec`, which allocates no more than comes.
+/// Serializes [`Few`] like a `Vec`. Deserialization allocates no more than the input contains.
 mod few {
     use std::fmt;
     use std::marker::PhantomData;
@@ -546,7 +545,7 @@ mod few {
 
     use super::Few;
 
-    /// Items that room is made for because they are announced.
+    /// The most items that are preallocated for an announced length.
     const ITEMS_BELIEVED_MAX: usize = 64;
 
     pub(super) fn serialize<T: Serialize, S: Serializer>(few: &Few<T>, serializer: S) -> Result<S::Ok, S::Error> {

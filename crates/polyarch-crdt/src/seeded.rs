@@ -1,7 +1,7 @@
-//! Bugs that a test build can switch on at run time, to prove that the tests would see them.
+//! Bugs that a test build can switch on at run time, to prove that the tests detect them.
 //!
-//! Without the cargo feature `seeded-bugs`, which no shipped binary has, [`seeded_bug`] is a
-//! constant `false` and the code behind it is gone.
+//! Without the cargo feature `seeded-bugs`, which no shipped binary has, [`seeded_bug`] is a constant `false` and the
+//! code behind it is compiled out.
 
 /// Whether the bug of this name is switched on in this thread.
 #[cfg(not(feature = "seeded-bugs"))]

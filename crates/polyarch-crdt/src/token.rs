@@ -3,17 +3,16 @@ use serde::{Deserialize, Serialize};
 use crate::{AppliedSet, Dot, append_encoded};
 
 const TOKEN_VERSION: u8 = 1;
-/// Room for the token of a few origins.
+/// Enough capacity for a token with a few origins.
 const TOKEN_BYTES: usize = 48;
 
-/// What a session has seen: any node answers it only from a state that includes this.
+/// The writes that a session has seen. A node responds to the session only from a state that includes them.
 ///
-/// Opaque to clients. It is an applied-set and carries no MAC: a forged one can only make its own
-/// sender wait. A write's token is the write's own GTID, since whoever has applied that has applied
-/// all it depended on.
+/// Opaque to clients. It is an applied-set and carries no MAC: a forged one can only make its own sender wait. A
+/// write's token is the write's own GTID, because a node that has applied it has also applied its dependencies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionToken {
-    /// The write sets that an answer must include.
+    /// The write sets that a response must include.
     pub seen: AppliedSet,
 }
 
@@ -28,7 +27,7 @@ impl SessionToken {
         encoded(&self.seen)
     }
 
-    /// [`SessionToken::to_bytes`] of the token of one write, without making that.
+    /// [`SessionToken::to_bytes`] of the token of one write, without building the token.
     pub fn bytes_of_write(dot: Dot) -> Vec<u8> {
         encoded(&[dot][..])
     }
@@ -36,7 +35,7 @@ impl SessionToken {
     /// Reads what [`SessionToken::to_bytes`] wrote.
     ///
     /// # Errors
-    /// When the bytes are of another version, cut short, followed by more, or not in order.
+    /// If the bytes have another version, are truncated, have trailing data, or are not in order.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, TokenError> {
         match bytes {
             [TOKEN_VERSION, body @ ..] => match postcard::take_from_bytes(body) {

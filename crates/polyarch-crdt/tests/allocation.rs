@@ -1,4 +1,4 @@
-//! A length is a claim: no reader allocates for what it has not been sent.
+//! Checks that no decoder allocates memory for an announced length without receiving the data.
 //!
 //! In a binary of its own, since it counts allocations through the global allocator.
 #![allow(unsafe_code, reason = "a global allocator cannot be written without it")]
@@ -13,8 +13,8 @@ use proptest::prelude::*;
 use serde::de::DeserializeOwned;
 use support::{cases, dot};
 
-/// A claim may cost a small multiple of the bytes that were sent (items in memory are wider than
-/// in postcard), and what a reader asks for before it knows better.
+/// A decoder may allocate a small multiple of the received bytes (items are wider in memory than in postcard), plus a
+/// fixed preallocation.
 const BYTES_PER_BYTE_SENT_MAX: usize = 64;
 const BYTES_AHEAD_MAX: usize = 4 * 1024;
 
@@ -28,22 +28,22 @@ fn note(bytes: usize) {
     GREATEST.with(|greatest| greatest.set(greatest.get().max(bytes)));
 }
 
-// SAFETY: every call is handed on to the system's allocator as it came.
+// SAFETY: every call is forwarded unchanged to the system's allocator.
 unsafe impl GlobalAlloc for Watching {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         note(layout.size());
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, allocated: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.dealloc(allocated, layout) }
     }
 
     unsafe fn realloc(&self, allocated: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         note(size);
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.realloc(allocated, layout, size) }
     }
 }
@@ -51,7 +51,7 @@ unsafe impl GlobalAlloc for Watching {
 #[global_allocator]
 static WATCHING: Watching = Watching;
 
-/// The greatest single allocation of this thread within `read`.
+/// The largest single allocation of this thread within `read`.
 fn greatest_allocation<T>(read: impl FnOnce() -> T) -> usize {
     GREATEST.set(0);
     let _ = read();

@@ -1,13 +1,14 @@
-//! Whether a merge rule shows the same on every node.
+//! The convergence check: whether a merge rule gives the same result on every node.
 //!
-//! Nodes hear of writes in different orders and groups, and what one has merged a client may have written back before
-//! another has heard of it all. So for siblings `S` and `T`, and a rule `m`:
+//! Nodes receive writes in different orders and groups, and a client can write back one node's merged value before
+//! another node has received all of its inputs. For siblings `S` and `T`, a rule `m` must therefore satisfy:
 //!
-//! - `m(S)` is the same each time, and in whatever order `S` comes;
+//! - `m(S)` is the same each time, and for every order of `S`;
 //! - `m(S with copies) = m(S)`;
-//! - `m({m(S), stamped as the latest of S} ∪ T) = m(S ∪ T)`.
+//! - `m({m(S), with the latest timestamp of S} ∪ T) = m(S ∪ T)`.
 //!
-//! [`check`] looks for values that break one of these, simple ones first, so that what it finds can be understood.
+//! [`check`] searches for values that violate one of these. It tries simple values first, so that a counterexample is
+//! easy to understand.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -16,101 +17,101 @@ use serde_json::{Value, json};
 use super::{Candidate, FieldMerge, is_leaf};
 use crate::{Dot, Hlc, Origin};
 
-/// Sets that are drawn at random, beside all small ones.
+/// The number of random sets that are tried in addition to all small ones.
 const DRAWN: usize = 2_000;
-/// Values of a keyspace that are tried at most.
+/// The most sample values of a keyspace that are tried.
 const SAMPLES_MAX: usize = 24;
-/// What the random sets are drawn from.
+/// The seed of the random sets.
 const SEED: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// A case in which a rule breaks the law.
+/// A counterexample to the convergence of a rule.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Breach {
-    /// It gave different values for the same.
+    /// The rule returned different results for the same input.
     #[error(
         "it is not deterministic: for {} it returns first {} and then {}. Nodes would never converge",
         listed(.of), shown(.first), shown(.then)
     )]
     Differs {
-        /// The values that it was given.
+        /// The input values.
         of: Vec<Value>,
-        /// What it made of them.
+        /// The first result.
         first: Option<Value>,
-        /// What it made of them the next time.
+        /// The second result.
         then: Option<Value>,
     },
-    /// It depends on the order.
+    /// The result depends on the order of the values.
     #[error(
         "it is not commutative: for {} it returns {}, but for the order {} it returns {}. Nodes receive writes in \
          different orders",
         listed(.of), shown(.gives), listed(.reordered), shown(.then)
     )]
     Order {
-        /// The values that it was given.
+        /// The input values.
         of: Vec<Value>,
-        /// What it made of them.
+        /// The result.
         gives: Option<Value>,
-        /// The same in another order.
+        /// The same values in another order.
         reordered: Vec<Value>,
-        /// What it made of those.
+        /// The result for that order.
         then: Option<Value>,
     },
-    /// It depends on how often a value comes.
+    /// The result depends on how often a value occurs.
     #[error(
         "it is not idempotent: for {} it returns {}, but with {} repeated it returns {}. A repeated write must \
          change nothing",
         listed(.of), shown(.gives), .twice, shown(.then)
     )]
     Copies {
-        /// The values that it was given.
+        /// The input values.
         of: Vec<Value>,
-        /// What it made of them.
+        /// The result.
         gives: Option<Value>,
-        /// The one that came twice.
+        /// The repeated value.
         twice: Value,
-        /// What it made of those.
+        /// The result with the repetition.
         then: Option<Value>,
     },
-    /// It depends on the groups that the values come in.
+    /// The result depends on the groups in which the values arrive.
     #[error(
         "it is not associative: for {} it returns {}, and for that result with {} it returns {}, but for all values \
          together it returns {}. Nodes receive writes in different groups",
         listed(.of), .gives, listed(.with), shown(.then), shown(.at_once)
     )]
     Groups {
-        /// The values that it was given first.
+        /// The values that were merged first.
         of: Vec<Value>,
-        /// What it made of them.
+        /// Their result.
         gives: Value,
-        /// What came then.
+        /// The values that arrived later.
         with: Vec<Value>,
-        /// What it made of both.
+        /// The result of merging the first result with the later values.
         then: Option<Value>,
-        /// What it makes of all.
+        /// The result of merging all values together.
         at_once: Option<Value>,
     },
-    /// It makes an object.
+    /// The rule returns a non-empty object.
     #[error(
         "for {} it returns the object {}; an object's members are separate fields, so return an array or a string",
         listed(.of), short(.gives)
     )]
     Object {
-        /// The values that it was given.
+        /// The input values.
         of: Vec<Value>,
-        /// What it made of them.
+        /// The result.
         gives: Value,
     },
-    /// It does not take every value.
+    /// The rule panics on some values.
     #[error("it panics on {}; a rule must accept any JSON value", listed(.of))]
     Panics {
-        /// The values that it was given.
+        /// The input values.
         of: Vec<Value>,
     },
 }
 
-/// Looks for a breach of the law, with values of all types and with `samples` of the data that the rule is for. The same
-/// rule and samples give the same answer.
+/// Searches for a counterexample, with values of all types and with `samples` of the data that the rule is for. The
+/// same rule and samples give the same result.
 ///
 /// # Errors
 /// The simplest case that was found.
@@ -141,7 +142,8 @@ pub fn check(rule: &dyn FieldMerge, path: &str, samples: &[Value]) -> Result<(),
     Ok(())
 }
 
-/// Values that people understand first, then those that rules forget. An object with members is never a field's value.
+/// Easily understood values first, then the edge cases that rules overlook. A non-empty object is never a field's
+/// value.
 fn simple_values() -> Vec<Value> {
     vec![
         json!(1),
@@ -183,7 +185,7 @@ struct Checked<'a> {
 }
 
 impl Checked<'_> {
-    /// What is shown of siblings: of those that are all the same, that.
+    /// The merged value of siblings. Equal siblings give their common value without calling the rule.
     fn merge(&self, of: &[Candidate]) -> Result<Option<Value>, Box<Breach>> {
         if of.windows(2).all(|pair| pair[0].value == pair[1].value) {
             return Ok(of.first().map(|only| only.value.clone()));
@@ -196,7 +198,7 @@ impl Checked<'_> {
         }
     }
 
-    /// What can be seen of one set.
+    /// Checks the properties of a single set of siblings.
     fn alone(&self, of: &[Candidate]) -> Result<(), Box<Breach>> {
         let gives = self.merge(of)?;
         let again = self.merge(of)?;
@@ -224,7 +226,7 @@ impl Checked<'_> {
         Ok(())
     }
 
-    /// What can be seen when some are merged before the others come.
+    /// Checks the result when some siblings are merged before the others arrive.
     fn in_groups(&self, all: &[Candidate]) -> Result<(), Box<Breach>> {
         let at_once = self.merge(all)?;
         for first in 2..all.len() {
@@ -232,7 +234,7 @@ impl Checked<'_> {
                 let mut all = all.to_vec();
                 all.rotate_left(turn);
                 let (of, with) = all.split_at(first);
-                // Siblings that stay are there when the others come.
+                // Unmerged siblings are still present when the others arrive.
                 let Some(gives) = self.merge(of)? else { continue };
                 let latest = of.iter().max_by_key(|one| (one.hlc, one.dot)).expect("there are two");
                 let merged = Candidate { value: gives.clone(), ..latest.clone() };
@@ -275,7 +277,7 @@ fn listed(values: &[Value]) -> String {
     }
 }
 
-/// A value's text, cut where nobody would read on.
+/// A value's text, truncated for a message.
 fn short(value: &Value) -> String {
     let text = value.to_string();
     match text.char_indices().nth(60) {

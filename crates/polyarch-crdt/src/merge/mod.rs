@@ -1,7 +1,8 @@
-//! What is shown of a document's field that was written concurrently: one rule for each field.
+//! Merge rules, which determine the value of a document's field that was written concurrently. Each field has one rule.
 //!
-//! Nodes merge when they read and write nothing back, so no two of them can answer each other's merges without end.
-//! That nodes with the same writes show the same, in whatever groups the writes came, rests on [`law`] alone.
+//! Nodes merge at read time and write nothing back, so two nodes cannot react to each other's merges endlessly. Only
+//! the properties that [`law`] checks ensure that nodes with the same writes return the same value, in whatever groups
+//! the writes arrived.
 
 pub mod law;
 mod order;
@@ -86,20 +87,20 @@ impl fmt::Debug for MergeRules {
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RegisterError {
-    /// There is one of that name.
+    /// A rule with that name exists.
     #[error("merge rule `{0}` already exists")]
     Taken(String),
-    /// Not a name.
+    /// The name is invalid.
     #[error(
         "`{0}` is not a valid merge rule name: use 1 to 64 lowercase letters, digits and `-`, starting with a letter"
     )]
     Name(String),
-    /// It breaks the law.
+    /// The rule fails the convergence check.
     #[error("merge rule `{name}` is rejected: {breach}")]
     Unlawful {
         /// Its name.
         name: String,
-        /// The smallest case that was found.
+        /// The smallest counterexample that was found.
         breach: Box<law::Breach>,
     },
 }
@@ -151,28 +152,28 @@ impl MergeRules {
     }
 }
 
-/// What is shown of a field.
+/// The value that a read returns for a field.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Merged {
-    /// All siblings have this value: nobody lost anything.
+    /// All siblings have this value, so no write was lost.
     Agreed(Value),
-    /// The rule made this of them.
+    /// The rule's result.
     Merged(Value),
-    /// The siblings stay; of them this is the latest.
+    /// The siblings are not merged. This is the latest of them.
     Kept(Value),
 }
 
 impl Merged {
-    /// What a field shows, by its rule; without one the siblings stay.
+    /// Merges a field's siblings by its rule. Without a rule they are not merged.
     pub fn of(path: &FieldPath, siblings: &[Sibling], rule: Option<&dyn FieldMerge>) -> Self {
         match siblings {
-            // Most fields: no list is made for them.
+            // Most fields take this path, which allocates no list.
             [only] => Self::Agreed(value_of(only)),
             siblings => Self::of_candidates(path.as_str(), &candidates(siblings), rule),
         }
     }
 
-    /// The same of values that were read already.
+    /// Merges values that are already parsed.
     pub fn of_candidates(path: &str, candidates: &[Candidate], rule: Option<&dyn FieldMerge>) -> Self {
         let latest = candidates.iter().max_by_key(|candidate| (candidate.hlc, candidate.dot));
         let latest = || latest.map_or(Value::Null, |candidate| candidate.value.clone());
@@ -185,7 +186,7 @@ impl Merged {
         }
     }
 
-    /// The value to show.
+    /// The value that a read returns.
     pub fn into_value(self) -> Value {
         match self {
             Self::Agreed(value) | Self::Merged(value) | Self::Kept(value) => value,
@@ -198,7 +199,7 @@ pub fn is_leaf(value: &Value) -> bool {
     value.as_object().is_none_or(serde_json::Map::is_empty)
 }
 
-/// Siblings as a rule is given them.
+/// Converts siblings into the input of a rule.
 pub fn candidates(siblings: &[Sibling]) -> Vec<Candidate> {
     siblings.iter().map(|s| Candidate { value: value_of(s), dot: s.dot, hlc: s.hlc }).collect()
 }

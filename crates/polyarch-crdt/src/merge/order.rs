@@ -1,4 +1,4 @@
-//! A total order of JSON values, so that rules which take the greatest need no more than that.
+//! A total order of JSON values, for the rules that select the greatest value.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ pub(super) fn compare(one: &Value, two: &Value) -> Ordering {
             in_turn(one.iter().zip(two).map(|(one, two)| compare(one, two))).then_with(|| one.len().cmp(&two.len()))
         }
         (Value::Object(one), Value::Object(two)) => {
-            // Whatever order this program's `serde_json` keeps members in.
+            // Sort members regardless of the order in which this build of `serde_json` keeps them.
             let (one, two): (BTreeMap<_, _>, BTreeMap<_, _>) = (one.iter().collect(), two.iter().collect());
             let members = one.iter().zip(&two).map(|(one, two)| one.0.cmp(two.0).then_with(|| compare(one.1, two.1)));
             in_turn(members).then_with(|| one.len().cmp(&two.len()))
@@ -40,7 +40,7 @@ fn rank(value: &Value) -> u8 {
     }
 }
 
-/// Exact also where an integer has no equal among the floating-point numbers: an order that rounds is none.
+/// Exact even for an integer that no float represents, because a comparison that rounds is not a total order.
 fn compare_numbers(one: &Number, two: &Number) -> Ordering {
     let by_size = match (integer(one), integer(two)) {
         (Some(one), Some(two)) => one.cmp(&two),
@@ -49,7 +49,7 @@ fn compare_numbers(one: &Number, two: &Number) -> Ordering {
         (None, None) => float(one).partial_cmp(&float(two)).unwrap_or(Ordering::Equal),
     };
     by_size.then_with(|| integer(two).is_some().cmp(&integer(one).is_some())).then_with(|| {
-        // Zero has two texts.
+        // Zero has two texts, `0.0` and `-0.0`.
         float(two).is_sign_negative().cmp(&float(one).is_sign_negative())
     })
 }
@@ -63,7 +63,7 @@ fn float(number: &Number) -> f64 {
 }
 
 fn compare_mixed(integer: i128, float: f64) -> Ordering {
-    // What goes beyond is cut to the ends of the range, far beyond every integer of JSON here.
+    // The conversion saturates at the ends of the range, which are far beyond every JSON integer here.
     let whole = float.trunc() as i128;
     integer.cmp(&whole).then_with(|| 0.0_f64.partial_cmp(&float.fract()).unwrap_or(Ordering::Equal))
 }

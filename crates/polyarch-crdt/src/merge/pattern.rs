@@ -4,12 +4,12 @@ use std::str::FromStr;
 use crate::FieldPath;
 use crate::document::FIELD_BYTES_MAX;
 
-/// Which fields a rule is for: a JSON Pointer in which `*` stands for any one name, and `**` at the end for whatever
-/// lies below. `/**`, or `**`, is every field.
+/// Which fields a rule is for: a JSON Pointer in which `*` stands for any one name, and `**` at the end for everything
+/// below. `/**`, or `**`, is every field.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PathPattern(String);
 
-/// Why a text is no pattern.
+/// The text is not a valid pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{0}` is not a field pattern; expected a pattern such as `/price`, `/items/*/price`, `/items/**`, or `**` \
@@ -18,7 +18,7 @@ pub struct PathPattern(String);
 pub struct PatternError(String);
 
 impl PathPattern {
-    /// Whether it names a field.
+    /// Whether the pattern matches a field.
     pub fn matches(&self, path: &FieldPath) -> bool {
         let mut names = path.as_str().split('/').skip(1);
         for part in self.0.split('/').skip(1) {
@@ -32,7 +32,7 @@ impl PathPattern {
         names.next().is_none()
     }
 
-    /// As it was written.
+    /// The pattern's text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -45,7 +45,7 @@ impl FromStr for PathPattern {
         let pattern = if text == "**" { "/**" } else { text };
         let is_pointer = FieldPath::from(pattern).check_pointer().is_ok();
         let is_open = pattern.split('/').rev().skip(1).any(|part| part == "**");
-        // Somebody means more by it than a name with stars.
+        // The user probably meant a wildcard, not a name that contains stars.
         let is_mixed = pattern.split('/').any(|part| part.len() > 2 && part.contains("**"));
         match is_pointer && !is_open && !is_mixed && pattern.len() <= FIELD_BYTES_MAX {
             true => Ok(Self(pattern.to_owned())),

@@ -1,4 +1,4 @@
-//! The rules that every node knows. All but `union` take the greatest by some total order, and are lawful for that reason.
+//! The built-in merge rules. All except `union` select the greatest value by some total order, and therefore converge.
 
 use std::cmp::Ordering;
 
@@ -7,17 +7,17 @@ use serde_json::Value;
 use super::Candidate;
 use super::order::compare;
 
-/// A rule that every node knows.
+/// A built-in merge rule.
 #[derive(Clone, Copy)]
 pub struct Rule {
-    /// The name that a keyspace's rules call it by.
+    /// The name by which a keyspace's rules refer to it.
     pub name: &'static str,
-    /// What it shows, in a line.
+    /// A one-line description of its result.
     pub what: &'static str,
     pub(super) merge: fn(&str, &[Candidate]) -> Option<Value>,
 }
 
-/// All of them.
+/// All built-in rules.
 pub const RULES: [Rule; 9] = [
     Rule { name: "all-true", what: "false if any value is false", merge: |_, all| greatest(all, |v| *v == false) },
     Rule { name: "any-true", what: "true if any value is true", merge: |_, all| greatest(all, |v| *v == true) },
@@ -30,7 +30,7 @@ pub const RULES: [Rule; 9] = [
     Rule { name: "union", what: "the distinct elements of all arrays, sorted", merge: |_, all| Some(union(all)) },
 ];
 
-/// The value with the greatest key; of several the greatest.
+/// The value with the greatest key. The greatest value breaks a tie.
 fn greatest<K: Ord>(candidates: &[Candidate], key: impl Fn(&Value) -> K) -> Option<Value> {
     let by_key = |one: &&Candidate, two: &&Candidate| {
         key(&one.value).cmp(&key(&two.value)).then_with(|| compare(&one.value, &two.value))
@@ -38,7 +38,7 @@ fn greatest<K: Ord>(candidates: &[Candidate], key: impl Fn(&Value) -> K) -> Opti
     candidates.iter().max_by(by_key).map(|candidate| candidate.value.clone())
 }
 
-/// Numbers come before whatever else there is.
+/// Numbers are preferred to all other types.
 fn smallest(candidates: &[Candidate]) -> Option<Value> {
     let by_size = |one: &&Candidate, two: &&Candidate| -> Ordering {
         two.value.is_number().cmp(&one.value.is_number()).then_with(|| compare(&one.value, &two.value))
@@ -50,7 +50,7 @@ fn latest(candidates: &[Candidate]) -> Option<Value> {
     candidates.iter().max_by_key(|candidate| (candidate.hlc, candidate.dot)).map(|candidate| candidate.value.clone())
 }
 
-/// In characters; of what is no text, as JSON.
+/// The length in characters. A value that is not a string is measured as JSON.
 fn length(value: &Value) -> usize {
     match value {
         Value::String(text) => text.chars().count(),
@@ -58,7 +58,7 @@ fn length(value: &Value) -> usize {
     }
 }
 
-/// A value that is no list counts as a list of one.
+/// A value that is not a list counts as a list of one.
 fn union(candidates: &[Candidate]) -> Value {
     let elements = candidates.iter().flat_map(|candidate| match &candidate.value {
         Value::Array(elements) => elements.as_slice(),

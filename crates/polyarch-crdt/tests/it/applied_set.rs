@@ -1,4 +1,4 @@
-//! The laws of applied-sets, against a model that spells out every dot.
+//! The laws of applied-sets, against a model that lists every dot.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;

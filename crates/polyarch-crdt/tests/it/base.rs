@@ -1,4 +1,4 @@
-//! Bases, and sets expressed by them: every operation gives what it gives on sets that are spelled out.
+//! Tests of bases. Every operation on a set with a base gives the same result as on the full set.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use crate::support::{cases, dot};
 
-/// What is closed, in a chain of bases, each over the one before.
+/// The closed epochs of a chain of bases, each of which extends the previous one.
 type Closed = Vec<Vec<(u32, u64)>>;
 
 fn epoch(dot: Dot) -> ClosedEpoch {
@@ -17,12 +17,12 @@ fn epoch(dot: Dot) -> ClosedEpoch {
     ClosedEpoch { last: dot, chain }
 }
 
-/// The write set that publishes a chain's `n`-th base: of a server with an epoch of its own.
+/// The write set that publishes a chain's `n`-th base. Each chain has its own origin.
 fn name(chain: u32, n: usize) -> Dot {
     Dot::new(Origin::new(9, chain), n as u64 + 1)
 }
 
-/// The bases of a chain, oldest first; those that would hold nothing are left out.
+/// The bases of a chain, oldest first. Empty bases are skipped.
 fn bases(chain: u32, closed: &Closed) -> Vec<Arc<Base>> {
     let mut bases: Vec<Arc<Base>> = Vec::new();
     for (n, added) in closed.iter().enumerate() {
@@ -53,14 +53,14 @@ fn join(one: &AppliedSet, two: &AppliedSet) -> AppliedSet {
     joined
 }
 
-/// A set in several forms, spelled out first: over bases of two chains, in whatever way it came to be.
+/// Several representations of a set: first without a base, then over bases of two chains, built in different ways.
 fn forms(rest: &[Dot], chains: &[Vec<Arc<Base>>]) -> Vec<(AppliedSet, AppliedSet)> {
     let plain: AppliedSet = rest.iter().copied().collect();
     let mut forms = vec![(plain.clone(), plain.clone())];
     for base in chains.iter().flatten() {
         let spelled = join(&plain, &contents(base));
         forms.push((spelled.clone(), AppliedSet::over(Arc::clone(base), &plain)));
-        // The write set that published the base is among what was applied, in a set that is rebased.
+        // A rebased set must include the write set that published the base.
         let applied = join(&spelled, &[base.name()].into_iter().collect());
         let rebased = applied.rebased(base).expect("it includes the base and what published it");
         forms.push((applied, rebased));

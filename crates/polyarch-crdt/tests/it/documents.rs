@@ -1,4 +1,4 @@
-//! Two people edit one document, each in every way, and what comes out is what both meant.
+//! Two clients edit one document in every possible way, and the result matches both intentions.
 
 use polyarch_crdt::document::{
     DocumentError, FieldEdit, checked, difference, field_writes, latest, leaves, parse, patching, replacing_held,
@@ -22,7 +22,7 @@ enum Intent {
 const INTENTS: [Intent; 4] = [Intent::Set, Intent::Delete, Intent::Keep, Intent::Reshape];
 const FIELDS: [&str; 3] = ["a", "b", "c"];
 
-/// What a field shows after the first and the second writer, who wrote later, and how many values of it stay.
+/// The expected value of a field after the first writer and the second, later one, and its number of siblings.
 fn intended(first: Intent, second: Intent) -> (Option<Value>, usize) {
     match (first, second) {
         (Intent::Keep, Intent::Keep) => (Some(json!(0)), 1),
@@ -32,7 +32,7 @@ fn intended(first: Intent, second: Intent) -> (Option<Value>, usize) {
         (Intent::Reshape, Intent::Keep | Intent::Delete) => (Some(json!({"x": 1})), 1),
         (Intent::Keep | Intent::Delete, Intent::Set) => (Some(json!(2)), 1),
         (Intent::Keep | Intent::Delete, Intent::Reshape) => (Some(json!({"x": 2})), 1),
-        // Both stay, and the later one is shown, whatever their shapes.
+        // Both stay, and the later one is returned, whatever their shapes.
         (Intent::Set | Intent::Reshape, Intent::Set) => (Some(json!(2)), 2),
         (Intent::Set | Intent::Reshape, Intent::Reshape) => (Some(json!({"x": 2})), 2),
     }
@@ -60,7 +60,7 @@ fn two_writers_of_three_fields_get_what_both_meant() {
             siblings += count;
             expected.extend(value.map(|value| ((*field).to_owned(), value)));
         }
-        // Who removes the last field leaves an empty document, which gives way to any field.
+        // Removing the last field leaves an empty document, which yields to any field.
         siblings += [&one, &two].iter().filter(|document| **document == &json!({})).count();
         let actual = merged.fields().iter().map(|field| field.siblings().len()).sum::<usize>();
         assert_eq!(actual, siblings, "{first:?} {second:?}");
@@ -165,7 +165,7 @@ fn a_merge_patch_does_what_its_standard_says() {
     }
 }
 
-/// Fuzzing found it: the other shape went, and what was to stay went with it.
+/// Removing the other shape must not also remove the value that should stay.
 #[test]
 fn a_document_that_is_put_stays_where_another_shape_was_hidden() {
     let document = json!({"a": {"b": 1}, "c": 2});

@@ -1,11 +1,11 @@
-//! Stamps rise whatever the wall clock does, follow what was observed, and refuse the absurd.
+//! Timestamps increase whatever the wall clock does, follow observed timestamps, and ignore absurd ones.
 
 use polyarch_crdt::{Hlc, HlcClock, Observed};
 use proptest::prelude::*;
 
 use crate::support::cases;
 
-/// The greatest millisecond that a stamp can hold: the year 10889.
+/// The greatest millisecond that a timestamp can hold: the year 10889.
 const MILLIS_MAX: u64 = (1 << 48) - 1;
 
 #[derive(Debug, Clone)]
@@ -15,7 +15,7 @@ enum Event {
 }
 
 fn event() -> impl Strategy<Value = Event> {
-    // Mostly a few instants, so that they meet; sometimes any.
+    // Mostly a few instants, so that they collide; sometimes any.
     let millis = || prop_oneof![4 => 0..20_u64, 1 => 0..=MILLIS_MAX - 1];
     let counter = || prop_oneof![2 => 0..3_u16, 1 => Just(u16::MAX)];
     prop_oneof![

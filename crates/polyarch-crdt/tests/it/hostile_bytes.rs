@@ -1,6 +1,5 @@
-//! What clients, peers and disks may hand in: contexts, tokens, GTIDs and records, sound, altered
-//! or made up. Nothing panics, nothing is believed that was not issued, and no claim of a length
-//! makes the reader allocate for it.
+//! Tests with valid, altered and invented contexts, tokens, GTIDs and records, as clients, peers and disks can supply
+//! them. Nothing panics, nothing is accepted that was not issued, and no announced length causes an allocation.
 
 use polyarch_crdt::{
     AppliedSet, CausalContext, ClusterKey, ClusterKeys, ContextError, Dot, FieldPath, Origin, Record, SealedContext,
@@ -37,7 +36,7 @@ fn opened(bytes: &[u8], scope: &[&[u8]]) -> Result<CausalContext, ContextError> 
     SealedContext::from_bytes(bytes.to_vec()).open(&keys(&[key(1, 1)]), scope, DOTS_MAX)
 }
 
-/// A context as some reader of some history was given it.
+/// A context that a read returned in some history.
 fn context() -> impl Strategy<Value = CausalContext> {
     record().prop_map(|record| CausalContext::of(&record))
 }
@@ -62,7 +61,7 @@ fn scope() -> impl Strategy<Value = Vec<Vec<u8>>> {
     prop::collection::vec(prop::collection::vec(0..3_u8, 0..3), 0..4)
 }
 
-/// Bytes of no shape, and bytes that begin like something.
+/// Random bytes, and bytes with a valid prefix.
 fn bytes() -> impl Strategy<Value = Vec<u8>> {
     let any_bytes = prop::collection::vec(any::<u8>(), 0..120);
     let begun = (0..3_u8, prop::collection::vec(0..5_u8, 0..60)).prop_map(|(first, rest)| [vec![first], rest].concat());
@@ -221,7 +220,7 @@ fn check_gtid(text: &str) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-/// Whatever can be read can be judged, looked at and joined; what passes the judgement is canonical.
+/// Any decodable record can be validated, inspected and joined, and a valid one is canonical.
 fn check_hostile_record(bytes: &[u8]) -> Result<(), TestCaseError> {
     let Ok((record, rest)) = postcard::take_from_bytes::<Record>(bytes) else {
         return Ok(());
@@ -292,7 +291,7 @@ fn debug_output_shows_neither_a_secret_nor_a_sealed_context() {
 
 #[test]
 fn a_record_out_of_order_with_duplicates_or_empty_fields_is_not_valid() {
-    // Field: path, siblings (dot, stamp, value), absorb.
+    // Field: path, siblings (dot, timestamp, value), absorb.
     type Sibling = (Dot, u64, &'static [u8]);
     type Field = (&'static str, Vec<Sibling>, Vec<Dot>);
     let sibling = |server_id| (dot(server_id, 1), 0, b"v".as_slice());
@@ -307,7 +306,7 @@ fn a_record_out_of_order_with_duplicates_or_empty_fields_is_not_valid() {
         vec![("x", vec![], vec![dot(1, 1), dot(1, 1)])],
     ];
     for fields in &hostile {
-        // An empty field is refused while it is read already.
+        // An empty field is already rejected during decoding.
         let record = postcard::from_bytes::<Record>(&written(fields));
         assert!(record.is_err() || record.is_ok_and(|record| record.validate().is_err()), "{fields:?}");
     }

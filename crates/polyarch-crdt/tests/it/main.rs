@@ -1,4 +1,4 @@
-//! The laws of the algebra, from the outside: one binary, so that it is built once.
+//! Integration tests of the CRDT laws, in one binary so that they are built once.
 
 #[path = "../support/mod.rs"]
 mod support;

@@ -1,4 +1,4 @@
-//! The rules that ship are lawful, and those that people write first are not.
+//! The built-in rules pass the convergence check, and common naive rules fail it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -1,13 +1,13 @@
-//! The one-sentence oracle, "the register shows the writes that no applied write superseded",
-//! over arbitrary histories of several nodes.
+//! The one-sentence oracle, "the register contains the writes that no applied write superseded", over arbitrary
+//! histories of several nodes.
 //!
-//! Nodes write with current, stale, foreign or empty contexts, are fed causally, take checkpoints,
-//! crash and replay from the checkpoint over records of which each may be old or new, open a new
-//! epoch then, cut their logs, and fetch snapshots range by range while donor and receiver go on
-//! writing, which they join in one local step. After every step the node it touched must show what
-//! the oracle shows, and in the end all nodes must be equal and have nothing left to absorb.
+//! Nodes write with current, stale, foreign or empty contexts, replicate in causal order, take checkpoints and truncate
+//! their logs. They crash, replay from the checkpoint over records of which each can be old or new, and then open a new
+//! epoch. They fetch snapshots range by range while donor and receiver keep writing, and join them in one local step.
+//! After every step, the affected node must match the oracle. At the end, all nodes must be equal and have no absorb
+//! entries left.
 //!
-//! The second half leaves the rules out, one at a time: the oracle must notice each.
+//! The second half omits the rules one at a time, and the oracle must detect each omission.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -66,16 +66,16 @@ fn with_a_version_vector_for_the_exact_dots_a_write_removes_what_it_never_saw() 
     assert_the_oracle_notices(Rule::ExactDots);
 }
 
-/// A rule of the algebra that a run can leave out.
+/// A rule of the CRDT that a run can omit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Rule {
-    /// What is superseded before it arrives is remembered.
+    /// A dot that is superseded before it arrives is remembered.
     Absorb,
     /// An absorb entry outlives its dot's arrival until a checkpoint includes the dot.
     LazyAbsorb,
     /// Each field absorbs for itself.
     AbsorbPerField,
-    /// A join asks both sides' absorb entries, and keeps them.
+    /// A join checks both sides' absorb entries, and keeps them.
     AbsorbInJoin,
     /// The donor's log up to its applied-set at the last range is applied in the same step.
     OneStep,
@@ -99,7 +99,7 @@ fn assert_the_oracle_notices(rule: Rule) {
     }
 }
 
-/// What happens to a few nodes, as choices that any number answers: so it shrinks well.
+/// The steps of a few nodes. Every number is a valid choice, so a history shrinks well.
 #[derive(Debug, Clone)]
 struct History {
     nodes: usize,
@@ -121,7 +121,7 @@ enum Action {
     Read { node: usize, key: usize },
     /// One node sends another the next write set of some origin.
     Feed { from: usize, to: usize, origin: usize },
-    /// The state as it is becomes what a crash goes back to.
+    /// The current state becomes the one to which a crash returns.
     Checkpoint { node: usize },
     /// A prefix of the log, before the checkpoint, is removed.
     CutLog { node: usize, percent: usize },
@@ -141,13 +141,13 @@ struct Draft {
 
 #[derive(Debug, Clone)]
 enum Context {
-    /// None given: all that the node holds.
+    /// No context: the write replaces all values on the node.
     Current,
     /// Read some time ago, at this node or another.
     Kept(usize),
-    /// Read of whatever key.
+    /// A context that was read from any key.
     OfAnyKey(usize),
-    /// Of a client that was shown nothing.
+    /// The context of a client that has read nothing.
     Empty,
 }
 
@@ -187,7 +187,7 @@ fn draft() -> impl Strategy<Value = Draft> {
 }
 
 impl History {
-    /// Lives through the history, with all rules or without one.
+    /// Runs the history with all rules, or without one.
     fn run(&self, without: Option<Rule>) -> Result<(), String> {
         let mut world = World::new(self.nodes, without);
         for (number, step) in self.steps.iter().enumerate() {
@@ -221,7 +221,7 @@ impl World {
         }
     }
 
-    /// Performs an action and says which node it may have changed.
+    /// Performs an action and returns the node that it may have changed.
     fn act(&mut self, action: &Action) -> usize {
         match action {
             Action::Write { node, now_ms, drafts } => {
@@ -367,7 +367,7 @@ impl World {
         state.check(written).map_err(|what| format!("node {}: {what}", node + 1))
     }
 
-    /// Feeds until nothing moves, then snapshots for what was cut from all logs, until all are equal.
+    /// Runs feeds until there is no progress, then snapshots for write sets that no log has, until all nodes are equal.
     fn heal(&mut self) -> Result<(), String> {
         let count = self.nodes.len();
         let pairs: Vec<_> =
@@ -428,7 +428,7 @@ struct Node {
     state: State,
     log: Vec<Rc<WriteSet>>,
     saved: State,
-    /// Where in the log the checkpoint stands.
+    /// The checkpoint's position in the log.
     saved_at: usize,
     scan: Option<Scan>,
     /// For each receiver that scans this node, where the scan began.
@@ -467,7 +467,7 @@ impl Node {
         self.drop_void_absorb();
     }
 
-    /// Forgets what neither a crash nor a running scan can need: what the checkpoint *and* the
+    /// Drops the absorb entries that neither a crash nor a running scan can need: those that the checkpoint *and* the
     /// start of every scan include.
     fn drop_void_absorb(&mut self) {
         let floor = match self.without {

@@ -1,4 +1,4 @@
-//! What a record says that a change did: conflicts are counted by it, and digests follow it.
+//! Tests of the outcome that a record reports for a change. Conflict counts and digests depend on it.
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, Outcome, Record};

@@ -68,7 +68,7 @@ proptest! {
     }
 }
 
-/// The laws above would hold for little if the states that they are tried on were all alike.
+/// The laws above would prove little if the tested states were all alike.
 #[test]
 fn the_reachable_states_differ_absorb_and_conflict() {
     const TRIES: usize = 1_000;
@@ -133,7 +133,7 @@ fn one_field_history(origins: &[u32], supersedes: u32, puts: u32) -> Vec<WriteSe
         history.push(WriteSet {
             dot: dot(*origin, seq),
             hlc: polyarch_crdt::Hlc::new(1, number as u16),
-            // As little as there can be, so that as many orders as there can be are allowed.
+            // Use the fewest dependencies, so that the most orders are allowed.
             saw: polyarch_crdt::AppliedSet::new(),
             changes: vec![Change {
                 key: "a",
@@ -146,8 +146,8 @@ fn one_field_history(origins: &[u32], supersedes: u32, puts: u32) -> Vec<WriteSe
     history
 }
 
-/// Applies the history in every order that causality allows, with every state on the way held
-/// against the oracle, and says how many orders there were.
+/// Applies the history in every order that causality allows, checks every intermediate state against the oracle, and
+/// returns the number of orders.
 fn check_every_order(history: &[WriteSet]) -> Result<usize, String> {
     let mut in_order = State::default();
     history.iter().for_each(|w| in_order.apply(w));

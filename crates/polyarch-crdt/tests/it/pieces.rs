@@ -1,5 +1,4 @@
-//! Records cut into pieces and put together again, as a snapshot sends those that are too long for
-//! one message.
+//! Tests of splitting and reassembling records, as a snapshot does with those that are too long for one message.
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, Record};
@@ -8,7 +7,7 @@ use proptest::prelude::*;
 
 use crate::support::{FIELDS, KEYS, State, cases, dot, small_history};
 
-/// What one sibling or absorb entry takes beside its value and its field's path.
+/// The size of one sibling or absorb entry without its value and its field's path.
 const ITEM_BYTES: usize = 35;
 /// Absorb entries that stay together.
 const ABSORB_AT_ONCE: usize = 1_024;
@@ -41,7 +40,7 @@ fn postcard_bytes(record: &Record) -> usize {
     postcard::to_extend(record, Vec::new()).expect("a Vec takes all that is written").len()
 }
 
-/// What a piece takes for its only item, or the greatest bound that it has to keep to.
+/// The size of the largest single item, which a piece may have even if it exceeds the limit.
 fn greatest_item(piece: &Record) -> usize {
     let items = piece.fields().iter().map(|field| {
         let value = field.siblings().iter().map(|s| ITEM_BYTES + s.value.len()).max().unwrap_or(0);
@@ -84,14 +83,14 @@ proptest! {
         prop_assert!(postcard_bytes(&record) <= record.encoded_bytes() + lengths);
     }
 
-    /// A walk that broke off within a record goes on later with pieces of what the record is by then.
-    /// What was superseded between the two moments goes when the log in between is applied.
+    /// A scan that was interrupted within a record resumes with pieces of the record's later version. Applying the log
+    /// between the two moments removes the values that were superseded meanwhile.
     #[test]
     fn pieces_of_two_moments_and_the_write_sets_between_them_are_the_later_moment(
         history in small_history(2..=9), choices in vec(any::<u8>(), 0..=9), early in 0..9_usize,
         bytes_max in 0..120_usize, held in any::<prop::sample::Index>(), from in any::<prop::sample::Index>(),
     ) {
-        // No checkpoint forgets absorb entries on the way: the walk has pinned them.
+        // No checkpoint drops absorb entries meanwhile, because the scan has pinned them.
         let choices: Vec<u8> = choices.into_iter().filter(|choice| choice % 5 > 0).collect();
         let early = history.reach(&choices[..early.min(choices.len())]);
         let late = history.reach(&choices);
@@ -100,7 +99,7 @@ proptest! {
         for key in KEYS {
             let (before, after) = (early.record(key).pieces(bytes_max), late.record(key).pieces(bytes_max));
             let before = &before[..held.index(before.len() + 1)];
-            // All pieces of the later moment came, after some of the earlier one, and some came twice.
+            // All pieces of the later version arrive after some of the earlier one, and some arrive twice.
             let twice = &after[from.index(after.len())..];
             let record = united(before.iter().chain(&after).chain(twice));
             prop_assert_eq!(record.validate(), Ok(()));
@@ -143,7 +142,7 @@ fn many_absorb_entries_are_cut_too() {
     assert_eq!(united(&pieces), record);
 }
 
-/// One that saw a sibling superseded it between the two moments, and came before it elsewhere.
+/// A write superseded a sibling between the two moments, and arrived before that sibling on another node.
 #[test]
 fn what_one_piece_shows_and_another_absorbs_is_not_live() {
     let (path, value) = (FieldPath::opaque(), Bytes::from_static(b"v"));

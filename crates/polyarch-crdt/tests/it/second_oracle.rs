@@ -1,8 +1,8 @@
 //! `crdts::MVReg` as a second oracle, written by others from another paper.
 //!
-//! Where each writer is its own actor and reads before it writes, a version vector and exact dots
-//! say the same, and both registers must show the same values. Where two clients write through one
-//! server they do not: the last test shows what a version vector loses.
+//! Where each writer is its own actor and reads before it writes, a version vector and exact dots are equivalent, and
+//! both registers must have the same values. Where two clients write through one server they do not: the last test
+//! shows what a version vector loses.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ struct Replica {
     theirs: MVReg<u32, Origin>,
 }
 
-/// One write in both languages.
+/// One write in both representations.
 struct Write {
     ours: WriteSet,
     theirs: mvreg::Op<u32, Origin>,
@@ -96,7 +96,7 @@ proptest! {
     }
 }
 
-/// Two clients are shown one value and both write through the same server: neither saw the other's.
+/// Two clients read one value and both write through the same server: neither saw the other's.
 #[test]
 fn two_clients_of_one_server_with_the_same_context_lose_a_write_in_mvreg_and_none_here() {
     let server = Origin::new(1, 1);
@@ -108,7 +108,7 @@ fn two_clients_of_one_server_with_the_same_context_lose_a_write_in_mvreg_and_non
     theirs.apply(theirs.write(before, theirs.read_ctx().derive_add_ctx(server)));
     let (first_context, second_context) = (theirs.read_ctx(), theirs.read_ctx());
     theirs.apply(theirs.write(first_client, first_context.derive_add_ctx(server)));
-    // Derived from the second client's own context, its write gets the very clock of the first's.
+    // Derived from the second client's own context, its write gets the same clock as the first client's.
     let mut same_clock = theirs.clone();
     same_clock.apply(same_clock.write(second_client, second_context.derive_add_ctx(server)));
     assert_eq!(same_clock.read().val, [second_client], "the first client's write is lost");
@@ -117,7 +117,7 @@ fn two_clients_of_one_server_with_the_same_context_lose_a_write_in_mvreg_and_non
     theirs.apply(theirs.write(second_client, next_clock));
     assert_eq!(theirs.read().val, [second_client], "the first client's write is lost");
 
-    // Here: a context is the dots that were shown, and a write removes those and no others.
+    // Here: a context is the dots that were read, and a write removes those and no others.
     let mut ours = State::default();
     ours.apply(&write_set(&ours, server, vec![], before));
     let context = CausalContext::of(&ours.record("a"));
@@ -137,7 +137,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Performs a step on both registers and says which replica it touched.
+/// Performs a step on both registers and returns the affected replica.
 fn act(step: &Step, replicas: &mut [Replica; 3], written: &mut Vec<Write>) -> usize {
     match *step {
         Step::Write { replica } => {

@@ -1,11 +1,11 @@
-//! What `lww` and `mv` show of the same record.
+//! What `lww` and `mv` return for the same record.
 
 use polyarch_crdt::{CausalContext, Dot, FieldPath, Hlc, Sibling, lww, mv};
 use proptest::prelude::*;
 
 use crate::support::{Change, State, WriteSet, cases, dot, value};
 
-/// One server writes at an instant of its own clock, over what it names.
+/// One server writes at a time of its own clock, and supersedes the given dots.
 fn write(state: &mut State, at: Dot, hlc: Hlc, supersedes: &[Dot], put: Option<&'static [u8]>) {
     let change =
         Change { key: "a", field: "x", supersedes: supersedes.to_vec(), put: put.map(bytes::Bytes::from_static) };
@@ -37,7 +37,7 @@ proptest! {
     fn mv_shows_every_sibling_once_in_the_order_of_dots(siblings in siblings()) {
         let mut state = State::default();
         for sibling in &siblings {
-            // Each from an origin of its own, as its first.
+            // Each is the first write of its own origin.
             write(&mut state, Dot::new(sibling.dot.origin, 1), sibling.hlc, &[], Some(b"v"));
         }
         let record = state.record("a");

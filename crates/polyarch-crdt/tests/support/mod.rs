@@ -1,4 +1,4 @@
-//! What all tests of the algebra share: write sets, a node's state, and the oracle.
+//! Shared test support: write sets, a node's state, and the oracle.
 #![allow(dead_code, reason = "each test binary compiles all of this and uses its own part")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,12 +11,12 @@ use proptest::prelude::*;
 pub(crate) const KEYS: [&str; 3] = ["a", "b", "c"];
 pub(crate) const FIELDS: [&str; 2] = ["x", "y"];
 
-/// `default` cases a property, unless `PROPTEST_CASES` says otherwise.
+/// Runs `default` cases per property, unless `PROPTEST_CASES` is set.
 pub(crate) fn cases(default: u32) -> ProptestConfig {
     let asked = std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok());
     ProptestConfig {
         cases: asked.unwrap_or(default),
-        // Proptest prints the shrunken case; what it found becomes a test of its own.
+        // Proptest prints the shrunken case, which should be added as a separate test.
         failure_persistence: None,
         ..ProptestConfig::default()
     }
@@ -30,7 +30,7 @@ pub(crate) fn value(number: u32) -> Bytes {
     Bytes::copy_from_slice(&number.to_be_bytes())
 }
 
-/// A write set as nodes ship it: its dot and stamp, what its origin had applied, its changes.
+/// A write set as nodes send it: its dot, its timestamp, its origin's applied-set and its changes.
 #[derive(Debug, Clone)]
 pub(crate) struct WriteSet {
     pub(crate) dot: Dot,
@@ -55,10 +55,10 @@ impl WriteSet {
     }
 }
 
-/// What a reader is shown: the live values with their dots and stamps.
+/// The result of a read: the live values with their dots and timestamps.
 pub(crate) type Shown = BTreeMap<(&'static str, &'static str), BTreeMap<Dot, (Hlc, Bytes)>>;
 
-/// The one-sentence oracle: the register shows the writes that no applied write superseded.
+/// The one-sentence oracle: the register contains the writes that no applied write superseded.
 ///
 /// It knows nothing of records, absorb entries, orders of delivery or joins.
 pub(crate) fn oracle(applied: &[&WriteSet]) -> Shown {
@@ -117,7 +117,7 @@ impl State {
         self.records.get(key).cloned().unwrap_or_default()
     }
 
-    /// The dots that a reader of `key` is shown of `field`.
+    /// The dots of `field` that a read of `key` returns.
     pub(crate) fn dots(&self, key: &str, field: &str) -> Vec<Dot> {
         let path = FieldPath::from(field);
         let record = self.records.get(key);
@@ -152,7 +152,7 @@ impl State {
         shown
     }
 
-    /// Says how the state differs from the oracle over `written`, or breaks a record's own rules.
+    /// Describes how the state differs from the oracle over `written`, or violates a record's invariants.
     pub(crate) fn check<'a>(&self, written: impl Iterator<Item = &'a WriteSet>) -> Result<(), String> {
         let applied: Vec<_> = written.filter(|w| self.applied.includes(w.dot)).collect();
         let expected = oracle(&applied);
@@ -181,13 +181,13 @@ pub(crate) struct SmallHistory {
     pub(crate) write_sets: Vec<WriteSet>,
 }
 
-/// One write set of a [`SmallHistory`], in choices that any number answers.
+/// One write set of a [`SmallHistory`]. Every number is a valid choice.
 #[derive(Debug, Clone)]
 pub(crate) struct Draft {
     server: usize,
-    /// Whose writes the server has been fed before, if any.
+    /// The server whose writes this server has received before, if any.
     fed_by: Option<usize>,
-    /// Whose state the writer was shown: the server's own, or another's that may be ahead of it.
+    /// Whose state the writer read: the server's own, or another's that may be ahead of it.
     shown_by: usize,
     sees_nothing: bool,
     now_ms: u64,
@@ -235,7 +235,7 @@ impl SmallHistory {
             let seq = applied.seq(dot(draft.server as u32 + 1, 1).origin) + 1;
             let write_set = WriteSet {
                 dot: dot(draft.server as u32 + 1, seq),
-                // Skewed on purpose, but of one origin never the same twice.
+                // The clocks are skewed on purpose, but one origin never repeats a timestamp.
                 hlc: Hlc::new(draft.now_ms, number as u16),
                 saw: applied,
                 changes: changes.into_values().collect(),
@@ -246,9 +246,8 @@ impl SmallHistory {
         Self { write_sets }
     }
 
-    /// A state that a node may reach: of the write sets that causality allows next, `choices` says
-    /// which one comes, until the choices run out. Each node hears most from one server, and some
-    /// take checkpoints on the way.
+    /// A state that a node can reach. Each of `choices` selects one of the write sets that causality allows next. Each
+    /// node receives mostly from one server, and some take checkpoints in between.
     pub(crate) fn reach(&self, choices: &[u8]) -> State {
         let mut state = State::default();
         let nearest = choices.first().map_or(0, |choice| u32::from(choice % 3) + 1);
