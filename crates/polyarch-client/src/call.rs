@@ -253,7 +253,7 @@ impl Course<'_> {
     /// Moves to another node if the refusal is specific to this node. Any other refusal ends the call.
     async fn refused(&mut self, index: usize, link: &Arc<Link>, refusal: Refusal) -> Result<(), Error> {
         match refusal {
-            // Another node may be further, be the owner, or reach it.
+            // Another node may be more up to date, be the owner, or reach it.
             Refusal::Behind { .. } | Refusal::NotOwner { .. } | Refusal::OwnerUnreachable { .. } => {
                 self.take_detour(index, refusal)
             }

@@ -1,4 +1,4 @@
-//! The ledger of conflicts is gone through page by page, and a value that lost comes back from it.
+//! Tests of paging through the conflict ledger, and of restoring a value that lost.
 
 use bytes::Bytes;
 use polyarch_client::{
@@ -9,7 +9,7 @@ use polyarch_protocol::client::{Request, Response};
 
 use crate::support::{Cluster, Node, Stream, dot, in_time, record, seen, token, written};
 
-/// A conflict of two values, `v` and the number of the write, the second of which is left out.
+/// A conflict of two values, `v` and the number of the write, of which the second is omitted.
 fn conflict(first: u64) -> ConflictView {
     let value = Some((Hlc::new(first, 0), Bytes::from(format!("v{first}"))));
     let values =
@@ -33,7 +33,7 @@ fn page(first: u64, next: Option<&'static str>) -> Result<Response, Refusal> {
     Ok(Response::Conflicts(Box::new(page)))
 }
 
-/// Answers the question for one value.
+/// Responds to the request for one value.
 async fn tell_value(stream: &mut Stream, dot: Dot, value: Option<&'static str>) {
     let request = stream.next().await;
     let Request::ConflictValue(query) = &request.request else { panic!("{request:?}") };
@@ -42,7 +42,7 @@ async fn tell_value(stream: &mut Stream, dot: Dot, value: Option<&'static str>) 
     stream.answer(&request, Ok(Response::ConflictValue { known, token: token(&[]) })).await;
 }
 
-/// Answers the question who else there is.
+/// Responds to the request for the list of members.
 async fn tell_members(stream: &mut Stream, others: &[Node]) {
     let request = stream.next().await;
     assert_eq!(request.request, Request::Status);
@@ -78,7 +78,7 @@ async fn tell_members(stream: &mut Stream, others: &[Node]) {
     stream.answer(&request, Ok(Response::Status(Box::new(status)))).await;
 }
 
-/// Lets the key be read, and then this be put in the place of what was shown.
+/// Serves a read of the key, and expects a put of this value that replaces the read's values.
 async fn take_restored(stream: &mut Stream, value: &'static str) {
     let request = stream.next().await;
     stream.answer(&request, record(&["now"], &[])).await;
@@ -111,7 +111,7 @@ async fn a_value_of_any_page_is_written_anew_in_place_of_what_is_shown() {
             stream.answer(&request, page).await;
         }
         take_restored(&mut stream, "v6").await;
-        // What a page leaves out is asked for, and nothing else of it.
+        // Only the values that a page omits are requested.
         for value in [Some("left out"), None] {
             let request = stream.next().await;
             stream.answer(&request, page(5, None)).await;
@@ -140,7 +140,7 @@ async fn a_value_is_missing_only_if_nobody_has_it() {
         order: ConflictOrder::Newest,
         after: None,
     };
-    // What was taken for settled may turn out to be benign.
+    // A conflict that appeared to be resolved can turn out to be benign.
     let expected = [
         (Some("v6"), vec![], None),
         (Some("v6"), vec![ConflictState::Benign], Some(ConflictState::Benign)),
@@ -205,7 +205,7 @@ async fn what_a_node_lacks_is_asked_of_the_other_members_once_and_no_more_of_one
 async fn the_newest_are_those_of_the_whole_ledger_without_gaps() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
-    // By the limit: what is told, and whether there are more.
+    // For each limit: the returned conflicts, and whether there are more.
     let expected = [(2, vec![9, 8], true), (4, vec![9, 8, 7], true)];
     let calls = async {
         for (limit, times, has_more) in expected.clone() {
@@ -218,7 +218,7 @@ async fn the_newest_are_those_of_the_whole_ledger_without_gaps() {
     };
     let node = async {
         let mut stream = cluster.nodes[0].accept().await;
-        // The first page had no room for one that is older than 7, and may be newer than 6.
+        // The first page omitted a conflict that is older than 7 and may be newer than 6.
         let pages = [(None, [9, 7], true, Some("on")), (Some("on"), [8, 6], false, None)];
         for (after, times, has_more, next) in [pages, pages].concat() {
             let request = stream.next().await;

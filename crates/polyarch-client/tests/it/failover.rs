@@ -1,4 +1,4 @@
-//! From node to node: what is asked again, what never is, and what the caller is told.
+//! Tests of failover: which requests are retried, which never are, and the errors that the caller gets.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn get(client: &Client, key: &'static str) -> JoinHandle<Result<Option<polyarch_
     tokio::spawn(async move { client.get("k", key).await })
 }
 
-/// A socket that takes packets and never answers: what a node that is down looks like.
+/// A socket that receives packets and never responds, like a node that is down.
 async fn silent_node() -> (UdpSocket, NodeAddress) {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap().into();
@@ -143,7 +143,7 @@ async fn a_write_whose_answer_is_lost_is_not_sent_again_and_the_error_says_what_
     assert!(error.is_outcome_unknown() && error.is_unreachable());
     assert!(error.to_string().contains("write again with the context"), "{error}");
 
-    // The next call goes to the other node, and it is the first thing that node hears.
+    // The next call goes to the other node, and is the first request that node receives.
     let call = put(&client, "next");
     let mut stream = cluster.nodes[1].accept().await;
     let request = stream.next().await;
@@ -190,7 +190,7 @@ async fn a_read_without_an_answer_times_out_and_a_write_is_unknown() {
     assert!(matches!(read, Error::TimedOut { after, .. } if after == Duration::from_millis(300)), "{read}");
     assert!(matches!(&write, Error::OutcomeUnknown { cause, .. } if cause.contains("300ms")), "{write}");
 
-    // Late answers are read and dropped: the stream stays in step.
+    // Late responses are read and dropped, so the stream stays synchronized.
     for late in [a, b] {
         let result = if key_of(&late) == "a" { record(&["late"], &[]) } else { written(dot(1, 1)) };
         stream.answer(&late, result).await;
@@ -272,7 +272,7 @@ async fn credentials_that_cannot_be_used_are_named() {
     assert!(error.to_string().contains("nowhere.key"), "{error}");
     profile.nodes.clear();
     assert!(matches!(Client::connect(profile), Err(Error::Profile(_))));
-    // The fixture holds certificates of one authority only.
+    // The fixture holds certificates of one CA only.
     assert!(certs::create_ca(cluster.directory(), &"c".parse().unwrap(), &CertificateOptions::default()).is_err());
 }
 

@@ -1,4 +1,4 @@
-//! One stream, many callers: order, batches, bounds, and callers that go away.
+//! Tests of many callers on one stream: order, batches, limits and cancellation.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ async fn calls_are_sent_in_the_order_they_were_made_and_each_gets_its_own_answer
     let cluster = Cluster::of(1);
     let client = cluster.client();
     let calls = async {
-        // The first connects; the others then go out in order.
+        // The first call connects, and the others are then sent in order.
         client.put("k", "0", "v").await.unwrap();
         let (written, read, deleted) =
             tokio::join!(client.put("k", "1", "v"), client.get("k", "2"), client.delete("k", "3"));
@@ -59,7 +59,7 @@ async fn many_tasks_share_one_stream_and_no_answer_is_mixed_up() {
             let key = key_of(&request);
             stream.answer(&request, record(&[&key], &[])).await;
         }
-        // Nothing else came, and there was no second connection.
+        // Nothing else arrived, and there was no second connection.
         drop(cluster);
         stream
     });

@@ -1,4 +1,4 @@
-//! What a session has seen travels with every request; scans go page by page.
+//! Tests of session tokens, which every request carries, and of paged scans.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ async fn every_request_carries_what_the_answers_before_it_imply() {
         session.batch().put("k", "b", "v").delete("k", "c").commit().await.unwrap();
         assert_eq!(seen(&session.token()), [dot(1, 9)], "a write depends on all that was seen before it");
         client.get("k", "outside").await.unwrap();
-        // Another process goes on from the token's bytes.
+        // Another process resumes the session from the token's bytes.
         client.resume(&session.token()).unwrap().get("k", "a").await.unwrap();
     };
     let node = async {

@@ -1,4 +1,4 @@
-//! Fake nodes over the real transport: each test scripts, in its own order, what a node hears and says.
+//! Fake nodes over the real transport. Each test scripts the requests that a node receives and its responses.
 
 // Each test binary uses its own part.
 #![allow(dead_code)]
@@ -19,10 +19,10 @@ use polyarch_transport::certs::{self, CertificateOptions};
 use polyarch_transport::{CloseCode, Connection, Credentials, Endpoint, FrameReader, FrameWriter, TransportConfig};
 use tokio::time::timeout;
 
-/// Longer than anything here takes; to fail rather than hang.
+/// A timeout that only a hang reaches.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// An authority, the certificates it issued, and the fake nodes that use them.
+/// A CA, the certificates it issued, and the fake nodes that use them.
 pub(crate) struct Cluster {
     directory: tempfile::TempDir,
     pub(crate) nodes: Vec<Node>,
@@ -30,11 +30,11 @@ pub(crate) struct Cluster {
 
 pub(crate) struct Node {
     endpoint: Endpoint,
-    /// So that a stream whose script is over does not take what was answered on it along.
+    /// Keeps connections open, so that the end of a script does not discard responses in transit.
     accepted: Mutex<Vec<Connection>>,
 }
 
-/// A client's stream, as the node has it.
+/// The node's end of a client's stream.
 pub(crate) struct Stream {
     pub(crate) connection: Connection,
     writer: FrameWriter,
@@ -132,7 +132,7 @@ impl Stream {
         (self.writer, self.reader)
     }
 
-    /// What a crash of the node looks like, but at once.
+    /// Simulates a crash of the node, without the delay of a timeout.
     pub(crate) fn crash(self) {
         self.connection.close(CloseCode::new(9), "crashed");
     }
