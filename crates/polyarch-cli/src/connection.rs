@@ -71,7 +71,7 @@ impl ReadArguments {
 }
 
 impl ConnectionArguments {
-    /// Does `work` with a client.
+    /// Runs `work` with a client.
     pub(crate) fn run(self, work: impl AsyncFnOnce(&Connection) -> Result<(), Failure>) -> Result<(), Failure> {
         let (profile, is_picked) = (self.profile()?, self.node.is_some());
         // One thread: a command waits for nodes far more than it computes.

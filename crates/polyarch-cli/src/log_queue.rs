@@ -15,7 +15,7 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 const BARRIER: &[u8] = b"\0";
 
 static QUEUE: OnceLock<NonBlocking> = OnceLock::new();
-/// Whoever waits for a barrier.
+/// The threads that wait for a barrier.
 static WAITERS: std::sync::Mutex<Vec<mpsc::Sender<()>>> = std::sync::Mutex::new(Vec::new());
 
 /// The queue's writer. The first call starts the thread that empties it.

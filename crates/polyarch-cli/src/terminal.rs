@@ -124,7 +124,7 @@ impl From<&OsStr> for Place {
 }
 
 impl Place {
-    /// Opens it to be read, with its size where it has one.
+    /// Opens it for reading, and returns its size if it has one.
     pub(crate) fn open(&self) -> Result<(Box<dyn BufRead + Send>, Option<u64>), Failure> {
         match self {
             Self::Standard => Ok((Box::new(BufReader::new(io::stdin())), None)),
@@ -137,7 +137,7 @@ impl Place {
         }
     }
 
-    /// What to call it in a message.
+    /// Its name in messages.
     pub(crate) fn name(&self) -> String {
         match self {
             Self::Standard => "standard input".to_owned(),
@@ -306,7 +306,7 @@ pub(crate) fn columns() -> Option<usize> {
     terminal_size::terminal_size_of(io::stdout()).map(|(width, _)| usize::from(width.0))
 }
 
-/// As in RFC 3339, with all three digits of the milliseconds: one column.
+/// As in RFC 3339, with all three digits of the milliseconds: a fixed width.
 const TIME: &Iso8601<MILLISECONDS> = &Iso8601;
 const MILLISECONDS: EncodedConfig =
     Config::DEFAULT.set_time_precision(TimePrecision::Second { decimal_digits: NonZero::new(3) }).encode();

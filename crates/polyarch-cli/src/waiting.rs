@@ -1,4 +1,4 @@
-//! Waiting for what nodes are about to come to.
+//! Polling until nodes reach a state.
 
 use std::time::{Duration, Instant};
 
@@ -7,11 +7,11 @@ use tokio::time::sleep;
 
 use crate::failure::Failure;
 
-/// How often is asked; the slower one after a second.
+/// The polling intervals. The slower one applies after a second.
 const GLANCE: Duration = Duration::from_millis(5);
 const SLOW_GLANCE: Duration = Duration::from_millis(50);
 
-/// Asks again and again until it is so; `false` when it was not so within the time.
+/// Polls until the condition holds. Returns `false` after the timeout.
 pub(crate) async fn wait_until(
     at_most: Duration,
     mut is_so: impl AsyncFnMut() -> Result<bool, Failure>,
@@ -27,7 +27,7 @@ pub(crate) async fn wait_until(
     Ok(true)
 }
 
-/// Waits until nodes have applied and synced the same, and returns how each then is.
+/// Waits until nodes have applied and synced the same write sets, and returns their statuses.
 pub(crate) async fn wait_until_equal(
     at_most: Duration,
     mut statuses: impl AsyncFnMut() -> Result<Vec<StatusView>, Failure>,
@@ -35,7 +35,7 @@ pub(crate) async fn wait_until_equal(
     let mut last = Vec::new();
     let is_equal = wait_until(at_most, async || {
         last = statuses().await?;
-        // A node that has more than it has synced does not say so, but has no digest.
+        // A node with unsynced writes does not report them, but it reports no digest.
         let is_all_synced = last.iter().all(|status| !status.digest.is_empty());
         Ok(is_all_synced && last.windows(2).all(|pair| pair[0].applied == pair[1].applied))
     });

@@ -1,4 +1,4 @@
-//! Nodes that come: one that was away, and one that is new. How long until they have what the others have.
+//! Benchmarks of the time that a restarted node or a new node takes to catch up.
 
 use std::time::Instant;
 
@@ -9,10 +9,10 @@ use super::plan::{Missed, Point};
 use super::progress::Progress;
 use crate::failure::Failure;
 
-/// Clients that write what the node misses.
+/// The number of clients that make the writes which the node misses.
 const WRITERS: u32 = 64;
 
-/// Stops or kills a node, lets the others take writes, and starts it again.
+/// Stops or kills a node, lets the others accept writes, and starts it again.
 pub(super) async fn catch_up(cluster: &mut Cluster, missed: &Missed) -> Result<ReturnFigures, Failure> {
     cluster.settle().await?;
     match missed.kill {
@@ -23,7 +23,7 @@ pub(super) async fn catch_up(cluster: &mut Cluster, missed: &Missed) -> Result<R
     let writers = Clients::connect(cluster, &point)?;
     writers.run(cluster).await?;
     writers.close().await;
-    // What the others owe each other is not for the one that returns to wait for.
+    // The returning node must not wait for replication among the other nodes.
     cluster.settle().await?;
     let begun = Instant::now();
     cluster.regain_last().await?;
@@ -31,7 +31,7 @@ pub(super) async fn catch_up(cluster: &mut Cluster, missed: &Missed) -> Result<R
     Ok(ReturnFigures { killed: missed.kill, records: missed.records, arrival })
 }
 
-/// Lets a new node join, which finds so many records.
+/// Adds a new node to a cluster that has this many records.
 pub(super) async fn bootstrap(cluster: &mut Cluster, records: u64) -> Result<ArrivalFigures, Failure> {
     cluster.settle().await?;
     let begun = Instant::now();
@@ -39,13 +39,13 @@ pub(super) async fn bootstrap(cluster: &mut Cluster, records: u64) -> Result<Arr
     arrived(cluster, records, begun).await
 }
 
-/// The last node has just begun to listen.
+/// Measures the catch-up of the last node, which has just begun to listen.
 async fn arrived(cluster: &Cluster, lacked: u64, begun: Instant) -> Result<ArrivalFigures, Failure> {
     let (listening, progress) = (begun.elapsed(), Progress::waiting("catching up"));
     cluster.wait_until_equal().await?;
     let equal = begun.elapsed();
     drop(progress);
-    // Its checkpoints are a part of what it costs, and of what there is on the disk then.
+    // The node's checkpoints count towards its CPU time and its disk use.
     cluster.settle().await?;
     Ok(ArrivalFigures::of(lacked, listening, equal, &cluster.sample(&[]).await?))
 }

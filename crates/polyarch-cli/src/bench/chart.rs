@@ -1,7 +1,7 @@
-//! Loads as a picture, an SVG: what each costs, and how fast it is.
+//! An SVG chart of the CPU cost and the throughput of each load.
 //!
-//! It has no background, and colours that can be read on white and on black: a page that shows an image does not always
-//! tell it which of the two it has.
+//! The chart has no background, and its colours are readable on white and on black, because an embedded image cannot
+//! always detect the page's colour scheme.
 
 use std::fmt;
 
@@ -9,26 +9,26 @@ use super::figures::LoadFigures;
 use super::report::{grouped, or_unknown, rate};
 
 const WIDTH: u32 = 760;
-/// Above the bars, for the headings.
+/// The height of the headings above the bars.
 const HEAD: u32 = 34;
-/// From one load to the next.
+/// The height of one load's row.
 const ROW: u32 = 28;
 const BAR: u32 = 16;
-/// The longest bar. Its figure stands behind it.
+/// The length of the longest bar. Its value is printed after it.
 const BAR_MAX: f64 = 210.0;
 const TEXT: &str = "#768390";
 
-/// The figures that are drawn, a row of bars for each load.
+/// The results to draw, with one row of bars for each load.
 pub(super) struct Chart<'a>(pub(super) &'a [LoadFigures]);
 
-/// One figure of all loads.
+/// One measurement of all loads.
 struct Column {
     heading: &'static str,
     left: u32,
     colour: &'static str,
     /// `None` has no bar.
     figures: Vec<Option<f64>>,
-    /// As they are to be read.
+    /// The formatted values.
     texts: Vec<String>,
 }
 
@@ -103,7 +103,7 @@ impl Column {
     }
 }
 
-/// Where the text of a row stands.
+/// The baseline of a row's text.
 fn baseline(row: usize) -> u32 {
     HEAD + ROW * row as u32 + 15
 }
@@ -123,7 +123,7 @@ mod tests {
         }
     }
 
-    /// Elements in the order in which they begin, each with its attributes; fails where one does not end.
+    /// The elements in document order, each with its attributes. Fails if one is not closed.
     fn elements(svg: &str) -> Vec<&str> {
         let (mut open, mut all) = (Vec::new(), Vec::new());
         for part in svg.split('<').skip(1) {

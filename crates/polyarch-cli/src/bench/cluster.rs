@@ -1,4 +1,4 @@
-//! The cluster that is measured: nodes started for the occasion, or one that runs already.
+//! The cluster under test: nodes that the benchmark starts, or a cluster that is already running.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -18,9 +18,9 @@ use crate::failure::Failure;
 use crate::local_cluster::{LocalCluster, united};
 use crate::waiting::{wait_until, wait_until_equal};
 
-/// Where the load goes.
+/// The keyspace of most workloads.
 pub(super) const KEYSPACE: &str = "bench";
-/// Where it goes if concurrent values are to be kept.
+/// The keyspace of the workload that keeps concurrent values.
 pub(super) const MV_KEYSPACE: &str = "bench-mv";
 
 /// The keyspace of the certified workload.
@@ -28,26 +28,26 @@ pub(super) const CERTIFIED_KEYSPACE: &str = "bench-certified";
 
 const KEYSPACES: [(&str, KeyspaceKind); 2] = [(KEYSPACE, KeyspaceKind::Lww), (MV_KEYSPACE, KeyspaceKind::Mv)];
 
-/// Log between two checkpoints of a sustained run, so that there are several.
+/// The log growth between two checkpoints of a sustained run, chosen so that the run has several.
 const SUSTAINED_CHECKPOINT_LOG_MIB: u64 = 32;
 
 /// How long nodes may take to find each other.
 const READY_MAX: Duration = Duration::from_secs(60);
 
-/// How long the nodes may take to become equal after the last answer.
+/// How long the nodes may take to converge after the last response.
 const EQUAL_MAX: Duration = Duration::from_secs(300);
 
-/// Nodes that together use less CPU time than this within a glance are done with checkpoints and the like.
+/// Nodes that together use less CPU time than this in one sampling interval have finished their background work.
 const BUSY: Duration = Duration::from_millis(50);
 const BUSY_GLANCE: Duration = Duration::from_millis(500);
 
-/// Nodes that are still busy after so long are measured as they are: others may use them too.
+/// Nodes that are still busy after this long are measured anyway, because other clients may be using them.
 const BUSY_MAX: Duration = Duration::from_secs(120);
 
-/// How long a node that was started here may take to answer. A stall is to be measured, not to end the run.
+/// The request timeout for nodes that the benchmark started. A stall should be measured instead of ending the run.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 
-/// The nodes that are measured. Those that were started for it end with it.
+/// The nodes under test. Those that the benchmark started stop with it.
 pub(super) struct Cluster {
     nodes: Vec<MeasuredNode>,
     profile: Profile,
@@ -55,14 +55,14 @@ pub(super) struct Cluster {
     started: Option<Started>,
 }
 
-/// Processes, and the directory that goes after them.
+/// The node processes, and their directory, which is removed after they have stopped.
 struct Started {
     cluster: LocalCluster,
     directory: TempDir,
     topology: Topology,
 }
 
-/// A node, and a connection for questions beside the load.
+/// A node, and a connection for status requests that is separate from the load.
 pub(super) struct MeasuredNode {
     pub(super) address: NodeAddress,
     probe: Client,
@@ -79,21 +79,21 @@ pub(super) struct Settings {
     pub(super) file_system: Option<String>,
     pub(super) checkpoint_log_mib: Option<u64>,
     pub(super) memtable_mib: Option<u64>,
-    /// What else was set, as their configuration has it.
+    /// The other settings, as in the nodes' configuration.
     pub(super) set: Table,
 }
 
-/// What nodes and clients had come to at a moment.
+/// The counters of nodes and clients at one moment.
 pub(super) struct Sample {
     pub(super) nodes: Vec<NodeSample>,
     pub(super) client_cpu: Option<Duration>,
-    /// Sent and received by clients of the nodes, those that ask questions included.
+    /// The bytes that clients sent and received, including those of status requests.
     pub(super) client_bytes: u64,
-    /// Where all that is measured goes over the loopback device.
+    /// Present only if all measured traffic uses the loopback device.
     pub(super) loopback_bytes: Option<u64>,
 }
 
-/// What a node and its process had come to.
+/// The counters of a node and its process.
 pub(super) struct NodeSample {
     pub(super) status: StatusView,
     pub(super) cpu: Option<Duration>,
@@ -114,7 +114,7 @@ impl Settings {
         }
     }
 
-    /// What a node's configuration has besides.
+    /// The additional settings of a node's configuration.
     fn to_toml(&self) -> Table {
         let mib = |mib: Option<u64>| mib.map(|mib| Value::Integer(mib as i64));
         let storage = [
@@ -128,7 +128,7 @@ impl Settings {
 }
 
 impl Cluster {
-    /// Starts nodes on this machine with the program's own commands, and prepares those that are to join later.
+    /// Starts nodes on this machine with this binary's own commands, and prepares those that are to join later.
     pub(super) async fn start(arguments: &StartedCluster, plan: &[Step]) -> Result<Self, Failure> {
         let _progress = Progress::waiting("starting");
         let mut directory = tempfile::Builder::new();
@@ -149,7 +149,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Measures nodes that run already.
+    /// Measures nodes that are already running.
     pub(super) fn running(profile: Profile, pids: &[u32]) -> Result<Self, Failure> {
         if !pids.is_empty() && pids.len() != profile.nodes.len() {
             return Err(Failure::usage(format_args!(
@@ -166,19 +166,19 @@ impl Cluster {
         Ok(Self { nodes, profile, settings: Settings::default(), started: None })
     }
 
-    /// Starts one more node: the first founds the cluster, others join it.
+    /// Starts one more node: the first initializes the cluster, and the others join it.
     pub(super) async fn grow(&mut self) -> Result<(), Failure> {
         self.local().grow().await?;
         self.measure_last()
     }
 
-    /// Ends the last node in order. It counts for nothing until it is back.
+    /// Stops the last node gracefully. It is excluded from measurements until it restarts.
     pub(super) async fn stop_last(&mut self) {
         self.forget_last().await;
         self.local().stop_last().await;
     }
 
-    /// Kills the last node. It counts for nothing until it is back.
+    /// Kills the last node. It is excluded from measurements until it restarts.
     pub(super) async fn kill_last(&mut self) {
         self.forget_last().await;
         self.local().kill_last().await;
@@ -190,7 +190,7 @@ impl Cluster {
         }
     }
 
-    /// Starts it again.
+    /// Restarts the last node.
     pub(super) async fn regain_last(&mut self) -> Result<(), Failure> {
         self.local().serve_last().await?;
         self.measure_last()
@@ -201,7 +201,7 @@ impl Cluster {
         &mut started.cluster
     }
 
-    /// Counts the node that was started last among those that are measured.
+    /// Adds the node that was started last to the measured nodes.
     fn measure_last(&mut self) -> Result<(), Failure> {
         let Some(Started { cluster, directory, .. }) = &self.started else { return Ok(()) };
         if let Some(node) = cluster.nodes().last() {
@@ -223,7 +223,7 @@ impl Cluster {
         &self.settings
     }
 
-    /// Whether nothing that is synced gets anywhere.
+    /// Whether the data is on an in-memory file system, where syncs write nothing to disk.
     pub(super) fn is_in_memory(&self) -> bool {
         matches!(self.settings.file_system.as_deref(), Some("tmpfs" | "ramfs"))
     }
@@ -233,7 +233,7 @@ impl Cluster {
         connect(&self.profile, address)
     }
 
-    /// Ends the connections for questions; the next question opens new ones.
+    /// Closes the status connections. The next request opens new ones.
     pub(super) async fn hang_up(&mut self) -> Result<(), Failure> {
         for node in &mut self.nodes {
             node.probe.close().await;
@@ -274,12 +274,13 @@ impl Cluster {
         self.nodes.iter().map(|node| node.pid.and_then(process::cpu)).collect()
     }
 
-    /// What the loopback device has carried, if that is where the nodes talk.
+    /// The bytes that the loopback device has carried, if the nodes use it.
     pub(super) fn loopback_bytes(&self) -> Option<u64> {
         self.started.as_ref().and_then(|_| process::loopback_bytes())
     }
 
-    /// Waits until all nodes have applied the same, and looks whether they hold the same. Nobody may write meanwhile.
+    /// Waits until all nodes have applied the same write sets, and checks that their digests are equal. There must be
+    /// no concurrent writes.
     pub(super) async fn wait_until_equal(&self) -> Result<(), Failure> {
         let statuses = wait_until_equal(EQUAL_MAX, async || self.statuses().await).await?;
         match statuses.windows(2).all(|pair| pair[0].digest == pair[1].digest) {
@@ -291,7 +292,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until all nodes are equal, and done with what came after that.
+    /// Waits until all nodes have converged and finished their background work.
     pub(super) async fn settle(&self) -> Result<(), Failure> {
         let _progress = Progress::waiting("settling");
         self.wait_until_equal().await?;
@@ -308,7 +309,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends what was started.
+    /// Stops the nodes that the benchmark started.
     pub(super) async fn stop(self) {
         for node in &self.nodes {
             node.probe.close().await;
@@ -319,12 +320,12 @@ impl Cluster {
         }
     }
 
-    /// Sees to it that every node can be written to, and that nodes that were started here have the links they should.
+    /// Ensures that every node accepts writes, and that nodes which the benchmark started have their planned links.
     pub(super) async fn prepare(&self) -> Result<(), Failure> {
         for (name, kind) in KEYSPACES {
             match self.nodes[0].probe.create_keyspace(name, kind).await {
                 Ok(_) => {}
-                // One that is there is used as it is.
+                // An existing keyspace is used as it is.
                 Err(error) if matches!(error.refusal(), Some(Refusal::KeyspaceExists(_))) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -377,8 +378,7 @@ impl Cluster {
 }
 
 impl Started {
-    /// Whether a node reaches all others, and has just the links that the topology wants: as long as there are more, they
-    /// are used.
+    /// Whether a node reaches all others and has exactly the links of the topology. Any extra links would be used.
     fn is_linked(&self, status: &StatusView) -> bool {
         let knows_all = status.peers.len() + 1 == self.cluster.nodes().len() && status.topology == self.topology;
         knows_all && status.peers.iter().all(|peer| peer.reachable && peer.linked == peer.planned)
@@ -398,7 +398,7 @@ impl MeasuredNode {
 }
 
 fn connect(profile: &Profile, address: &NodeAddress) -> Result<Client, Failure> {
-    // One node, so that no other answers in its place.
+    // The client has only one node, so that it never fails over.
     let profile = Profile { nodes: vec![address.clone()], ..profile.clone() };
     Ok(Client::connect(profile)?)
 }

@@ -1,4 +1,4 @@
-//! Which keys and values clients come up with. The same for the same seed, so that runs compare.
+//! Generation of keys and values. It is deterministic for a seed, so that runs are comparable.
 
 use std::collections::BTreeSet;
 
@@ -6,20 +6,20 @@ use bytes::Bytes;
 
 use super::plan::{Distribution, Records};
 
-/// Values are cut from so many random bytes, each elsewhere.
+/// Values are slices of this many random bytes, at random offsets.
 const RANDOM_BYTES: usize = 1 << 20;
 
-/// The keys and values of one client.
+/// The generator of one client's keys and values.
 pub(super) struct Draw {
     random: Random,
-    /// `None` where all keys are alike.
+    /// `None` for a uniform distribution.
     zipf: Option<Zipf>,
     records: Records,
     values: Bytes,
 }
 
 impl Draw {
-    /// `values` are of [`random_bytes`], which all clients share.
+    /// `values` comes from [`random_bytes`], which all clients share.
     pub(super) fn new(records: Records, values: Bytes, seed: u64) -> Self {
         let zipf = (records.distribution == Distribution::Zipfian).then(|| Zipf::of(records.keys));
         Self { random: Random(seed), zipf, records, values }
@@ -30,12 +30,12 @@ impl Draw {
         self.key_at(index)
     }
 
-    /// So many different keys.
+    /// Generates `count` distinct keys.
     pub(super) fn keys(&mut self, count: u64) -> Vec<String> {
         let mut indices = BTreeSet::new();
         while (indices.len() as u64) < count {
             let mut index = self.index();
-            // Of few keys, or popular ones, the same would be drawn again and again.
+            // With few keys or a skewed distribution, sampling again would keep returning the same keys.
             while !indices.insert(index) {
                 index = (index + 1) % self.records.keys;
             }
@@ -47,7 +47,7 @@ impl Draw {
         format!("k{index:0width$}", width = self.records.sizes.key_bytes as usize - 1)
     }
 
-    /// Shares the random bytes: nothing is copied here that a node would be waited for.
+    /// The value shares the random bytes, so that no copy adds to the measured latency.
     pub(super) fn value(&mut self) -> Bytes {
         let from = self.random.below(RANDOM_BYTES as u64) as usize;
         self.values.slice(from..from + self.records.sizes.value_bytes as usize)
@@ -65,27 +65,28 @@ impl Draw {
     }
 }
 
-/// As long as the place where the last value may begin, and the longest value besides.
+/// The buffer is long enough for the longest value at the last offset.
 pub(super) fn random_bytes() -> Bytes {
     let mut random = Random(0);
     let words = RANDOM_BYTES / 4;
     (0..words).flat_map(|_| random.next().to_le_bytes()).collect()
 }
 
-/// Puts popular keys far from each other, as they are where nobody sorts keys by how popular they are. Each rank has a
-/// key of its own: the factor is prime and greater than any number of keys.
+/// Scatters popular keys over the key space, because real keys are not sorted by popularity. Each rank has its own key,
+/// since the factor is prime and greater than any number of keys.
 fn apart(rank: u64, keys: u64) -> u64 {
     rank * 2_147_483_647 % keys
 }
 
-/// Ranks from 0 on, of which the n-th comes up as often as `n` to the power of -[`SKEW`].
+/// A distribution of ranks from 0 on, in which the frequency of the n-th is proportional to `n` to the power of
+/// -[`SKEW`].
 ///
-/// By rejection (Devroye, *Non-Uniform Random Variate Generation*, 1986, II.3): a place is drawn under a curve that can
-/// be inverted and lies above the steps that the ranks are, and counts as often as the step there is as high as the
-/// curve. A table of all ranks would be as long as there are keys.
+/// It uses rejection sampling (Devroye, *Non-Uniform Random Variate Generation*, 1986, II.3). A point is sampled under
+/// an invertible curve that bounds the ranks' step function from above, and is accepted with the ratio of the step's
+/// height to the curve's. A table of all ranks would need one entry per key.
 struct Zipf {
     keys: u64,
-    /// Under the curve: 1 up to 1, and `x` to the power of -[`SKEW`] from there on.
+    /// The area under the curve, which is 1 up to 1, and `x` to the power of -[`SKEW`] from there on.
     area: f64,
 }
 
@@ -110,14 +111,14 @@ impl Zipf {
             };
             let step = (place.floor() + 1.0).powf(-SKEW);
             if random.fraction() * height < step {
-                // Rounded, the last place may be one too far.
+                // Rounding can give a rank that is one too large.
                 return (place as u64).min(self.keys - 1);
             }
         }
     }
 }
 
-/// SplitMix64 (Steele, Lea, Flood 2014): even enough to choose keys by, and a seed makes it repeat.
+/// SplitMix64 (Steele, Lea, Flood 2014). It is uniform enough to choose keys, and is reproducible from a seed.
 struct Random(u64);
 
 impl Random {
@@ -128,7 +129,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// Less than `bound`; uneven by 2^-64 times the bound.
+    /// A number below `bound`. The bias is 2^-64 times the bound.
     fn below(&mut self, bound: u64) -> u64 {
         ((u128::from(self.next()) * u128::from(bound)) >> 64) as u64
     }

@@ -1,4 +1,4 @@
-//! What was measured. `--json` prints it as it is here; `docs/benchmarks.md` says what each figure means.
+//! The results of a benchmark. `--json` prints these structures, and `docs/benchmarks.md` defines each value.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -10,7 +10,7 @@ use super::cluster::{Cluster, NodeSample, Sample, Settings};
 use super::load::Outcome;
 use super::plan::{Point, name_of};
 
-/// All that a command has measured.
+/// All results of one command.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     version: &'static str,
@@ -30,7 +30,7 @@ pub(super) struct ClusterFigures {
     pub(super) settings: Settings,
 }
 
-/// What one load came to.
+/// The results of one load.
 #[derive(Debug, Serialize)]
 pub(super) struct LoadFigures {
     pub(super) workload: String,
@@ -62,7 +62,7 @@ pub(super) struct LatencyFigures {
     pub(super) max: f64,
 }
 
-/// One of each node, their sum where all are known, and besides that of the clients.
+/// The CPU use of each node, their sum if all are known, and that of the clients.
 #[derive(Debug, Serialize)]
 pub(super) struct CpuFigures {
     pub(super) nodes: Vec<Option<f64>>,
@@ -70,7 +70,7 @@ pub(super) struct CpuFigures {
     pub(super) client: Option<f64>,
 }
 
-/// What links and clients' connections say that they carried, and what the kernel says of the device that carried both.
+/// The bytes that links and client connections report, and the kernel's count for the device that carried both.
 #[derive(Debug, Serialize)]
 pub(super) struct TrafficFigures {
     links: u64,
@@ -89,7 +89,7 @@ pub(super) struct NodeFigures {
     pub(super) conflicts: u64,
 }
 
-/// What a node takes of its machine. The state is a part of what is on the disk.
+/// A node's memory and disk use. The disk use includes the state store.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub(super) struct Footprint {
     pub(super) server_id: u32,
@@ -98,7 +98,7 @@ pub(super) struct Footprint {
     pub(super) state_bytes: Option<u64>,
 }
 
-/// How long until writes could be read everywhere, from their start and from their acknowledgement on.
+/// The time until writes were readable on every node, from their start and from their acknowledgement.
 #[derive(Debug, Serialize)]
 pub(super) struct LagFigures {
     pub(super) probes: u64,
@@ -108,11 +108,11 @@ pub(super) struct LagFigures {
     pub(super) acked_to_visible_ms: LatencyFigures,
 }
 
-/// How a node came to have what the others have. What it received and used counts from its start on.
+/// The results of a node's catch-up. Its traffic and CPU time count from its start.
 #[derive(Debug, Serialize)]
 pub(super) struct ArrivalFigures {
     pub(super) server_id: u32,
-    /// Writes or records.
+    /// The number of missing writes or records.
     pub(super) lacked: u64,
     pub(super) listening_seconds: f64,
     pub(super) equal_seconds: f64,
@@ -122,10 +122,10 @@ pub(super) struct ArrivalFigures {
     pub(super) nodes: Vec<Footprint>,
 }
 
-/// How soon a node was back.
+/// The results of a node's restart.
 #[derive(Debug, Serialize)]
 pub(super) struct ReturnFigures {
-    /// Whether it was killed, or stopped in order.
+    /// Whether the node was killed instead of stopped gracefully.
     pub(super) killed: bool,
     /// Records that all nodes held before.
     pub(super) records: u64,
@@ -133,7 +133,7 @@ pub(super) struct ReturnFigures {
     pub(super) arrival: ArrivalFigures,
 }
 
-/// What nodes take that have nothing to do.
+/// The resource use of idle nodes.
 #[derive(Debug, Serialize)]
 pub(super) struct IdleFigures {
     pub(super) seconds: f64,
@@ -192,7 +192,7 @@ impl LoadFigures {
 }
 
 impl LatencyFigures {
-    /// Of a histogram of nanoseconds.
+    /// The percentiles of a histogram of nanoseconds.
     pub(super) fn of(latencies: &Histogram<u64>) -> Self {
         let ms = |ns: u64| ns as f64 / 1e6;
         let at = |quantile| ms(latencies.value_at_quantile(quantile));
@@ -226,7 +226,7 @@ impl TrafficFigures {
         }
     }
 
-    /// What the kernel counted, of what links and clients counted.
+    /// The kernel's byte count as a fraction of the count of links and clients.
     pub(super) fn kernels_share(&self) -> Option<f64> {
         ratio(self.loopback?, self.links + self.clients)
     }
@@ -248,7 +248,7 @@ impl NodeFigures {
 }
 
 impl ArrivalFigures {
-    /// The last node is the one that came.
+    /// The node that caught up is the last one.
     pub(super) fn of(lacked: u64, listening: Duration, equal: Duration, sample: &Sample) -> Self {
         let NodeSample { status, cpu, footprint } = sample.nodes.last().expect("a cluster has nodes");
         Self {
@@ -264,7 +264,7 @@ impl ArrivalFigures {
     }
 }
 
-/// What a counter grew by. A node that was restarted meanwhile counts from zero.
+/// The increase of a counter. A node that was restarted meanwhile counts from zero.
 fn grown(before: &NodeSample, after: &NodeSample, counter: fn(&CountersView) -> u64) -> u64 {
     counter(&after.status.counters).saturating_sub(counter(&before.status.counters))
 }

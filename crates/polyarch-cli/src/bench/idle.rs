@@ -1,4 +1,4 @@
-//! What a cluster costs that has nothing to do.
+//! The resource use of an idle cluster.
 
 use std::time::{Duration, Instant};
 
@@ -8,10 +8,10 @@ use super::plan::Rest;
 use super::progress::Progress;
 use crate::failure::Failure;
 
-/// Until members have told each other that all have everything, which they do every few seconds.
+/// The time for members to report their final progress to each other, which they do every few seconds.
 const SETTLING: Duration = Duration::from_secs(6);
 
-/// Without any client: what is asked is asked of the kernel alone.
+/// No client is connected during the measurement. All values come from the kernel.
 pub(super) async fn measure(cluster: &mut Cluster, rest: &Rest) -> Result<IdleFigures, Failure> {
     cluster.settle().await?;
     cluster.hang_up().await?;

@@ -1,4 +1,4 @@
-//! How long until a write can be read everywhere.
+//! Replication lag: the time until a write is readable on every node.
 
 use std::time::{Duration, Instant};
 
@@ -14,14 +14,14 @@ use super::plan::{Point, Probes};
 use super::progress::Progress;
 use crate::failure::Failure;
 
-/// Between two probes, so that each finds a cluster that is done with the last; not a multiple of any interval of the
-/// nodes.
+/// The pause between probes, so that the cluster has finished the previous one. It is not a multiple of any interval of
+/// the nodes.
 const PAUSE: Duration = Duration::from_millis(23);
 
-/// Probes that open connections and caches, and do not count.
+/// The number of warm-up probes, which open connections and fill caches.
 const UNCOUNTED: u64 = 10;
 
-/// On a cluster that does nothing else, or beside clients that put.
+/// Measures on an otherwise idle cluster, or concurrently with clients that put values.
 pub(super) async fn measure(cluster: &Cluster, probes: &Probes) -> Result<LagFigures, Failure> {
     cluster.settle().await?;
     if probes.writers == 0 {
@@ -34,8 +34,8 @@ pub(super) async fn measure(cluster: &Cluster, probes: &Probes) -> Result<LagFig
     lag
 }
 
-/// Writes at the first node, then asks every node to answer a read once it has that write: the token of the write makes
-/// it wait. To ask again and again instead would keep the cores busy that the nodes need.
+/// Writes on the first node, then reads on every node with the write's token, which makes the node wait for the write.
+/// Polling instead would use the cores that the nodes need.
 async fn watch(cluster: &Cluster, probes: &Probes) -> Result<LagFigures, Failure> {
     let nodes: Vec<Client> =
         cluster.nodes().iter().map(|node| cluster.connect(&node.address)).collect::<Result<_, _>>()?;
@@ -69,7 +69,7 @@ async fn watch(cluster: &Cluster, probes: &Probes) -> Result<LagFigures, Failure
     })
 }
 
-/// Reads a key at every node, each of which answers once it has what the token names.
+/// Reads a key on every node. Each responds once it has applied the token's writes.
 async fn read_everywhere(nodes: &[Client], key: &str, token: &[u8]) -> Result<(), Failure> {
     let mut reads = JoinSet::new();
     for node in nodes {

@@ -1,7 +1,7 @@
-//! Clients that ask again and again, and how long each request took.
+//! The load generator and its latency measurement.
 //!
-//! The load is a closed loop: a client asks again once it was answered. So a latency here is that of a cluster that is as
-//! busy as its clients can make it, and a stall holds requests back instead of piling them up.
+//! The load is a closed loop: a client sends its next request when it receives a response. Latencies are therefore
+//! those of a cluster that is as busy as its clients can make it, and a stall delays requests instead of queueing them.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,20 +19,20 @@ use super::plan::{BATCH_KEYS, End, Fill, Placement, Point, Workload, name_of};
 use super::progress::{Progress, outcome};
 use crate::failure::Failure;
 
-/// Latencies are kept from a microsecond to two minutes, with three digits.
+/// Latencies are recorded from a microsecond to two minutes, with three significant digits.
 const LATENCY_NS_MIN: u64 = 1_000;
 const LATENCY_NS_MAX: u64 = 120_000_000_000;
 const LATENCY_DIGITS: u8 = 3;
 
-/// So many batches are under way at a time while records are written that have to be there.
+/// The number of batches in flight while the initial records are written.
 const FILL_BATCHES: u64 = 16;
 
-/// Everything is equal before it begins, and the count ends when everything is equal again.
+/// The nodes have converged before the measurement begins, and it ends when they have converged again.
 pub(super) async fn measure(cluster: &Cluster, point: &Point) -> Result<LoadFigures, Failure> {
     if point.workload == Workload::Certified {
         cluster.prepare_certified().await?;
     }
-    // What came before is not to be paid for by this.
+    // Background work from earlier steps must not count towards this one.
     cluster.settle().await?;
     let clients = Clients::connect(cluster, point)?;
     clients.warm_up().await?;
@@ -47,7 +47,7 @@ pub(super) async fn measure(cluster: &Cluster, point: &Point) -> Result<LoadFigu
     Ok(LoadFigures::of(point, &outcome, sustained, &before, &after))
 }
 
-/// Writes the records that are not there yet, at the first node.
+/// Writes the missing records on the first node.
 pub(super) async fn fill(cluster: &Cluster, fill: &Fill) -> Result<(), Failure> {
     let client = cluster.connect(&cluster.nodes()[0].address)?;
     let (next, values, mut tasks) = (Arc::new(AtomicU64::new(fill.present)), random_bytes(), JoinSet::new());
@@ -61,7 +61,7 @@ pub(super) async fn fill(cluster: &Cluster, fill: &Fill) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Puts the next records that nobody has taken, until there are none.
+/// Puts batches of the records that no other task has claimed, until none remain.
 async fn put_next(client: Client, fill: Fill, next: Arc<AtomicU64>, mut draw: Draw) -> Result<(), Failure> {
     loop {
         let first = next.fetch_add(BATCH_KEYS, Ordering::Relaxed);
@@ -76,21 +76,21 @@ async fn put_next(client: Client, fill: Fill, next: Arc<AtomicU64>, mut draw: Dr
     }
 }
 
-/// The clients of one load, connected.
+/// The connected clients of one load.
 pub(super) struct Clients<'a> {
     point: &'a Point,
-    /// Of each its own socket, as if they were programs of their own.
+    /// Each has its own socket, like a separate application.
     connections: Vec<Client>,
     values: Bytes,
 }
 
-/// What came of a load.
+/// The result of a load.
 pub(super) struct Outcome {
-    /// Keys that were written.
+    /// The number of keys written.
     pub(super) writes: u64,
     pub(super) elapsed: Duration,
     pub(super) connections: usize,
-    /// Of each request, in nanoseconds.
+    /// The latency of each request, in nanoseconds.
     pub(super) latencies: Histogram<u64>,
 }
 
@@ -104,12 +104,12 @@ impl<'a> Clients<'a> {
         Ok(Self { point, connections: connections.collect::<Result<_, _>>()?, values: random_bytes() })
     }
 
-    /// The load, to its end.
+    /// Runs the load to its end.
     pub(super) async fn run(&self, cluster: &Cluster) -> Result<Outcome, Failure> {
         self.run_until(&name_of(&self.point.workload), self.point.end(), Some(cluster)).await
     }
 
-    /// The load for as long as something else takes, without looking.
+    /// Runs the load in the background while `work` runs, without measuring it.
     pub(super) async fn beside<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
         let mut asking = self.ask(u64::MAX);
         tokio::select! {
@@ -127,7 +127,7 @@ impl<'a> Clients<'a> {
         }
     }
 
-    /// The load, without looking.
+    /// Runs the load without measuring it.
     async fn warm_up(&self) -> Result<(), Failure> {
         if self.point.length.warm_up == 0 {
             return Ok(());
@@ -161,7 +161,7 @@ impl<'a> Clients<'a> {
         Ok(asking.outcome())
     }
 
-    /// Sends the clients off.
+    /// Starts the workers.
     fn ask(&self, requests_max: u64) -> Asking {
         let run = Arc::new(Run {
             requests_max,
@@ -194,11 +194,11 @@ impl<'a> Clients<'a> {
     }
 }
 
-/// Clients that are at it.
+/// A running load.
 struct Asking {
     run: Arc<Run>,
     tasks: JoinSet<Result<(), Failure>>,
-    /// Of each connection.
+    /// One histogram per connection.
     latencies: Vec<Arc<Mutex<Histogram<u64>>>>,
     begun: Instant,
 }
@@ -215,7 +215,7 @@ impl Asking {
     }
 }
 
-/// What the workers of a load share.
+/// The state that the workers of a load share.
 struct Run {
     requests_max: u64,
     taken: AtomicU64,
@@ -224,17 +224,17 @@ struct Run {
 }
 
 impl Run {
-    /// Whether one more request is to be made.
+    /// Claims one more request, and returns false if the load has ended.
     fn take(&self) -> bool {
         !self.ended.load(Ordering::Relaxed) && self.taken.fetch_add(1, Ordering::Relaxed) < self.requests_max
     }
 }
 
-/// One request of one client under way, again and again.
+/// A loop that keeps one request of one client in flight.
 struct Worker {
     run: Arc<Run>,
     client: Client,
-    /// At the next node, where all are asked.
+    /// A client of the next node, if the load uses all nodes.
     rival: Client,
     latencies: Arc<Mutex<Histogram<u64>>>,
     workload: Workload,
@@ -254,7 +254,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Says how many keys it wrote.
+    /// Sends one request, and returns the number of keys that it wrote.
     async fn request(&mut self) -> Result<u64, Failure> {
         match self.workload {
             Workload::Get => self.get().await,
@@ -294,7 +294,7 @@ impl Worker {
         Ok(BATCH_KEYS)
     }
 
-    /// Replaces what a read has shown, and nothing that came after it.
+    /// Reads a key, and replaces only the values that the read returned.
     async fn replace(&mut self) -> Result<u64, Failure> {
         let key = self.draw.key();
         let record = self.client.get(MV_KEYSPACE, &key).await?;
@@ -304,7 +304,7 @@ impl Worker {
     }
 }
 
-/// Whether every node has finished some checkpoints since it was first looked at.
+/// Checks whether every node has finished a number of checkpoints since the start.
 struct Checkpoints<'a> {
     cluster: &'a Cluster,
     wanted: Vec<u64>,
@@ -322,7 +322,7 @@ impl<'a> Checkpoints<'a> {
     }
 }
 
-/// For times in nanoseconds.
+/// A histogram for times in nanoseconds.
 pub(super) fn new_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(LATENCY_NS_MIN, LATENCY_NS_MAX, LATENCY_DIGITS).expect("the bounds are in order")
 }

@@ -1,13 +1,13 @@
-//! `polyarch bench`: what a cluster does, and what it costs.
+//! `polyarch bench`: the throughput, latency and resource use of a cluster.
 //!
-//! - `plan`: what is asked for, as steps: records, loads, probes, arrivals, rest.
-//! - `cluster`: nodes started for the occasion, or one cluster that runs already.
-//! - `load`: clients that ask again and again. `draw`: which keys and values they come up with.
-//! - `lag`: how long until a write can be read everywhere.
-//! - `arrivals`: how long a node takes that was away, or is new.
-//! - `idle`: what is used when nothing is asked.
-//! - `process`: what the system says of a process: CPU time, memory, disk.
-//! - `figures`: what came of it; `report` says it in words, `chart` draws it.
+//! - `plan`: the requested benchmark as steps: initial records, loads, probes, catch-ups and idle periods.
+//! - `cluster`: nodes that the benchmark starts, or a cluster that is already running.
+//! - `load`: the load generator. `draw`: its keys and values.
+//! - `lag`: the time until a write is readable on every node.
+//! - `arrivals`: the catch-up of a restarted or new node.
+//! - `idle`: the resource use without requests.
+//! - `process`: the CPU time, memory and disk use of a process.
+//! - `figures`: the results. `report` prints them as text, and `chart` draws them.
 
 mod arrivals;
 mod chart;
@@ -168,13 +168,13 @@ struct RunningCluster {
     pids: Vec<u32>,
 }
 
-/// Reads a setting as TOML, where text may lack its quotes. Whether there is such a one the nodes say.
+/// Parses a setting as TOML, in which a string may omit its quotes. The nodes check whether the setting exists.
 fn parse_setting(text: &str) -> Result<Table, String> {
     let quoted = || text.split_once('=').map(|(key, value)| format!("{key} = {:?}", value.trim())).unwrap_or_default();
     let table = text.parse().or_else(|_| quoted().parse::<Table>()).ok();
     let is_in_table = |table: &Table| !table.is_empty() && table.values().all(toml::Value::is_table);
     let table = table.filter(is_in_table).ok_or("expected TABLE.KEY=VALUE")?;
-    // The report says what they were.
+    // These settings need their flags, so that the report has their values.
     for (key, flag) in [
         ("durability", "--durability"),
         ("checkpoint_log_mib", "--checkpoint-log-mib"),
@@ -203,7 +203,7 @@ impl Bench {
         if self.chart.is_some() && !plan.iter().any(|step| matches!(step, Step::Load(_))) {
             return Err(Failure::usage("--chart needs a benchmark that runs a workload"));
         }
-        // One thread: the clients are to leave the cores to the nodes.
+        // One thread, so that the clients leave the cores to the nodes.
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::system("start threads", &error))?;
         let report = runtime.block_on(run_until_stopped(&plan, &arguments, connection))?;
@@ -223,7 +223,7 @@ impl Bench {
 }
 
 impl What {
-    /// What to do, and with which cluster.
+    /// The steps to run, and the cluster to run them on.
     fn plan(self) -> (Vec<Step>, ClusterArguments) {
         let started_here = |started| ClusterArguments { started, running: RunningCluster::default() };
         match self {
@@ -238,13 +238,13 @@ impl What {
     }
 }
 
-/// Whatever ends the run, the nodes that it started end with it.
+/// However the run ends, the nodes that it started are stopped.
 async fn run_until_stopped(
     plan: &[Step],
     arguments: &ClusterArguments,
     connection: &ConnectionArguments,
 ) -> Result<Report, Failure> {
-    // Each of them must remove the nodes.
+    // Each of these signals must remove the nodes.
     let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
     let ClusterArguments { started, running } = arguments;
     let mut cluster = match running.running {

@@ -1,4 +1,4 @@
-//! What is asked for: steps that one cluster goes through, one after the other.
+//! The plan of a benchmark: steps that run in sequence on one cluster.
 
 use std::time::Duration;
 
@@ -10,45 +10,45 @@ use crate::failure::Failure;
 /// Keys that one request of [`Workload::Batch`] puts.
 pub(super) const BATCH_KEYS: u64 = 100;
 
-/// Clients that share a connection, unless told otherwise. An application's tasks share one client; so some do here, and
-/// with more clients there are more applications.
+/// The default number of clients per connection. An application's tasks share one client, so more clients here
+/// represent more applications.
 const CLIENTS_PER_CONNECTION: u32 = 16;
 
-/// How many keys there are when nothing is said about it.
+/// The default number of keys.
 const KEYS: u64 = 100_000;
 
-/// How long a load lasts when nothing is said about it.
+/// The default duration of a load.
 const SECONDS: u64 = 10;
 
-/// The least that counts as sustained.
+/// The minimum duration of a sustained load.
 const SUSTAINED_SECONDS_MIN: u64 = 60;
 
-/// What bounds a sustained load that waits for checkpoints.
+/// The time limit of a sustained load that waits for checkpoints.
 const SUSTAINED_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// What bounds a load that counts requests.
+/// The time limit of a load that counts requests.
 const REQUESTS_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// Writes that are watched when nothing is said about it.
+/// The default number of probe writes.
 const PROBES: u64 = 300;
 
-/// One thing to do with the cluster. All but the first are measured.
+/// One step of a benchmark. All except the first kind are measured.
 #[derive(Debug, Clone)]
 pub(super) enum Step {
     Fill(Fill),
     Load(Point),
     Lag(Probes),
     CatchUp(Missed),
-    /// A new node finds so many records.
+    /// A new node joins a cluster that has this many records.
     Bootstrap(u64),
     Idle(Rest),
 }
 
-/// Records that have to be there, each written once.
+/// The initial records, each of which is written once.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Fill {
     pub(super) keyspace: &'static str,
-    /// So many are there already.
+    /// The number of records that already exist.
     pub(super) present: u64,
     pub(super) records: Records,
 }
@@ -243,12 +243,12 @@ pub(super) struct Rest {
 pub(super) struct End {
     pub(super) requests: Option<u64>,
     pub(super) after: Duration,
-    /// Not before every node has finished so many checkpoints, but at the latest at this time.
+    /// The load continues until every node has finished this many checkpoints, but at most for this time.
     pub(super) checkpoints: Option<(u64, Duration)>,
 }
 
 impl Step {
-    /// Refuses what cannot be, before anything is started for it.
+    /// Rejects invalid arguments before anything is started.
     pub(super) fn check(&self) -> Result<(), Failure> {
         match self {
             Self::Fill(fill) => fill.records.check(),
@@ -258,14 +258,14 @@ impl Step {
         }
     }
 
-    /// Whether it is to see checkpoints.
+    /// Whether the step must include checkpoints.
     pub(super) fn is_sustained(&self) -> bool {
         matches!(self, Self::Load(point) if point.length.sustained)
     }
 }
 
 impl Workload {
-    /// Whether there must be something to read.
+    /// Whether the workload needs existing records to read.
     fn reads(self) -> bool {
         matches!(self, Self::Get | Self::Mixed | Self::Mv)
     }
@@ -278,7 +278,7 @@ impl Workload {
         }
     }
 
-    /// What one request counts for.
+    /// The number of operations in one request.
     pub(super) fn operations(self) -> u64 {
         match self {
             Self::Batch => BATCH_KEYS,
@@ -289,7 +289,7 @@ impl Workload {
 }
 
 impl Point {
-    /// Clients that put at the first node.
+    /// Clients that put values on the first node.
     pub(super) fn puts(clients: u32, sizes: Sizes) -> Self {
         Self {
             workload: Workload::Put,
@@ -303,14 +303,14 @@ impl Point {
         }
     }
 
-    /// The load, and before it what it is to read.
+    /// The load, preceded by a step that writes the records that it reads.
     pub(super) fn steps(self) -> Vec<Step> {
         let fill = Fill { keyspace: self.workload.keyspace(), present: 0, records: self.records };
         let fill = self.workload.reads().then_some(Step::Fill(fill));
         fill.into_iter().chain([Step::Load(self)]).collect()
     }
 
-    /// How many connections there are; with several nodes as many to each.
+    /// The number of connections. With several nodes, each node gets the same number.
     pub(super) fn connections(&self, nodes: usize) -> usize {
         let clients = self.clients as usize;
         let wanted = self.connections.unwrap_or(self.clients.div_ceil(CLIENTS_PER_CONNECTION)) as usize;
@@ -347,12 +347,12 @@ impl Point {
 }
 
 impl Records {
-    /// All asked for alike.
+    /// Keys with a uniform distribution.
     pub(super) fn uniform(keys: u64, sizes: Sizes) -> Self {
         Self { keys, distribution: Distribution::Uniform, sizes }
     }
 
-    /// Whether there are so many keys of that length.
+    /// Checks that the key length allows this many distinct keys.
     fn check(&self) -> Result<(), Failure> {
         let (keys, key_bytes) = (self.keys, self.sizes.key_bytes);
         let keys_max = 10_u64.checked_pow(key_bytes - 1).unwrap_or(u64::MAX);
@@ -416,13 +416,13 @@ impl Newcomer {
 }
 
 impl Fill {
-    /// So many records where there are none.
+    /// Writes this many records into an empty keyspace.
     fn new(records: u64, sizes: Sizes) -> Self {
         Self { keyspace: KEYSPACE, present: 0, records: Records::uniform(records, sizes) }
     }
 }
 
-/// What a choice is called on the command line, and in figures.
+/// The name of a choice on the command line and in the results.
 pub(super) fn name_of(choice: &impl ValueEnum) -> String {
     choice.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
 }

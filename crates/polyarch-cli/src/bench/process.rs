@@ -1,14 +1,14 @@
-//! What the system says: of a process CPU time and memory, of a directory its room on the disk, and what went over the
-//! loopback device.
+//! Measurements from the operating system: a process's CPU time and memory, a directory's disk use, and loopback
+//! traffic.
 //!
-//! Each function gives `None` where the system does not say, so that a figure is missing and not wrong.
+//! Each function returns `None` if the system does not report the value, so that a result is missing instead of wrong.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
-/// What Linux counts CPU time in towards programs, whatever its own clock does.
+/// The unit in which Linux reports CPU time to programs, regardless of its internal clock.
 const TICKS_PER_SECOND: u64 = 100;
 
 /// User and system time of a process so far, threads that have ended included.
@@ -24,7 +24,7 @@ pub(super) fn rss_bytes(pid: u32) -> Option<u64> {
     line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok().map(|kib| kib << 10)
 }
 
-/// What a directory and all in it take on the disk. Files that go meanwhile are left out.
+/// The disk space of a directory and its contents. Files that are removed meanwhile are skipped.
 pub(super) fn disk_bytes(directory: &Path) -> Option<u64> {
     let entries = fs::read_dir(directory).ok()?;
     let sizes = entries.flatten().filter_map(|entry| {
@@ -37,8 +37,8 @@ pub(super) fn disk_bytes(directory: &Path) -> Option<u64> {
     Some(sizes.sum())
 }
 
-/// What the loopback device has carried, all programs' packets with their IP headers. A batch of datagrams that the
-/// network would part goes over it in one piece, with one header.
+/// The bytes that the loopback device has carried: all programs' packets with their IP headers. A batch of datagrams
+/// that a network would segment crosses it as one packet with one header.
 pub(super) fn loopback_bytes() -> Option<u64> {
     carried("lo", &fs::read_to_string("/proc/net/dev").ok()?)
 }
@@ -50,7 +50,7 @@ pub(super) fn file_system(directory: &Path) -> Option<String> {
     kind_at(&mounts, &directory)
 }
 
-/// The mount that is nearest above the directory, and the last of several at one place.
+/// The type of the nearest mount above the directory. Of several at one mount point, the last counts.
 fn kind_at(mounts: &str, directory: &Path) -> Option<String> {
     let mut nearest: Option<(usize, &str)> = None;
     for mount in mounts.lines() {
@@ -64,13 +64,13 @@ fn kind_at(mounts: &str, directory: &Path) -> Option<String> {
     nearest.map(|(_, kind)| kind.to_owned())
 }
 
-/// The first number of a device, which is bytes received; what one end of the loopback device sends the other receives.
+/// A device's first counter, which is the bytes received. On the loopback device that equals the bytes sent.
 fn carried(device: &str, devices: &str) -> Option<u64> {
     let counters = devices.lines().find_map(|line| line.trim_start().strip_prefix(device)?.strip_prefix(':'))?;
     counters.split_ascii_whitespace().next()?.parse().ok()
 }
 
-/// Fields 14 and 15. The second field is the program's name, which may hold blanks and parentheses.
+/// Fields 14 and 15. The second field is the program's name, which can contain spaces and parentheses.
 fn ticks(stat: &str) -> Option<u64> {
     let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11);
     let mut next = || fields.next()?.parse::<u64>().ok();

@@ -1,4 +1,4 @@
-//! What people see while they wait: a bar or a wheel on stderr, if that is a terminal.
+//! A progress bar or spinner on standard error, if that is a terminal.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -9,19 +9,19 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::failure::Failure;
 
-/// How often the progress is drawn, and whether it is time to end is looked at.
+/// How often the progress is drawn and the end condition is checked.
 const GLANCE: Duration = Duration::from_millis(100);
 
-/// Goes away when it is dropped.
+/// A progress display that is cleared when it is dropped.
 pub(super) struct Progress(ProgressBar);
 
 impl Progress {
-    /// Of something whose length is known.
+    /// A bar, for work of known length.
     pub(super) fn of(title: &str, len: u64) -> Self {
         Self::drawn(ProgressBar::new(len), "{msg:12} [{bar:40}] {percent:>3} %  {elapsed}", title)
     }
 
-    /// Of something that takes as long as it takes.
+    /// A spinner, for work of unknown length.
     pub(super) fn waiting(title: &str) -> Self {
         let progress = Self::drawn(ProgressBar::new_spinner(), "{msg:12} {spinner}  {elapsed}", title);
         progress.0.enable_steady_tick(GLANCE);
@@ -32,17 +32,18 @@ impl Progress {
         self.0.set_position(position);
     }
 
-    /// Lets time pass.
+    /// Waits for a duration, and shows its progress.
     pub(super) async fn pass(title: &str, time: Duration) {
         let (progress, begun) = (Self::of(title, time.as_millis() as u64), Instant::now());
         while let Some(left) = time.checked_sub(begun.elapsed()).filter(|left| !left.is_zero()) {
             progress.set(begun.elapsed().as_millis() as u64);
-            // The machine is to be left alone meanwhile.
+            // Redraw rarely, so that the machine stays idle.
             sleep(left.min(10 * GLANCE)).await;
         }
     }
 
-    /// Waits for all tasks, draws, and tells them to end once it is over. The first failure ends all.
+    /// Waits for all tasks while drawing the progress, and signals them to stop once `is_over` holds. The first failure
+    /// ends all of them.
     pub(super) async fn watch(
         self,
         tasks: &mut JoinSet<Result<(), Failure>>,
@@ -74,7 +75,7 @@ impl Progress {
     }
 }
 
-/// What a task ended with; one that did not come to its end is a failure too.
+/// The result of a task. A task that panicked or was cancelled is a failure too.
 pub(super) fn outcome(task: Result<Result<(), Failure>, JoinError>) -> Result<(), Failure> {
     task.map_err(|error| Failure::refused(format_args!("a benchmark client failed: {error}")))?
 }

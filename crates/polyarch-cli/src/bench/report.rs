@@ -1,4 +1,4 @@
-//! Figures in words.
+//! The results of a benchmark as text.
 
 use std::fmt;
 

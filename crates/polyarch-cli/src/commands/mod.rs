@@ -27,7 +27,7 @@ use crate::terminal::{Output, answer, note};
 /// How long a command waits for all members before it prints what it is waiting for.
 const QUIET_WAIT: Duration = Duration::from_secs(2);
 
-/// Says with `--json` what became of a write, which is done, also when that cannot be said.
+/// With `--json`, prints the result of a write. The write stands even if printing fails.
 fn print_written(written: &Written, json: bool) -> Result<(), Failure> {
     if !json {
         return Ok(());

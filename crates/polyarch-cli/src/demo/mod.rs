@@ -87,7 +87,7 @@ fn stopped(signal: StopSignal) -> Failure {
     )
 }
 
-/// The cluster, and a client that talks to each of its nodes and to no other.
+/// The cluster, and one client for each node that uses only that node.
 struct Stage<'a> {
     cluster: &'a LocalCluster,
     at: Vec<Client>,
@@ -124,7 +124,7 @@ impl<'a> Stage<'a> {
         let types: serde_json::Map<String, Value> = serde_json::from_str(MIME_DB).map_err(Failure::refused)?;
         let types: Vec<(String, Value)> = types.into_iter().collect();
         let since = Instant::now();
-        // Every node takes a third of the data, all at once.
+        // Every node concurrently accepts a third of the data.
         let thirds: Vec<_> = types.chunks(types.len().div_ceil(3)).collect();
         tokio::try_join!(import(self.at(1), thirds[0]), import(self.at(2), thirds[1]), import(self.at(3), thirds[2]))?;
         self.equal().await?;
@@ -138,7 +138,7 @@ impl<'a> Stage<'a> {
 
     async fn one_key_on_three_nodes(&mut self) -> Result<(), Failure> {
         self.act("Concurrent writes to one key on all three nodes")?;
-        // Three people read the same value, then each changes it at another node.
+        // Three clients read the same value, then each changes it on a different node.
         let read = tokio::try_join!(self.json_type(1), self.json_type(2), self.json_type(3))?;
         tokio::try_join!(
             edit(self.at(1), JSON, &read.0, "by 1"),
@@ -314,7 +314,7 @@ async fn read(client: &Client, key: &str) -> Result<Record, Failure> {
     client.get("types", key).await?.ok_or_else(|| Failure::not_found(format_args!("key {key} does not exist")))
 }
 
-/// Writes what was read with a note, in place of exactly what was read.
+/// Writes the read value with a note, and replaces exactly the values that were read.
 async fn edit(client: &Client, key: &str, seen: &Record, note: &str) -> Result<(), Failure> {
     let mut value: Value = seen.values().next().and_then(|v| serde_json::from_slice(v).ok()).unwrap_or(Value::Null);
     value["note"] = note.into();
@@ -328,7 +328,7 @@ async fn delete(client: &Client, key: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A record in a few letters: the note of each sibling.
+/// A short form of a record: the note of each sibling.
 fn cell_of(record: Option<&Record>) -> String {
     let Some(record) = record else { return "(deleted)".to_owned() };
     let values = record.values().map(|value| match serde_json::from_slice::<Value>(value) {

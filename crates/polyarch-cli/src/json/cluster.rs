@@ -24,16 +24,16 @@ use crate::diagnosis::Diagnosis;
 /// `status`; with `--all`, one for each node.
 #[derive(Debug, Serialize)]
 pub(crate) struct StatusObject<'a> {
-    /// The address of the node that answered, as it was dialled.
+    /// The address of the node that responded, as it was dialled.
     node: &'a str,
     cluster_id: &'a str,
     server_id: u32,
     version: &'a str,
     name: &'a str,
-    /// Where the member stands; null while it has not said that it is one.
+    /// The member's status; null until the node has announced itself as a member.
     status: Option<&'static str>,
     topology: String,
-    /// Why the node takes no writes; null when it does.
+    /// Why the node rejects writes; null if it accepts them.
     writes_refused: Option<&'a str>,
     /// The last GTID of each origin that is durably applied, in order.
     applied: Vec<String>,
@@ -43,7 +43,7 @@ pub(crate) struct StatusObject<'a> {
     counters: CountersObject,
     #[serde(flatten)]
     condition: Option<ConditionObject<'a>>,
-    /// By keyspaces; not there of a node older than the question.
+    /// By keyspace. Omitted for a node that does not support the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     conflict_rates: Option<Vec<KeyspaceCountsObject<'a>>>,
     #[serde(flatten)]
@@ -60,11 +60,11 @@ struct KeyspaceCountsObject<'a> {
     keyspace: &'a str,
     writes: u64,
     conflicts: u64,
-    /// Whether those are too many.
+    /// Whether the rate exceeds the alarm's threshold.
     alarm: bool,
 }
 
-/// What `status` shows beside it; not there of a node older than the question.
+/// The health details in `status`. Omitted for a node that does not support the request.
 #[derive(Debug, Serialize)]
 struct ConditionObject<'a> {
     paused: Vec<PausedObject<'a>>,
@@ -76,7 +76,7 @@ struct ConditionObject<'a> {
     merge_rules: Vec<MergeRuleObject<'a>>,
 }
 
-/// A merge rule that nodes may not agree by.
+/// A merge rule under which nodes may not converge.
 #[derive(Debug, Serialize)]
 struct MergeRuleObject<'a> {
     keyspace: &'a str,
@@ -91,14 +91,14 @@ impl<'a> From<&'a MergeRuleView> for MergeRuleObject<'a> {
     }
 }
 
-/// What a repair left waiting.
+/// The salvaged write sets that are still waiting after a repair.
 #[derive(Debug, Serialize)]
 struct SalvageObject {
     write_sets: u64,
     first: Vec<String>,
 }
 
-/// A snapshot on its way in.
+/// An incoming snapshot.
 #[derive(Debug, Serialize)]
 struct SnapshotObject {
     from: u32,
@@ -114,12 +114,12 @@ struct DifferentObject {
     equal_buckets: Option<u32>,
 }
 
-/// A line of `quarantine list`: an origin whose feed the node has stopped.
+/// A line of `quarantine list`: an origin whose feed the node has quarantined.
 #[derive(Debug, Serialize)]
 pub(crate) struct PausedObject<'a> {
     origin: String,
     cause: &'static str,
-    /// Where it stopped; null when it waits for another.
+    /// The write set at which the feed stopped; null if it waits for another origin.
     gtid: Option<String>,
     reason: Option<&'a str>,
     /// The origin it waits for.
@@ -137,7 +137,7 @@ struct ForkMemberObject {
     side: &'static str,
 }
 
-/// An epoch of its own of which the node had lost write sets.
+/// One of the node's own epochs, of which it had lost write sets.
 #[derive(Debug, Serialize)]
 struct RegainedObject {
     origin: String,
@@ -146,7 +146,7 @@ struct RegainedObject {
     from: u32,
     applied: u64,
     noticed_ms: u64,
-    /// Null while some of it is missing.
+    /// Null while some of them are missing.
     complete_ms: Option<u64>,
 }
 
@@ -231,7 +231,7 @@ impl<'a> From<&'a ConditionView> for ConditionObject<'a> {
 /// A line of `events`.
 #[derive(Debug, Serialize)]
 pub(crate) struct EventObject<'a> {
-    /// Whose it is, where all nodes are asked.
+    /// The node of the event, if all nodes are queried.
     #[serde(skip_serializing_if = "Option::is_none")]
     server_id: Option<u32>,
     time_ms: u64,
@@ -250,7 +250,7 @@ impl<'a> EventObject<'a> {
 pub(crate) struct AlarmObject<'a> {
     server_id: u32,
     name: &'a str,
-    /// Null where it is not known.
+    /// Null if it is unknown.
     since_ms: Option<u64>,
     holds: bool,
     text: &'a str,
@@ -268,13 +268,13 @@ impl<'a> AlarmObject<'a> {
     }
 }
 
-/// A line of `doctor`: what one node says of a keyspace.
+/// A line of `doctor`: one node's report on a keyspace.
 #[derive(Debug, Serialize)]
 pub(crate) struct ConflictRateObject<'a> {
     server_id: u32,
     keyspace: &'a str,
     kind: &'static str,
-    /// Whether there are too many.
+    /// Whether the rate exceeds the alarm's threshold.
     alarm: bool,
     /// In the last minute.
     minute: CountsObject,
@@ -282,7 +282,7 @@ pub(crate) struct ConflictRateObject<'a> {
     total: CountsObject,
     hot_keys: Vec<HotKeyObject>,
     cause: &'static str,
-    /// What speaks for that cause.
+    /// The evidence for that cause.
     evidence: String,
     to_do: Vec<String>,
 }
@@ -305,7 +305,7 @@ impl<'a> ConflictRateObject<'a> {
     }
 }
 
-/// A line of `status --all` for a node that did not answer.
+/// A line of `status --all` for a node that did not respond.
 #[derive(Debug, Serialize)]
 pub(crate) struct NoStatusObject<'a> {
     pub(crate) node: &'a str,
@@ -420,9 +420,9 @@ impl<'a> From<&'a SiblingOutline> for OutlineObject<'a> {
 /// The last line of `diff`.
 #[derive(Debug, Serialize)]
 pub(crate) struct DiffObject {
-    /// The node that was asked.
+    /// The node that was queried.
     pub(crate) here: u32,
-    /// The other.
+    /// The other node.
     pub(crate) there: u32,
     pub(crate) equal: bool,
     /// Of 4,096; null where all records were compared instead.
@@ -431,7 +431,7 @@ pub(crate) struct DiffObject {
     pub(crate) keys: u64,
     /// Whether there are more than may be listed.
     pub(crate) more: bool,
-    /// Keys that were written too fast to be told.
+    /// The number of keys that changed too often to be compared.
     pub(crate) unsettled: u64,
 }
 
@@ -441,7 +441,7 @@ pub(crate) struct MemberObject<'a> {
     server_id: u32,
     name: &'a str,
     status: Option<&'static str>,
-    /// Whether it is reached at all from the node that was asked.
+    /// Whether the member is reachable from the queried node, directly or through others.
     reachable: bool,
     /// Whether that node has a link to it; null for the node itself.
     linked: Option<bool>,
@@ -450,7 +450,7 @@ pub(crate) struct MemberObject<'a> {
 }
 
 impl<'a> MemberObject<'a> {
-    /// All members that the node knows, itself among them, in order. Its own addresses it does not tell.
+    /// All members that the node knows, including itself, in order. The status does not include its own addresses.
     pub(crate) fn all(
         status: &'a StatusView,
         own_addresses: &'a [String],
@@ -499,7 +499,7 @@ impl std::fmt::Display for MemberObject<'_> {
 
 /// The cluster's links, as one node sees them.
 pub(crate) struct Shape {
-    /// Those that were not removed, in order.
+    /// The members that were not removed, in order.
     pub(crate) members: BTreeMap<u32, ShapeMember>,
     pub(crate) up: BTreeSet<Edge>,
     pub(crate) planned: BTreeSet<Edge>,

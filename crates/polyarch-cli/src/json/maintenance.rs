@@ -20,11 +20,11 @@ pub(crate) struct VerifyObject {
     write_sets: u64,
     log_end: String,
     unsynced_bytes: u64,
-    /// Whether the log goes back to the beginning, so that all records were compared with it.
+    /// Whether the log is complete, so that all records were compared with it.
     from_the_beginning: bool,
     state_position: Option<String>,
     state_records: u64,
-    /// As in `status`; null when state and log could not be read together.
+    /// As in `status`; null when the state store and the log could not be read together.
     applied: Option<Vec<String>>,
     digest: Option<String>,
     /// The hash chain of each origin, up to `applied`.
@@ -80,7 +80,7 @@ impl From<&VerifyReport> for VerifyObject {
     }
 }
 
-/// `backup`: what the manifest says, and where.
+/// `backup`: the manifest's contents and the backup's location.
 #[derive(Debug, Serialize)]
 pub(crate) struct BackupObject<'a> {
     directory: String,
@@ -95,7 +95,7 @@ pub(crate) struct BackupObject<'a> {
     blake3: &'a str,
     began_with: &'a [String],
     holds: &'a [String],
-    /// `SEGMENT:OFFSET` of the donor's log; null in a backup that does not say.
+    /// `SEGMENT:OFFSET` of the donor's log; null if the backup does not record it.
     log_end: Option<&'a str>,
     authority: Option<&'a str>,
 }
@@ -164,7 +164,7 @@ impl<'a> RestoredObject<'a> {
 pub(crate) struct RepairedObject<'a> {
     problems: Vec<ProblemObject>,
     repaired: bool,
-    /// An earlier repair was ended: the counts are not known.
+    /// An interrupted repair was completed, so the counts are unknown.
     resumed: bool,
     segments: u64,
     write_sets: u64,
@@ -195,7 +195,7 @@ impl<'a> RepairedObject<'a> {
     }
 }
 
-/// `repair --abandon`: how many write sets wait no longer.
+/// `repair --abandon`: the number of discarded salvaged write sets.
 #[derive(Debug, Serialize)]
 pub(crate) struct AbandonedObject {
     pub(crate) abandoned: u64,
@@ -207,7 +207,7 @@ pub(crate) struct ForkObject {
     pub(crate) origin: String,
     pub(crate) here: u32,
     pub(crate) there: u32,
-    /// Whether what both have is the same.
+    /// Whether the histories are equal as far as both reach.
     pub(crate) equal: bool,
     /// The last seq that both are known to have in common, and the first that is known to differ.
     pub(crate) common: Option<u64>,
@@ -216,7 +216,7 @@ pub(crate) struct ForkObject {
     pub(crate) applied_there: u64,
 }
 
-/// `fork keep`: what was left out, and where the node's files are now.
+/// `fork keep`: the discarded write sets, and where the node's files are now.
 #[derive(Debug, Serialize)]
 pub(crate) struct KeptObject {
     pub(crate) origin: String,
@@ -247,7 +247,7 @@ pub(crate) struct WriteSetObject {
     changes: Vec<ChangeObject>,
 }
 
-/// What the origin had applied: all of it, or what changed since its write set before.
+/// The origin's applied-set: complete, or only the changes since its previous write set.
 #[derive(Debug, Serialize)]
 struct DependenciesObject {
     whole: bool,
@@ -317,8 +317,8 @@ impl From<&Change> for ChangeObject {
     }
 }
 
-/// Whether a change puts a key of the cluster, with which contexts could be forged. What this version cannot read of
-/// the system keyspace may be one, too.
+/// Whether a change stores a cluster key, with which contexts could be forged. A system record that this version cannot
+/// decode may be one too.
 fn is_secret(change: &Change, value: &[u8]) -> bool {
     let is_open = || matches!(SystemRecord::decode(value), Ok(SystemRecord::Member(_) | SystemRecord::Keyspace(_)));
     change.keyspace == KeyspaceId::SYSTEM && !is_open()
@@ -338,7 +338,7 @@ impl<'a> From<&'a NodeIdentity> for IdentityObject<'a> {
     }
 }
 
-/// `certs show`; moments as in RFC 3339.
+/// `certs show`; times as in RFC 3339.
 #[derive(Debug, Serialize)]
 pub(crate) struct CertificateObject {
     pub(crate) name: String,

@@ -1,9 +1,9 @@
 //! The objects that `--json` prints, and the input lines of `batch` and `import`.
 //!
 //! - Keys and values are bytes. Those that are UTF-8 are printed as `"key"` and `"value"`, others in base64 as
-//!   `"key_base64"` and `"value_base64"`; the same holds for what is read.
+//!   `"key_base64"` and `"value_base64"`; the same holds for input.
 //! - `"context"` and `"token"` are opaque: base64, to be passed on as they are.
-//! - `"gtid"` is a write set's identity, as in `3-9f2c01ab:42`; `"hlc"` its stamp, as in `1764950400000.3`: Unix
+//! - `"gtid"` is a write set's identity, as in `3-9f2c01ab:42`; `"hlc"` its timestamp, as in `1764950400000.3`: Unix
 //!   milliseconds and a counter.
 
 pub(crate) mod certificates;

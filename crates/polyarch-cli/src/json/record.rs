@@ -87,14 +87,14 @@ struct TimedSiblingObject {
 }
 
 impl RecordObject {
-    /// A record as it was read; `None` for a key that is not there: no siblings, no context.
+    /// A record as it was read; `None` for a key that does not exist, which has no siblings and no context.
     pub(crate) fn read(key: &[u8], record: Option<&Record>, token: &[u8]) -> Self {
         let context = record.and_then(Record::context).map(|context| BASE64.encode(context.as_bytes()));
         let siblings = record.map(Record::siblings).unwrap_or_default();
         Self { context, token: Some(BASE64.encode(token)), ..Self::of(key, siblings) }
     }
 
-    /// A record as it is kept outside of the cluster.
+    /// A record in the form of an export.
     pub(crate) fn exported(key: &[u8], record: &Record) -> Self {
         let context = record.context().map(|context| BASE64.encode(context.as_bytes()));
         Self { context, ..Self::of(key, record.siblings()) }
@@ -121,7 +121,7 @@ impl RecordObject {
     }
 }
 
-/// `explain`: why a key shows what it shows.
+/// `explain`: how a key's value results from its writes.
 #[derive(Debug, Serialize)]
 pub(crate) struct ExplanationObject {
     kind: &'static str,
@@ -161,7 +161,8 @@ pub(crate) struct KeyspaceObject<'a> {
     name: &'a str,
     kind: &'static str,
     id: String,
-    /// Whether the name answers to this one; if not, an older keyspace has it, and this one is reached by its id.
+    /// Whether the name resolves to this keyspace. If not, an older keyspace has the name, and this one is addressed by
+    /// its id.
     by_name: bool,
     /// `None` if the client is not permitted to know.
     certified: Option<bool>,

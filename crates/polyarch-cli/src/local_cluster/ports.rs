@@ -4,36 +4,36 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
 
-/// Ports are reserved so many at a time.
+/// Ports are reserved in blocks of this size.
 const BLOCK: u16 = 16;
-/// Below the ports that systems give to sockets that ask for any: a client would get one whose node has not started yet.
+/// These are below the ephemeral ports, so that no client is assigned the port of a node that has not started yet.
 const BLOCKS: Range<u16> = 1_280..2_000;
 
-/// UDP ports of 127.0.0.1 in a row, one for each node of a demo, a benchmark, an example or a test. No other reservation,
-/// of this process or another, has one of them while this exists.
+/// Consecutive UDP ports of 127.0.0.1, one for each node of a demo, a benchmark, an example or a test. No other
+/// reservation, of this process or another, has one of them while this exists.
 #[derive(Debug)]
 pub struct ReservedPorts {
     base: u16,
-    /// Nodes bind UDP. Reservations keep out of each other's way by the TCP port at the start of each block.
+    /// Nodes bind UDP. Reservations exclude each other by binding the TCP port at the start of each block.
     _blocks: Vec<TcpListener>,
 }
 
 impl ReservedPorts {
-    /// Reserves at least so many.
+    /// Reserves at least this many ports.
     ///
     /// # Errors
-    /// When there are not so many free ones in a row.
+    /// If there are not enough consecutive free ports.
     pub fn reserve(ports: u32) -> io::Result<Self> {
         let len = ports.div_ceil(BLOCK.into()) as usize;
         let blocks: Vec<u16> = BLOCKS.map(|block| block * BLOCK).collect();
-        // Processes that begin at once try different ones first.
+        // Processes that start concurrently try different blocks first.
         let (before, from) = blocks.split_at(std::process::id() as usize % blocks.len());
         let mut candidates = from.windows(len.max(1)).chain(before.windows(len.max(1)));
         let none = || io::Error::new(io::ErrorKind::AddrInUse, format!("there are no {ports} consecutive free ports"));
         candidates.find_map(Self::try_reserve).ok_or_else(none)
     }
 
-    /// The first of them.
+    /// The first port.
     pub fn base(&self) -> u16 {
         self.base
     }

@@ -109,7 +109,7 @@ impl Certs {
     }
 }
 
-/// The cluster that the authority in a directory belongs to.
+/// The cluster that the CA in a directory belongs to.
 fn cluster_of(directory: &Path) -> Result<ClusterName, Failure> {
     let file = CertificateFiles::of_authority(directory).certificate;
     if !file.exists() {

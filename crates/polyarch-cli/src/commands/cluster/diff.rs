@@ -1,9 +1,10 @@
 //! `polyarch diff`: compare the data of two nodes and list the keys that differ.
 //!
-//! At an equal applied-set the digests say in which buckets to look. The records of those are then read from both, in
-//! order of keys, while writes go on. What seems to differ is looked at again before it is listed: first here, then there
-//! once that has all that the first look saw, then here once more. If both looks here showed the same, all states between
-//! them show it, and the one seen there is among those: that it differs is certain, whatever is written meanwhile.
+//! At equal applied-sets, the digests show which buckets differ. The records of those buckets are then read from both
+//! nodes in key order, while writes continue. An apparent difference is rechecked before it is listed, by three reads
+//! in one session: on the first node, on the second, and on the first again. If both reads on the first node are equal,
+//! the key has that value in all states between them, which include the state of the second node's read. The difference
+//! is therefore certain, even under concurrent writes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::str::FromStr;
@@ -25,13 +26,13 @@ use crate::json::{DiffObject, DifferenceObject};
 use crate::terminal::{Output, escaped};
 use crate::waiting::wait_until;
 
-/// Records that a node looks at for one page.
+/// Records that a node examines for one page.
 const PAGE_RECORDS: u32 = 4_096;
-/// How often a key is looked at again that is written all the time.
+/// How often a key that keeps changing is rechecked.
 const LOOKS_MAX: usize = 5;
-/// What the system keyspace is called here.
+/// The displayed name of the system keyspace.
 const SYSTEM: &str = "system";
-/// What is said of conflicts under review.
+/// The displayed name of the keyspace that holds reviews of conflicts.
 const REVIEWS: &str = "reviews";
 
 /// Compare the records of two nodes and list the keys that differ
@@ -79,7 +80,7 @@ pub(crate) struct Diff {
     json: bool,
 }
 
-/// How a node is named.
+/// A node, given by server id or address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::commands) enum Peer {
     Member(u32),
@@ -217,10 +218,10 @@ impl Diff {
     }
 }
 
-/// What came of it.
+/// The result of a comparison.
 #[derive(Debug, Default)]
 struct Found {
-    /// How many buckets of the digest differ, where that was asked.
+    /// How many buckets of the digest differ, if digests were compared.
     buckets: Option<usize>,
     keys: u64,
     /// There are more keys than may be listed.
@@ -238,7 +239,7 @@ impl Found {
 pub(in crate::commands) struct Node {
     pub(in crate::commands) server_id: u32,
     pub(in crate::commands) client: Client,
-    /// In the session that the two have in common.
+    /// A client in the session that both nodes share.
     in_session: Client,
 }
 
@@ -247,12 +248,12 @@ pub(in crate::commands) struct Pair {
     pub(in crate::commands) there: Node,
 }
 
-/// What a closer look at a key showed.
+/// The result of rechecking a key.
 enum Look {
     Same,
-    /// What is held here and there.
+    /// The values on the first and on the second node.
     Differs([Vec<SiblingOutline>; 2]),
-    /// It was written meanwhile, again and again.
+    /// The key changed during every attempt.
     Unsettled,
 }
 
@@ -285,7 +286,7 @@ impl Pair {
         Err(unreached.map_or_else(|| Failure::refused("that member has no known address"), Failure::from))
     }
 
-    /// The buckets that differ, at a moment at which both have applied the same.
+    /// The buckets that differ, at a moment at which both have applied the same write sets.
     async fn differing_buckets(&self, at_most: Duration) -> Result<Vec<u16>, Failure> {
         let mut last: Option<(PeerDigest, PeerDigest)> = None;
         let is_equal = wait_until(at_most, async || {
@@ -333,7 +334,7 @@ impl Pair {
     }
 }
 
-/// Where to look for a node.
+/// The addresses of a node.
 fn addresses(peer: &Peer, status: &StatusView) -> Result<Vec<NodeAddress>, Failure> {
     let server_id = match peer {
         Peer::At(address) => return Ok(vec![address.clone()]),
@@ -348,7 +349,7 @@ fn addresses(peer: &Peer, status: &StatusView) -> Result<Vec<NodeAddress>, Failu
     Ok(member.addresses.iter().filter_map(|address| address.parse().ok()).collect())
 }
 
-/// What a node holds of one key; in a session, once it has all that the session has seen.
+/// A node's values of one key. In a session, the node first waits for the session's writes.
 async fn siblings_of(node: &Client, key: &RecordKey) -> Result<Vec<SiblingOutline>, Failure> {
     let from = Bytes::copy_from_slice(key.as_bytes());
     let page = node.scan_buckets(BucketScan { buckets: Vec::new(), from, limit: 1 }).await?;
@@ -362,7 +363,7 @@ struct Side<'a> {
     buckets: &'a [u16],
     only: Option<KeyspaceId>,
     page: VecDeque<RecordOutline>,
-    /// Where the next page begins; nothing behind the last.
+    /// The start of the next page; `None` after the last.
     from: Option<Bytes>,
     examined: u64,
 }
@@ -373,7 +374,7 @@ impl<'a> Side<'a> {
         Self { client, buckets, only, page: VecDeque::new(), from: Some(from), examined: 0 }
     }
 
-    /// Sees to it that the next record is there, if there is one.
+    /// Fetches pages until there is a next record or the scan has ended.
     async fn fill(&mut self, progress: &ProgressBar) -> Result<(), Failure> {
         while self.page.is_empty()
             && let Some(from) = self.from.take()
@@ -392,7 +393,7 @@ impl<'a> Side<'a> {
     }
 }
 
-/// The next key of which the two showed different things.
+/// The next key whose records differ between the two nodes.
 async fn next_suspect(
     here: &mut Side<'_>,
     there: &mut Side<'_>,
@@ -414,7 +415,7 @@ async fn next_suspect(
     }
 }
 
-/// What keyspaces are called.
+/// The names of keyspaces.
 struct Keyspaces {
     names: BTreeMap<KeyspaceId, String>,
     only: Option<KeyspaceId>,
@@ -423,13 +424,13 @@ struct Keyspaces {
 impl Keyspaces {
     async fn load(node: &Client, only: Option<&str>) -> Result<Self, Failure> {
         let views = node.keyspaces().await?;
-        // One whose name answers to another is called by its id.
+        // A keyspace whose name resolves to another keyspace is shown by its id.
         let called = |by_name, name: &str, id: KeyspaceId| if by_name { name.to_owned() } else { id.to_string() };
         let names = views.iter().map(|view| (view.id, called(view.by_name, &view.name, view.id)));
         let names: BTreeMap<_, _> =
             names.chain([(KeyspaceId::SYSTEM, SYSTEM.to_owned()), (KeyspaceId::REVIEWS, REVIEWS.to_owned())]).collect();
         let is_it = |wanted: &str, id: &KeyspaceId, name: &str| name == wanted || id.to_string() == wanted;
-        // A keyspace of users that is called `system` goes before the system's own.
+        // A client keyspace named `system` takes precedence over the system keyspace.
         let find = |wanted: &str| names.iter().rev().find(|(id, name)| is_it(wanted, id, name)).map(|(id, _)| *id);
         let unknown = |wanted: &str| Failure::refused(format_args!("keyspace `{wanted}` does not exist on this node"));
         let only = only.map(|wanted| find(wanted).ok_or_else(|| unknown(wanted))).transpose()?;
@@ -441,7 +442,7 @@ impl Keyspaces {
     }
 }
 
-/// Which values are where, by the write sets that put them.
+/// Describes which node has which values, by the write sets that stored them.
 fn described([(here, ours), (there, theirs)]: [(u32, &Vec<SiblingOutline>); 2]) -> String {
     let place = |sibling: &SiblingOutline| (sibling.field.clone(), sibling.dot);
     let [ours_at, theirs_at] = [ours, theirs].map(|side| side.iter().map(place).collect::<BTreeSet<_>>());

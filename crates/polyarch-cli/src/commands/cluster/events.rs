@@ -63,15 +63,15 @@ impl Events {
         }
     }
 
-    /// Their events, each with whose it is where all nodes are asked.
+    /// Fetches the nodes' events. If all nodes are queried, each event includes its server id.
     async fn ask(&self, client: &Client, server_id: Option<u32>) -> Result<Vec<(Option<u32>, EventView)>, Failure> {
-        // Which of them are alarms is known here only.
+        // Only this command can determine which events are alarms.
         let asked = if self.alarms { u32::MAX } else { self.limit };
         let events = client.events(asked).await?.into_iter();
         Ok(events.filter(|event| event.alarm || !self.alarms).map(|event| (server_id, event)).collect())
     }
 
-    /// Prints the newest.
+    /// Prints the newest events.
     fn print(&self, events: &[(Option<u32>, EventView)]) -> Result<(), Failure> {
         let skipped = events.len().saturating_sub(self.limit as usize);
         let mut output = Output::stdout();

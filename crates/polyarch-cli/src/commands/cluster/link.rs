@@ -54,7 +54,7 @@ impl Link {
     }
 }
 
-/// Both ends dial, so it takes moments; unless the other end is cut too, or gone.
+/// Both ends dial, so the link comes up quickly unless the other end is also cut, or is down.
 async fn wait_until_linked(connection: &Connection, node: &NodeAddress, server_id: u32) -> Result<(), Failure> {
     let client = connection.client.only(node);
     let is_linked = wait_until(connection.timeout, async || {
@@ -70,7 +70,7 @@ async fn wait_until_linked(connection: &Connection, node: &NodeAddress, server_i
     Ok(())
 }
 
-/// A link has two ends, so it matters which node is told.
+/// A link has two ends, so it matters which node receives the request.
 fn picked(connection: &Connection) -> Result<&NodeAddress, Failure> {
     match connection.nodes.first().filter(|_| connection.is_picked) {
         Some(node) => Ok(node),

@@ -14,9 +14,9 @@ use crate::failure::Failure;
 use crate::json::{MemberObject, WrittenObject};
 use crate::terminal::Output;
 
-/// How often a drain looks where it stands.
+/// How often a drain polls the member's status.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// How often it says so.
+/// The number of polls between progress messages.
 const SAY_EVERY: u32 = 25;
 
 /// List, drain, remove and readmit members.
@@ -131,8 +131,8 @@ impl Which {
     }
 }
 
-/// Whom to tell that a member rejoins: another one, if the one that answers is the member itself and was removed. It has
-/// no links, so nobody would hear of it from there.
+/// The client for a rejoin request. If the responding node is the removed member itself, this selects another node. A
+/// removed member has no links, so the change would not replicate from it.
 async fn told_of_rejoin(connection: &Connection, server_id: u32) -> Result<Client, Failure> {
     let (asked, status) = connection.client.status_with_node().await?;
     if status.server_id == server_id && status.status == Some(MemberStatus::Removed) {
@@ -154,8 +154,8 @@ fn not_changed(error: Error) -> Failure {
     }
 }
 
-/// Waits until another member has all that this one has. It says that it is down when it knows that,
-/// and whoever answers must have heard it.
+/// Waits until another member has all write sets of this one. The member then reports itself as down, and the
+/// responding node must have received that status.
 async fn until_down(client: &Client, server_id: u32) -> Result<(), Failure> {
     for looked in 0_u32.. {
         let status = client.status().await?;
@@ -174,7 +174,7 @@ async fn until_down(client: &Client, server_id: u32) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether more than the member itself knows where it stands; it may be the one that answers.
+/// Whether another node than the member itself knows its status. The member may be the responding node.
 fn is_known_elsewhere(status: &StatusView, server_id: u32) -> bool {
     status.server_id != server_id
         || status.peers.iter().any(|peer| peer.linked && peer.ahead == 0 && takes_writes(peer.status))
@@ -199,7 +199,7 @@ fn waited_for(status: &StatusView, server_id: u32) -> String {
     }
 }
 
-/// Where a member stands, as the node that answered knows it.
+/// A member's status, as the responding node knows it.
 fn status_of(status: &StatusView, server_id: u32) -> Option<MemberStatus> {
     let peer = status.peers.iter().find(|peer| peer.server_id == server_id).map(|peer| peer.status);
     peer.or(status.status.filter(|_| status.server_id == server_id))

@@ -106,7 +106,7 @@ impl Retry {
     }
 }
 
-/// Each node stops feeds of its own, so it matters which one is told.
+/// Each node quarantines feeds independently, so it matters which one receives the request.
 fn picked(connection: &Connection) -> Result<&NodeAddress, Failure> {
     connection
         .nodes
@@ -123,7 +123,7 @@ pub(in crate::commands) fn parse_origin(text: &str) -> Result<Origin, String> {
     })
 }
 
-/// Why a feed is stopped, since when, and what that costs, in a line.
+/// One line with the cause, the start time and the effect of a feed's quarantine.
 pub(crate) fn described(paused: &PausedView) -> String {
     let why = match &paused.cause {
         PauseCause::Fork { dot, members } => format!("FORK at {dot}{}", described_sides(members)),

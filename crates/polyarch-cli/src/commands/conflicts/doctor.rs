@@ -1,8 +1,7 @@
 //! `polyarch doctor`: report the keyspaces that have conflicts, with likely causes and remedies.
 //!
-//! Each node counts all writes that it applies, so members say about the same of a keyspace, and the one that counted
-//! the most conflicts speaks for all. Only what a client gave with a write is known at one node alone, the one that
-//! took it.
+//! Each node counts all writes that it applies, so members report similar counts for a keyspace, and the one with the
+//! most conflicts is used. Only the node that accepted a write knows which context the client sent with it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -19,9 +18,9 @@ use crate::json::ConflictRateObject;
 use crate::permission::if_permitted;
 use crate::terminal::{Output, escaped, note};
 
-/// The alarm of too many conflicts.
+/// The alarm for a high conflict rate.
 const ALARM: &str = "conflict-rate";
-/// Keys that are named of a keyspace.
+/// The number of hot keys that are shown for a keyspace.
 const HOT_KEYS_SHOWN: usize = 3;
 
 /// Diagnose conflicts: the affected keyspaces, the likely cause and the remedy
@@ -100,7 +99,7 @@ impl Doctor {
     }
 }
 
-/// Of each keyspace what the node says that counted the most conflicts, in order of names.
+/// For each keyspace in order of names, the report of the node that counted the most conflicts.
 fn diagnosed(reports: &[Diagnosis]) -> Vec<Diagnosis> {
     let mut keyspaces: BTreeMap<&str, Vec<&Diagnosis>> = BTreeMap::new();
     for report in reports {

@@ -1,4 +1,4 @@
-//! `polyarch conflicts list`: the newest conflicts at a glance, or the whole ledger to be kept elsewhere.
+//! `polyarch conflicts list`: a summary of the newest conflicts, or an export of the entire ledger.
 
 use bytes::Bytes;
 use clap::Args;
@@ -14,9 +14,9 @@ use crate::failure::Failure;
 use crate::json::ConflictObject;
 use crate::terminal::{Output, escaped, moment, note, shortened};
 
-/// Conflicts of one page where the whole ledger is gone through.
+/// The page size for an export of the entire ledger.
 const PAGE_CONFLICTS: u32 = 1_000;
-/// Of each conflict so many values are shown, and so much of each.
+/// The number of values that are shown for each conflict, and the length of each.
 const VALUES_SHOWN: usize = 3;
 const VALUE_CHARS_MAX: usize = 24;
 
@@ -207,7 +207,7 @@ fn described(ConflictValue { dot, known }: &ConflictValue, latest: &str) -> Stri
     }
 }
 
-/// A moment in seconds, and without its day where another one beside it says that.
+/// A timestamp truncated to seconds, without its date if `other` has the same date.
 fn beside<'a>(moment: &'a str, other: &str) -> &'a str {
     let is_same_day = moment.get(..11).is_some_and(|day| other.starts_with(day));
     let shown = if is_same_day { moment.get(11..19) } else { moment.get(..19) };

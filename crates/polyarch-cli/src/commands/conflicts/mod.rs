@@ -1,7 +1,7 @@
-//! `polyarch conflicts`: what was written concurrently, and what becomes of it.
+//! `polyarch conflicts`: list, inspect and resolve concurrent writes.
 //!
-//! A conflict is named `KEYSPACE/KEY`, on every node alike, and within a document `--field` says which field is meant.
-//! Its values are named by the GTIDs of their writes.
+//! A conflict has the same name on every node, `KEYSPACE/KEY`. Within a document, `--field` selects a field. A
+//! conflict's values are identified by the GTIDs of their writes.
 
 pub(crate) mod doctor;
 mod list;
@@ -111,7 +111,7 @@ pub(crate) struct Which {
     json: bool,
 }
 
-/// What a key's conflicts are called: `KEYSPACE/KEY`. Neither the name nor the id of a keyspace has a `/`.
+/// The name of a key's conflicts: `KEYSPACE/KEY`. Neither the name nor the id of a keyspace has a `/`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ConflictId {
     keyspace: String,
@@ -129,7 +129,7 @@ impl ConflictId {
         parsed.filter(is_whole).ok_or("expected KEYSPACE/KEY, such as carts/ada, with each backslash doubled")
     }
 
-    /// Fails unless the node knows of a conflict of this key, which may be settled.
+    /// Fails unless the node knows of a conflict of this key, which may be resolved.
     async fn check_known(&self, client: &Client) -> Result<(), Failure> {
         let query = ConflictQuery {
             keyspace: Some(self.keyspace.clone()),
@@ -150,7 +150,7 @@ impl ConflictId {
         Failure::not_found(format_args!("this node has no conflict for `{self}`"))
     }
 
-    /// What a person does about it, as a node is asked to.
+    /// The request for a reviewer's action on the conflicts.
     pub(crate) fn review(&self, action: ReviewAction) -> ReviewRequest {
         ReviewRequest { keyspace: self.keyspace.clone(), key: self.key.clone(), action }
     }
@@ -168,12 +168,12 @@ impl fmt::Display for ConflictId {
     }
 }
 
-/// A key as it was printed.
+/// Parses a key in its printed form.
 fn parse_key(text: OsString) -> Result<Bytes, &'static str> {
     unescaped(&text.into_vec()).map(Bytes::from).ok_or("a backslash must be doubled")
 }
 
-/// A field as it was printed.
+/// Parses a field in its printed form.
 fn parse_field(text: &str) -> Result<FieldPath, String> {
     let text = unescaped(text.as_bytes()).and_then(|text| String::from_utf8(text).ok());
     let path = FieldPath::from(text.ok_or("a backslash must be doubled")?.as_str());
@@ -212,7 +212,7 @@ impl Which {
     }
 }
 
-/// How a state is printed: what waits for a person stands out on a terminal.
+/// The style of a state. States that need a reviewer are highlighted on a terminal.
 fn style(state: ConflictState) -> Style {
     let colour = match state {
         ConflictState::Open => AnsiColor::Red,

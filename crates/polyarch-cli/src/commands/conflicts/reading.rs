@@ -11,8 +11,8 @@ use serde_json::Value;
 use super::ConflictId;
 use crate::commands::data::text::{is_redis, parse_document};
 
-/// A key as it was read in order to settle its conflicts. What is written takes the place of what this read has shown:
-/// a value that came since stays beside it, which is a conflict again.
+/// A read of a key for resolving its conflicts. The resolving write replaces the values of this read. A value that
+/// arrived since remains as a sibling, which is a new conflict.
 pub(crate) struct Reading<'a> {
     session: &'a Session,
     id: &'a ConflictId,
@@ -24,7 +24,8 @@ pub(crate) struct Reading<'a> {
 
 impl<'a> Reading<'a> {
     pub(crate) async fn of(session: &'a Session, id: &'a ConflictId) -> Result<Self, Error> {
-        // What comes between the two is then in the second, which people look at, and not in the context of the first.
+        // A write between the two reads appears in the second, which the reviewer sees, and is not in the context of
+        // the first.
         let record = session.get(&id.keyspace, &id.key).await?;
         let Explanation { kind, fields, .. } = session.explain(&id.keyspace, &id.key).await?;
         let is_redis = kind == KeyspaceKind::Lww && is_redis(session, &id.keyspace).await?;
@@ -37,14 +38,14 @@ impl<'a> Reading<'a> {
         self.is_redis && self.fields.iter().all(|field| field.path.is_below(&FieldPath::opaque()))
     }
 
-    /// Whether the key holds a document, whose fields are settled one by one.
+    /// Whether the key holds a document, whose fields are resolved one by one.
     pub(crate) fn is_document(&self) -> bool {
         self.kind == KeyspaceKind::Doc
     }
 
-    /// The fields of which different values are live, or different shapes; with `only`, none but that one.
+    /// The fields that have different live values or shapes. `only` restricts the result to one field.
     pub(crate) fn contested(&self, only: Option<&FieldPath>) -> Vec<&ExplainedField> {
-        // What a set or a counter has several of adds up.
+        // The values of a set or a counter are combined, and are no conflict.
         let adds_up = matches!(self.kind, KeyspaceKind::Set | KeyspaceKind::Counter);
         let differs = |field: &ExplainedField| field.siblings.windows(2).any(|pair| pair[0].value != pair[1].value);
         let has_another_shape = |field: &ExplainedField| {
@@ -57,12 +58,12 @@ impl<'a> Reading<'a> {
         self.fields.iter().filter(|field| is_meant(field) && is_contested(field)).collect()
     }
 
-    /// Whether something is contested that no rule decides.
+    /// Whether the key has a conflict that no merge rule resolves.
     pub(crate) fn is_open(&self) -> bool {
         self.contested(None).iter().any(|field| !matches!(field.outcome, FieldOutcome::Merged(_)))
     }
 
-    /// What somebody begins with who settles a field by hand: the whole document, or else the latest value.
+    /// The initial text for a manual resolution: the whole document, or else the latest value.
     pub(crate) fn draft(&self, values: &[SiblingView]) -> Vec<u8> {
         if self.is_document() {
             return format!("{:#}\n", self.document()).into_bytes();
@@ -71,7 +72,7 @@ impl<'a> Reading<'a> {
         latest.map(|latest| latest.value.to_vec()).unwrap_or_default()
     }
 
-    /// What makes this text of the key, and settles `fields` also where it leaves them as they were shown.
+    /// The edits that turn the key's value into this text. They resolve `fields` even if those are unchanged.
     pub(crate) fn rewritten(&self, text: &[u8], fields: &[&ExplainedField]) -> Result<Vec<FieldEdit>, DocumentError> {
         match self.is_document() {
             true => rewritten(&self.document(), &parse_document(text)?, fields.iter().map(|field| &field.path)),
@@ -79,7 +80,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// The document that was shown.
+    /// The document that the read returned.
     fn document(&self) -> Value {
         self.record
             .as_ref()
@@ -87,7 +88,7 @@ impl<'a> Reading<'a> {
             .map_or(Value::Null, |text| document::read(text))
     }
 
-    /// Changes fields; a value that is no document is one field.
+    /// Changes fields; a value that is not a document is one field.
     pub(crate) async fn change(&self, mut edits: Vec<FieldEdit>) -> Result<Written, Error> {
         if self.is_redis {
             edits.retain(|edit| edit.path.as_str() != Component::TYPE_PATH);
@@ -103,7 +104,7 @@ impl<'a> Reading<'a> {
         self.resolve(action).await
     }
 
-    /// Does this to the key, as what its conflicts come to.
+    /// Applies an action to the key as the resolution of its conflicts.
     pub(crate) async fn resolve(&self, action: Action) -> Result<Written, Error> {
         let supersede = self.record.as_ref().map_or(Supersede::Nothing, Record::shown);
         self.session.review(self.id.review(ReviewAction::Resolve { action, supersede })).await
@@ -130,7 +131,7 @@ async fn redis_conflicts(session: &Session, id: &ConflictId) -> Result<Vec<Expla
     Ok(session.conflicts(query).await?.conflicts.into_iter().filter_map(field).collect())
 }
 
-/// Gives each of these fields the value that a write gave it, if it gave it one.
+/// The edits that set each of these fields to the value of one write, if that write has one.
 pub(crate) fn written_by(dot: Dot, fields: &[&ExplainedField]) -> Vec<FieldEdit> {
     let edit = |field: &&ExplainedField| {
         let sibling = field.siblings.iter().find(|sibling| sibling.dot == dot)?;
@@ -139,7 +140,7 @@ pub(crate) fn written_by(dot: Dot, fields: &[&ExplainedField]) -> Vec<FieldEdit>
     fields.iter().filter_map(edit).collect()
 }
 
-/// What makes one document of another, and says of these fields again what both say.
+/// The edits that turn one document into another. They also rewrite these fields if they are unchanged.
 fn rewritten<'a>(
     before: &Value,
     after: &Value,

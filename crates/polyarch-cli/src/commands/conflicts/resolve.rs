@@ -1,4 +1,4 @@
-//! `polyarch conflicts resolve`: a person's decision, with everything on the command line.
+//! `polyarch conflicts resolve`: resolve a conflict as the command line specifies.
 
 use std::ffi::OsString;
 
@@ -75,7 +75,7 @@ impl Resolve {
         }
         let written = decision.write(&reading, &contested, field).await?;
         print_written(&written, json)?;
-        // It is written, whether or not this read succeeds.
+        // The write has succeeded, even if this read fails.
         if Reading::of(&session, &id).await.is_ok_and(|after| after.is_open()) {
             note(&format!("`{id}` is still in conflict; `polyarch conflicts show` lists the values"));
         }
@@ -112,7 +112,7 @@ impl Decision {
     }
 }
 
-/// Gives each field the value that a write gave it.
+/// The edits that set each field to the value of the chosen write.
 fn chosen(contested: &[&ExplainedField], dot: Dot) -> Result<Vec<FieldEdit>, Failure> {
     let edits = written_by(dot, contested);
     match edits.is_empty() {

@@ -1,4 +1,4 @@
-//! `polyarch conflicts show`: all that the ledger has of one key.
+//! `polyarch conflicts show`: all ledger entries of one key.
 
 use polyarch_client::{Claim, Client, ConflictValue, ConflictView, Settler};
 

@@ -20,7 +20,7 @@ use crate::json::BackupObject;
 use crate::signals::StopSignals;
 use crate::terminal::{Output, note, shell_word};
 
-/// Frames that are read before they are on their way to the disk.
+/// The number of received frames that can wait for the disk.
 const FRAMES_AHEAD: usize = 8;
 
 /// Back up a running node into a new directory
@@ -51,7 +51,7 @@ pub(crate) struct Backup {
     json: bool,
 }
 
-/// A file on its way in.
+/// The receiver of the backup's file.
 type Incoming = SnapshotReceiver<Directory>;
 
 impl Backup {
@@ -71,9 +71,9 @@ impl Backup {
     }
 }
 
-/// What came stays for another try; where nothing came, nothing is left.
+/// Keeps the received data for another attempt. If nothing was received, the directory is removed.
 fn not_complete(failure: Failure, directory: &Path) -> Failure {
-    // It may not have been empty before, or be somebody's mount point.
+    // The directory may not have been empty before, or may be a mount point.
     let _ = BackupDirectory::remove_unbegun(directory);
     if !directory.exists() {
         return failure;
@@ -107,7 +107,7 @@ async fn back_up(
     completed.await.map_err(|error| Failure::refused(format_args!("the backup was interrupted: {error}")))?
 }
 
-/// The node to back up: the one that answers; for a backup that was begun, the one that it is of.
+/// The node to back up: the responding node or, for an incomplete backup, its donor.
 async fn donor(connection: &Connection, begun: Option<&Incoming>) -> Result<(NodeAddress, StatusView), Failure> {
     let (node, status) = connection.client.status_with_node().await?;
     let Some(begun) = begun.map(Incoming::begun) else { return Ok((node, status)) };
@@ -130,7 +130,7 @@ async fn donor(connection: &Connection, begun: Option<&Incoming>) -> Result<(Nod
     .hint("choose that node with --node, or use a new directory"))
 }
 
-/// Fetches what is missing. Gives the directory back, in which the file is whole then.
+/// Fetches the missing parts, and returns the directory with the complete file.
 async fn fetch(
     client: &Client,
     node: &NodeAddress,
@@ -147,12 +147,12 @@ async fn fetch(
     let taking = spawn_blocking(move || take(directory, begun, incoming, &shown));
     let sent = send(&mut stream, frames).await;
     let taken = taking.await.map_err(|error| Failure::refused(format_args!("the backup was interrupted: {error}")))?;
-    // What the disk said goes first: then the node was not heard to its end.
+    // A disk error takes precedence, because it also interrupts the transfer from the node.
     let directory = taken?;
     sent.map(|()| directory)
 }
 
-/// Hands frames on; ends early when nobody takes them any more, who then says why.
+/// Forwards frames to the writer. It ends early if the writer has stopped, which then reports the error.
 async fn send(stream: &mut SnapshotStream, frames: mpsc::Sender<Bytes>) -> Result<(), Failure> {
     while let Some(frame) = stream.next().await? {
         if frames.send(frame).await.is_err() {
@@ -162,7 +162,7 @@ async fn send(stream: &mut SnapshotStream, frames: mpsc::Sender<Bytes>) -> Resul
     Ok(())
 }
 
-/// Takes frames to the disk, on a thread of its own.
+/// Writes frames to the disk, on its own thread.
 fn take(
     directory: BackupDirectory,
     mut begun: Option<Incoming>,
@@ -193,7 +193,7 @@ fn now() -> Result<String, Failure> {
     now.format(&Rfc3339).map_err(|error| Failure::usage(format_args!("cannot format the current time: {error}")))
 }
 
-/// Shown on stderr, and only on a terminal. How much there will be nobody knows.
+/// Shown on stderr, and only on a terminal. The total size is unknown.
 fn progress_bar() -> ProgressBar {
     let style = ProgressStyle::with_template("{spinner} {msg}  {bytes}  {bytes_per_sec}  {elapsed}");
     ProgressBar::new_spinner().with_style(style.expect("the template is well formed"))

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::json::WriteSetObject;
 use crate::terminal::write_json;
 
-/// A file that is being written, JSON lines, its owner's only. It has its name once it is whole.
+/// A private file of JSON lines that is being written. It gets its final name once it is complete.
 pub(crate) struct DroppedWritesFile {
     path: PathBuf,
     unfinished: PathBuf,
@@ -20,7 +20,7 @@ pub(crate) struct DroppedWritesFile {
 }
 
 impl DroppedWritesFile {
-    /// Begins one where there is no file. What an earlier one left that was cut short is written over.
+    /// Begins a file that must not exist yet. The remains of an interrupted attempt are overwritten.
     pub(crate) fn create(path: &Path) -> Result<Self, Failure> {
         if path.exists() {
             return Err(Failure::file(path, &io::ErrorKind::AlreadyExists.into()));
@@ -33,9 +33,9 @@ impl DroppedWritesFile {
         Ok(Self { path: path.to_owned(), unfinished, file: BufWriter::new(file) })
     }
 
-    /// Removes it: nothing was taken out.
+    /// Removes the file, because no write set was discarded.
     pub(crate) fn remove(self) {
-        // It says no more than what is still where it was, if it is there at all.
+        // The file may not exist. If it stays, it only duplicates data that the node still has.
         let _ = fs::remove_file(&self.unfinished);
         let _ = fs::remove_file(&self.path);
     }

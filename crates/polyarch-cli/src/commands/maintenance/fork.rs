@@ -1,7 +1,7 @@
 //! `polyarch fork`: show where an origin's history diverged, and choose the branch to keep.
 //!
-//! Each origin's write sets form a hash chain, so two nodes hold the same history up to a write set if and
-//! only if its hash is the same on both. Where they part is found by halving.
+//! Each origin's write sets form a hash chain, so two nodes hold the same history up to a write set if and only if its
+//! hash is the same on both. A binary search finds where they diverge.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -106,16 +106,16 @@ impl Fork {
 /// How far two histories are known to be the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Compared {
-    /// As far as both go.
+    /// The histories are equal as far as both reach.
     Equal,
-    /// They part: between the last seq that is known to be common, if any is, and one that differs.
+    /// The histories diverge between the last seq that is known to be common, if any, and one that differs.
     Parted { common: Option<u64>, differs: u64 },
-    /// No hash of the last that both have is there to be compared.
+    /// The hash of the last write set that both have is not available for comparison.
     Unknown,
 }
 
-/// Halves what lies between seq 0 and `last`, the last that both sides have; `is_same` is `None` where one of
-/// them has no hash.
+/// Bisects the range from seq 0 to `last`, the last seq that both sides have. `is_same` returns `None` if one side has
+/// no hash.
 async fn compare(
     last: u64,
     mut is_same: impl AsyncFnMut(u64) -> Result<Option<bool>, Failure>,
@@ -132,7 +132,7 @@ async fn compare(
         match is_same(middle).await? {
             Some(false) => differs = middle,
             same => {
-                // Logs lose their beginning: where a hash is missing, all before it are.
+                // Logs are pruned from the start, so if a hash is missing, all earlier ones are too.
                 low = middle;
                 common = same.map(|_| middle);
             }
@@ -241,7 +241,7 @@ impl Keep {
         .await?;
         let report = match (repaired, signal) {
             (Ok(report), _) => report,
-            // What is in the file is given up already.
+            // The write sets in the file are already discarded.
             (Err(error @ RepairDataError::Repair(RepairError::NotEnded(_))), _) => return Err(error.into()),
             (Err(error), signal) => {
                 left_out.remove();
@@ -278,7 +278,7 @@ impl Keep {
             ))
             .hint("nothing was changed; `polyarch quarantine retry` resumes a quarantined feed")),
             Compared::Unknown => Err(log_is_gone(self.origin)),
-            // What lies before the first that is known to be common may differ.
+            // Write sets before the first known common one may differ.
             Compared::Parted { common, .. } => Ok(common.unwrap_or(0)),
         }
     }
@@ -317,7 +317,7 @@ impl Keep {
 mod tests {
     use super::*;
 
-    /// Compares histories of `last` write sets that part behind `common`, where the logs begin at `begins`.
+    /// Compares histories of `last` write sets that diverge after `common`, where the logs begin at `begins`.
     fn compared(last: u64, common: u64, begins: u64) -> Compared {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let compared = compare(last, async |seq| Ok((seq >= begins).then_some(seq <= common)));

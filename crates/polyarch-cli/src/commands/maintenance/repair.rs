@@ -140,7 +140,8 @@ impl Repair {
     }
 }
 
-/// Repairs until it is done or a signal says to stop; then it is waited for, and leaves an order.
+/// Runs the repair until it is done or a signal stops it. After a signal it waits for the repair, which leaves the
+/// directory consistent.
 async fn repaired(config: NodeConfig) -> Result<RepairReport, Failure> {
     let progress = progress_bar();
     let shown = progress.clone();

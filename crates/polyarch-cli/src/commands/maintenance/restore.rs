@@ -59,7 +59,8 @@ impl Restore {
         self.print(&restored?)
     }
 
-    /// Restores until it is done or a signal says to stop; then it is waited for, and leaves an order.
+    /// Runs the restore until it is done or a signal stops it. After a signal it waits for the restore, which leaves
+    /// the directory consistent.
     async fn restore(&self, config: NodeConfig, progress: &ProgressBar) -> Result<Restored, Failure> {
         let source = RestoreSource { backup: self.backup.clone(), of_any_authority: self.other_ca };
         let shown = progress.clone();

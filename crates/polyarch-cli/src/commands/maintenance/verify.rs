@@ -93,7 +93,7 @@ impl Verify {
     }
 }
 
-/// Whether the directory says whose data it holds, where it holds any.
+/// Checks that a directory which contains data also has an identity.
 fn check_identity(directory: &Path, report: &mut VerifyReport) -> Result<(), Failure> {
     let path = directory.join(IDENTITY);
     let is_unfinished = restore_is_unfinished(directory).unwrap_or(false);

@@ -1,7 +1,8 @@
 //! `polyarch review`: resolve the conflicts that need manual review, one at a time.
 //!
-//! Each is claimed while it is shown, so that two people do not decide the same, and read anew before that: what is
-//! written while somebody thinks stays, and is the next review's. Answers are lines, so they can also be piped in.
+//! Each conflict is claimed while it is shown, so that two reviewers do not decide the same one, and is read again
+//! before it is shown. A value that is written during the decision stays, and is left for the next review. Responses
+//! are lines, so they can also be piped in.
 
 mod question;
 mod siblings;
@@ -27,9 +28,9 @@ use crate::failure::Failure;
 use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::{Output, answer, columns, escaped, has_colours};
 
-/// How long a claim lasts if nobody takes it back. Whoever thinks for longer loses no more than that.
+/// How long a claim lasts unless it is released. A reviewer who takes longer loses only the claim.
 const CLAIM_MS: u64 = 15 * 60 * 1_000;
-/// Conflicts asked for at a time.
+/// The number of conflicts in one request.
 const PAGE_CONFLICTS: u32 = 100;
 
 /// Resolve conflicts interactively, with their values side by side
@@ -69,7 +70,7 @@ impl Review {
     }
 }
 
-/// Where one person decides.
+/// The state of an interactive review.
 struct Desk<'a> {
     session: &'a Session,
     output: Output,
@@ -77,17 +78,17 @@ struct Desk<'a> {
     settled: u64,
     /// Each shape of a document is listed as a conflict, and all are one question.
     skipped: BTreeSet<(ConflictId, FieldPath)>,
-    /// Left to somebody else, who had claimed them.
+    /// The number of conflicts that other reviewers had claimed.
     claimed: u64,
 }
 
-/// Whether the review goes on; if not, the signal that ended it, where one did.
+/// Whether the review continues. If not, it has the signal that ended the review, if any.
 type Course = ControlFlow<Option<StopSignal>>;
 
-/// What somebody wants done.
+/// The reviewer's decision.
 #[derive(Debug, PartialEq, Eq)]
 enum Answer {
-    /// Takes a value, counted from 0.
+    /// Keeps the value with this index, counted from 0.
     Take(usize),
     Edit,
     Skip,
@@ -95,7 +96,7 @@ enum Answer {
 }
 
 impl Answer {
-    /// `None` for what is none; `values`: how many there are.
+    /// Returns `None` for an invalid response. `values` is the number of values.
     fn parse(line: &str, values: usize) -> Option<Self> {
         match line.trim() {
             "e" | "edit" => Some(Self::Edit),
@@ -114,7 +115,7 @@ impl Desk<'_> {
         let mut query = ConflictQuery {
             keyspace: keyspace.map(str::to_owned),
             key: None,
-            // One's own claims among them.
+            // This includes the reviewer's own claims.
             states: vec![ConflictState::Open, ConflictState::Claimed],
             since_ms: 0,
             limit: PAGE_CONFLICTS,
@@ -151,7 +152,7 @@ impl Desk<'_> {
             Err(error) => return Err(error.into()),
         }
         let decided = self.decide(id, path).await;
-        // After an error too. A claim that cannot be taken back ends by itself.
+        // The claim is released after an error too. If that fails, the claim expires.
         let _ = self.session.review(id.review(ReviewAction::Release)).await;
         decided
     }
@@ -159,7 +160,7 @@ impl Desk<'_> {
     async fn decide(&mut self, id: &ConflictId, path: &FieldPath) -> Result<Course, Failure> {
         let reading = Reading::of(self.session, id).await?;
         let Some(question) = Question::about(path, reading.contested(None)) else {
-            // Somebody was faster, or it was settled with another shape.
+            // Another client resolved the conflict first, or it was resolved together with another shape.
             return Ok(Course::Continue(()));
         };
         let choices = question.choices();
@@ -208,7 +209,7 @@ impl Desk<'_> {
                 signal = self.stop_signals.next() => return Ok(Answer::End(Some(signal))),
             };
             if line.is_none() || !io::stdin().is_terminal() {
-                // Nobody has pressed Enter on the screen.
+                // No Enter was echoed, so the line must be ended here.
                 self.output.line("")?;
             }
             let Some(line) = line else { return Ok(Answer::End(None)) };
@@ -219,7 +220,8 @@ impl Desk<'_> {
         }
     }
 
-    /// What somebody makes of it in an editor; `None` when that is nothing, and why was said. The draft stays.
+    /// The edits that the reviewer makes in an editor. Returns `None`, after printing the reason, if the text is
+    /// unchanged or invalid. The draft is kept.
     async fn edited(
         &mut self,
         reading: &Reading<'_>,
@@ -264,22 +266,22 @@ impl Desk<'_> {
     }
 }
 
-/// Lets somebody change a text in $EDITOR, or in `vi`. An editor that fails has changed nothing.
+/// Lets the user edit a text in $EDITOR, or in `vi`. If the editor fails, the text is unchanged.
 async fn edit(text: &[u8]) -> Result<Vec<u8>, Failure> {
     let failed = |error: io::Error| Failure::system("run the editor", &error);
     let file = tempfile::Builder::new().prefix("polyarch-").tempfile().map_err(failed)?;
     fs::write(file.path(), text).map_err(failed)?;
     let editor = std::env::var("EDITOR").ok().filter(|editor| !editor.trim().is_empty());
-    // By way of a shell, since it may have arguments.
+    // Use a shell, because $EDITOR can include arguments.
     let script = format!("{} \"$1\"", editor.as_deref().unwrap_or("vi"));
     let status = Command::new("sh").args(["-c", &script, "sh"]).arg(file.path()).status().await.map_err(failed)?;
     if !status.success() {
         return Ok(text.to_vec());
     }
-    // By its name, for editors put another file in its place.
+    // Read the file by its path, because editors can replace it.
     let mut edited = fs::read(file.path()).map_err(failed)?;
     if !text.ends_with(b"\n") && edited.ends_with(b"\n") {
-        // They also end the last line.
+        // Editors also add a final newline.
         edited.pop();
     }
     Ok(edited)

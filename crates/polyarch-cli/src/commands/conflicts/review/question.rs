@@ -8,16 +8,16 @@ use polyarch_crdt::{Record, Sibling, document};
 
 use crate::commands::conflicts::written_by;
 
-/// The values of one field and, in a document, those of all other shapes at its place: `/phone` and `/phone/home`. To take
-/// one shape replaces the others, so none is asked for alone.
+/// The values of one field and, in a document, those of all other shapes at its path: `/phone` and `/phone/home`.
+/// Choosing one shape replaces the others, so they are presented together.
 pub(super) struct Question<'a> {
-    /// The uppermost of the fields.
+    /// The outermost of the fields.
     pub(super) path: &'a FieldPath,
     pub(super) fields: Vec<&'a ExplainedField>,
 }
 
 impl<'a> Question<'a> {
-    /// The question that a field is part of, out of all that are contested; `None` when it is not among them.
+    /// The question that includes a field, given all conflicting fields; `None` if the field is not among them.
     pub(super) fn about(path: &FieldPath, mut fields: Vec<&'a ExplainedField>) -> Option<Self> {
         let own = &fields.iter().find(|field| field.path == *path)?.path;
         let above = fields.iter().map(|field| &field.path).filter(|above| own.is_below(above));
@@ -26,7 +26,8 @@ impl<'a> Question<'a> {
         Some(Self { path, fields })
     }
 
-    /// For each write what is at that place once its values are taken, in order of GTIDs; of equal shapes the first.
+    /// For each write in GTID order, the value at this path if that write is chosen. Of equal results, only the first
+    /// is listed.
     pub(super) fn choices(&self) -> Vec<SiblingView> {
         if let [field] = self.fields[..] {
             return field.siblings.clone();
@@ -38,7 +39,7 @@ impl<'a> Question<'a> {
         writes.into_iter().filter_map(choice).filter(|choice| values.insert(choice.value.clone())).collect()
     }
 
-    /// The values of one write, beside the fields that they do not exclude.
+    /// The value that results from one write's values, together with the fields that they do not exclude.
     fn taking(&self, dot: Dot) -> Option<Bytes> {
         let taken = written_by(dot, &self.fields);
         let mut record = Record::default();

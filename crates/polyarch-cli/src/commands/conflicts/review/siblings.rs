@@ -9,22 +9,22 @@ use serde_json::Value;
 
 use crate::terminal::{escaped, moment, shortened};
 
-/// A narrower column is no use to compare by: this is what a moment takes.
+/// The width of a timestamp. Narrower columns are too hard to compare.
 const COLUMN_CHARS_MIN: usize = 24;
-/// Of a longer value the beginning is shown.
+/// Longer values are truncated.
 const CELL_CHARS_MAX: usize = 1_000;
-/// Between two columns.
+/// The space between two columns.
 const GAP: usize = 2;
 
-/// What the values are in one respect.
+/// One attribute of all values.
 struct Row {
     name: String,
     /// One for each value.
     cells: Vec<String>,
 }
 
-/// Lines to print: the values side by side if so many columns have room for them, else one below the other. `columns`
-/// is `None` where there is no terminal.
+/// The lines to print: the values side by side if they fit in `columns`, and otherwise one below the other. `columns`
+/// is `None` without a terminal.
 pub(super) fn compared(siblings: &[SiblingView], columns: Option<usize>) -> Vec<String> {
     let whole = || vec![row("value", siblings, |sibling| escaped(&sibling.value))];
     let mut rows = differing_fields(siblings).unwrap_or_else(whole);
@@ -40,7 +40,7 @@ fn row(name: &str, siblings: &[SiblingView], cell: impl Fn(&SiblingView) -> Stri
     Row { name: name.to_owned(), cells: cells.collect() }
 }
 
-/// Of values that are all JSON objects, the fields that are not the same in all; `None` of others.
+/// The fields in which the values differ, if all values are JSON objects; otherwise `None`.
 fn differing_fields(siblings: &[SiblingView]) -> Option<Vec<Row>> {
     let values: Vec<Value> = siblings.iter().map(|sibling| document::read(&sibling.value)).collect();
     let objects: Vec<BTreeMap<FieldPath, &Value>> = values.iter().map(leaves).collect::<Option<_>>()?;
@@ -64,7 +64,7 @@ fn leaves(value: &Value) -> Option<BTreeMap<FieldPath, &Value>> {
     value.is_object().then(|| document::leaves(value).ok()).flatten()
 }
 
-/// `None` when there is no room.
+/// Returns `None` if the columns do not fit.
 fn side_by_side(rows: &[Row], values: usize, columns: usize) -> Option<Vec<String>> {
     let names = widest(rows.iter().map(|row| &row.name));
     let room = columns.checked_sub(names)?.checked_div(values)?.checked_sub(GAP)?;
@@ -107,7 +107,7 @@ fn widest<'a>(texts: impl Iterator<Item = &'a String>) -> usize {
     texts.map(|text| text.chars().count()).max().unwrap_or(0)
 }
 
-/// A text in lines of so many characters.
+/// Splits a text into lines of `width` characters.
 fn wrapped(text: &str, width: usize) -> Vec<String> {
     let characters: Vec<char> = text.chars().collect();
     characters.chunks(width).map(|line| line.iter().collect()).collect()
