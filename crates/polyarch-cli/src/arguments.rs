@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_contradicts_itself_nowhere() {
+    fn the_command_line_definition_is_consistent() {
         Arguments::command().debug_assert();
     }
 
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_key_is_refused_as_usage() {
+    fn an_empty_key_is_a_usage_error() {
         for line in [&["get", "k", ""][..], &["put", "k", "", "v"], &["delete", "k", ""]] {
             let error = Arguments::try_parse_from([&["polyarch"], line].concat()).unwrap_err();
             assert_eq!((error.kind(), error.exit_code()), (ErrorKind::ValueValidation, 2));
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_as_usage() {
+    fn invalid_arguments_are_usage_errors() {
         for (line, kind) in [
             ("polyarch", ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand),
             ("polyarch scan k --count --keys-only", ErrorKind::ArgumentConflict),

@@ -361,7 +361,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_escaped_can_be_told_from_what_is_not() {
+    fn escaping_is_unambiguous() {
         assert_eq!(escaped("grün\t\\n\n".as_bytes()), "grün\\t\\\\n\\n");
         assert_eq!(escaped(b"a\xffb\x1b[31m"), "a\\xffb\\u{1b}[31m");
         assert_eq!(escaped("a\u{202e}b".as_bytes()), "a\\u{202e}b", "the b would stand before the a");
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_escaped_is_read_back() {
+    fn escaped_text_is_read_back() {
         for bytes in ["gr\u{fc}n\t\\n\r\n\0\u{202e}\u{e007f}\\".as_bytes(), b"a\xffb\x1b[31m\xe2\x82", b""] {
             assert_eq!(unescaped(escaped(bytes).as_bytes()).as_deref(), Some(bytes));
         }
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shortened_says_so_and_is_never_longer() {
+    fn shortened_text_has_an_ellipsis_and_is_never_longer() {
         assert_eq!(shortened("größer".to_owned(), 6), "größer");
         assert_eq!(shortened("größer".to_owned(), 5), "größ…");
     }

@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_meant_from_the_files_directory_and_the_timeout_has_a_default() {
+    fn paths_are_relative_to_the_files_directory_and_the_timeout_has_a_default() {
         let profile = parse(TEXT).unwrap();
         assert_eq!(profile.ca, Path::new("/etc/polyarch/ca.pem"));
         assert_eq!(profile.cert, Path::new("/c.pem"));

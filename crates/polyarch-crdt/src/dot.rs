@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_canonical_is_no_gtid() {
+    fn a_text_that_is_not_canonical_is_not_a_gtid() {
         for text in ["", "3", "3:1", "3-1:1", "+3-00000001:1", "3-00000001:01", "3-00000001:", "3-0000000A:1"] {
             assert!(text.parse::<Dot>().is_err(), "{text}");
         }

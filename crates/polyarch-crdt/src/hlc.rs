@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frozen_or_backward_clock_never_repeats_a_stamp() {
+    fn a_frozen_or_backward_clock_never_repeats_a_timestamp() {
         let mut clock = HlcClock::default();
         let mut last = clock.tick(1_000);
         for now_ms in std::iter::repeat_n(1_000, 70_000).chain([999, 0, 500]) {
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn an_absurd_stamp_is_not_merged() {
+    fn an_absurd_timestamp_is_not_merged() {
         let mut clock = HlcClock::default();
         assert_eq!(clock.observe(Hlc::new(10_000, 7), 0, 9_999), Observed::TooFarAhead { ahead_ms: 10_000 });
         assert_eq!(clock.tick(5), Hlc::new(5, 0));

@@ -100,7 +100,7 @@ fn a_claim_of_2_to_the_60_dots_costs_nothing() {
 }
 
 #[test]
-fn the_watch_sees_what_an_honest_reader_allocates() {
+fn the_allocator_records_the_allocations_of_a_valid_input() {
     let honest: AppliedSet = (1..=10_000).map(|server_id| dot(server_id, 1)).collect();
     let bytes = postcard::to_extend(&honest, Vec::new()).expect("a Vec takes all that is written");
     assert!(reading::<AppliedSet>(&bytes) >= 10_000 * size_of::<polyarch_crdt::Dot>());

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_created_where_nobody_locked() {
+    fn a_shared_lock_creates_no_lock_file() {
         let dir = tempfile::tempdir().unwrap();
         assert!(DirectoryLock::share_existing(dir.path()).unwrap().is_none());
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_ours_is_named_with_its_file() {
+    fn an_invalid_marker_is_reported_with_its_file_name() {
         let disk = SimulatedDisk::new(1, 512);
         let said = |text: &[u8]| {
             disk.damage("log.toml", |bytes| *bytes = text.to_vec());

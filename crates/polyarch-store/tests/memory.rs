@@ -38,7 +38,7 @@ fn fill<S: StateStore>(node: &mut Node<SimulatedDisk, S>) -> u32 {
 }
 
 #[test]
-fn memory_is_full_while_a_checkpoint_runs_and_has_room_when_it_is_done() {
+fn the_memtable_is_full_while_a_checkpoint_runs_and_has_space_afterwards() {
     let mut node = Node::open(SimulatedDisk::new(1, 512), MemoryOpener::new(MemoryState::new()), &config()).unwrap();
     (0..20).for_each(|number| node.put(number));
     node.store.sync().unwrap();
@@ -50,7 +50,7 @@ fn memory_is_full_while_a_checkpoint_runs_and_has_room_when_it_is_done() {
 }
 
 #[test]
-fn a_failed_checkpoint_is_tried_again_at_once_when_memory_is_full() {
+fn a_failed_checkpoint_is_retried_immediately_when_the_memtable_is_full() {
     let state = MemoryState::new();
     let mut node = Node::open(SimulatedDisk::new(1, 512), MemoryOpener::new(state.clone()), &config()).unwrap();
     node.put(0);
@@ -83,7 +83,7 @@ fn full_disk() -> SimulatedDisk {
 }
 
 #[test]
-fn a_start_without_room_for_a_checkpoint_goes_on_in_memory() {
+fn a_start_without_disk_space_for_a_checkpoint_continues_in_memory() {
     let mut config = config();
     config.checkpoint.memtable_times_max = 1_000;
     let node = Node::open(full_disk(), MemoryOpener::new(MemoryState::new()), &config).unwrap();
@@ -91,7 +91,7 @@ fn a_start_without_room_for_a_checkpoint_goes_on_in_memory() {
 }
 
 #[test]
-fn a_start_that_finds_room_neither_on_disk_nor_in_memory_is_refused_for_that() {
+fn a_start_without_space_on_disk_or_in_memory_fails_with_that_cause() {
     let disk = full_disk();
     let open = || Node::open(disk.clone(), MemoryOpener::new(MemoryState::new()), &config());
     let refused = open().err().expect("memory has no room");
@@ -147,7 +147,7 @@ impl StateOpener for Panicking {
 }
 
 #[test]
-fn a_checkpoint_that_panics_has_a_result_and_can_be_begun_again() {
+fn a_checkpoint_that_panics_has_a_result_and_can_be_restarted() {
     let state = Panicking::default();
     let mut node = Node::open(SimulatedDisk::new(1, 512), state.clone(), &config()).unwrap();
     node.put(0);

@@ -266,7 +266,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn the_authority_has_a_name_that_is_no_identity() {
+    fn the_name_of_a_ca_is_not_an_identity() {
         let name: CertificateName = "polyarch://orders/ca".parse().unwrap();
         assert_eq!(name.to_string(), "polyarch://orders/ca");
         assert!(matches!(name, CertificateName::Authority(_)));

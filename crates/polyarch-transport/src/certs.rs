@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_summary_says_whose_it_is_and_how_long() {
+    fn a_summary_has_the_holder_and_the_validity_period() {
         let directory = tempfile::tempdir().unwrap();
         let now = UNIX_EPOCH + Duration::from_secs(1_800_000_000);
         let options = CertificateOptions { now, ..Default::default() };
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_never_outlives_its_authority() {
+    fn a_member_never_outlives_its_ca() {
         let directory = tempfile::tempdir().unwrap();
         let options = CertificateOptions { validity_days: Some(10), ..Default::default() };
         let ca = create_ca(directory.path(), &cluster("c"), &options).unwrap();
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_issues_for_its_own_cluster_only() {
+    fn a_ca_issues_for_its_own_cluster_only() {
         let directory = tempfile::tempdir().unwrap();
         let options = CertificateOptions::default();
         create_ca(directory.path(), &cluster("c"), &options).unwrap();
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn without_an_authority_or_with_another_key_nothing_is_issued() {
+    fn without_a_ca_or_with_another_key_nothing_is_issued() {
         let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let options = CertificateOptions::default();
         let node = identity("polyarch://c/node/1");
@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn a_validity_that_cannot_be_expressed_is_refused_with_the_most_that_can() {
+    fn a_validity_that_cannot_be_expressed_is_rejected_with_the_maximum() {
         let directory = tempfile::tempdir().unwrap();
         let options = |days| CertificateOptions { validity_days: Some(days), ..Default::default() };
         let mut most = 0;
@@ -511,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_to_outlive_its_authority_is_refused_with_what_is_left_of_it() {
+    fn a_validity_beyond_the_cas_is_rejected_with_its_remaining_days() {
         let directory = tempfile::tempdir().unwrap();
         let now = UNIX_EPOCH + Duration::from_secs(1_800_000_000);
         let options = |days, later| CertificateOptions { validity_days: Some(days), now: now + later, overwrite: true };

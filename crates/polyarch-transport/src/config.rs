@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_is_sound_and_nonsense_is_named() {
+    fn the_default_is_valid_and_an_invalid_field_is_named() {
         assert_eq!(TransportConfig::default().check(), Ok(()));
         let config = TransportConfig { keep_alive_interval_ms: 8_000, ..Default::default() };
         assert!(matches!(config.check(), Err(ConfigError::KeepAliveTooSlow { .. })));

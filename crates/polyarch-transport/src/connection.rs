@@ -377,7 +377,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peers_words_cannot_forge_a_log_line() {
+    fn a_peers_text_cannot_forge_a_log_line() {
         assert_eq!(printable(b"bye\r\n2026 ERROR"), "bye\u{fffd}\u{fffd}2026 ERROR");
         assert_eq!(printable(&[0xff; 4]), "\u{fffd}".repeat(4));
         assert_eq!(printable(&[b'a'; 1000]).len(), REASON_CHARS_MAX);

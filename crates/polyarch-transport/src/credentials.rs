@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_issued_can_be_loaded_and_says_who_it_is() {
+    fn an_issued_certificate_can_be_loaded_and_has_its_identity() {
         let (directory, ca) = authority("c");
         for identity in ["polyarch://c/node/4", "polyarch://c/client/ada"] {
             let files = issue(&directory, identity);
@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_others_can_read_is_refused() {
+    fn a_key_that_others_can_read_is_rejected() {
         let (directory, ca) = authority("c");
         let files = issue(&directory, "polyarch://c/node/4");
         for mode in [0o644, 0o604, 0o620] {
@@ -504,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_another_certificate_is_refused() {
+    fn a_key_of_another_certificate_is_rejected() {
         let (directory, ca) = authority("c");
         let (one, two) = (issue(&directory, "polyarch://c/node/1"), issue(&directory, "polyarch://c/node/2"));
         let error = Credentials::load(&ca, &one.certificate, &two.key).unwrap_err();
@@ -520,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_of_another_authority_of_the_same_name_is_refused() {
+    fn a_certificate_of_another_ca_with_the_same_name_is_rejected() {
         let (_ours, ca) = authority("c");
         let (theirs, _) = authority("c");
         let files = issue(&theirs, "polyarch://c/node/1");
@@ -529,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_two_clusters_or_in_the_wrong_order_are_refused() {
+    fn files_of_two_clusters_or_in_the_wrong_order_are_rejected() {
         let (directory, ca) = authority("c");
         let (other, _) = authority("d");
         let (ours, theirs) = (issue(&directory, "polyarch://c/node/1"), issue(&other, "polyarch://d/node/1"));
@@ -582,7 +582,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_counts_only_between_its_dates() {
+    fn a_certificate_is_accepted_only_within_its_validity_period() {
         let (directory, ca) = authority("c");
         let files = issue(&directory, "polyarch://c/node/1");
         let day = Duration::from_secs(24 * 60 * 60);

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn failures_are_all_told() {
+    async fn all_failures_are_returned() {
         let attempts: Vec<_> = (0..3).map(|n| async move { Err::<(), _>(n) }).collect();
         let mut failures = first_success(attempts).await.unwrap_err();
         failures.sort_unstable();
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn an_obstacle_is_that_of_all_addresses() {
+    fn an_obstacle_is_reported_only_if_all_addresses_share_it() {
         let not_trusted = || ConnectError::Peer { address: address(), refusal: PeerRefusal::OtherAuthority };
         let refused = ConnectError::CertificateRefused { address: address(), alert: 45, reason: String::new() };
         let busy = || ConnectError::Busy { address: address() };
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_closed_port_is_told_from_one_that_is_silent() {
+    async fn a_closed_port_is_distinguished_from_a_silent_one() {
         let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let silent_address = silent.local_addr().unwrap().to_string();
         let closed = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_of_a_great_frame_is_given_back() {
+    fn the_memory_of_a_large_frame_is_freed() {
         let mut decoder = FrameDecoder::default();
         decoder.push(&encode(&[vec![0; 1 << 20]]));
         drop(decoder.next(1 << 20).unwrap().unwrap());

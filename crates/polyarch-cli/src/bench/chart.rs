@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chart_is_well_formed_and_its_longest_bar_is_that_of_the_greatest_figure() {
+    fn a_chart_is_well_formed_and_the_greatest_value_has_the_longest_bar() {
         let svg = Drawn.to_string();
         let bars: Vec<&str> = elements(&svg).into_iter().filter(|element| element.starts_with("rect ")).collect();
         let widths = bars.iter().map(|bar| bar.split('"').nth(5).unwrap());

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_values_have_their_lengths_and_keys_all_come_up() {
+    fn keys_and_values_have_their_lengths_and_all_keys_occur() {
         for distribution in [Distribution::Uniform, Distribution::Zipfian] {
             let mut draw = draw(10, distribution);
             let drawn: BTreeSet<String> = (0..1_000).map(|_| draw.key()).collect();
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn popular_keys_come_up_as_often_as_the_law_says() {
+    fn key_frequencies_follow_the_zipf_distribution() {
         const DRAWN: usize = 200_000;
         let (zipf, mut random, mut times) = (Zipf::of(100), Random(7), [0_u32; 100]);
         (0..DRAWN).for_each(|_| times[zipf.rank(&mut random) as usize] += 1);

@@ -279,7 +279,7 @@ mod tests {
     use crate::bench::load::new_histogram;
 
     #[test]
-    fn a_percentile_is_what_so_many_requests_did_not_exceed() {
+    fn a_percentile_is_the_latency_that_its_share_of_requests_did_not_exceed() {
         let mut latencies = new_histogram();
         for (ms, times) in [(1, 985), (10, 10), (100, 5)] {
             latencies.record_n(ms * 1_000_000, times).unwrap();
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kernels_count_is_compared_with_all_that_went_over_its_device() {
+    fn the_kernels_count_is_compared_with_all_traffic_on_its_device() {
         let traffic = |loopback| TrafficFigures { links: 300, clients: 100, loopback };
         assert_eq!(traffic(Some(396)).kernels_share(), Some(0.99));
         assert_eq!(traffic(None).kernels_share(), None);

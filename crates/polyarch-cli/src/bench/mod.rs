@@ -296,7 +296,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_setting_is_toml_whose_text_may_lack_its_quotes() {
+    fn a_setting_is_toml_whose_strings_may_omit_their_quotes() {
         for (text, read) in [
             ("gossip.compression=always", "[gossip]\ncompression = \"always\"\n"),
             ("storage.state_backend=\"fjall\"", "[storage]\nstate_backend = \"fjall\"\n"),

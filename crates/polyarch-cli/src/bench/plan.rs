@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn an_invalid_load_is_rejected() {
         let keys = |key_bytes, keys| {
             let sizes = Sizes { key_bytes, ..SIZES };
             Point { records: Records::uniform(keys, sizes), ..point() }
@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn the_series_asks_for_each_load_what_it_was_told() {
+    fn the_series_passes_its_arguments_to_each_load() {
         let length = Length { seconds: Some(3), ..Length::default() };
         let steps = Series { length, records: Records::uniform(7, SIZES) }.steps();
         let points = points(&steps);

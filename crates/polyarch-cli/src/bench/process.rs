@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cpu_time_is_found_behind_any_name() {
+    fn cpu_time_is_found_after_any_process_name() {
         let stat = "7 (a) b (c)) S 1 7 7 0 -1 4194304 100 0 0 0 25 17 0 0 20 0 1 0 100 0 0";
         assert_eq!(ticks(stat), Some(42));
         assert_eq!(ticks("7 (a) S 1"), None);
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_is_gone_has_no_figures() {
+    fn a_process_that_has_exited_has_no_measurements() {
         assert!(cpu(std::process::id()).is_some());
         assert!(rss_bytes(std::process::id()).is_some_and(|bytes| bytes > 0));
         assert_eq!(cpu(u32::MAX), None);

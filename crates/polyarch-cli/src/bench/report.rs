@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unknown_is_null_and_a_dash() {
+    fn an_unknown_value_is_null_in_json_and_a_dash_in_text() {
         let cpu = CpuFigures::summed(vec![Some(1.5), None], Some(0.5));
         assert_eq!(serde_json::to_string(&cpu).unwrap(), r#"{"nodes":[1.5,null],"sum":null,"client":0.5}"#);
         assert_eq!(cpu.to_string(), "         - s per 100,000 = 1.50 + -; clients 0.50");

@@ -90,7 +90,7 @@ async fn take_restored(stream: &mut Stream, value: &'static str) {
 }
 
 #[tokio::test]
-async fn a_value_of_any_page_is_written_anew_in_place_of_what_is_shown() {
+async fn a_value_of_any_page_is_rewritten_and_replaces_the_current_values() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
     let calls = async {
@@ -128,7 +128,7 @@ async fn a_value_of_any_page_is_written_anew_in_place_of_what_is_shown() {
 }
 
 #[tokio::test]
-async fn a_value_is_missing_only_if_nobody_has_it() {
+async fn a_value_is_missing_only_if_no_member_has_it() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
     let query = |states| ConflictQuery {
@@ -171,7 +171,7 @@ async fn a_value_is_missing_only_if_nobody_has_it() {
 }
 
 #[tokio::test]
-async fn what_a_node_lacks_is_asked_of_the_other_members_once_and_no_more_of_one_that_fails() {
+async fn a_missing_value_is_requested_from_the_other_members_once_and_a_failed_member_is_skipped() {
     let cluster = Cluster::of(3);
     let session = cluster.client().only(&cluster.nodes[0].address()).session();
     let calls = async {

@@ -27,7 +27,7 @@ async fn silent_node() -> (UdpSocket, NodeAddress) {
 }
 
 #[tokio::test]
-async fn a_silent_node_is_passed_over_for_one_that_answers_and_left_for_good() {
+async fn a_silent_node_is_skipped_for_one_that_responds_and_is_not_used_again() {
     let cluster = Cluster::of(1);
     let (_socket, silent) = silent_node().await;
     let profile = cluster.profile(vec![silent, cluster.nodes[0].address()]);
@@ -58,7 +58,7 @@ async fn no_node_at_all_is_unreachable_at_the_deadline_and_each_is_named() {
 }
 
 #[tokio::test]
-async fn a_node_of_another_authority_is_an_error_at_once_not_at_the_deadline() {
+async fn a_node_of_another_ca_is_an_error_immediately_not_at_the_deadline() {
     let (ours, theirs) = (Cluster::of(0), Cluster::of(1));
     let client = Client::connect(ours.profile(theirs.addresses()).with_timeout(Duration::from_secs(3600))).unwrap();
     let error = in_time(client.get("k", "a")).await.unwrap_err();
@@ -67,7 +67,7 @@ async fn a_node_of_another_authority_is_an_error_at_once_not_at_the_deadline() {
 }
 
 #[tokio::test]
-async fn a_write_that_a_node_refused_without_effect_goes_to_the_next() {
+async fn a_write_that_a_node_rejected_without_effect_goes_to_the_next() {
     let twin = Refusal::Twin { addresses: vec!["a:1".to_owned(), "b:1".to_owned()] };
     let full = Refusal::DiskFull { reason: "no space".to_owned() };
     for refusal in [Refusal::Stopping, Refusal::NotJoined, Refusal::MemberIs(MemberStatus::Draining), twin, full] {
@@ -84,7 +84,7 @@ async fn a_write_that_a_node_refused_without_effect_goes_to_the_next() {
 }
 
 #[tokio::test]
-async fn when_every_node_refuses_the_last_refusal_is_told_at_the_deadline() {
+async fn when_every_node_rejects_the_last_refusal_is_returned_at_the_deadline() {
     let cluster = Cluster::of(1);
     let client = cluster.client().with_timeout(Duration::from_millis(500));
     let call = put(&client, "a");
@@ -106,7 +106,7 @@ async fn when_every_node_refuses_the_last_refusal_is_told_at_the_deadline() {
 }
 
 #[tokio::test]
-async fn a_member_that_takes_no_writes_is_the_answer_once_all_others_were_asked() {
+async fn a_member_that_accepts_no_writes_is_reported_once_all_others_were_tried() {
     let cluster = Cluster::of(2);
     let call = put(&cluster.client().with_timeout(Duration::from_secs(3600)), "a");
     for node in &cluster.nodes {
@@ -119,7 +119,7 @@ async fn a_member_that_takes_no_writes_is_the_answer_once_all_others_were_asked(
 }
 
 #[tokio::test]
-async fn any_other_refusal_is_the_answer() {
+async fn any_other_refusal_ends_the_call() {
     let cluster = Cluster::of(2);
     let call = put(&cluster.client(), "a");
     let mut stream = cluster.nodes[0].accept().await;
@@ -131,7 +131,7 @@ async fn any_other_refusal_is_the_answer() {
 }
 
 #[tokio::test]
-async fn a_write_whose_answer_is_lost_is_not_sent_again_and_the_error_says_what_to_do() {
+async fn a_write_whose_response_is_lost_is_not_resent_and_the_error_has_a_remedy() {
     let cluster = Cluster::of(2);
     let client = cluster.client();
     let call = put(&client, "lost");
@@ -153,7 +153,7 @@ async fn a_write_whose_answer_is_lost_is_not_sent_again_and_the_error_says_what_
 }
 
 #[tokio::test]
-async fn a_read_whose_answer_is_lost_is_asked_at_the_next_node() {
+async fn a_read_whose_response_is_lost_is_retried_on_the_next_node() {
     let cluster = Cluster::of(2);
     let call = get(&cluster.client(), "a");
     let mut stream = cluster.nodes[0].accept().await;
@@ -166,7 +166,7 @@ async fn a_read_whose_answer_is_lost_is_asked_at_the_next_node() {
 }
 
 #[tokio::test]
-async fn what_was_answered_before_a_crash_counts() {
+async fn responses_before_a_crash_are_delivered() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
     let (first, second) = (put(&client, "a"), put(&client, "b"));
@@ -180,7 +180,7 @@ async fn what_was_answered_before_a_crash_counts() {
 }
 
 #[tokio::test]
-async fn a_read_without_an_answer_times_out_and_a_write_is_unknown() {
+async fn without_a_response_a_read_times_out_and_a_write_has_an_unknown_outcome() {
     let cluster = Cluster::of(1);
     let client = cluster.client().with_timeout(Duration::from_millis(300));
     let (read, write) = (get(&client, "a"), put(&client, "b"));
@@ -202,7 +202,7 @@ async fn a_read_without_an_answer_times_out_and_a_write_is_unknown() {
 }
 
 #[tokio::test]
-async fn a_failed_log_is_told_and_the_next_call_goes_elsewhere() {
+async fn a_failed_log_is_reported_and_the_next_call_goes_to_another_node() {
     let cluster = Cluster::of(2);
     let client = cluster.client();
     let call = put(&client, "a");
@@ -219,7 +219,7 @@ async fn a_failed_log_is_told_and_the_next_call_goes_elsewhere() {
 }
 
 #[tokio::test]
-async fn a_question_to_one_node_goes_to_that_node() {
+async fn a_request_for_one_node_goes_to_that_node() {
     let cluster = Cluster::of(2);
     let (client, second) = (cluster.client(), cluster.nodes[1].address());
     let call = tokio::spawn(async move { client.cut_link(&second, 1).await });
@@ -231,7 +231,7 @@ async fn a_question_to_one_node_goes_to_that_node() {
 }
 
 #[tokio::test]
-async fn a_node_that_comes_back_is_found_again_within_the_deadline() {
+async fn a_node_that_recovers_is_found_again_within_the_deadline() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
     for _ in 0..3 {
@@ -248,7 +248,7 @@ async fn a_node_that_comes_back_is_found_again_within_the_deadline() {
 }
 
 #[tokio::test]
-async fn a_closed_client_says_so_and_the_node_learns_of_it() {
+async fn a_closed_client_returns_an_error_and_notifies_the_node() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
     let call = get(&client, "a");
@@ -277,7 +277,7 @@ async fn credentials_that_cannot_be_used_are_named() {
 }
 
 #[tokio::test]
-async fn every_client_uses_the_first_node_of_its_profile_that_answers() {
+async fn every_client_uses_the_first_node_of_its_profile_that_responds() {
     let cluster = Cluster::of(3);
     let (socket, closed) = silent_node().await;
     drop(socket);

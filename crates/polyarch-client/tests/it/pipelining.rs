@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use crate::support::{Cluster, dot, in_time, key_of, record, written};
 
 #[tokio::test]
-async fn calls_are_sent_in_the_order_they_were_made_and_each_gets_its_own_answer() {
+async fn calls_are_sent_in_the_order_they_were_made_and_each_gets_its_own_response() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
     let calls = async {
@@ -36,7 +36,7 @@ async fn calls_are_sent_in_the_order_they_were_made_and_each_gets_its_own_answer
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_tasks_share_one_stream_and_no_answer_is_mixed_up() {
+async fn many_tasks_share_one_stream_and_no_response_is_mixed_up() {
     const TASKS: usize = 50;
     const CALLS: usize = 40;
     let cluster = Cluster::of(1);
@@ -74,7 +74,7 @@ async fn many_tasks_share_one_stream_and_no_answer_is_mixed_up() {
 }
 
 #[tokio::test]
-async fn a_caller_that_goes_away_does_not_shift_the_answers_of_the_others() {
+async fn a_cancelled_call_does_not_shift_the_responses_of_the_others() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
     let dropped = tokio::spawn({
@@ -125,7 +125,7 @@ async fn calls_beyond_the_bound_wait_for_their_turn_and_a_waiting_write_that_tim
 }
 
 #[tokio::test]
-async fn a_great_value_counts_as_many_requests_and_still_passes() {
+async fn a_large_value_counts_as_many_requests_and_is_still_sent() {
     let cluster = Cluster::of(1);
     let client = cluster.builder().in_flight_max(2).connect().unwrap();
     let value = vec![7; 1 << 20];
@@ -145,7 +145,7 @@ async fn a_great_value_counts_as_many_requests_and_still_passes() {
 }
 
 #[tokio::test]
-async fn a_frame_beyond_the_limit_is_refused_here_and_the_connection_lives() {
+async fn a_frame_beyond_the_limit_is_rejected_locally_and_the_connection_stays_open() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
     let calls = async {
@@ -166,14 +166,14 @@ async fn a_frame_beyond_the_limit_is_refused_here_and_the_connection_lives() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_no_message_closes_the_connection_and_says_so() {
+async fn an_undecodable_response_closes_the_connection_and_is_reported() {
     for garbage in [&b""[..], b"A\x01", b"A\x02\x00", b"Q\x01\x00", b"nonsense", &[0xff; 100]] {
         assert_garbled(Garbage::Bytes(garbage)).await;
     }
 }
 
 #[tokio::test]
-async fn an_answer_out_of_order_or_to_another_question_closes_the_connection() {
+async fn a_response_out_of_order_or_to_another_request_closes_the_connection() {
     assert_garbled(Garbage::OtherId).await;
     assert_garbled(Garbage::OtherQuestion).await;
 }

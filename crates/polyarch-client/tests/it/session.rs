@@ -18,7 +18,7 @@ fn session_of(client: &Client, dots: &[polyarch_client::Dot]) -> polyarch_client
 }
 
 #[tokio::test]
-async fn every_request_carries_what_the_answers_before_it_imply() {
+async fn every_request_carries_the_token_of_the_earlier_responses() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
     let calls = async {
@@ -66,7 +66,7 @@ async fn every_request_carries_what_the_answers_before_it_imply() {
 }
 
 #[tokio::test]
-async fn a_session_ahead_of_a_node_is_taken_to_another_while_other_calls_stay() {
+async fn a_session_ahead_of_a_node_moves_to_another_while_other_calls_stay() {
     let cluster = Cluster::of(2);
     let client = cluster.client();
     let session = session_of(&client, &[dot(1, 5)]);
@@ -110,7 +110,7 @@ async fn a_write_leaves_the_node_more_than_a_tick_to_reject_it() {
 }
 
 #[tokio::test]
-async fn when_every_node_is_behind_the_session_that_is_told() {
+async fn a_call_fails_when_every_node_is_behind_the_session() {
     let cluster = Cluster::of(3);
     let session = session_of(&cluster.client(), &[dot(1, 5)]);
     let began = Instant::now();
@@ -126,7 +126,7 @@ async fn when_every_node_is_behind_the_session_that_is_told() {
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_token_are_refused_on_both_sides() {
+async fn an_invalid_token_is_rejected_on_both_sides() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
     assert!(client.resume(b"").is_err());
@@ -142,7 +142,7 @@ async fn bytes_that_are_no_token_are_refused_on_both_sides() {
 }
 
 #[tokio::test]
-async fn a_record_gives_its_values_and_what_a_write_in_view_of_it_replaces() {
+async fn a_record_has_its_values_and_the_context_that_replaces_them() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
     let calls = async {
@@ -177,7 +177,7 @@ fn page(keys: &[&str], next: Option<&str>) -> Result<Response, Refusal> {
 }
 
 #[tokio::test]
-async fn a_scan_goes_on_where_the_last_page_ended_and_survives_a_refused_page() {
+async fn a_scan_continues_after_the_last_page_and_survives_a_rejected_page() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
     let calls = async {
@@ -214,7 +214,7 @@ async fn a_scan_goes_on_where_the_last_page_ended_and_survives_a_refused_page() 
 }
 
 #[tokio::test]
-async fn a_scan_that_does_not_move_on_is_an_error_and_not_a_loop() {
+async fn a_scan_that_does_not_advance_is_an_error_and_not_a_loop() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
     let call = tokio::spawn(async move { client.scan("k", "").after("b").next_page().await });

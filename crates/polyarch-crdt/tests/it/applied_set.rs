@@ -78,7 +78,7 @@ proptest! {
     }
 
     #[test]
-    fn since_is_all_that_an_older_set_lacks_and_nothing_it_has(new in applied_set(), old in applied_set()) {
+    fn since_is_exactly_what_an_older_set_is_missing(new in applied_set(), old in applied_set()) {
         let since = new.since(&old);
         prop_assert_eq!(join(&old, &since), join(&old, &new));
         prop_assert!(since <= new);
@@ -102,7 +102,7 @@ proptest! {
     }
 
     #[test]
-    fn equal_sets_are_the_same_bytes_and_text_and_come_back(dots in prop::collection::vec((1..5_u32, 0..6_u64), 0..6)) {
+    fn equal_sets_have_the_same_bytes_and_text_and_survive_a_round_trip(dots in prop::collection::vec((1..5_u32, 0..6_u64), 0..6)) {
         let dots: Vec<_> = dots.into_iter().map(|(server_id, seq)| dot(server_id, seq)).collect();
         let one: AppliedSet = dots.iter().copied().collect();
         let two: AppliedSet = dots.iter().rev().copied().collect();
@@ -126,7 +126,7 @@ proptest! {
 }
 
 #[test]
-fn origins_out_of_order_named_twice_or_with_nothing_applied_are_refused() {
+fn unsorted_duplicate_or_empty_origins_are_rejected() {
     for dots in [
         vec![dot(2, 1), dot(1, 1)],
         vec![dot(1, 1), dot(1, 1)],
@@ -170,6 +170,6 @@ fn a_gap_is_never_added() {
 
 #[test]
 #[should_panic(expected = "is not the next write set of its origin")]
-fn what_is_included_is_not_added_again() {
+fn an_included_dot_is_not_added_again() {
     AppliedSet::from_iter([dot(1, 2)]).add(dot(1, 2));
 }

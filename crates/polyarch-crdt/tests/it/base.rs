@@ -106,7 +106,7 @@ proptest! {
     }
 
     #[test]
-    fn a_set_answers_alike_by_whatever_base_it_is_expressed(
+    fn queries_of_a_set_do_not_depend_on_its_base(
         rest in dots(), one in closed(), two in closed(), server_id in 1..10_u32, seq in 0..8_u64,
     ) {
         for (plain, set) in forms(&rest, &[bases(1, &one), bases(2, &two)]) {
@@ -130,7 +130,7 @@ proptest! {
     }
 
     #[test]
-    fn two_sets_relate_alike_by_whatever_bases_they_are_expressed(
+    fn relations_of_two_sets_do_not_depend_on_their_bases(
         rest_of_one in dots(), rest_of_two in dots(), closed_one in closed(), closed_two in closed(),
     ) {
         // The same chains for both: they share bases in some forms, and not in others.
@@ -147,7 +147,7 @@ proptest! {
     }
 
     #[test]
-    fn what_a_set_gains_goes_beyond_its_base(rest in dots(), closed in closed(), more in 1..9_u32) {
+    fn additions_to_a_set_are_stored_beyond_its_base(rest in dots(), closed in closed(), more in 1..9_u32) {
         for (mut plain, mut set) in forms(&rest, &[bases(1, &closed)]) {
             let origin = dot(more, 1).origin;
             let next = Dot::new(origin, plain.seq(origin) + 1);
@@ -179,7 +179,7 @@ proptest! {
 }
 
 #[test]
-fn bases_are_equal_that_have_one_name_and_hold_the_same() {
+fn bases_with_the_same_name_and_epochs_are_equal() {
     let base = |n, parent: Option<&Base>, closed: &[Dot]| {
         Base::new(name(1, n), parent, closed.iter().copied().map(epoch)).expect("it is sound")
     };
@@ -192,7 +192,7 @@ fn bases_are_equal_that_have_one_name_and_hold_the_same() {
 }
 
 #[test]
-fn what_no_base_can_be_is_refused() {
+fn an_invalid_base_is_rejected() {
     let of = |closed: &[Dot]| Base::new(name(1, 4), None, closed.iter().copied().map(epoch)).unwrap_err();
     assert_eq!(of(&[]), BaseError::Empty);
     assert_eq!(of(&[dot(1, 0)]), BaseError::NothingOf(dot(1, 0).origin));

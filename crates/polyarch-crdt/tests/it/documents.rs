@@ -70,7 +70,7 @@ fn two_writers_of_three_fields_get_what_both_meant() {
 }
 
 #[test]
-fn a_whole_document_without_a_context_settles_what_is_contested() {
+fn a_whole_document_without_a_context_resolves_all_conflicts() {
     let base = written(&Record::default(), 1, &difference(&Value::Null, &json!({"a": 0, "b": 0})).unwrap());
     let edit = |value| vec![FieldEdit { path: "/a".into(), put: Some(json!(value).to_string().into()) }];
     let contested = concurrent(&base, &context_of(&base), &[(2, edit(1)), (3, edit(2))]);
@@ -84,7 +84,7 @@ fn a_whole_document_without_a_context_settles_what_is_contested() {
 }
 
 #[test]
-fn an_object_in_the_place_of_a_leaf_brings_nothing_back_that_the_leaf_had_hidden() {
+fn an_object_that_replaces_a_leaf_does_not_revive_fields_that_the_leaf_hid() {
     let base = written(&Record::default(), 1, &difference(&Value::Null, &json!({"a": 0})).unwrap());
     let context = context_of(&base);
     let below = replacing_shown(&context, &json!({"a": {"b": 1}})).unwrap();
@@ -98,7 +98,7 @@ fn an_object_in_the_place_of_a_leaf_brings_nothing_back_that_the_leaf_had_hidden
 }
 
 #[test]
-fn to_put_what_is_shown_again_keeps_it() {
+fn putting_the_returned_document_again_keeps_it() {
     for (one, two, put) in [
         (json!({}), json!({"b": 1}), json!({})),
         (json!({"a": {}}), json!({"a": {"b": 1}}), json!({"a": {}})),
@@ -112,7 +112,7 @@ fn to_put_what_is_shown_again_keeps_it() {
 }
 
 #[test]
-fn a_patch_that_says_only_that_there_is_an_object_removes_nothing() {
+fn a_patch_with_an_empty_object_removes_nothing() {
     let base = written(&Record::default(), 1, &difference(&Value::Null, &json!({"a": {"x": 0}})).unwrap());
     let context = context_of(&base);
     let emptied = || replacing_shown(&context, &json!({"a": {}})).unwrap();
@@ -123,7 +123,7 @@ fn a_patch_that_says_only_that_there_is_an_object_removes_nothing() {
 }
 
 #[test]
-fn what_goes_beyond_a_limit_is_refused_before_it_is_built() {
+fn a_document_beyond_a_limit_is_rejected_before_it_is_built() {
     let members: serde_json::Map<_, _> = (0..60_000).map(|at| (at.to_string(), json!(1))).collect();
     assert_eq!(leaves(&json!({ "x".repeat(4_000): members })), Err(DocumentError::TooManyFields));
     let long = "/".repeat(8 << 20);
@@ -141,7 +141,7 @@ fn document_text(text: &str) -> String {
 
 /// The cases of RFC 7396, appendix A.
 #[test]
-fn a_merge_patch_does_what_its_standard_says() {
+fn a_merge_patch_follows_rfc_7396() {
     for (before, patch, after) in [
         (json!({"a": "b"}), json!({"a": "c"}), json!({"a": "c"})),
         (json!({"a": "b"}), json!({"b": "c"}), json!({"a": "b", "b": "c"})),
@@ -179,7 +179,7 @@ fn a_document_that_is_put_stays_where_another_shape_was_hidden() {
 }
 
 #[test]
-fn whoever_removes_a_member_removes_its_hidden_shapes_too() {
+fn removing_a_member_also_removes_its_hidden_shapes() {
     let document = json!({"a": {"b": 1}, "c": 2});
     let base = written(&Record::default(), 1, &difference(&json!(0), &json!({"a": []})).unwrap());
     let later = difference(&json!(0), &document).unwrap();
@@ -221,7 +221,7 @@ proptest! {
     }
 
     #[test]
-    fn hostile_fields_are_shown_somehow(paths in prop::collection::vec("[/~01a]{0,12}", 1..6), deep in 0..4_096_usize) {
+    fn a_record_with_hostile_fields_can_be_read(paths in prop::collection::vec("[/~01a]{0,12}", 1..6), deep in 0..4_096_usize) {
         let mut paths: Vec<FieldPath> = paths.iter().map(|path| path.as_str().into()).collect();
         paths.push("/a".repeat(deep / 2).as_str().into());
         let edits: Vec<_> = paths.into_iter().map(|path| FieldEdit { path, put: Some("[".into()) }).collect();

@@ -30,7 +30,7 @@ proptest! {
     #![proptest_config(cases(1_000))]
 
     #[test]
-    fn each_stamp_is_above_all_that_were_given_out_or_merged(start in 0..30_u64, events in prop::collection::vec(event(), 1..40)) {
+    fn each_timestamp_is_above_all_that_were_issued_or_merged(start in 0..30_u64, events in prop::collection::vec(event(), 1..40)) {
         let mut clock = HlcClock::starting_after(Hlc::new(start, 0));
         let mut greatest = Hlc::new(start, 0);
         for event in events {
@@ -57,7 +57,7 @@ proptest! {
     }
 
     #[test]
-    fn a_stamp_keeps_its_parts_and_its_order(one in (0..=MILLIS_MAX, any::<u16>()), two in (0..=MILLIS_MAX, any::<u16>())) {
+    fn a_timestamp_keeps_its_parts_and_its_order(one in (0..=MILLIS_MAX, any::<u16>()), two in (0..=MILLIS_MAX, any::<u16>())) {
         let stamp = Hlc::new(one.0, one.1);
         prop_assert_eq!((stamp.millis(), stamp.counter()), one);
         prop_assert_eq!(stamp.cmp(&Hlc::new(two.0, two.1)), one.cmp(&two));
@@ -74,7 +74,7 @@ fn a_clock_that_is_right_again_is_followed_again() {
 }
 
 #[test]
-fn a_clock_goes_on_behind_a_stamp_of_its_own_server_however_far_ahead() {
+fn a_clock_advances_past_a_timestamp_of_its_own_server_however_far_ahead() {
     let mut clock = HlcClock::starting_after(Hlc::new(5, 0));
     clock.rise_above(Hlc::new(1_000_000, 7));
     assert_eq!(clock.tick(10), Hlc::new(1_000_000, 8));

@@ -86,7 +86,7 @@ proptest! {
     }
 
     #[test]
-    fn a_context_with_any_bit_flipped_is_refused(context in context()) {
+    fn a_context_with_any_bit_flipped_is_rejected(context in context()) {
         let sealed = context.seal(&key(1, 1), &SCOPE);
         for bit in 0..sealed.as_bytes().len() * 8 {
             let mut altered = sealed.as_bytes().to_vec();
@@ -96,7 +96,7 @@ proptest! {
     }
 
     #[test]
-    fn a_context_cut_short_or_with_more_behind_it_is_refused(context in context(), more in prop::collection::vec(any::<u8>(), 1..20)) {
+    fn a_context_that_is_truncated_or_has_trailing_bytes_is_rejected(context in context(), more in prop::collection::vec(any::<u8>(), 1..20)) {
         let sealed = context.seal(&key(1, 1), &SCOPE);
         for len in 0..sealed.as_bytes().len() {
             prop_assert!(opened(&sealed.as_bytes()[..len], &SCOPE).is_err(), "{} bytes", len);
@@ -105,7 +105,7 @@ proptest! {
     }
 
     #[test]
-    fn bytes_that_nobody_sealed_are_no_context(bytes in bytes()) {
+    fn unsealed_bytes_are_not_a_context(bytes in bytes()) {
         prop_assert!(opened(&bytes, &SCOPE).is_err());
     }
 
@@ -127,13 +127,13 @@ proptest! {
     }
 
     #[test]
-    fn a_token_comes_back_as_itself(seen in applied_set()) {
+    fn a_token_survives_a_round_trip(seen in applied_set()) {
         let token = SessionToken { seen };
         prop_assert_eq!(SessionToken::from_bytes(&token.to_bytes()), Ok(token));
     }
 
     #[test]
-    fn a_token_cut_short_or_with_more_behind_it_is_refused(seen in applied_set(), more in prop::collection::vec(any::<u8>(), 1..20)) {
+    fn a_token_that_is_truncated_or_has_trailing_bytes_is_rejected(seen in applied_set(), more in prop::collection::vec(any::<u8>(), 1..20)) {
         let bytes = SessionToken { seen }.to_bytes();
         for len in 0..bytes.len() {
             prop_assert_eq!(SessionToken::from_bytes(&bytes[..len]), Err(TokenError), "{} bytes", len);
@@ -142,14 +142,14 @@ proptest! {
     }
 
     #[test]
-    fn a_token_of_another_version_is_refused(seen in applied_set(), version in (0..=u8::MAX).prop_filter("another", |v| *v != 1)) {
+    fn a_token_of_another_version_is_rejected(seen in applied_set(), version in (0..=u8::MAX).prop_filter("another", |v| *v != 1)) {
         let mut bytes = SessionToken { seen }.to_bytes();
         bytes[0] = version;
         prop_assert_eq!(SessionToken::from_bytes(&bytes), Err(TokenError));
     }
 
     #[test]
-    fn a_token_with_any_bit_flipped_is_refused_or_another_token(seen in applied_set()) {
+    fn a_token_with_any_bit_flipped_is_rejected_or_is_another_token(seen in applied_set()) {
         let token = SessionToken { seen };
         let bytes = token.to_bytes();
         for bit in 0..bytes.len() * 8 {
@@ -160,25 +160,25 @@ proptest! {
     }
 
     #[test]
-    fn what_is_read_as_a_token_is_written_and_read_again(bytes in bytes()) {
+    fn any_decoded_token_survives_a_round_trip(bytes in bytes()) {
         if let Ok(token) = SessionToken::from_bytes(&bytes) {
             prop_assert_eq!(SessionToken::from_bytes(&token.to_bytes()), Ok(token));
         }
     }
 
     #[test]
-    fn a_record_comes_back_as_itself(record in record()) {
+    fn a_record_survives_a_round_trip(record in record()) {
         prop_assert_eq!(record.validate(), Ok(()));
         prop_assert_eq!(postcard::from_bytes::<Record>(&written(&record)), Ok(record));
     }
 
     #[test]
-    fn a_record_of_any_bytes_is_refused_or_can_be_judged(bytes in bytes()) {
+    fn a_record_of_any_bytes_is_rejected_or_can_be_validated(bytes in bytes()) {
         check_hostile_record(&bytes)?;
     }
 
     #[test]
-    fn a_record_with_any_bit_flipped_is_refused_or_can_be_judged(record in record()) {
+    fn a_record_with_any_bit_flipped_is_rejected_or_can_be_validated(record in record()) {
         let bytes = written(&record);
         for bit in 0..bytes.len() * 8 {
             let mut altered = bytes.clone();
@@ -195,7 +195,7 @@ proptest! {
     #![proptest_config(cases(3_000))]
 
     #[test]
-    fn any_text_is_a_gtid_or_refused(text in any::<String>()) {
+    fn any_text_is_a_gtid_or_is_rejected(text in any::<String>()) {
         check_gtid(&text)?;
     }
 
@@ -239,7 +239,7 @@ fn check_hostile_record(bytes: &[u8]) -> Result<(), TestCaseError> {
 }
 
 #[test]
-fn a_context_of_another_key_keyspace_or_cluster_is_refused() {
+fn a_context_of_another_key_keyspace_or_cluster_is_rejected() {
     let sealed = CausalContext::empty().seal(&key(1, 1), &SCOPE);
     let others: [&[&[u8]]; 7] = [
         &[b"cluster", b"keyspace", b"other"],
@@ -256,7 +256,7 @@ fn a_context_of_another_key_keyspace_or_cluster_is_refused() {
 }
 
 #[test]
-fn a_context_of_another_cluster_key_is_refused() {
+fn a_context_of_another_cluster_key_is_rejected() {
     let context = CausalContext::empty();
     let sealed = context.seal(&key(1, 1), &SCOPE);
     let open_with = |of: &[ClusterKey]| sealed.open(&keys(of), &SCOPE, DOTS_MAX);
@@ -274,7 +274,7 @@ fn the_key_with_the_greatest_id_seals_and_one_may_be_replaced() {
 }
 
 #[test]
-fn a_context_of_another_version_says_so() {
+fn a_context_of_another_version_gives_a_version_error() {
     let mut bytes = CausalContext::empty().seal(&key(1, 1), &SCOPE).as_bytes().to_vec();
     bytes[0] = 4;
     assert_eq!(opened(&bytes, &SCOPE), Err(ContextError::UnknownVersion { version: 4 }));
@@ -323,7 +323,7 @@ fn a_sibling_that_its_own_field_absorbs_is_not_valid() {
 }
 
 #[test]
-fn a_length_that_claims_more_than_there_is_is_refused() {
+fn a_length_beyond_the_input_is_rejected() {
     for claimed in [1, 1 << 20, 1 << 32, 1 << 60, u64::MAX] {
         let bytes = length(claimed);
         assert!(postcard::from_bytes::<AppliedSet>(&bytes).is_err());

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::support::dot;
 
 #[test]
-fn every_rule_that_ships_is_lawful() {
+fn every_built_in_rule_converges() {
     let samples = [json!([[2], 1, "x"]), json!("ß"), json!(-0.0), json!(9_007_199_254_740_993_i64)];
     let rules = MergeRules::default();
     for rule in RULES {
@@ -21,7 +21,7 @@ fn every_rule_that_ships_is_lawful() {
 }
 
 #[test]
-fn rules_show_what_they_are_called_for() {
+fn each_rule_returns_the_value_that_its_name_describes() {
     for (rule, values, expected) in [
         ("lww", vec![json!(3), json!(1)], Some(json!(1))),
         ("max", vec![json!(3), json!(1), json!("z")], Some(json!(3))),
@@ -43,7 +43,7 @@ fn rules_show_what_they_are_called_for() {
 }
 
 #[test]
-fn what_is_not_lawful_is_refused_with_a_case_that_can_be_understood() {
+fn a_rule_that_does_not_converge_is_rejected_with_a_simple_counterexample() {
     let drawn = AtomicI64::new(0);
     let cases: [(&str, Arc<dyn FieldMerge>, &str); 6] = [
         (

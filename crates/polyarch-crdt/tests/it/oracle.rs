@@ -26,18 +26,18 @@ proptest! {
     #![proptest_config(cases(4_000))]
 
     #[test]
-    fn every_node_shows_the_writes_that_no_applied_write_superseded(history in histories()) {
+    fn every_node_contains_the_writes_that_no_applied_write_superseded(history in histories()) {
         history.run(None).map_err(TestCaseError::fail)?;
     }
 }
 
 #[test]
-fn without_absorb_a_superseded_write_that_comes_late_is_shown() {
+fn without_absorb_a_superseded_write_that_arrives_late_is_visible() {
     assert_the_oracle_notices(Rule::Absorb);
 }
 
 #[test]
-fn with_absorb_entries_removed_at_once_a_crash_shows_what_was_superseded() {
+fn with_absorb_entries_removed_immediately_a_crash_revives_superseded_values() {
     assert_the_oracle_notices(Rule::LazyAbsorb);
 }
 
@@ -47,17 +47,17 @@ fn with_absorb_per_key_one_field_swallows_the_write_of_another() {
 }
 
 #[test]
-fn with_absorb_left_out_of_the_join_a_snapshot_shows_what_was_superseded() {
+fn with_absorb_omitted_from_the_join_a_snapshot_revives_superseded_values() {
     assert_the_oracle_notices(Rule::AbsorbInJoin);
 }
 
 #[test]
-fn with_ranges_joined_but_not_the_log_after_them_values_beyond_the_applied_set_are_shown() {
+fn with_ranges_joined_but_not_the_log_after_them_values_beyond_the_applied_set_are_visible() {
     assert_the_oracle_notices(Rule::OneStep);
 }
 
 #[test]
-fn with_absorb_forgotten_while_a_scan_runs_a_snapshot_shows_what_was_superseded() {
+fn with_absorb_dropped_during_a_scan_a_snapshot_revives_superseded_values() {
     assert_the_oracle_notices(Rule::ScansPinAbsorb);
 }
 

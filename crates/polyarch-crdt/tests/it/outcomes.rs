@@ -19,7 +19,7 @@ fn told(outcome: &Outcome) -> (Vec<Dot>, bool, bool, usize) {
 }
 
 #[test]
-fn a_change_says_what_it_did_to_its_field() {
+fn a_change_reports_its_effect_on_its_field() {
     let (one, two, three, early) = (dot(1, 1), dot(2, 1), dot(3, 1), dot(4, 1));
     let mut record = Record::default();
     assert_eq!(told(&apply(&mut record, one, &[], Some(b"1"))), (vec![], true, false, 1));
@@ -31,7 +31,7 @@ fn a_change_says_what_it_did_to_its_field() {
 }
 
 #[test]
-fn only_a_value_that_came_beside_another_is_a_conflict() {
+fn only_a_value_that_is_added_as_a_sibling_is_a_conflict() {
     let mut record = Record::default();
     assert!(!apply(&mut record, dot(1, 1), &[], Some(b"1")).is_conflict(), "it is alone");
     assert!(apply(&mut record, dot(2, 1), &[], Some(b"2")).is_conflict());
@@ -41,7 +41,7 @@ fn only_a_value_that_came_beside_another_is_a_conflict() {
 }
 
 #[test]
-fn a_record_says_whether_absorb_entries_were_forgotten() {
+fn a_record_reports_whether_absorb_entries_were_dropped() {
     let mut record = Record::default();
     let _ = apply(&mut record, dot(1, 1), &[dot(2, 1)], Some(b"1"));
     assert!(!record.drop_void_absorb(&[dot(1, 1)].into_iter().collect()));

@@ -44,7 +44,7 @@ proptest! {
     }
 
     #[test]
-    fn a_joined_state_shows_what_no_applied_write_superseded((one, two, _, history) in reachable()) {
+    fn a_joined_state_contains_the_writes_that_no_applied_write_superseded((one, two, _, history) in reachable()) {
         one.join(&two).check(history.write_sets.iter()).map_err(TestCaseError::fail)?;
     }
 
@@ -58,7 +58,7 @@ proptest! {
     }
 
     #[test]
-    fn a_joined_state_goes_on_as_if_it_had_applied_each_write_set((one, two, _, history) in reachable()) {
+    fn a_joined_state_continues_as_if_it_had_applied_each_write_set((one, two, _, history) in reachable()) {
         let mut joined = one.join(&two);
         for write_set in &history.write_sets {
             joined.apply(write_set);

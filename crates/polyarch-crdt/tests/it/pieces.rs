@@ -65,7 +65,7 @@ proptest! {
     }
 
     #[test]
-    fn each_piece_is_sound_and_no_longer_than_it_may_be(record in record(), bytes_max in 0..2_000_usize) {
+    fn each_piece_is_valid_and_within_its_size_limit(record in record(), bytes_max in 0..2_000_usize) {
         let pieces = record.pieces(bytes_max);
         prop_assert!(!pieces.is_empty());
         prop_assert!(pieces.len() == 1 || pieces.iter().all(|piece| !piece.is_empty()));
@@ -78,7 +78,7 @@ proptest! {
     }
 
     #[test]
-    fn a_record_takes_about_as_many_bytes_as_it_says(record in record()) {
+    fn the_estimated_size_of_a_record_is_close_to_its_encoded_size(record in record()) {
         let lengths: usize = record.fields().iter().map(|_| 3).sum::<usize>() + 1;
         prop_assert!(postcard_bytes(&record) <= record.encoded_bytes() + lengths);
     }
@@ -144,7 +144,7 @@ fn many_absorb_entries_are_cut_too() {
 
 /// A write superseded a sibling between the two moments, and arrived before that sibling on another node.
 #[test]
-fn what_one_piece_shows_and_another_absorbs_is_not_live() {
+fn a_value_that_another_piece_absorbs_is_not_live() {
     let (path, value) = (FieldPath::opaque(), Bytes::from_static(b"v"));
     let (mut shows, mut absorbs) = (Record::default(), Record::default());
     let put = FieldChange { path: &path, supersedes: &[], put: Some(&value) };

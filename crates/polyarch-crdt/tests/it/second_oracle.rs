@@ -39,7 +39,7 @@ proptest! {
     #![proptest_config(cases(1_500))]
 
     #[test]
-    fn where_each_writer_reads_first_both_registers_show_the_same(steps in prop::collection::vec(step(), 1..60)) {
+    fn if_each_writer_reads_first_both_registers_have_the_same_values(steps in prop::collection::vec(step(), 1..60)) {
         let mut replicas: [Replica; 3] = Default::default();
         let mut written = vec![];
         for step in steps {

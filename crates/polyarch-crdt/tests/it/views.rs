@@ -34,7 +34,7 @@ proptest! {
     }
 
     #[test]
-    fn mv_shows_every_sibling_once_in_the_order_of_dots(siblings in siblings()) {
+    fn mv_returns_every_sibling_once_in_the_order_of_dots(siblings in siblings()) {
         let mut state = State::default();
         for sibling in &siblings {
             // Each is the first write of its own origin.
@@ -62,7 +62,7 @@ fn siblings() -> impl Strategy<Value = Vec<Sibling>> {
 }
 
 #[test]
-fn a_tie_of_stamps_is_broken_by_the_origin() {
+fn a_tie_of_timestamps_is_broken_by_the_origin() {
     let now = Hlc::new(7, 0);
     for first_to_arrive in [1, 2] {
         let mut state = State::default();
@@ -80,7 +80,7 @@ fn a_tie_of_stamps_is_broken_by_the_origin() {
 }
 
 #[test]
-fn a_write_that_saw_another_wins_whatever_the_clocks_say() {
+fn a_write_that_saw_another_wins_regardless_of_the_clocks() {
     let mut state = State::default();
     write(&mut state, dot(1, 1), Hlc::new(1_000_000, 0), &[], Some(b"seen"));
     write(&mut state, dot(2, 1), Hlc::new(1, 0), &[dot(1, 1)], Some(b"later"));
@@ -88,7 +88,7 @@ fn a_write_that_saw_another_wins_whatever_the_clocks_say() {
 }
 
 #[test]
-fn a_write_that_saw_another_wins_also_where_it_comes_first() {
+fn a_write_that_saw_another_wins_even_if_it_arrives_first() {
     let mut state = State::default();
     write(&mut state, dot(2, 1), Hlc::new(1, 0), &[dot(1, 1)], Some(b"later"));
     write(&mut state, dot(1, 1), Hlc::new(1_000_000, 0), &[], Some(b"seen"));
@@ -115,7 +115,7 @@ fn deleting_the_winner_uncovers_an_older_write_that_the_deleter_had_not_seen() {
 }
 
 #[test]
-fn deleting_all_that_is_shown_leaves_nothing_and_needs_no_tombstone() {
+fn deleting_all_values_leaves_nothing_and_needs_no_tombstone() {
     let mut state = State::default();
     write(&mut state, dot(1, 1), Hlc::new(1, 0), &[], Some(b"one"));
     write(&mut state, dot(2, 1), Hlc::new(2, 0), &[], Some(b"two"));

@@ -572,7 +572,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_synced_survives_and_of_the_rest_any_part_does() {
+    fn synced_data_survives_a_crash_and_any_part_of_the_rest_can() {
         let mut torn = 0;
         for seed in 0..100 {
             let (disk, file) = disk_with_file(seed);
@@ -589,7 +589,7 @@ mod tests {
     }
 
     #[test]
-    fn names_come_and_go_only_with_a_sync_of_the_directory() {
+    fn name_changes_are_durable_only_after_a_directory_sync() {
         let (mut kept, mut lost) = (0, 0);
         for seed in 0..100 {
             let (disk, _) = disk_with_file(seed);
@@ -603,7 +603,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_failed_sync_only_what_is_written_again_becomes_durable() {
+    fn after_a_failed_sync_only_rewritten_data_becomes_durable() {
         let lost = (0..100).filter(|seed| {
             let (disk, file) = disk_with_file(*seed);
             file.write_at(&[2; 1024], 0).unwrap();
@@ -628,7 +628,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_and_lost_power_refuse_the_call_at_hand() {
+    fn a_full_disk_and_a_power_failure_fail_the_current_call() {
         let (disk, file) = disk_with_file(3);
         disk.set_space(Some(5000));
         assert_eq!(file.write_at(&[2; 1000], 4096).unwrap_err().kind(), io::ErrorKind::StorageFull);

@@ -160,7 +160,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parts_are_sorted_by_key_stamp_and_arrival_and_each_record_has_a_rank_of_its_own(
+        fn parts_are_sorted_by_key_timestamp_and_arrival_and_each_record_has_its_own_rank(
             keys in vec(key(), 1..40),
             publications in vec(vec((any::<prop::sample::Index>(), 0..3u64), 0..30), 0..8),
         ) {

@@ -328,7 +328,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sweep_that_found_no_room_is_tried_again_but_not_at_once() {
+    fn a_sweep_without_disk_space_is_retried_after_a_delay() {
         let mut watch = LedgerWatch::new(LedgerBounds { bytes_max: 1, age_max: Duration::MAX }, 0);
         let sweep = Sweep { before_ms: 1, range: ScanRange::settled(), ledger_bytes: 9, heaviest_bytes: 9 };
         let nothing = Extent::default();
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn many_times_are_weighed_in_bounded_memory() {
+    fn measuring_many_distinct_times_uses_bounded_memory() {
         let (mut weights, times) = (Weights::new(), 3 * TIMES_MAX as u64);
         (0..times).for_each(|at_ms| weights.add(at_ms, 1));
         assert_eq!((weights.step_ms, weights.bytes_at_ms.values().sum()), (4, times));
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_go_first_and_no_more_than_the_bound_asks() {
+    fn the_oldest_entries_are_pruned_first_and_only_down_to_the_limit() {
         let bytes_at_ms = BTreeMap::from([(10, 100), (20, 100), (30, 100)]);
         let kept_since = |bytes_max: u64, age_max: u64, now_ms: u64| {
             LedgerBounds { bytes_max, age_max: Duration::from_millis(age_max) }.kept_since_ms(&bytes_at_ms, now_ms)

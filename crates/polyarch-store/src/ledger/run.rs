@@ -301,7 +301,7 @@ mod tests {
 
     /// As specified in docs/internals/disk-format.md.
     #[test]
-    fn a_value_that_comes_again_is_named_by_its_distance() {
+    fn a_repeated_value_is_encoded_as_its_distance() {
         let values = || vec![SiblingRef { dot: dot(2), hlc: Hlc::new(0, 3), value: b"v" }];
         let part = |seq: u16| Part { hlc: Hlc::new(0, seq), dot: dot(seq.into()), path: "/a", values: values() };
         let (span, bytes) = runs_of(&[part(5), part(4)]).remove(0);
@@ -315,7 +315,7 @@ mod tests {
     proptest! {
         /// Uses few GTIDs. Each has a different value in each field, and some values are unknown.
         #[test]
-        fn a_run_gives_back_what_it_took(taken in vec((0..3usize, vec((0..3u32, 0..8u64, 0..4u64), 0..20)), 1..12)) {
+        fn a_run_decodes_to_the_parts_that_were_encoded(taken in vec((0..3usize, vec((0..3u32, 0..8u64, 0..4u64), 0..20)), 1..12)) {
             let bytes: Vec<u8> = (0..30_000).map(|at| at as u8).collect();
             let value = |field: usize, &(server_id, seq, ms): &(u32, u64, u64)| {
                 let len = [0, 1, 2, 20_000][if ms == 0 { 0 } else { (seq as usize + field) % 4 }];
@@ -331,7 +331,7 @@ mod tests {
         }
 
         #[test]
-        fn a_run_that_was_changed_makes_no_more_values_than_it_has_bytes(
+        fn a_corrupt_run_decodes_to_no_more_values_than_it_has_bytes(
             changes in vec((any::<prop::sample::Index>(), prop_oneof![0..20u8, any::<u8>()]), 1..4),
         ) {
             let value = |seq| SiblingRef { dot: dot(seq), hlc: Hlc::new(0, 3), value: b"v" };

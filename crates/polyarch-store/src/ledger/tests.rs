@@ -155,7 +155,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn an_entry_is_all_its_parts_wherever_they_lie_and_in_whatever_order_they_came(steps in vec(step(), 1..25)) {
+    fn an_entry_has_all_its_parts_regardless_of_their_location_and_arrival_order(steps in vec(step(), 1..25)) {
         let mut ledger = Ledger::over(MemoryState::new());
         for step in steps {
             match step {
@@ -207,7 +207,7 @@ fn stamps_that_stand_still_make_no_long_run_and_the_newest_page_reads_no_old_one
 }
 
 #[test]
-fn entries_are_read_page_by_page_out_of_runs_that_overlap_on_a_disk() {
+fn entries_are_read_page_by_page_from_overlapping_runs_on_disk() {
     let backends = [StateBackend::Sled, StateBackend::Fjall];
     for (backend, sstable_bytes_min) in backends.into_iter().flat_map(|backend| [(backend, 0), (backend, usize::MAX)]) {
         let dir = tempfile::tempdir().unwrap();
@@ -258,7 +258,7 @@ fn in_two_sstables() -> (Ledger<MemoryState>, Vec<RecordKey>) {
 }
 
 #[test]
-fn a_block_is_as_old_as_its_newest_run_and_has_none_of_another_hour() {
+fn a_block_has_the_age_of_its_newest_run_and_only_runs_of_one_hour() {
     let (ledger, blocks) = in_two_sstables();
     let state = ledger.published.memtable.state();
     assert!(
@@ -275,7 +275,7 @@ fn a_block_is_as_old_as_its_newest_run_and_has_none_of_another_hour() {
 }
 
 #[test]
-fn a_block_that_is_damaged_is_an_error_for_those_who_need_it_and_for_no_others() {
+fn a_damaged_block_fails_only_the_reads_that_need_it() {
     let (ledger, blocks) = in_two_sstables();
     let state = ledger.published.memtable.state();
     assert!(read_all_runs(&*state).is_ok() && SsTable::of(&blocks[0]).is_some());
@@ -291,7 +291,7 @@ fn a_block_that_is_damaged_is_an_error_for_those_who_need_it_and_for_no_others()
 }
 
 #[test]
-fn what_a_reader_has_of_the_journal_stays_as_it_was() {
+fn a_readers_clone_of_the_journal_does_not_change() {
     let mut ledger = Ledger::over(MemoryState::new());
     let drawn = |counter| Drawn { record: 1, hlc: Hlc::new(5, counter), server_id: 1, field: 0, known: 7 };
     ledger.publish([drawn(1)]);

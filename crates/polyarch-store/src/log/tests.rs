@@ -66,7 +66,7 @@ fn the_bytes_of_a_frame_are_frozen() {
 }
 
 #[test]
-fn a_frame_counts_only_at_its_place_in_its_log() {
+fn a_frame_is_valid_only_at_its_position_in_its_log() {
     let mut bytes = Vec::new();
     encode_frame(&mut bytes, b"write set", position(2, 88), position(1, 4664), 7, 9);
     let read = |salt, at| FrameHeader::decode(bytes.first_chunk().unwrap(), salt, at).map(|header| header.len);
@@ -77,7 +77,7 @@ fn a_frame_counts_only_at_its_place_in_its_log() {
 }
 
 #[test]
-fn a_length_beyond_the_limit_is_refused_before_anything_is_read() {
+fn a_length_beyond_the_limit_is_rejected_before_anything_is_read() {
     let mut bytes = [0; FRAME_HEADER_BYTES];
     bytes[..4].copy_from_slice(&u32::MAX.to_le_bytes());
     bytes[4] = 48;
@@ -137,7 +137,7 @@ fn readers_see_what_is_durable_and_no_more() {
 }
 
 #[test]
-fn memory_and_files_give_the_same_across_segments() {
+fn reads_from_memory_and_from_files_are_equal_across_segments() {
     for tail_bytes_max in [0, 1, 500, 4_000, 1 << 20] {
         let disk = SimulatedDisk::new(1, 512);
         let config = LogConfig { tail_bytes_max, ..small_config() };
@@ -181,7 +181,7 @@ fn a_frame_longer_than_a_segment_has_one_to_itself() {
 }
 
 #[test]
-fn what_no_write_set_can_be_is_refused() {
+fn a_write_set_of_invalid_length_is_rejected() {
     let disk = SimulatedDisk::new(1, 512);
     let mut log = open(&disk);
     let heads = ChainHeads::default();
@@ -193,7 +193,7 @@ fn what_no_write_set_can_be_is_refused() {
 }
 
 #[test]
-fn marks_say_what_lies_before_them() {
+fn a_seek_point_has_the_chain_heads_before_it() {
     let disk = SimulatedDisk::new(1, 512);
     let config = LogConfig { mark_bytes: 600, marks_max: 7, ..small_config() };
     let mut life = Life::open(&disk, config, None).unwrap();
@@ -222,7 +222,7 @@ fn marks_say_what_lies_before_them() {
 }
 
 #[test]
-fn marks_of_what_is_staged_are_not_given() {
+fn seek_points_of_staged_frames_are_not_returned() {
     let disk = SimulatedDisk::new(1, 512);
     let mut life = Life::open(&disk, small_config(), None).unwrap();
     life.append_group(100, 100);
@@ -233,7 +233,7 @@ fn marks_of_what_is_staged_are_not_given() {
 }
 
 #[test]
-fn segments_go_oldest_first_and_never_the_last() {
+fn segments_are_removed_oldest_first_and_the_last_stays() {
     let disk = SimulatedDisk::new(1, 512);
     let mut life = Life::open(&disk, small_config(), None).unwrap();
     life.append_group(200, 100);
@@ -274,7 +274,7 @@ fn the_end_of_a_removed_segment_is_the_start_of_the_next() {
 }
 
 #[test]
-fn the_beginning_can_be_called_zero_as_long_as_it_is_there() {
+fn position_zero_is_the_beginning_while_the_first_segment_exists() {
     let disk = SimulatedDisk::new(1, 512);
     let mut life = Life::open(&disk, small_config(), None).unwrap();
     life.append_group(100, 100);
@@ -286,7 +286,7 @@ fn the_beginning_can_be_called_zero_as_long_as_it_is_there() {
 }
 
 #[test]
-fn after_a_failed_sync_or_write_nothing_more_is_taken() {
+fn after_a_failed_sync_or_write_the_log_accepts_no_more_writes() {
     let faults: [fn(&SimulatedDisk); 2] = [|disk| disk.fail_sync_after(0), |disk| disk.fail_write_after(0)];
     for fault in faults {
         let disk = SimulatedDisk::new(1, 512);
@@ -314,7 +314,7 @@ fn used(disk: &SimulatedDisk) -> u64 {
 }
 
 #[test]
-fn a_full_disk_refuses_what_is_new_and_puts_nothing_at_risk() {
+fn a_full_disk_rejects_new_writes_and_puts_no_data_at_risk() {
     for spare in (0..4_000).step_by(150) {
         let disk = SimulatedDisk::new(spare, 512);
         let mut life = Life::open(&disk, small_config(), None).unwrap();
@@ -344,7 +344,7 @@ fn a_full_disk_refuses_what_is_new_and_puts_nothing_at_risk() {
 }
 
 #[test]
-fn a_log_goes_on_over_a_crash_on_a_full_disk() {
+fn a_log_recovers_from_a_crash_on_a_full_disk() {
     for seed in 0..100 {
         let disk = SimulatedDisk::new(seed, 512);
         let mut life = Life::open(&disk, small_config(), None).unwrap();
@@ -382,7 +382,7 @@ fn the_log_leaves_the_reserve_free() {
 }
 
 #[test]
-fn a_sync_neither_makes_a_file_nor_makes_one_longer() {
+fn a_sync_neither_creates_nor_extends_a_file() {
     let disk = SimulatedDisk::new(1, 512);
     let mut life = Life::open(&disk, small_config(), None).unwrap();
     for group in 1..60 {
@@ -410,7 +410,7 @@ fn a_log_of_another_version_is_left_alone() {
 }
 
 #[test]
-fn a_header_that_was_written_in_part_is_of_no_version() {
+fn a_partially_written_header_is_not_mistaken_for_another_version() {
     let disk = SimulatedDisk::new(1, 512);
     let mut life = Life::open(&disk, small_config(), None).unwrap();
     life.append_group(30, 100);
@@ -428,7 +428,7 @@ fn a_header_that_was_written_in_part_is_of_no_version() {
 }
 
 #[test]
-fn a_small_segment_takes_no_more_room_than_it_may() {
+fn a_small_segment_allocates_no_more_than_its_size() {
     let disk = SimulatedDisk::new(1, 512);
     let config = LogConfig { segment_bytes: 10_000, ..LogConfig::default() };
     let mut life = Life::open(&disk, config, None).unwrap();
@@ -445,7 +445,7 @@ fn a_small_segment_takes_no_more_room_than_it_may() {
 }
 
 #[test]
-fn what_else_is_in_the_directory_is_left_alone() {
+fn other_files_in_the_directory_are_left_alone() {
     let disk = SimulatedDisk::new(1, 512);
     for name in ["checkpoint.toml", "1.log", "0000000007.log.bak"] {
         disk.damage(name, |bytes| bytes.extend(b"something"));
@@ -471,7 +471,7 @@ fn the_salt_stays_with_the_log() {
 }
 
 #[test]
-fn inspection_tells_all_and_changes_nothing() {
+fn an_inspection_reports_everything_and_changes_nothing() {
     let disk = SimulatedDisk::new(1, 512);
     assert_eq!(LogInspection::new(disk.clone(), None).unwrap().count(), 0);
     let mut life = Life::open(&disk, small_config(), None).unwrap();
@@ -524,7 +524,7 @@ fn a_reader_follows_the_appender_from_another_thread() {
 }
 
 #[test]
-fn a_checkpoint_of_nothing_says_nothing() {
+fn a_checkpoint_at_position_zero_is_no_evidence() {
     let disk = SimulatedDisk::new(1, 512);
     assert!(Log::open(disk, small_config(), Some(LogPosition::default())).is_ok());
 }
@@ -562,7 +562,7 @@ fn it_works_in_a_real_directory() -> io::Result<()> {
 }
 
 #[test]
-fn header_and_frame_sizes_are_as_drawn() {
+fn header_and_frame_sizes_match_the_documented_layout() {
     assert_eq!((SEGMENT_HEADER_BYTES, FRAME_HEADER_BYTES), (40, 40));
     assert_eq!((frame_bytes(1), frame_bytes(8), frame_bytes(9), frame_bytes(170)), (48, 48, 56, 216));
 }

@@ -262,7 +262,7 @@ mod tests {
     use crate::memtable::tests::any_record;
 
     #[test]
-    fn a_record_that_grows_and_shrinks_again_and_again_takes_bounded_memory_and_spares_its_neighbours() {
+    fn a_record_that_repeatedly_grows_and_shrinks_uses_bounded_memory_and_leaves_its_neighbours_intact() {
         let (mut arena, long_key) = (Arena::default(), vec![7; 2 * PIECE_BYTES]);
         let first = arena.put(b"k", None, Arc::default());
         let neighbours = [&b"next"[..], &long_key].map(|key| (key, arena.put(key, None, any_record(Some(9), 1))));

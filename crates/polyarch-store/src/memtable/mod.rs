@@ -384,7 +384,7 @@ mod tests {
 
     /// Keys arrive unsorted, and the records of one publication appear atomically, even during concurrent scans.
     #[test]
-    fn a_scan_has_whole_publications_in_order_while_others_scan() {
+    fn a_scan_returns_complete_publications_in_order_under_concurrency() {
         const PUBLICATIONS: u32 = 300;
         const RECORDS: u32 = 7;
         let memtable = Memtable::new(Arc::new(()));
@@ -521,7 +521,7 @@ mod tests {
 
     /// An open entry that was stored as a record, as at the first start after version 1, is older.
     #[test]
-    fn open_entries_are_as_their_records() {
+    fn open_entries_match_their_records() {
         const RECORDS: usize = KEYS_NOTED_MAX / 2 + 3;
         let key = |number: usize| RecordKey::new(OF_CLIENTS, &number.to_be_bytes());
         let changed = |number, values: u64| {
@@ -556,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_sequences_the_newer_wins() {
+    fn the_newer_of_two_sequences_wins() {
         let newer = [(2, 'n'), (4, 'n'), (5, 'n')];
         let older = [(1, 'o'), (2, 'o'), (3, 'o'), (5, 'o'), (9, 'o')];
         let merged: Vec<_> = newest_first(newer.into_iter(), older.into_iter()).collect();

@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ledger_says_what_is_in_conflict_at_the_publication_whoever_asked_before() {
+    fn the_ledger_has_the_conflicts_at_publication_regardless_of_earlier_reads() {
         let published = Arc::new(Published::new(Arc::new(MemoryState::default())));
         let mut staged_records = StagedRecords::new(Arc::clone(&published));
         let hold = |staged_records: &mut StagedRecords<MemoryState>, number, values: u64| {
@@ -345,7 +345,7 @@ mod tests {
 
     /// Records that were only read are evicted when there are many. Staged records never are.
     #[test]
-    fn whatever_is_read_in_between_all_that_is_staged_is_published() {
+    fn all_staged_records_are_published_regardless_of_reads_in_between() {
         let published = Arc::new(Published::new(Arc::new(MemoryState::default())));
         let mut staged_records = StagedRecords::new(Arc::clone(&published));
         let all = 3 * READ_MAX as u32;

@@ -98,7 +98,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_bundle_is_a_map_in_postcard_and_no_part_of_one_is_a_bundle(
+        fn a_bundle_is_a_map_in_postcard_and_a_truncated_one_is_invalid(
             map in btree_map(vec(any::<u8>(), 0..20), (0..400usize).prop_map(|len| vec![7u8; len]), 0..12),
             cut in any::<prop::sample::Index>(),
         ) {

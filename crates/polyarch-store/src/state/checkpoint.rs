@@ -151,7 +151,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bytes_that_are_no_checkpoint_are_an_error(mut bytes in proptest::collection::vec(any::<u8>(), 0..200), cut in 0usize..100) {
+        fn an_invalid_checkpoint_is_an_error(mut bytes in proptest::collection::vec(any::<u8>(), 0..200), cut in 0usize..100) {
             for version in [VERSION_1, VERSION] {
                 let _ = Checkpoint::decode(&bytes);
                 bytes.insert(0, version);

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_finished_outlasts_a_power_cut_until_it_is_of_no_use() {
+    fn a_finished_file_survives_a_power_failure_and_is_removed_when_unused() {
         let files = RunFiles(SimulatedDisk::new(1, 512));
         let values = [BUFFER_BYTES / 2, BUFFER_BYTES, LONG_BYTES_MIN].map(|len| vec![(len >> 10) as u8; len]);
         let (first, second) = (written(&files, &values), written(&files, &values));
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_changed_or_cut_short_is_damage() {
+    fn a_changed_or_truncated_file_is_damage() {
         let files = RunFiles(SimulatedDisk::new(1, 512));
         let pointers = written(&files, &[1, 2, 3].map(|byte| vec![byte; LONG_BYTES_MIN]));
         files.0.damage(&name_of(pointers[0].file), |bytes| {

@@ -379,7 +379,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_places_in_sleds_source_are_not_told() {
+    fn errors_omit_the_locations_in_sleds_source() {
         let said = |text: &str| failed("read")(io::Error::new(io::ErrorKind::InvalidData, text)).to_string();
         assert_eq!(
             said(

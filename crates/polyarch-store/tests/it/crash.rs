@@ -267,7 +267,7 @@ proptest! {
 }
 
 #[test]
-fn a_conflict_is_spilled_where_that_is_wanted_and_one_behind_it_is_noted_again() {
+fn a_conflict_is_spilled_when_due_and_a_later_one_is_recorded_again_by_replay() {
     let mut world = World::new(1, spilling_config());
     let settle = |world: &mut World| {
         for (origin, sees) in [(0, Sees::All), (1, Sees::Nothing), (2, Sees::All)] {
@@ -285,7 +285,7 @@ fn a_conflict_is_spilled_where_that_is_wanted_and_one_behind_it_is_noted_again()
 
 /// The last segment's header has lower chain heads than the preceding frames, and a write set is repeated.
 #[test]
-fn a_segment_that_does_not_fit_is_told_and_ends_the_comparison() {
+fn an_inconsistent_segment_is_reported_and_ends_the_comparison() {
     let disk = SimulatedDisk::new(1, 512);
     let config = LogConfig { segment_bytes: 64, ..LogConfig::default() };
     let (mut log, _) = Log::open(disk.clone(), config, None).unwrap();
@@ -336,7 +336,7 @@ fn absorbed_across_a_torn_checkpoint(config: StoreConfig, seed: u64) -> (String,
 }
 
 #[test]
-fn what_is_to_be_absorbed_is_known_after_a_crash() {
+fn absorb_entries_survive_a_crash() {
     for seed in 0..2 {
         let (before, after) = absorbed_across_a_torn_checkpoint(config(), seed);
         assert_eq!(before, after);
@@ -355,7 +355,7 @@ fn absorb_removed_at_once_brings_a_superseded_value_back() {
 }
 
 #[test]
-fn absorb_entries_go_when_a_checkpoint_has_their_dot_even_if_nobody_writes_the_record() {
+fn absorb_entries_are_removed_once_a_checkpoint_has_their_dot_even_without_a_write() {
     let mut world = World::new(2, config());
     world.write(&put(1, 0, Sees::Ahead(1, 1)));
     world.checkpoint(true).unwrap();
@@ -370,7 +370,7 @@ fn absorb_entries_go_when_a_checkpoint_has_their_dot_even_if_nobody_writes_the_r
 }
 
 #[test]
-fn an_entry_is_kept_for_as_long_as_its_dot_has_not_come() {
+fn an_absorb_entry_is_kept_until_its_dot_arrives() {
     let mut world = World::new(3, config());
     world.write(&put(1, 0, Sees::Ahead(1, 2)));
     for round in 0..5 {
@@ -385,7 +385,7 @@ fn an_entry_is_kept_for_as_long_as_its_dot_has_not_come() {
 }
 
 #[test]
-fn reads_of_what_is_published_lose_what_is_staged() {
+fn reading_published_records_instead_of_staged_ones_misses_staged_writes() {
     let siblings = |config: StoreConfig| {
         let mut world = World::new(4, config);
         (0..64).for_each(|_| world.write(&put(1, 0, Sees::All)));
@@ -430,7 +430,7 @@ fn with_an_interval_reads_run_ahead_of_the_disk_and_checkpoints_do_not() {
 }
 
 #[test]
-fn a_failed_checkpoint_is_tried_again_and_nothing_is_missing_meanwhile() {
+fn a_failed_checkpoint_is_retried_and_nothing_is_missing_meanwhile() {
     let mut world = World::new(7, config());
     (0..80).for_each(|n| world.write(&put(n % 12, 0, Sees::All)));
     world.state.fail_after(1);
@@ -465,7 +465,7 @@ fn a_log_larger_than_memory_is_replayed_in_parts() {
 }
 
 #[test]
-fn the_log_goes_up_to_the_checkpoint_before_last_and_no_further() {
+fn the_log_is_removed_only_up_to_the_second_to_last_checkpoint() {
     let mut world = World::new(9, config());
     let round = |world: &mut World| {
         (0..60).for_each(|n| world.write(&put(n % 12, 0, Sees::All)));
@@ -542,7 +542,7 @@ fn first_segment(disk: &SimulatedDisk) -> String {
 }
 
 #[test]
-fn a_first_segment_that_nobody_removed_is_missed() {
+fn a_lost_first_segment_is_detected() {
     let mut whole = World::new(16, config());
     (0..80).for_each(|n| whole.write(&put(n % 12, 0, Sees::All)));
     whole.checkpoint(true).unwrap();
@@ -559,7 +559,7 @@ fn a_first_segment_that_nobody_removed_is_missed() {
 }
 
 #[test]
-fn a_removal_that_was_cut_short_anywhere_is_no_loss() {
+fn a_removal_that_is_interrupted_at_any_step_loses_nothing() {
     for changes in 0..20 {
         let mut world = World::new(17, config());
         for _ in 0..3 {
@@ -596,7 +596,7 @@ fn a_damaged_state_is_set_aside_and_rebuilt() {
 }
 
 #[test]
-fn a_state_that_rolled_back_and_is_not_what_it_says_is_rebuilt() {
+fn a_state_that_rolled_back_and_does_not_match_its_digest_is_rebuilt() {
     let mut world = World::new(14, config());
     (0..20).for_each(|n| world.write(&put(n % 12, 0, Sees::All)));
     world.checkpoint(true).unwrap();
@@ -612,7 +612,7 @@ fn a_state_that_rolled_back_and_is_not_what_it_says_is_rebuilt() {
 }
 
 #[test]
-fn a_log_with_something_else_in_it_is_an_error() {
+fn a_log_with_an_invalid_write_set_is_an_error() {
     let mut world = World::new(13, config());
     world.write(&put(1, 0, Sees::All));
     let heads = world.node.frontier.heads.clone();

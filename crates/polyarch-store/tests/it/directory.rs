@@ -59,7 +59,7 @@ fn all_below(dir: &Path) -> BTreeMap<PathBuf, (u32, std::time::SystemTime)> {
 }
 
 #[test]
-fn what_the_store_creates_is_for_its_owner_only() {
+fn the_stores_files_are_accessible_only_to_their_owner() {
     let (_dir, path) = data();
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
     let sled = path.join("state/0001");
@@ -101,7 +101,7 @@ fn a_file_that_is_opened_to_read_cannot_be_written() {
 }
 
 #[test]
-fn what_cannot_be_read_is_not_called_damaged() {
+fn an_unreadable_file_is_not_reported_as_damaged() {
     let (dir, path) = data();
     fs::rename(path.join("log"), dir.path().join("log")).unwrap();
     fs::write(path.join("log"), "no directory").unwrap();
@@ -117,7 +117,7 @@ fn what_cannot_be_read_is_not_called_damaged() {
 }
 
 #[test]
-fn a_directory_of_something_else_is_no_data_directory() {
+fn an_unrelated_directory_is_not_a_data_directory() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("file"), "").unwrap();
     for path in [dir.path().to_owned(), dir.path().join("none"), dir.path().join("file")] {
@@ -129,7 +129,7 @@ fn a_directory_of_something_else_is_no_data_directory() {
 }
 
 #[test]
-fn a_missing_segment_is_called_missing() {
+fn a_missing_segment_is_reported_as_missing() {
     let (dir, path) = data();
     fs::remove_file(path.join("log/0000000001.log")).unwrap();
     let report = verified(&dir, &path).unwrap();
@@ -140,7 +140,7 @@ fn a_missing_segment_is_called_missing() {
 }
 
 #[test]
-fn damage_before_the_checkpoint_is_told_soon_after_the_start() {
+fn damage_before_the_checkpoint_is_reported_soon_after_the_start() {
     let (_dir, path) = data();
     let segment = path.join("log/0000000002.log");
     let mut bytes = fs::read(&segment).unwrap();

@@ -102,7 +102,7 @@ fn days(node: &MemoryNode) -> Vec<u64> {
 }
 
 #[test]
-fn what_is_too_old_goes_from_state_and_memory_and_nothing_else_makes_a_checkpoint_due() {
+fn old_entries_are_pruned_from_state_and_memory_and_nothing_else_makes_a_checkpoint_due() {
     let mut node = open_bounded(&Place::new(1), u64::MAX);
     settle_on(&mut node, 1);
     assert!(review(&mut node, DAY_MS), "what the state has is not known after a start");
@@ -137,7 +137,7 @@ fn a_ledger_that_grows_stays_near_its_bound_though_no_time_passes_and_the_node_s
 }
 
 #[test]
-fn on_a_disk_with_little_room_it_is_forgotten_in_parts() {
+fn with_little_disk_space_the_ledger_is_pruned_in_parts() {
     let place = Place::new(1);
     let mut node = open_bounded(&place, u64::MAX);
     (1..=100).for_each(|day| settle_on(&mut node, day));
@@ -151,7 +151,7 @@ fn on_a_disk_with_little_room_it_is_forgotten_in_parts() {
 }
 
 #[test]
-fn what_was_forgotten_stays_so_over_a_crash_and_comes_back_with_a_snapshot() {
+fn a_pruned_entry_stays_pruned_after_a_crash_and_returns_with_a_snapshot() {
     let places = [1, 2].map(Place::new);
     let [mut one, mut two] = [0, 1].map(|at: usize| open_bounded(&places[at], u64::MAX));
     for day in [1, 40] {
@@ -199,7 +199,7 @@ fn spill(node: &mut MemoryNode) -> CheckpointSummary {
 }
 
 #[test]
-fn what_was_spilled_is_noted_once_and_what_was_not_is_noted_again_after_a_crash() {
+fn after_a_crash_replay_records_only_the_entries_that_were_not_spilled() {
     let place = Place::new(1);
     let mut node = place.open();
     let position = node.store.checkpointed();
@@ -233,7 +233,7 @@ fn what_was_spilled_is_noted_once_and_what_was_not_is_noted_again_after_a_crash(
 }
 
 #[test]
-fn spills_keep_the_ledger_within_its_bound_and_let_no_log_go_and_a_snapshot_has_them() {
+fn spills_keep_the_ledger_within_its_limit_release_no_log_and_are_in_snapshots() {
     let place = Place::new(1);
     let mut node = open_bounded(&place, 10 << 20);
     for day in 1..=3 {
@@ -250,7 +250,7 @@ fn spills_keep_the_ledger_within_its_bound_and_let_no_log_go_and_a_snapshot_has_
 
 /// A backend whose batches are not atomic can have a newer version of a record together with its older ledger entry.
 #[test]
-fn what_ended_a_conflict_ends_it_again_over_a_record_that_is_newer() {
+fn replay_closes_a_conflict_again_over_a_newer_record() {
     for seed in [0, 1] {
         let place = Place::new(seed);
         let mut node = place.open();
@@ -293,7 +293,7 @@ fn told(node: &MemoryNode) -> (Vec<String>, Option<String>) {
 }
 
 #[test]
-fn a_join_knows_each_value_that_one_of_the_two_knew() {
+fn a_merge_keeps_each_value_that_either_side_knew() {
     let [mut one, mut two, mut new] = [1, 2, 3].map(|seed| Place::new(seed).open());
     let [left, right, mut settler] = conflict();
     let (keyspace, key) = (KeyspaceId::REVIEWS, Review::key(&key(1)).key_bytes());
@@ -316,7 +316,7 @@ fn a_join_knows_each_value_that_one_of_the_two_knew() {
 /// One side has both values, and the other has only the write that supersedes them. A snapshot in either direction
 /// combines the two.
 #[test]
-fn a_join_loses_no_value_that_one_side_had_settled_before_it_came() {
+fn a_merge_loses_no_value_that_one_side_resolved_before_it_arrived() {
     for from_settler in [true, false] {
         let [mut one, mut two] = [1, 2].map(|seed| Place::new(seed).open());
         let [left, right, settler] = conflict();
@@ -339,7 +339,7 @@ fn a_join_loses_no_value_that_one_side_had_settled_before_it_came() {
 
 /// A client that read both values at the receiver can still resolve them.
 #[test]
-fn a_join_keeps_a_value_that_it_takes_from_its_siblings() {
+fn a_merge_keeps_a_value_that_it_separates_from_its_sibling() {
     let [mut receiver, mut donor] = [1, 2].map(|seed| Place::new(seed).open());
     let [left, right, _] = conflict();
     apply(&mut receiver, &left);
@@ -367,7 +367,7 @@ fn take_back_to_version_1(state: &MemoryState) {
 }
 
 #[test]
-fn conflicts_of_before_there_was_a_ledger_are_in_it_from_the_first_start_on() {
+fn conflicts_that_predate_the_ledger_are_in_it_from_the_first_start() {
     let place = Place::new(1);
     let mut node = place.open();
     let [one, two, settler] = conflict();

@@ -82,7 +82,7 @@ impl Drop for StopAtEnd<'_> {
     }
 }
 
-fn readers_see_no_value_go_back<F: Files, O: StateOpener>(files: impl Into<StoreFiles<F>>, opener: O) {
+fn check_monotonic_reads<F: Files, O: StateOpener>(files: impl Into<StoreFiles<F>>, opener: O) {
     let config = StoreConfig {
         checkpoint: CheckpointConfig { memtable_bytes_max: 60_000, ..CheckpointConfig::default() },
         ..StoreConfig::default()
@@ -129,25 +129,25 @@ fn readers_see_no_value_go_back<F: Files, O: StateOpener>(files: impl Into<Store
 }
 
 #[test]
-fn beside_checkpoints_in_memory_no_value_goes_back() {
-    readers_see_no_value_go_back(SimulatedDisk::new(1, 4_096), MemoryOpener::new(MemoryState::new()));
+fn reads_are_monotonic_during_checkpoints_in_memory() {
+    check_monotonic_reads(SimulatedDisk::new(1, 4_096), MemoryOpener::new(MemoryState::new()));
 }
 
-fn readers_on_a_disk_see_no_value_go_back(backend: StateBackend) {
+fn check_monotonic_reads_on_disk(backend: StateBackend) {
     let dir = tempfile::tempdir().unwrap();
     let files = Directory::open(dir.path()).unwrap();
     let config = StateConfig { backend: Some(backend), ..StateConfig::default() };
-    readers_see_no_value_go_back(files, StateDirectory::on_disk(dir.path(), config));
+    check_monotonic_reads(files, StateDirectory::on_disk(dir.path(), config));
 }
 
 #[test]
-fn beside_checkpoints_in_sled_no_value_goes_back() {
-    readers_on_a_disk_see_no_value_go_back(StateBackend::Sled);
+fn reads_are_monotonic_during_checkpoints_in_sled() {
+    check_monotonic_reads_on_disk(StateBackend::Sled);
 }
 
 #[test]
-fn beside_checkpoints_in_fjall_no_value_goes_back() {
-    readers_on_a_disk_see_no_value_go_back(StateBackend::Fjall);
+fn reads_are_monotonic_during_checkpoints_in_fjall() {
+    check_monotonic_reads_on_disk(StateBackend::Fjall);
 }
 
 #[test]

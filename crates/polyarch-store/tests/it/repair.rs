@@ -188,7 +188,7 @@ fn damage_before_the_checkpoint_loses_nothing_in_fjall() {
 }
 
 #[test]
-fn what_lies_behind_the_damage_waits() {
+fn write_sets_after_the_damage_wait_in_the_salvage() {
     let data = Data::new();
     // The damage is after the checkpoint, but not at the end.
     let segments = data.segments();
@@ -204,7 +204,7 @@ fn what_lies_behind_the_damage_waits() {
 }
 
 #[test]
-fn a_lost_state_comes_again_out_of_the_log() {
+fn a_lost_state_is_recovered_from_the_log() {
     let data = Data::new();
     fs::remove_dir_all(data.path.join("state")).unwrap();
     let report = data.repair();
@@ -232,7 +232,7 @@ fn frames_are_found_without_any_header() {
 }
 
 #[test]
-fn segments_that_are_gone_or_swapped_give_what_is_left() {
+fn with_missing_or_swapped_segments_the_rest_is_recovered() {
     let data = Data::new();
     let segments = data.segments();
     fs::remove_file(&segments[1]).unwrap();
@@ -250,7 +250,7 @@ fn segments_that_are_gone_or_swapped_give_what_is_left() {
 }
 
 #[test]
-fn a_second_repair_keeps_what_waits_since_the_first() {
+fn a_second_repair_keeps_the_salvage_of_the_first() {
     let data = Data::new();
     let segments = data.segments();
     data.damage(segments.last().unwrap(), |bytes| bytes[1_000] ^= 1);
@@ -269,7 +269,7 @@ fn a_second_repair_keeps_what_waits_since_the_first() {
 }
 
 #[test]
-fn a_repair_that_was_cut_short_is_ended_or_done_anew() {
+fn an_interrupted_repair_is_completed_or_repeated() {
     let data = Data::new();
     data.damage(&data.segments()[0], |bytes| bytes[2_000] ^= 1);
     assert!(matches!(repair(&data.path, &config(), None, |_| false), Ok(_) | Err(RepairError::Stopped)));
@@ -312,7 +312,7 @@ fn a_repair_that_was_cut_short_is_ended_or_done_anew() {
 }
 
 #[test]
-fn one_side_of_a_fork_is_left_out_with_all_that_builds_on_it() {
+fn one_branch_of_a_fork_is_discarded_with_all_its_dependents() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("data");
     let mut node = try_open(&path).unwrap();
@@ -345,7 +345,7 @@ fn one_side_of_a_fork_is_left_out_with_all_that_builds_on_it() {
 /// Otherwise its conflicts would be listed under the other branch's GTIDs, and replay would not record that branch's
 /// conflicts.
 #[test]
-fn a_state_is_not_kept_whose_ledger_was_spilled_behind_a_fork() {
+fn a_state_whose_ledger_was_spilled_after_the_fork_is_not_kept() {
     for (spilled_seq, is_kept) in [(10, true), (11, false)] {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("data");
@@ -368,7 +368,7 @@ fn a_state_is_not_kept_whose_ledger_was_spilled_behind_a_fork() {
 }
 
 #[test]
-fn a_side_is_not_given_up_while_only_its_records_have_what_is_to_be_kept() {
+fn a_branch_is_not_discarded_while_only_its_records_have_data_to_keep() {
     let data = Data::new();
     let mut node = try_open(&data.path).unwrap();
     (0..9).for_each(|number| drop(node.write(&Write { origin: 2, changes: vec![(number, Sees::Nothing, true)] })));
@@ -391,7 +391,7 @@ fn a_side_is_not_given_up_while_only_its_records_have_what_is_to_be_kept() {
 }
 
 #[test]
-fn a_write_set_of_no_number_does_not_stand_for_those_that_only_the_records_have() {
+fn a_write_set_with_seq_0_does_not_hide_those_that_only_the_records_have() {
     let data = Data::new();
     // After this, the log begins at the state store's position.
     data.repair();
@@ -408,7 +408,7 @@ fn a_write_set_of_no_number_does_not_stand_for_those_that_only_the_records_have(
 }
 
 #[test]
-fn a_state_that_is_marked_as_damaged_and_is_whole_is_kept() {
+fn an_intact_state_that_is_marked_as_damaged_is_kept() {
     let data = Data::new();
     data.damage(&data.segments()[0], |bytes| bytes[2_000] ^= 1);
     fs::write(data.path.join("state/0001/DAMAGED"), "the disk stood still").unwrap();
@@ -419,7 +419,7 @@ fn a_state_that_is_marked_as_damaged_and_is_whole_is_kept() {
 }
 
 #[test]
-fn damage_to_what_waits_is_found_and_the_rest_taken_by_another_repair() {
+fn damage_to_the_salvage_is_found_and_another_repair_keeps_the_rest() {
     let data = Data::new();
     fs::remove_dir_all(data.path.join("state")).unwrap();
     assert_eq!(data.repair().waiting, WRITES);
@@ -457,7 +457,7 @@ fn segments_of_two_logs_are_not_mixed() {
 }
 
 #[test]
-fn what_cannot_be_left_out_stops_the_repair() {
+fn a_failure_to_save_discarded_write_sets_stops_the_repair() {
     let data = Data::new();
     let kept = AppliedSet::new();
     let parting = Parting { origin: origin(0), common: 10, kept: &kept, left_out: &mut Refusing };

@@ -187,7 +187,7 @@ fn change(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
 }
 
 #[test]
-fn a_sound_state_is_kept_and_verifies() {
+fn an_intact_state_is_kept_and_verifies() {
     for backend in BACKENDS {
         let data = Data::new_in(backend);
         let before = contents(&data.path());
@@ -239,7 +239,7 @@ fn a_flipped_byte_in_the_records_is_found_when_the_state_is_checked() {
 }
 
 #[test]
-fn a_flipped_byte_that_a_reader_meets_is_mended_at_the_next_open() {
+fn a_flipped_byte_that_a_reader_finds_is_repaired_at_the_next_open() {
     BACKENDS.into_iter().for_each(a_reader_meets_a_flipped_byte);
 }
 
@@ -275,7 +275,7 @@ fn a_reader_meets_a_flipped_byte(backend: StateBackend) {
 }
 
 #[test]
-fn an_index_with_flipped_bytes_is_rebuilt_or_brought_up() {
+fn an_index_with_flipped_bytes_is_rebuilt_or_recovered_by_replay() {
     for place in 0..4 {
         let data = Data::new();
         for path in metadata(&data) {
@@ -289,7 +289,7 @@ fn an_index_with_flipped_bytes_is_rebuilt_or_brought_up() {
 }
 
 #[test]
-fn an_index_cut_short_is_rebuilt_or_brought_up() {
+fn a_truncated_index_is_rebuilt_or_recovered_by_replay() {
     for cut in [1, 64, 4_096] {
         let data = Data::new();
         for path in metadata(&data) {
@@ -300,7 +300,7 @@ fn an_index_cut_short_is_rebuilt_or_brought_up() {
 }
 
 #[test]
-fn leaves_cut_short_are_rebuilt() {
+fn truncated_leaves_are_rebuilt() {
     let data = Data::new();
     for path in records(&data, StateBackend::Sled) {
         change(&path, |bytes| bytes.truncate(bytes.len() / 2));
@@ -310,7 +310,7 @@ fn leaves_cut_short_are_rebuilt() {
 }
 
 #[test]
-fn rubbish_in_the_place_of_a_state_is_set_aside() {
+fn garbage_instead_of_a_state_is_set_aside() {
     for backend in BACKENDS {
         let data = Data::new_in(backend);
         for path in files_below(&data.state()) {
@@ -323,7 +323,7 @@ fn rubbish_in_the_place_of_a_state_is_set_aside() {
 }
 
 #[test]
-fn a_state_that_rolled_back_is_brought_up_by_the_log() {
+fn a_state_that_rolled_back_is_recovered_by_replay() {
     for backend in BACKENDS {
         let data = Data::new_in(backend);
         fs::remove_dir_all(data.path().join("state")).unwrap();
@@ -376,7 +376,7 @@ fn a_state_that_fjall_began_and_did_not_finish_is_begun_anew() {
 }
 
 #[test]
-fn a_state_stays_in_the_backend_that_it_was_made_in() {
+fn a_state_keeps_the_backend_that_it_was_created_with() {
     for (backend, other) in [(StateBackend::Sled, StateBackend::Fjall), (StateBackend::Fjall, StateBackend::Sled)] {
         let data = Data::new_in(backend);
         let before = contents(&data.path().join("state"));
@@ -460,7 +460,7 @@ fn an_open_that_times_out_sets_nothing_aside() {
 }
 
 #[test]
-fn an_open_that_panics_is_given_up_and_the_state_rebuilt() {
+fn an_open_that_panics_is_abandoned_and_the_state_rebuilt() {
     let data = Data::new();
     let calls = AtomicU32::new(0);
     let state = StateDirectory::new(data.path(), Duration::from_secs(20), move |dir| {
@@ -473,7 +473,7 @@ fn an_open_that_panics_is_given_up_and_the_state_rebuilt() {
 }
 
 #[test]
-fn an_open_that_is_refused_by_the_system_sets_nothing_aside() {
+fn an_open_that_the_system_denies_sets_nothing_aside() {
     let data = Data::new();
     for code in [libc::EACCES, libc::EMFILE, libc::ENOMEM, libc::EAGAIN, libc::EROFS, libc::EIO] {
         for panics in [false, true] {
@@ -519,7 +519,7 @@ fn a_lost_state_whose_log_was_cut_is_an_error_that_changes_nothing() {
 }
 
 #[test]
-fn a_directory_in_use_is_refused_by_name() {
+fn a_directory_in_use_is_rejected_and_named_in_the_error() {
     let data = Data::new();
     let _node = open(&data.path(), &config()).unwrap();
     let refused = open(&data.path(), &config()).err().expect("it is in use");

@@ -27,7 +27,7 @@ const BACKEND: &str = "POLYARCH_KILLED_BACKEND";
 const FLUSHED: &str = "flushed ";
 
 #[test]
-fn a_killed_writer_leaves_one_whole_batch() {
+fn a_killed_writer_leaves_one_complete_batch() {
     for backend in BACKENDS {
         let dir = tempfile::tempdir().unwrap();
         let mut last = 0;

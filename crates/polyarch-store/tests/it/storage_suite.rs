@@ -61,14 +61,14 @@ macro_rules! storage_suite {
                 an_empty_state_holds_nothing
                 a_batch_is_read_back
                 a_batch_overwrites_and_removes
-                a_scan_goes_in_order_from_where_it_is_told
+                a_scan_returns_keys_in_order_from_its_start
                 a_scan_ends_with_the_record_that_reaches_its_byte_budget
                 keyspaces_do_not_mix
-                what_was_flushed_is_there_after_a_reopen
+                flushed_records_exist_after_a_reopen
                 the_metadata_comes_with_its_batch
                 large_values_and_keys_fit
-                keys_that_are_alike_for_long_stay_apart
-                what_is_weighed_of_the_ledger_can_be_removed_by_its_time
+                keys_with_a_long_common_prefix_stay_distinct
+                measured_ledger_runs_can_be_removed_by_their_keys
                 many_records_fit
                 a_state_set_aside_is_empty_again
             );
@@ -147,7 +147,7 @@ fn a_batch_overwrites_and_removes(backend: &mut impl Backend) {
     assert_eq!(found, [(key(1), record("d")), (key(3), record("c"))]);
 }
 
-fn a_scan_goes_in_order_from_where_it_is_told(backend: &mut impl Backend) {
+fn a_scan_returns_keys_in_order_from_its_start(backend: &mut impl Backend) {
     let state = backend.opener().open().unwrap();
     state.apply_sorted((0..1_000).map(|n| put(key(n), "v")).collect(), &at(1)).unwrap();
     let scan = |range: ScanRange, limit| keys(&state.scan(&range, ScanBudget::records(limit)).unwrap().records);
@@ -199,7 +199,7 @@ fn keyspaces_do_not_mix(backend: &mut impl Backend) {
     assert_eq!(state.scan(&ScanRange::everything(), ScanBudget::records(10)).unwrap().records.len(), 4);
 }
 
-fn what_was_flushed_is_there_after_a_reopen(backend: &mut impl Backend) {
+fn flushed_records_exist_after_a_reopen(backend: &mut impl Backend) {
     let state = backend.opener().open().unwrap();
     state.apply_sorted((0..500).map(|n| put(key(n), "v")).collect(), &at(7)).unwrap();
     state.flush().unwrap();
@@ -244,7 +244,7 @@ fn large_values_and_keys_fit(backend: &mut impl Backend) {
 }
 
 /// A backend can have a key length limit that some records exceed.
-fn keys_that_are_alike_for_long_stay_apart(backend: &mut impl Backend) {
+fn keys_with_a_long_common_prefix_stay_distinct(backend: &mut impl Backend) {
     let state = backend.opener().open().unwrap();
     let alike = |len: usize, end: &[u8]| RecordKey::new(keyspace(), &[&vec![b'k'; len][..], end].concat());
     let all = [
@@ -271,7 +271,7 @@ fn keys_that_are_alike_for_long_stay_apart(backend: &mut impl Backend) {
 }
 
 /// Covers each way of storing runs: among the records, in a file, and under a key that is too long.
-fn what_is_weighed_of_the_ledger_can_be_removed_by_its_time(backend: &mut impl Backend) {
+fn measured_ledger_runs_can_be_removed_by_their_keys(backend: &mut impl Backend) {
     const VALUE_BYTES: usize = 2_000;
     let state = backend.opener().open().unwrap();
     let records = [key(1), key(2), RecordKey::new(keyspace(), &[b'k'; 65_535])];
@@ -327,7 +327,7 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn in_sled_the_room_of_removed_runs_is_given_back_though_one_of_each_file_stays() {
+fn in_sled_the_space_of_removed_runs_is_reclaimed_although_one_run_of_each_file_stays() {
     let mut backend = Disk::new(StateBackend::Sled);
     let (state, dir) = with_files_of_runs(&mut backend);
     let runs_on_disk = || files_in(&dir).iter().map(|file| file.metadata().unwrap().len()).sum::<u64>() / 4_000;
@@ -360,7 +360,7 @@ fn in_sled_the_room_of_removed_runs_is_given_back_though_one_of_each_file_stays(
 }
 
 #[test]
-fn in_sled_a_damaged_file_of_runs_is_named_and_costs_no_more_than_those() {
+fn in_sled_a_damaged_run_file_is_named_and_affects_only_its_runs() {
     let mut backend = Disk::new(StateBackend::Sled);
     let (state, dir) = with_files_of_runs(&mut backend);
     let damaged = files_in(&dir).remove(0);

@@ -50,7 +50,7 @@ async fn many_small_frames_of_one_flush_arrive_in_order_and_in_batches() {
 
 /// Datagrams that the system refuses to send count as lost too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_many_great_frames_hardly_a_packet_is_lost() {
+async fn many_large_frames_cause_hardly_any_packet_loss() {
     const FRAMES: usize = 64;
     let cluster = Cluster::new("c");
     let (one, two) = (cluster.serve(1), cluster.serve(2));
@@ -74,7 +74,7 @@ async fn of_many_great_frames_hardly_a_packet_is_lost() {
 }
 
 #[tokio::test]
-async fn both_directions_and_great_and_empty_frames_work() {
+async fn both_directions_and_large_and_empty_frames_work() {
     let cluster = Cluster::new("c");
     let (one, two) = (cluster.serve(1), cluster.serve(2));
     let (dialled, accepted) = pair(&one, &two, Alpn::Client).await;
@@ -105,7 +105,7 @@ async fn both_directions_and_great_and_empty_frames_work() {
 }
 
 #[tokio::test]
-async fn a_frame_beyond_the_limit_is_refused_and_the_rest_of_the_connection_works() {
+async fn a_frame_beyond_the_limit_is_rejected_and_the_rest_of_the_connection_works() {
     let cluster = Cluster::new("c");
     let (one, two) = (cluster.serve(1), cluster.serve(2));
     let (dialled, accepted) = pair(&one, &two, Alpn::Peer).await;
@@ -199,7 +199,7 @@ async fn a_reader_that_is_cancelled_at_every_byte_loses_none() {
 }
 
 #[tokio::test]
-async fn a_flush_that_is_cancelled_again_and_again_repeats_and_loses_nothing() {
+async fn a_repeatedly_cancelled_flush_neither_repeats_nor_loses_data() {
     let cluster = Cluster::new("c");
     let narrow =
         TransportConfig { stream_receive_window_bytes: 4096, send_window_bytes: 4096, ..TransportConfig::default() };
@@ -238,7 +238,7 @@ async fn a_flush_that_is_cancelled_again_and_again_repeats_and_loses_nothing() {
 }
 
 #[tokio::test]
-async fn the_end_of_a_connection_says_who_ended_it_and_why() {
+async fn the_close_reason_reports_who_closed_the_connection_and_why() {
     let cluster = Cluster::new("c");
     let (one, two) = (cluster.serve(1), cluster.serve(2));
     let (dialled, accepted) = pair(&one, &two, Alpn::Peer).await;
@@ -261,7 +261,7 @@ async fn the_end_of_a_connection_says_who_ended_it_and_why() {
 }
 
 #[tokio::test]
-async fn a_connection_that_is_simply_dropped_is_closed_for_no_reason() {
+async fn a_dropped_connection_is_closed_without_a_reason() {
     let cluster = Cluster::new("c");
     let (one, two) = (cluster.serve(1), cluster.serve(2));
     let (dialled, accepted) = pair(&one, &two, Alpn::Peer).await;
@@ -288,7 +288,7 @@ async fn a_peer_that_falls_silent_times_out() {
 }
 
 #[tokio::test]
-async fn callers_that_never_finish_their_handshake_hold_nobody_up() {
+async fn callers_that_never_finish_their_handshake_do_not_block_others() {
     let cluster = Cluster::new("c");
     let config = TransportConfig {
         pending_handshakes_max: 4,
@@ -329,7 +329,7 @@ async fn callers_that_never_finish_their_handshake_hold_nobody_up() {
 }
 
 #[tokio::test]
-async fn callers_of_one_address_leave_places_for_those_of_others() {
+async fn callers_of_one_address_leave_handshake_slots_for_other_addresses() {
     let cluster = Cluster::new("c");
     let config = TransportConfig {
         pending_handshakes_max: 8,
@@ -376,7 +376,7 @@ async fn one_identity_has_only_its_share_of_the_connections() {
 }
 
 #[tokio::test]
-async fn what_is_sent_to_a_node_that_does_not_read_is_bounded_more_narrowly_for_clients() {
+async fn unread_data_has_a_lower_limit_for_clients_than_for_peers() {
     let cluster = Cluster::new("c");
     let server = cluster.serve(1);
     for (from, alpn, at_most) in [
@@ -398,7 +398,7 @@ async fn what_is_sent_to_a_node_that_does_not_read_is_bounded_more_narrowly_for_
 }
 
 #[tokio::test]
-async fn an_address_is_proved_first_when_many_are_pending() {
+async fn an_address_is_validated_first_when_many_handshakes_are_pending() {
     let cluster = Cluster::new("c");
     let config = TransportConfig { pending_handshakes_before_retry: 0, ..TransportConfig::default() };
     let (one, two) = (cluster.serve_with(1, config), cluster.serve(2));
@@ -407,7 +407,7 @@ async fn an_address_is_proved_first_when_many_are_pending() {
 }
 
 #[tokio::test]
-async fn noise_on_the_socket_disturbs_nobody() {
+async fn garbage_on_the_socket_affects_no_connection() {
     let cluster = Cluster::new("c");
     let (one, two) = (cluster.serve(1), cluster.serve(2));
     let (dialled, accepted) = pair(&two, &one, Alpn::Peer).await;
@@ -433,7 +433,7 @@ async fn noise_on_the_socket_disturbs_nobody() {
 }
 
 #[tokio::test]
-async fn one_connection_too_many_is_refused_by_either_side_until_there_is_room() {
+async fn a_connection_over_the_limit_is_rejected_by_either_side_until_one_closes() {
     let cluster = Cluster::new("c");
     let small = TransportConfig { connections_max: 1, ..TransportConfig::default() };
     let (server, peer, other) = (cluster.serve_with(1, small.clone()), cluster.serve(2), cluster.serve_with(3, small));
@@ -448,7 +448,7 @@ async fn one_connection_too_many_is_refused_by_either_side_until_there_is_room()
 }
 
 #[tokio::test]
-async fn nobody_at_an_address_is_a_time_out_in_bounded_time() {
+async fn dialling_a_silent_address_times_out_in_bounded_time() {
     let cluster = Cluster::new("c");
     let config = TransportConfig { handshake_timeout_ms: 200, ..TransportConfig::default() };
     let dialler = cluster.serve_with(1, config);
@@ -465,7 +465,7 @@ async fn nobody_at_an_address_is_a_time_out_in_bounded_time() {
 }
 
 #[tokio::test]
-async fn a_closed_endpoint_tells_its_peers_and_accepts_and_dials_no_more() {
+async fn a_closed_endpoint_notifies_its_peers_and_stops_accepting_and_dialling() {
     let cluster = Cluster::new("c");
     let (one, two) = (cluster.serve(1), cluster.serve(2));
     let (dialled, _accepted) = pair(&one, &two, Alpn::Peer).await;
@@ -483,7 +483,7 @@ async fn a_closed_endpoint_tells_its_peers_and_accepts_and_dials_no_more() {
 }
 
 #[tokio::test]
-async fn a_dropped_endpoint_gives_its_port_back_and_its_connections_live_on() {
+async fn a_dropped_endpoint_releases_its_port_and_its_connections_stay_open() {
     let cluster = Cluster::new("c");
     let (one, two) = (cluster.serve(1), cluster.serve(2));
     let address = two.local_address().unwrap();
@@ -518,7 +518,7 @@ async fn a_client_reaches_nodes_on_both_address_families() {
 }
 
 #[test]
-fn an_endpoint_outside_of_a_runtime_or_with_nonsense_settings_is_an_error() {
+fn an_endpoint_outside_of_a_runtime_or_with_invalid_settings_is_an_error() {
     let cluster = Cluster::new("c");
     let refused = Endpoint::bind(cluster.node(1), loopback(), TransportConfig::default());
     assert!(matches!(refused, Err(BindError::NoRuntime)), "{refused:?}");

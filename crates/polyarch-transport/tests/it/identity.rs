@@ -35,7 +35,7 @@ async fn nodes_and_clients_are_known_by_their_certificates_on_both_services() {
 }
 
 #[tokio::test]
-async fn a_caller_without_certificate_is_refused_and_the_next_one_is_served() {
+async fn a_caller_without_a_certificate_is_rejected_and_the_next_one_is_served() {
     let cluster = Cluster::new("c");
     let server = cluster.serve(1);
     for name in [PEER_1, CLIENT_1] {
@@ -47,7 +47,7 @@ async fn a_caller_without_certificate_is_refused_and_the_next_one_is_served() {
 }
 
 #[tokio::test]
-async fn another_authority_of_the_same_cluster_name_is_refused_by_both_sides() {
+async fn another_ca_with_the_same_cluster_name_is_rejected_by_both_sides() {
     let (ours, theirs) = (Cluster::new("c"), Cluster::new("c"));
     let server = ours.serve(1);
     let stranger = theirs.serve(2);
@@ -83,7 +83,7 @@ fn wrong_names() -> Vec<(Vec<SanType>, PeerRefusal)> {
 }
 
 #[tokio::test]
-async fn a_server_refuses_callers_whose_certificate_has_the_wrong_names() {
+async fn a_server_rejects_callers_whose_certificate_has_the_wrong_names() {
     let cluster = Cluster::new("c");
     let server = cluster.serve(1);
     for (names, _) in wrong_names() {
@@ -94,7 +94,7 @@ async fn a_server_refuses_callers_whose_certificate_has_the_wrong_names() {
 }
 
 #[tokio::test]
-async fn a_dialler_refuses_servers_whose_certificate_has_the_wrong_names() {
+async fn a_dialler_rejects_servers_whose_certificate_has_the_wrong_names() {
     let cluster = Cluster::new("c");
     let dialler = cluster.serve(1);
     for (names, expected) in wrong_names() {
@@ -165,7 +165,7 @@ async fn a_dialler_that_expects_another_node_names_both() {
 }
 
 #[tokio::test]
-async fn certificates_out_of_their_time_are_refused_by_both_sides() {
+async fn certificates_outside_their_validity_period_are_rejected_by_both_sides() {
     let cluster = Cluster::new("c");
     let server = cluster.serve(1);
     for (age_days, expected) in [(3, PeerRefusal::Expired), (-3, PeerRefusal::NotYetValid)] {
@@ -180,7 +180,7 @@ async fn certificates_out_of_their_time_are_refused_by_both_sides() {
 }
 
 #[tokio::test]
-async fn a_service_of_another_version_is_refused_by_both_sides() {
+async fn a_service_of_another_version_is_rejected_by_both_sides() {
     let cluster = Cluster::new("c");
     let server = cluster.serve(1);
     let valid = cluster.forge_names(&[uri("polyarch://c/node/2")]);
@@ -197,7 +197,7 @@ async fn a_service_of_another_version_is_refused_by_both_sides() {
 }
 
 #[tokio::test]
-async fn the_newest_version_that_both_sides_know_is_agreed() {
+async fn the_newest_version_that_both_sides_support_is_negotiated() {
     let cluster = Cluster::new("c");
     let (one, two) = (cluster.serve(1), cluster.serve(2));
     for (alpn, newest) in [(Alpn::Peer, 4), (Alpn::Client, 2)] {
@@ -229,7 +229,7 @@ async fn the_newest_version_that_both_sides_know_is_agreed() {
 }
 
 #[tokio::test]
-async fn a_peer_that_shakes_hands_and_does_not_admit_is_no_peer() {
+async fn a_handshake_without_an_admission_opens_no_connection() {
     let cluster = Cluster::new("c");
     let valid = cluster.forge_names(&[uri("polyarch://c/node/2")]);
     for says in [&b"\x02"[..], b"", b"\x01\x01"] {

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn all_files_are_of_use_as_they_are() {
+    fn all_files_are_usable_without_changes() {
         let directory = tempfile::tempdir().unwrap();
         dev(directory.path(), &["--cluster", "try", "--nodes", "3", "--base-port", "9001"]).run("polyarch").unwrap();
         for server_id in 1..=3_u16 {

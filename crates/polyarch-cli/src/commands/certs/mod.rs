@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_is_shown_as_others_show_it() {
+    fn a_time_is_formatted_as_in_rfc_3339() {
         for (seconds, expected) in [
             (0, "1970-01-01T00:00:00Z"),
             (951_782_400, "2000-02-29T00:00:00Z"),

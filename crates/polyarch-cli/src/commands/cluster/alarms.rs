@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_cut_off_only_if_it_answers_others() {
+    fn a_member_is_cut_off_only_if_it_responds_to_others() {
         let one = status(1, vec![peer(2, false), peer(3, false)]);
         let two = status(2, vec![peer(1, false), peer(3, true)]);
         assert_eq!(names(&[&one, &two]), [1, 2].map(|server_id| (server_id, NOT_REACHED.to_owned())));
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_on_its_way_is_no_alarm_and_what_does_not_come_is() {
+    fn brief_replication_lag_is_no_alarm_and_lasting_lag_is() {
         let feed = |behind_ms, paused| FeedView { origin: Origin::new(2, 7), from: None, behind: 3, behind_ms, paused };
         let mut late = status(1, vec![]);
         late.feeds = vec![feed(BEHIND_MS_MAX, false), feed(10 * BEHIND_MS_MAX, true)];
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn an_alarm_says_where_to_read_on() {
+    fn an_alarm_refers_to_its_documentation() {
         let full = AlarmView { since_ms: Some(1_764_950_400_000), ..alarm("disk-full", "the disk is full".to_owned()) };
         let text = described(2, &full, Style::new());
         let start =

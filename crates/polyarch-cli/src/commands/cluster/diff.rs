@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_said_which_write_sets_are_where() {
+    fn a_difference_lists_the_write_sets_of_each_node() {
         let said = |ours: &[SiblingOutline], theirs: &[SiblingOutline]| {
             described([(1, &ours.to_vec()), (2, &theirs.to_vec())])
         };

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_said_why_since_when_and_what_to_do() {
+    fn a_quarantine_is_described_with_its_cause_start_and_remedy() {
         let members = vec![
             ForkMember { server_id: 1, side: ForkSide::Other },
             ForkMember { server_id: 2, side: ForkSide::Stopped },

@@ -535,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_said_who_is_equal_to_whom() {
+    fn the_verdict_lists_the_nodes_that_have_converged() {
         let of = |server_id: u32, seq: u64, digest: &str| StatusView {
             server_id,
             applied: vec![Dot::new(Origin::new(1, 1), seq)],
@@ -556,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_whose_storage_failed_is_an_alarm_that_says_what_to_do() {
+    fn a_node_whose_storage_failed_is_an_alarm_with_a_remedy() {
         let node: NodeAddress = "127.0.0.1:7401".parse().unwrap();
         let alarm = |refusal| storage_alarm(&node, &status(refusal));
         let failed = alarm(Some(Refusal::WritesStopped("disk full".to_owned()))).unwrap();

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_node_that_counted_most_speaks_for_a_keyspace_and_the_one_that_knows_for_its_clients() {
+    fn counts_are_from_the_node_with_most_conflicts_and_the_cause_from_the_node_that_knows_it() {
         let cause = |conflicts| ConflictCause::WithoutOrStaleContext { conflicts };
         let stale = ConflictCause::StaleContext { conflicts: 30 };
         let told = [
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn no_name_of_a_field_gets_out_of_a_command_or_moves_the_cursor() {
+    fn a_field_name_cannot_break_out_of_a_command_or_move_the_cursor() {
         for field in ["/x';reboot;'", "/\u{1b}[2J", "/a\nERROR", "/\u{202e}b"] {
             let text = described(&report(
                 2,

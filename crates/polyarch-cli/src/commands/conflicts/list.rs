@@ -223,7 +223,7 @@ mod tests {
     const NOON: u64 = 1_764_936_000_000;
 
     #[test]
-    fn a_time_is_a_moment_or_how_long_ago() {
+    fn a_time_is_a_timestamp_or_an_age() {
         assert_eq!(parse_since("2025-12-05T12:00:00Z"), Ok(NOON));
         assert_eq!(parse_since("2025-12-05T13:00:00.000+01:00"), Ok(NOON));
         assert_eq!(parse_since("2025-12-05"), Ok(NOON - 12 * 3_600_000));

@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_contested_field_is_settled_also_by_the_value_that_was_shown() {
+    fn a_conflicting_field_is_resolved_even_by_its_returned_value() {
         let before = json!({"city": "Paris", "name": "Ada", "title": "Lady", "phone": "1"});
         let after = json!({"city": "London", "name": "Ada", "title": "Lady"});
         let contested = ["/title", "/city", "/phone"].map(FieldPath::from);

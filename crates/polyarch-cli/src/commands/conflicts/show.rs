@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_told_who_wrote_what_and_who_settled_it() {
+    fn a_conflict_is_described_with_its_writers_and_its_resolver() {
         let dot = |server_id| Dot::new(Origin::new(server_id, 7), 1);
         let hlc = Hlc::new(1_764_936_000_000, 0);
         let conflict = ConflictView {

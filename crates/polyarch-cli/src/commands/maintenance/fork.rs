@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn the_place_at_which_two_histories_part_is_found_by_halving() {
+    fn a_binary_search_finds_where_two_histories_diverge() {
         for last in 1..40 {
             for common in 0..last {
                 let expected = Compared::Parted { common: Some(common), differs: common + 1 };

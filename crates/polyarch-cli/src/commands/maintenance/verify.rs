@@ -197,7 +197,7 @@ mod tests {
     use crate::failure::Status;
 
     #[test]
-    fn a_directory_without_an_identity_is_not_well() {
+    fn a_directory_without_an_identity_has_a_problem() {
         let dir = tempfile::tempdir().unwrap();
         let mut report = VerifyReport::default();
         check_identity(dir.path(), &mut report).unwrap();
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_data_directory_is_no_damage() {
+    fn an_unrelated_directory_is_not_reported_as_damaged() {
         let dir = tempfile::tempdir().unwrap();
         for dir in [dir.path().to_owned(), dir.path().join("none"), dir.path().join("file")] {
             fs::write(dir.with_file_name("file"), "").unwrap();

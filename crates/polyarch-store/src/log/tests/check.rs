@@ -45,14 +45,14 @@ fn every_segment_that_was_not_read_is_checked_once() {
 }
 
 #[test]
-fn an_opening_that_reads_all_leaves_nothing_to_check() {
+fn an_open_that_reads_all_segments_leaves_nothing_to_check() {
     let (_, life) = reopened();
     let mut life = life.reopen(None).unwrap();
     assert!(life.log.check().is_empty());
 }
 
 #[test]
-fn damage_in_an_older_segment_is_found_and_the_next_ones_are_checked_all_the_same() {
+fn damage_in_an_older_segment_is_found_and_later_segments_are_still_checked() {
     let (disk, mut life) = reopened();
     let segments = life.log.segments();
     let (two, four) = (segments[1].start, segments[3].start);
@@ -73,7 +73,7 @@ fn segments_that_are_removed_meanwhile_are_no_problem() {
 }
 
 #[test]
-fn a_check_that_is_told_to_stop_stops() {
+fn a_check_stops_on_request() {
     let (_, mut life) = reopened();
     let mut asked = 0;
     let goes_on = || {

@@ -162,12 +162,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn what_was_durable_survives_everything(seed: u64) {
+    fn durable_frames_survive_every_fault(seed: u64) {
         Ordeal::new(seed, &small_config()).run(6).map_err(TestCaseError::fail)?;
     }
 
     #[test]
-    fn it_survives_where_segments_are_shorter_than_groups(seed: u64) {
+    fn durable_frames_survive_when_segments_are_shorter_than_groups(seed: u64) {
         let config = LogConfig { segment_bytes: 400, ..small_config() };
         Ordeal::new(seed, &config).run(6).map_err(TestCaseError::fail)?;
     }
@@ -217,17 +217,17 @@ mod seeded_bugs {
     }
 
     #[test]
-    fn a_log_without_syncs_is_seen() {
+    fn a_log_without_syncs_is_detected() {
         assert_seen(LogBugs { no_sync: true, ..LogBugs::default() });
     }
 
     #[test]
-    fn a_recovery_without_a_sync_is_seen() {
+    fn a_recovery_without_a_sync_is_detected() {
         assert_seen(LogBugs { no_sync_at_recovery: true, ..LogBugs::default() });
     }
 
     #[test]
-    fn a_log_that_ends_late_is_seen() {
+    fn a_log_that_ends_late_is_detected() {
         assert_seen(LogBugs { ends_late_after_torn_group: true, ..LogBugs::default() });
     }
 }

@@ -82,7 +82,7 @@ proptest! {
 
     /// With a checkpoint at the end, no change to the files causes silent data loss.
     #[test]
-    fn what_is_known_as_synced_is_given_or_missed(seed in 0..8u64, mutations in prop::collection::vec(mutations(), 1..4)) {
+    fn data_known_as_synced_is_returned_or_reported_missing(seed in 0..8u64, mutations in prop::collection::vec(mutations(), 1..4)) {
         let (disk, life) = written(seed);
         mutations.iter().for_each(|mutation| mutation.apply(&disk));
         // Missing leading segments may have been removed on purpose. Only the store's marker file records that.
@@ -109,7 +109,7 @@ proptest! {
     }
 
     #[test]
-    fn rubbish_is_refused_or_empty(files in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..2_000), 1..4), first in 1..3u64) {
+    fn garbage_is_rejected_or_opens_as_an_empty_log(files in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..2_000), 1..4), first in 1..3u64) {
         let disk = SimulatedDisk::new(1, 512);
         for (number, bytes) in (first..).zip(&files) {
             disk.damage(&segment_name(number), |to| to.clone_from(bytes));
@@ -208,7 +208,7 @@ fn a_value_that_looks_like_a_frame_is_no_evidence() {
 }
 
 #[test]
-fn a_reader_says_where_a_file_is_damaged() {
+fn a_reader_reports_where_a_file_is_damaged() {
     let (disk, life) = written(1);
     let segments = life.log.segments();
     let at = segments[1].start;
@@ -264,13 +264,13 @@ fn salvaged_of_two(seed: u64, segment_byte: usize) -> (Vec<Vec<u8>>, u64) {
 }
 
 #[test]
-fn a_frame_with_a_damaged_header_does_not_speak_for_the_others() {
+fn a_frame_with_a_damaged_header_does_not_determine_the_salt() {
     assert_eq!(salvaged_of_two(3, SEGMENT_HEADER_BYTES - 1), (vec![b"two".to_vec()], 1));
 }
 
 /// The two frames vote for different salts, and the segment header for a third.
 #[test]
-fn where_nothing_tells_the_salt_no_whole_frame_is_left_out() {
+fn no_intact_frame_is_lost_if_the_salt_is_ambiguous() {
     const SALT_AT: usize = 32;
     for seed in 0..8 {
         let (found, _) = salvaged_of_two(seed, SALT_AT);

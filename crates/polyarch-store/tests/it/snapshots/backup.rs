@@ -62,7 +62,7 @@ fn take(walk: &mut Walk<SimulatedDisk, MemoryState>, path: &Path, parts: usize) 
 }
 
 #[test]
-fn a_backup_that_broke_off_goes_on_and_says_what_it_holds() {
+fn an_interrupted_backup_resumes_and_its_manifest_matches_its_contents() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("backup");
     let (donor, mut walk, _) = donor();
@@ -83,7 +83,7 @@ fn a_backup_that_broke_off_goes_on_and_says_what_it_holds() {
 }
 
 #[test]
-fn a_manifest_that_names_neither_log_nor_authority_is_one_of_before() {
+fn an_older_manifest_without_log_end_and_ca_is_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let (_donor, mut walk, _) = donor();
     let manifest = take(&mut walk, dir.path(), usize::MAX).complete(origin()).unwrap();
@@ -122,7 +122,7 @@ fn an_altered_byte_is_found_wherever_it_is() {
 }
 
 #[test]
-fn an_empty_store_becomes_what_the_backup_is_and_leaves_it_there() {
+fn an_empty_store_becomes_a_copy_of_the_backup_and_does_not_remove_it() {
     let dir = tempfile::tempdir().unwrap();
     let [backup, data] = ["backup", "data"].map(|name| dir.path().join(name));
     let (_donor, mut walk, both) = donor();

@@ -109,7 +109,7 @@ fn put(number: u32, origin: u32) -> Write {
 }
 
 #[test]
-fn a_power_cut_within_an_adoption_leaves_the_old_state_or_the_new_one() {
+fn a_power_failure_during_an_installation_leaves_the_old_state_or_the_new_one() {
     let (mut cut_off, mut whole) = (0, 0);
     for changes in 0..24 {
         let mut scene = Scene::new(changes);
@@ -131,7 +131,7 @@ fn a_power_cut_within_an_adoption_leaves_the_old_state_or_the_new_one() {
 }
 
 #[test]
-fn a_state_that_fails_within_a_join_or_its_adoption_leaves_the_old_one() {
+fn a_state_that_fails_during_a_merge_or_its_installation_leaves_the_old_one() {
     let (mut failed_joins, mut failed_adoptions) = (0, 0);
     for writes in 0..12 {
         let mut scene = Scene::new(writes);
@@ -148,7 +148,7 @@ fn a_state_that_fails_within_a_join_or_its_adoption_leaves_the_old_one() {
 }
 
 #[test]
-fn a_join_that_is_stopped_can_be_begun_again() {
+fn a_stopped_merge_can_be_restarted() {
     let mut scene = Scene::new(1);
     let pending = scene.node.store.pending_snapshot(&scene.node.frontier).unwrap().unwrap();
     let job = scene.node.store.begin_join(pending, &scene.node.frontier).ok().unwrap();
@@ -160,7 +160,7 @@ fn a_join_that_is_stopped_can_be_begun_again() {
 }
 
 #[test]
-fn a_log_with_a_boundary_rebuilds_nothing_and_says_what_to_do() {
+fn a_log_with_a_snapshot_gap_rebuilds_nothing_and_the_error_has_a_remedy() {
     let refused = |state: &MemoryState, disk: &SimulatedDisk| {
         let error = open(disk, state).err().expect("it does not open");
         assert!(matches!(error, OpenError::StateLostBehindSnapshot { .. }), "{error}");

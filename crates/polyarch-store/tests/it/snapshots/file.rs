@@ -32,7 +32,7 @@ fn donor(both: &mut Model) -> (MemoryNode, Walk<SimulatedDisk, MemoryState>) {
 }
 
 #[test]
-fn a_fetch_goes_on_where_a_power_cut_left_its_file() {
+fn a_fetch_resumes_where_a_power_failure_left_its_file() {
     let mut went_on = 0;
     for stop in 0..40 {
         let mut both = Model::default();
@@ -77,7 +77,7 @@ fn a_fetch_goes_on_where_a_power_cut_left_its_file() {
 }
 
 #[test]
-fn parts_that_do_not_follow_are_refused_and_change_nothing() {
+fn parts_out_of_sequence_are_rejected_and_change_nothing() {
     let mut both = Model::default();
     let (_donor, mut walk) = donor(&mut both);
     let files = SimulatedDisk::new(3, 512);
@@ -133,7 +133,7 @@ fn parts_that_do_not_follow_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn another_snapshot_takes_the_place_of_one_that_is_there() {
+fn a_new_snapshot_replaces_an_existing_one() {
     let (mut one, walk) = donor(&mut Model::default());
     let files = SimulatedDisk::new(3, 512);
     let first = walk.fetch(files.clone());
@@ -148,7 +148,7 @@ fn another_snapshot_takes_the_place_of_one_that_is_there() {
 }
 
 #[test]
-fn a_full_disk_refuses_a_part_which_may_come_again() {
+fn a_part_that_a_full_disk_rejects_can_be_retried() {
     let (_donor, mut walk) = donor(&mut Model::default());
     let files = SimulatedDisk::new(3, 512);
     let mut receiver = SnapshotReceiver::begin(files.clone(), &walk.next().unwrap()).unwrap();
@@ -173,7 +173,7 @@ fn a_full_disk_refuses_a_part_which_may_come_again() {
 }
 
 #[test]
-fn any_bytes_in_the_place_of_the_file_are_no_snapshot() {
+fn a_file_of_arbitrary_bytes_is_not_a_snapshot() {
     let (_donor, walk) = donor(&mut Model::default());
     let files = SimulatedDisk::new(3, 512);
     drop(walk.fetch(files.clone()));
@@ -193,7 +193,7 @@ fn any_bytes_in_the_place_of_the_file_are_no_snapshot() {
 }
 
 #[test]
-fn a_snapshot_larger_than_the_memtable_is_joined_part_by_part() {
+fn a_snapshot_larger_than_the_memtable_is_merged_in_parts() {
     let mut both = Model::default();
     let (_donor, walk) = donor(&mut both);
     let config = StoreConfig {

@@ -55,7 +55,7 @@ fn in_memory(disk: &SimulatedDisk, state: &MemoryState) -> Node<SimulatedDisk, M
 }
 
 #[test]
-fn two_stores_that_each_have_what_the_other_lacks_become_equal() {
+fn two_stores_that_are_missing_each_others_writes_converge() {
     let (disks, states) = ([1, 2].map(|seed| SimulatedDisk::new(seed, 512)), [(); 2].map(|()| MemoryState::new()));
     let mut one = in_memory(&disks[0], &states[0]);
     let mut two = in_memory(&disks[1], &states[1]);
@@ -84,16 +84,16 @@ fn two_stores_that_each_have_what_the_other_lacks_become_equal() {
 }
 
 #[test]
-fn a_snapshot_is_joined_on_a_real_disk() {
-    a_snapshot_is_joined_in(StateBackend::Sled);
+fn a_snapshot_is_merged_on_a_real_disk() {
+    a_snapshot_is_merged_in(StateBackend::Sled);
 }
 
 #[test]
-fn a_snapshot_is_joined_on_a_real_disk_in_fjall() {
-    a_snapshot_is_joined_in(StateBackend::Fjall);
+fn a_snapshot_is_merged_on_a_real_disk_in_fjall() {
+    a_snapshot_is_merged_in(StateBackend::Fjall);
 }
 
-fn a_snapshot_is_joined_in(backend: StateBackend) {
+fn a_snapshot_is_merged_in(backend: StateBackend) {
     let dir = tempfile::tempdir().unwrap();
     let [one_at, two_at] = ["one", "two"].map(|name| dir.path().join(name));
     // The transfer works between backends, because its format does not depend on the source's backend.
@@ -122,7 +122,7 @@ fn a_snapshot_is_joined_in(backend: StateBackend) {
 }
 
 #[test]
-fn an_empty_directory_becomes_what_the_snapshot_is() {
+fn an_empty_directory_becomes_a_copy_of_the_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let (mut one, mut new) = (on_disk(&dir.path().join("one")), on_disk(&dir.path().join("new")));
     let mut both = Model::default();
@@ -136,7 +136,7 @@ fn an_empty_directory_becomes_what_the_snapshot_is() {
 
 /// When its scan began, the donor had superseded a write that arrived during the scan. Two checkpoints included that
 /// write before the scan read the record. Returns the receiver's actual and expected values.
-fn absorbed_while_it_is_walked(config: &StoreConfig) -> (Shown, Shown) {
+fn absorbed_during_a_scan(config: &StoreConfig) -> (Shown, Shown) {
     let open = |seed| {
         let files = SimulatedDisk::new(seed, 512);
         Node::open(files, MemoryOpener::new(MemoryState::new()), config).unwrap()
@@ -162,11 +162,11 @@ fn absorbed_while_it_is_walked(config: &StoreConfig) -> (Shown, Shown) {
 }
 
 #[test]
-fn what_a_walk_began_with_is_absorbed_wherever_it_is_joined() {
-    let (found, expected) = absorbed_while_it_is_walked(&StoreConfig::default());
+fn absorb_entries_from_the_start_of_a_scan_reach_the_receiver() {
+    let (found, expected) = absorbed_during_a_scan(&StoreConfig::default());
     assert_eq!(found, expected);
     let mut config = StoreConfig::default();
     config.bugs.absorb_not_pinned = true;
-    let (found, expected) = absorbed_while_it_is_walked(&config);
+    let (found, expected) = absorbed_during_a_scan(&config);
     assert_ne!(found, expected, "the seeded bug does what it is for");
 }

@@ -485,7 +485,7 @@ fn seeds() -> u64 {
 }
 
 #[test]
-fn every_store_shows_the_writes_that_no_applied_write_superseded() {
+fn every_store_contains_the_writes_that_no_applied_write_superseded() {
     let (mut joins, mut anew) = (0, 0);
     for seed in 0..seeds() {
         let (joined, joined_anew) = run(seed, &config()).unwrap_or_else(|failed| panic!("seed {seed}: {failed}"));
@@ -502,11 +502,11 @@ fn is_seen(bug: impl Fn(&mut StoreConfig)) -> bool {
 }
 
 #[test]
-fn a_log_that_no_pin_holds_is_missed() {
+fn removing_the_log_under_a_pin_is_detected() {
     assert!(is_seen(|config| config.bugs.log_not_pinned = true));
 }
 
 #[test]
-fn without_its_log_a_snapshot_shows_what_was_not_applied() {
+fn without_its_log_a_snapshot_exposes_writes_that_were_not_applied() {
     assert!(is_seen(|config| config.bugs.join_without_log = true));
 }

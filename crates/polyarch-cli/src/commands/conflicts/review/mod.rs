@@ -292,7 +292,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_a_number_of_a_value_or_a_letter() {
+    fn a_response_is_the_number_of_a_value_or_a_letter() {
         for (line, answer) in [
             ("1\n", Some(Answer::Take(0))),
             (" 2 \r\n", Some(Answer::Take(1))),

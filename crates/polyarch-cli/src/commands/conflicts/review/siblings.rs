@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_value_goes_on_in_the_next_line_of_its_column() {
+    fn a_long_value_wraps_within_its_column() {
         let siblings = siblings(["a value that takes more than one line", "short"]);
         let expected =
             ["       1                         2", "value  a value that takes more   short", "       than one line"];
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn without_room_they_are_one_below_the_other() {
+    fn values_that_do_not_fit_are_printed_one_below_the_other() {
         let expected = [
             "1   value  left",
             "    by     server 1",
