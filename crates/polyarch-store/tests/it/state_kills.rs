@@ -74,7 +74,7 @@ fn whole_batch(state: &DiskState) -> u64 {
 
 /// Not a test by itself: the process that the test above kills.
 #[test]
-#[ignore = "is run, and killed, by a_killed_writer_leaves_one_whole_batch"]
+#[ignore = "is run, and killed, by a_killed_writer_leaves_one_complete_batch"]
 fn writes_until_it_is_killed() {
     let (Ok(dir), Ok(backend)) = (env::var(DIRECTORY), env::var(BACKEND)) else { return };
     let backend = BACKENDS.into_iter().find(|known| known.to_string() == backend).unwrap();
