@@ -109,12 +109,12 @@ pub(crate) fn broken(error: &io::Error) -> Failure {
 
 /// `-` for standard input or output, or a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum PathOrStdio {
     Standard,
     File(PathBuf),
 }
 
-impl From<&OsStr> for Place {
+impl From<&OsStr> for PathOrStdio {
     fn from(text: &OsStr) -> Self {
         match text == "-" {
             true => Self::Standard,
@@ -123,7 +123,7 @@ impl From<&OsStr> for Place {
     }
 }
 
-impl Place {
+impl PathOrStdio {
     /// Opens it for reading, and returns its size if it has one.
     pub(crate) fn open(&self) -> Result<(Box<dyn BufRead + Send>, Option<u64>), Failure> {
         match self {

@@ -8,8 +8,8 @@ use tokio::time::sleep;
 use crate::failure::Failure;
 
 /// The polling intervals. The slower one applies after a second.
-const GLANCE: Duration = Duration::from_millis(5);
-const SLOW_GLANCE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Polls until the condition holds. Returns `false` after the timeout.
 pub(crate) async fn wait_until(
@@ -20,8 +20,8 @@ pub(crate) async fn wait_until(
     while !is_so().await? {
         match begun.elapsed() {
             waited if waited > at_most => return Ok(false),
-            waited if waited > Duration::from_secs(1) => sleep(SLOW_GLANCE).await,
-            _ => sleep(GLANCE).await,
+            waited if waited > Duration::from_secs(1) => sleep(SLOW_POLL_INTERVAL).await,
+            _ => sleep(POLL_INTERVAL).await,
         }
     }
     Ok(true)

@@ -25,13 +25,13 @@ pub struct Transaction {
 }
 
 /// A keyspace and a key.
-type Place = (String, Bytes);
+type KeyspaceKey = (String, Bytes);
 
 #[derive(Debug, Default)]
 struct State {
-    reads: BTreeMap<Place, (Option<Bytes>, Check)>,
+    reads: BTreeMap<KeyspaceKey, (Option<Bytes>, Check)>,
     /// `None` deletes the key.
-    writes: BTreeMap<Place, Option<Bytes>>,
+    writes: BTreeMap<KeyspaceKey, Option<Bytes>>,
     has_failed_read: bool,
 }
 
@@ -93,7 +93,7 @@ impl Client {
     }
 }
 
-fn place(keyspace: &str, key: impl AsRef<[u8]>) -> Place {
+fn place(keyspace: &str, key: impl AsRef<[u8]>) -> KeyspaceKey {
     (keyspace.to_owned(), Bytes::copy_from_slice(key.as_ref()))
 }
 
@@ -117,12 +117,12 @@ impl Transaction {
         Ok(self.known(&place).flatten())
     }
 
-    fn known(&self, place: &Place) -> Option<Option<Bytes>> {
+    fn known(&self, place: &KeyspaceKey) -> Option<Option<Bytes>> {
         let state = self.state();
         state.writes.get(place).or_else(|| state.reads.get(place).map(|(value, _)| value)).cloned()
     }
 
-    async fn read(&self, (keyspace, key): &Place) -> Result<(Option<Bytes>, Check), Error> {
+    async fn read(&self, (keyspace, key): &KeyspaceKey) -> Result<(Option<Bytes>, Check), Error> {
         let Some(record) = self.client.get(keyspace, key).await? else { return Ok((None, Check::Absent)) };
         let value = record.single_value()?.clone();
         let check = record.context().cloned().map_or_else(|| Check::Value(value.clone()), Check::Unchanged);

@@ -315,8 +315,8 @@ pub fn patching(record: &Record, patch: &Value) -> Result<Vec<FieldEdit>, Docume
     let before = show(record, |_, siblings| latest(siblings)).map_or(Value::Null, |shown| shown.value);
     let mut edits = difference(&before, &patched(before.clone(), patch))?;
     // A patch that names a field resolves its conflict, even with the value that reads already return.
-    let says_something = |value: &Value| !value.is_null() && *value != Value::Object(Map::new());
-    for (path, value) in leaves(patch)?.into_iter().filter(|(_, value)| says_something(value)) {
+    let sets_a_value = |value: &Value| !value.is_null() && *value != Value::Object(Map::new());
+    for (path, value) in leaves(patch)?.into_iter().filter(|(_, value)| sets_a_value(value)) {
         let is_contested = record.siblings(&path).len() > 1;
         if is_contested && !edits.iter().any(|edit| edit.path == path) {
             edits.push(FieldEdit { path, put: Some(text(value)) });
@@ -381,7 +381,7 @@ pub struct ShownDocument {
 /// Assembles a document. `merge` returns a field's value, given its siblings, of which there is at least one. Returns
 /// `None` if no value is live.
 pub fn show(record: &Record, mut merge: impl FnMut(&FieldPath, &[Sibling]) -> Value) -> Option<ShownDocument> {
-    let mut root = Place::default();
+    let mut root = TreeNode::default();
     for field in record.fields().iter().filter(|field| !field.siblings().is_empty()) {
         let stamps = field.siblings().iter().map(|sibling| (sibling.hlc, sibling.dot));
         let last = stamps.max().expect("it has siblings");
@@ -408,9 +408,9 @@ pub fn read(text: &[u8]) -> Value {
 
 /// A node of a document's tree: its own leaf and its members.
 #[derive(Default)]
-struct Place {
+struct TreeNode {
     leaf: Option<Leaf>,
-    members: BTreeMap<String, Place>,
+    members: BTreeMap<String, TreeNode>,
 }
 
 struct Leaf {
@@ -418,19 +418,19 @@ struct Leaf {
     last: (Hlc, Dot),
 }
 
-impl Place {
+impl TreeNode {
     /// The node that a pointer names. Beyond the depth limit, the rest of the pointer is one name. No writer creates
     /// such a field, and a peer that sends one must not overflow the stack.
     fn at(&mut self, pointer: &str) -> &mut Self {
         let names = pointer.splitn(DOCUMENT_DEPTH_MAX + 1, '/').skip(1);
-        names.fold(self, |place, name| place.members.entry(name.replace("~1", "/").replace("~0", "~")).or_default())
+        names.fold(self, |node, name| node.members.entry(name.replace("~1", "/").replace("~0", "~")).or_default())
     }
 
     fn show(self) -> Option<(Value, (Hlc, Dot))> {
         let mut last = None;
         let mut members = Map::new();
-        for (name, place) in self.members {
-            if let Some((value, at)) = place.show() {
+        for (name, node) in self.members {
+            if let Some((value, at)) = node.show() {
                 members.insert(name, value);
                 last = last.max(Some(at));
             }

@@ -28,7 +28,7 @@ const DOT_BYTES: usize = 20;
 /// The maximum encoded size of a sibling without its value: dot, timestamp and length.
 const SIBLING_BYTES: usize = DOT_BYTES + 15;
 /// The number of absorb entries that stay together in one piece of a record.
-const ABSORB_AT_ONCE: usize = 1_024;
+const ABSORB_PER_PIECE: usize = 1_024;
 
 /// A field of a record: empty for an opaque value, a JSON Pointer within a document.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -241,7 +241,7 @@ impl Record {
         let mut siblings = siblings.into_iter().peekable();
         if siblings.peek().is_some() {
             let at = self.field_index(path);
-            self.fields[at].take_in(siblings);
+            self.fields[at].add_siblings(siblings);
         }
     }
 
@@ -258,7 +258,7 @@ impl Record {
             let (mine, theirs) = (self.field(path).unwrap_or(&nothing), other.field(path).unwrap_or(&nothing));
             let mut joined = Field { path: path.clone(), ..Field::default() };
             for (one, two, two_applied) in [(mine, theirs, other_applied), (theirs, mine, applied)] {
-                joined.take_in(one.siblings.iter().filter(|s| two.keeps(s.dot, two_applied)).cloned());
+                joined.add_siblings(one.siblings.iter().filter(|s| two.keeps(s.dot, two_applied)).cloned());
                 if !seeded_bug("absorb-left-out-of-join") {
                     joined.note_absorb(one.absorb.iter().copied());
                 }
@@ -297,7 +297,7 @@ impl Record {
             let at = self.field_index(&field.path);
             let mine = &mut self.fields[at];
             mine.note_absorb(field.absorb.into_iter());
-            mine.take_in(field.siblings.into_iter());
+            mine.add_siblings(field.siblings.into_iter());
         }
         // A dot that is live in one piece and absorbed in another was superseded between the two.
         for field in &mut self.fields {
@@ -315,7 +315,7 @@ impl Record {
                 let part = Field { path: field.path.clone(), siblings: [sibling.clone()].into(), absorb: Few::new() };
                 (part, SIBLING_BYTES + sibling.value.len())
             });
-            let absorb = field.absorb.chunks(ABSORB_AT_ONCE).map(|dots| {
+            let absorb = field.absorb.chunks(ABSORB_PER_PIECE).map(|dots| {
                 let part = Field { path: field.path.clone(), siblings: Few::new(), absorb: dots.into() };
                 (part, dots.len() * DOT_BYTES)
             });
@@ -508,7 +508,7 @@ impl Field {
         extend_in_order(&mut self.absorb, dots, |dot| *dot);
     }
 
-    fn take_in(&mut self, siblings: impl Iterator<Item = Sibling>) {
+    fn add_siblings(&mut self, siblings: impl Iterator<Item = Sibling>) {
         extend_in_order(&mut self.siblings, siblings, |sibling| sibling.dot);
     }
 
@@ -546,7 +546,7 @@ mod few {
     use super::Few;
 
     /// The most items that are preallocated for an announced length.
-    const ITEMS_BELIEVED_MAX: usize = 64;
+    const ITEMS_PREALLOCATED_MAX: usize = 64;
 
     pub(super) fn serialize<T: Serialize, S: Serializer>(few: &Few<T>, serializer: S) -> Result<S::Ok, S::Error> {
         few.as_slice().serialize(serializer)
@@ -568,7 +568,7 @@ mod few {
         }
 
         fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Few<T>, A::Error> {
-            let mut items = Few::with_capacity(seq.size_hint().unwrap_or(0).min(ITEMS_BELIEVED_MAX));
+            let mut items = Few::with_capacity(seq.size_hint().unwrap_or(0).min(ITEMS_PREALLOCATED_MAX));
             while let Some(item) = seq.next_element()? {
                 items.push(item);
             }

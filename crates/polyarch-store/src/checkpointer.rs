@@ -196,7 +196,7 @@ impl<S: StateStore> Checkpointer<S> {
     /// Whether a checkpoint should begin.
     pub(crate) fn is_due(&self) -> bool {
         let (bytes_max, (bytes, ledger_bytes)) =
-            (self.config.memtable_bytes_max, self.published.memtable.active_bytes_parted());
+            (self.config.memtable_bytes_max, self.published.memtable.active_bytes_split());
         // Without this allowance, conflicts would cause the records to be written sooner and more often, which costs
         // more than the rest of the ledger.
         let much_in_memory = bytes + ledger_bytes.saturating_sub(bytes_max / 2) >= bytes_max;
@@ -379,7 +379,7 @@ impl<F: Files, S: StateStore> CheckpointJob<F, S> {
 
     fn write(mut self) -> Result<CheckpointDone, CheckpointError> {
         // The log needs space too, because it is written concurrently.
-        let spare_bytes = self.check_room()? / 2;
+        let spare_bytes = self.check_disk_space()? / 2;
         let mut runs = SortedRuns::of(self.generation.settled(), mem::take(&mut self.runs_memory));
         let prune = |pruning: &Pruning| pruning.run(&*self.state, &runs, spare_bytes);
         let pruned = self.pruning.as_ref().map(prune).transpose()?;
@@ -429,7 +429,7 @@ impl<F: Files, S: StateStore> CheckpointJob<F, S> {
     /// Checks the free disk space, and returns the bytes that the checkpoint does not need. A state store that runs out
     /// of space can be unusable, even for reads, until the node restarts. The records' size in memory is roughly an
     /// upper bound of their size on disk, although records that share a page with many others can need more.
-    fn check_room(&self) -> Result<u64, CheckpointError> {
+    fn check_disk_space(&self) -> Result<u64, CheckpointError> {
         // A snapshot merge that runs out of space is restarted.
         let Purpose::Current(data, _) = &self.purpose else { return Ok(u64::MAX) };
         let needed_bytes = self.state.flush_bytes().saturating_add(self.generation.bytes() as u64);

@@ -11,7 +11,7 @@ const LOCK: &str = "LOCK";
 
 /// How long to wait for the lock. A child process of the holder, such as the `sync` that sled starts, shares the lock
 /// until it calls `exec`, even if the holder has released it.
-const PATIENCE: Duration = Duration::from_millis(200);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Restricts a data directory to one process, by an advisory lock on its `LOCK` file. The system releases the lock when
 /// the process ends for any reason. The file itself stays and has no meaning.
@@ -76,7 +76,7 @@ impl DirectoryLock {
         loop {
             match try_lock(&file) {
                 Ok(()) => return Ok(Self { _file: file }),
-                Err(TryLockError::WouldBlock) if started.elapsed() < PATIENCE => thread::sleep(PATIENCE / 10),
+                Err(TryLockError::WouldBlock) if started.elapsed() < LOCK_TIMEOUT => thread::sleep(LOCK_TIMEOUT / 10),
                 Err(TryLockError::WouldBlock) => return Err(LockError::InUse(directory.to_path_buf())),
                 Err(TryLockError::Error(source)) => return Err(io(source)),
             }

@@ -304,7 +304,7 @@ pub(crate) fn open_state<F: Files, O: StateOpener>(
 
 /// The entries of open conflicts that are missing from a state store of version 1. Every open reads all records to find
 /// them, until a checkpoint has stored them.
-pub(crate) fn owed_open_entries<O: StateOpener>(opener: &O, base: &Base<O::State>) -> Vec<(RecordKey, Record)> {
+pub(crate) fn missing_open_entries<O: StateOpener>(opener: &O, base: &Base<O::State>) -> Vec<(RecordKey, Record)> {
     if !base.held.frontier.is_of_version_1() {
         return Vec::new();
     }
@@ -325,7 +325,7 @@ pub(crate) fn owed_open_entries<O: StateOpener>(opener: &O, base: &Base<O::State
 
 /// Writes the snapshot gap of a merged state store, if a crash occurred between installing the store and writing the
 /// gap.
-pub(crate) fn begin_owed_boundary<F: Files>(log: &mut Log<F>, held: &Checkpoint) -> Result<(), LogError> {
+pub(crate) fn begin_missing_boundary<F: Files>(log: &mut Log<F>, held: &Checkpoint) -> Result<(), LogError> {
     let Provenance::Joined(before) = &held.provenance else { return Ok(()) };
     let heads = &held.frontier.heads;
     let is_there =

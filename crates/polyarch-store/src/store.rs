@@ -35,7 +35,7 @@ use crate::marks::{LOG_BEGINS, read_log_begins, read_mark, write_log_begins};
 use crate::memtable::published::{Published, StateReader};
 use crate::memtable::staged::{StagedRecords, storage_error};
 use crate::open::{
-    OpenError, OpenReport, Opened, Replay, begin_owed_boundary, check_no_repair, open_state, owed_open_entries,
+    OpenError, OpenReport, Opened, Replay, begin_missing_boundary, check_no_repair, missing_open_entries, open_state,
 };
 use crate::pins::{Pin, Pins};
 #[cfg(feature = "seeded-bugs")]
@@ -156,12 +156,12 @@ impl<F: Files, S: StateStore> Store<F, S> {
         opened.check_rebuildable(&survey)?;
         let (mut log, recovery) = survey.resume()?;
         let base = open_state(&mut state, opened, &log, mark, config)?;
-        begin_owed_boundary(&mut log, &base.held)?;
+        begin_missing_boundary(&mut log, &base.held)?;
         #[cfg(feature = "seeded-bugs")]
         let pins = Pins::with_bugs(config.bugs);
         #[cfg(not(feature = "seeded-bugs"))]
         let pins = Pins::default();
-        let owed = owed_open_entries(&state, &base);
+        let owed = missing_open_entries(&state, &base);
         let published = Arc::new(Published::new(base.state));
         let mut staged_records = StagedRecords::new(Arc::clone(&published));
         owed.into_iter()

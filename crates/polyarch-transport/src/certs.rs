@@ -339,7 +339,7 @@ fn write_pair(
 
 fn write_file(path: &Path, content: &str, mode: u32, overwrite: bool) -> Result<(), IssueError> {
     let write_error = |cause| IssueError::Write { path: path.to_owned(), cause };
-    let temporary = temporary_beside(path);
+    let temporary = temporary_path(path);
     let placed = write_synced(&temporary, content, mode).and_then(|()| {
         if overwrite {
             return fs::rename(&temporary, path);
@@ -365,7 +365,7 @@ fn write_synced(path: &Path, content: &str, mode: u32) -> io::Result<()> {
     file.sync_all()
 }
 
-fn temporary_beside(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     use std::sync::atomic::{AtomicU64, Ordering};
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let mut name = std::ffi::OsString::from(".");

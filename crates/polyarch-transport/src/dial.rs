@@ -151,7 +151,7 @@ pub async fn nobody_listens(host: &str) {
         return std::future::pending().await;
     }
     for address in addresses {
-        match knock(address).await {
+        match probe_port(address).await {
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
             _ => return std::future::pending().await,
         }
@@ -159,7 +159,7 @@ pub async fn nobody_listens(host: &str) {
 }
 
 /// Sends a byte, and waits for a response or an error.
-async fn knock(address: SocketAddr) -> io::Result<()> {
+async fn probe_port(address: SocketAddr) -> io::Result<()> {
     let any = match address.is_ipv4() {
         true => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
         false => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),

@@ -40,7 +40,7 @@ pub enum Alpn {
 
 /// The supported protocols: service, version and ALPN name. The newest version of each service comes first, because the
 /// accepting side selects the first of its own names that the dialler offers.
-const SPOKEN: [(Alpn, u8, &str); 6] = [
+const PROTOCOLS: [(Alpn, u8, &str); 6] = [
     (Alpn::Peer, 4, "polyarch-peer/4"),
     (Alpn::Peer, 3, "polyarch-peer/3"),
     (Alpn::Peer, 2, "polyarch-peer/2"),
@@ -52,17 +52,17 @@ const SPOKEN: [(Alpn, u8, &str); 6] = [
 impl Alpn {
     /// The supported versions of the service, newest first.
     pub fn versions(self) -> impl Iterator<Item = u8> {
-        SPOKEN.into_iter().filter(move |(alpn, ..)| *alpn == self).map(|(_, version, _)| version)
+        PROTOCOLS.into_iter().filter(move |(alpn, ..)| *alpn == self).map(|(_, version, _)| version)
     }
 
     /// The ALPN names, one for each of [`versions`](Self::versions), in the same order.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
-        SPOKEN.into_iter().filter(move |(alpn, ..)| *alpn == self).map(|(.., name)| name)
+        PROTOCOLS.into_iter().filter(move |(alpn, ..)| *alpn == self).map(|(.., name)| name)
     }
 
     /// The service and version of a negotiated name.
     pub(crate) fn parse(name: &[u8]) -> Option<(Self, u8)> {
-        let spoken = SPOKEN.into_iter().find(|(.., spoken)| spoken.as_bytes() == name);
+        let spoken = PROTOCOLS.into_iter().find(|(.., spoken)| spoken.as_bytes() == name);
         spoken.map(|(alpn, version, _)| (alpn, version))
     }
 }
@@ -162,7 +162,7 @@ pub(crate) fn server_config(
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(Arc::new(verifier))
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(credentials.certified_key())));
-    config.alpn_protocols = SPOKEN.map(|(.., name)| name.as_bytes().to_vec()).to_vec();
+    config.alpn_protocols = PROTOCOLS.map(|(.., name)| name.as_bytes().to_vec()).to_vec();
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;

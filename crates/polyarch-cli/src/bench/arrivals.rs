@@ -26,7 +26,7 @@ pub(super) async fn catch_up(cluster: &mut Cluster, missed: &Missed) -> Result<R
     // The returning node must not wait for replication among the other nodes.
     cluster.settle().await?;
     let begun = Instant::now();
-    cluster.regain_last().await?;
+    cluster.restart_last().await?;
     let arrival = arrived(cluster, missed.writes, begun).await?;
     Ok(ReturnFigures { killed: missed.kill, records: missed.records, arrival })
 }

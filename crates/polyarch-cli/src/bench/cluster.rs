@@ -39,13 +39,13 @@ const EQUAL_MAX: Duration = Duration::from_secs(300);
 
 /// Nodes that together use less CPU time than this in one sampling interval have finished their background work.
 const BUSY: Duration = Duration::from_millis(50);
-const BUSY_GLANCE: Duration = Duration::from_millis(500);
+const BUSY_SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Nodes that are still busy after this long are measured anyway, because other clients may be using them.
 const BUSY_MAX: Duration = Duration::from_secs(120);
 
 /// The request timeout for nodes that the benchmark started. A stall should be measured instead of ending the run.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The nodes under test. Those that the benchmark started stop with it.
 pub(super) struct Cluster {
@@ -140,7 +140,7 @@ impl Cluster {
         let settings = Settings::of(arguments, plan, directory.path());
         let newcomers = plan.iter().filter(|step| matches!(step, Step::Bootstrap(_))).count() as u32;
         let local = LocalCluster::prepare(directory.path(), arguments.nodes + newcomers, &settings.to_toml())?;
-        let profile = Profile::load(local.profile_path())?.with_timeout(ANSWER_MAX);
+        let profile = Profile::load(local.profile_path())?.with_timeout(RESPONSE_TIMEOUT);
         let started = Some(Started { cluster: local, directory, topology: arguments.topology.clone() });
         let mut cluster = Self { nodes: Vec::new(), profile, settings, started };
         for _ in 0..arguments.nodes {
@@ -191,7 +191,7 @@ impl Cluster {
     }
 
     /// Restarts the last node.
-    pub(super) async fn regain_last(&mut self) -> Result<(), Failure> {
+    pub(super) async fn restart_last(&mut self) -> Result<(), Failure> {
         self.local().serve_last().await?;
         self.measure_last()
     }
@@ -234,7 +234,7 @@ impl Cluster {
     }
 
     /// Closes the status connections. The next request opens new ones.
-    pub(super) async fn hang_up(&mut self) -> Result<(), Failure> {
+    pub(super) async fn close_probes(&mut self) -> Result<(), Failure> {
         for node in &mut self.nodes {
             node.probe.close().await;
             node.probe = connect(&self.profile, &node.address)?;
@@ -299,7 +299,7 @@ impl Cluster {
         let used = || self.cpu().into_iter().flatten().sum::<Duration>();
         let (begun, mut before) = (Instant::now(), used());
         while begun.elapsed() < BUSY_MAX {
-            sleep(BUSY_GLANCE).await;
+            sleep(BUSY_SAMPLE_INTERVAL).await;
             let after = used();
             if after.saturating_sub(before) < BUSY {
                 break;

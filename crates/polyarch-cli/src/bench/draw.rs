@@ -10,7 +10,7 @@ use super::plan::{Distribution, Records};
 const RANDOM_BYTES: usize = 1 << 20;
 
 /// The generator of one client's keys and values.
-pub(super) struct Draw {
+pub(super) struct Generator {
     random: Random,
     /// `None` for a uniform distribution.
     zipf: Option<Zipf>,
@@ -18,7 +18,7 @@ pub(super) struct Draw {
     values: Bytes,
 }
 
-impl Draw {
+impl Generator {
     /// `values` comes from [`random_bytes`], which all clients share.
     pub(super) fn new(records: Records, values: Bytes, seed: u64) -> Self {
         let zipf = (records.distribution == Distribution::Zipfian).then(|| Zipf::of(records.keys));
@@ -59,7 +59,7 @@ impl Draw {
 
     fn index(&mut self) -> u64 {
         match &self.zipf {
-            Some(zipf) => apart(zipf.rank(&mut self.random), self.records.keys),
+            Some(zipf) => scatter(zipf.rank(&mut self.random), self.records.keys),
             None => self.random.below(self.records.keys),
         }
     }
@@ -74,7 +74,7 @@ pub(super) fn random_bytes() -> Bytes {
 
 /// Scatters popular keys over the key space, because real keys are not sorted by popularity. Each rank has its own key,
 /// since the factor is prime and greater than any number of keys.
-fn apart(rank: u64, keys: u64) -> u64 {
+fn scatter(rank: u64, keys: u64) -> u64 {
     rank * 2_147_483_647 % keys
 }
 
@@ -145,9 +145,9 @@ mod tests {
     use super::*;
     use crate::bench::plan::Sizes;
 
-    fn draw(keys: u64, distribution: Distribution) -> Draw {
+    fn draw(keys: u64, distribution: Distribution) -> Generator {
         let sizes = Sizes { value_bytes: 1 << 20, key_bytes: 16 };
-        Draw::new(Records { keys, distribution, sizes }, random_bytes(), 0)
+        Generator::new(Records { keys, distribution, sizes }, random_bytes(), 0)
     }
 
     #[test]
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn each_rank_has_a_key_of_its_own() {
         for keys in [1, 2, 100, 65_536] {
-            assert_eq!((0..keys).map(|rank| apart(rank, keys)).collect::<BTreeSet<_>>().len() as u64, keys);
+            assert_eq!((0..keys).map(|rank| scatter(rank, keys)).collect::<BTreeSet<_>>().len() as u64, keys);
         }
     }
 }

@@ -14,7 +14,7 @@ const SETTLING: Duration = Duration::from_secs(6);
 /// No client is connected during the measurement. All values come from the kernel.
 pub(super) async fn measure(cluster: &mut Cluster, rest: &Rest) -> Result<IdleFigures, Failure> {
     cluster.settle().await?;
-    cluster.hang_up().await?;
+    cluster.close_probes().await?;
     Progress::pass("settling", SETTLING).await;
     let (begun, cpu_before, bytes_before) = (Instant::now(), cluster.cpu(), cluster.loopback_bytes());
     Progress::pass("idle", Duration::from_secs(rest.seconds)).await;

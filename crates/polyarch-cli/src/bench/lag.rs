@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::cluster::{Cluster, KEYSPACE};
-use super::draw::{Draw, random_bytes};
+use super::draw::{Generator, random_bytes};
 use super::figures::{LagFigures, LatencyFigures};
 use super::load::{Clients, nanoseconds, new_histogram};
 use super::plan::{Point, Probes};
@@ -29,7 +29,7 @@ pub(super) async fn measure(cluster: &Cluster, probes: &Probes) -> Result<LagFig
     }
     let point = Point::puts(probes.writers, probes.sizes);
     let writers = Clients::connect(cluster, &point)?;
-    let lag = writers.beside(watch(cluster, probes)).await;
+    let lag = writers.run_during(watch(cluster, probes)).await;
     writers.close().await;
     lag
 }
@@ -39,7 +39,7 @@ pub(super) async fn measure(cluster: &Cluster, probes: &Probes) -> Result<LagFig
 async fn watch(cluster: &Cluster, probes: &Probes) -> Result<LagFigures, Failure> {
     let nodes: Vec<Client> =
         cluster.nodes().iter().map(|node| cluster.connect(&node.address)).collect::<Result<_, _>>()?;
-    let mut draw = Draw::new(Point::puts(1, probes.sizes).records, random_bytes(), 0);
+    let mut draw = Generator::new(Point::puts(1, probes.sizes).records, random_bytes(), 0);
     let key = draw.key_at(0);
     let (mut acked, mut visible, mut acked_to_visible) = (new_histogram(), new_histogram(), new_histogram());
     let progress = Progress::of("lag", probes.count);

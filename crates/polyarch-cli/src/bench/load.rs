@@ -13,7 +13,7 @@ use polyarch_client::{Client, Supersede};
 use tokio::task::JoinSet;
 
 use super::cluster::{Cluster, KEYSPACE, MV_KEYSPACE};
-use super::draw::{Draw, random_bytes};
+use super::draw::{Generator, random_bytes};
 use super::figures::LoadFigures;
 use super::plan::{BATCH_KEYS, End, Fill, Placement, Point, Workload, name_of};
 use super::progress::{Progress, outcome};
@@ -52,7 +52,7 @@ pub(super) async fn fill(cluster: &Cluster, fill: &Fill) -> Result<(), Failure> 
     let client = cluster.connect(&cluster.nodes()[0].address)?;
     let (next, values, mut tasks) = (Arc::new(AtomicU64::new(fill.present)), random_bytes(), JoinSet::new());
     for seed in 0..FILL_BATCHES {
-        let draw = Draw::new(fill.records, values.clone(), seed);
+        let draw = Generator::new(fill.records, values.clone(), seed);
         tasks.spawn(put_next(client.clone(), *fill, next.clone(), draw));
     }
     let (progress, position) = (Progress::of("filling", fill.records.keys), || next.load(Ordering::Relaxed));
@@ -62,7 +62,7 @@ pub(super) async fn fill(cluster: &Cluster, fill: &Fill) -> Result<(), Failure> 
 }
 
 /// Puts batches of the records that no other task has claimed, until none remain.
-async fn put_next(client: Client, fill: Fill, next: Arc<AtomicU64>, mut draw: Draw) -> Result<(), Failure> {
+async fn put_next(client: Client, fill: Fill, next: Arc<AtomicU64>, mut draw: Generator) -> Result<(), Failure> {
     loop {
         let first = next.fetch_add(BATCH_KEYS, Ordering::Relaxed);
         if first >= fill.records.keys {
@@ -110,11 +110,11 @@ impl<'a> Clients<'a> {
     }
 
     /// Runs the load in the background while `work` runs, without measuring it.
-    pub(super) async fn beside<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-        let mut asking = self.ask(u64::MAX);
+    pub(super) async fn run_during<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        let mut running = self.start(u64::MAX);
         tokio::select! {
             done = work => done,
-            Some(task) = asking.tasks.join_next() => {
+            Some(task) = running.tasks.join_next() => {
                 outcome(task)?;
                 unreachable!("a client without an end has ended")
             }
@@ -142,8 +142,8 @@ impl<'a> Clients<'a> {
             _ => None,
         };
         let progress = Progress::of(title, end.requests.unwrap_or(end.after.as_millis() as u64));
-        let mut asking = self.ask(end.requests.unwrap_or(u64::MAX));
-        let (run, begun) = (asking.run.clone(), asking.begun);
+        let mut running = self.start(end.requests.unwrap_or(u64::MAX));
+        let (run, begun) = (running.run.clone(), running.begun);
         let position = || match end.requests {
             Some(_) => run.taken.load(Ordering::Relaxed),
             None => begun.elapsed().as_millis() as u64,
@@ -157,12 +157,12 @@ impl<'a> Clients<'a> {
                 None => true,
             })
         };
-        progress.watch(&mut asking.tasks, position, is_over, &run.ended).await?;
-        Ok(asking.outcome())
+        progress.watch(&mut running.tasks, position, is_over, &run.ended).await?;
+        Ok(running.outcome())
     }
 
     /// Starts the workers.
-    fn ask(&self, requests_max: u64) -> Asking {
+    fn start(&self, requests_max: u64) -> RunningLoad {
         let run = Arc::new(Run {
             requests_max,
             taken: AtomicU64::new(0),
@@ -186,16 +186,16 @@ impl<'a> Clients<'a> {
                 tasks.spawn(worker.work());
             }
         }
-        Asking { run, tasks, latencies, begun }
+        RunningLoad { run, tasks, latencies, begun }
     }
 
-    fn draw(&self, seed: u64) -> Draw {
-        Draw::new(self.point.records, self.values.clone(), seed)
+    fn draw(&self, seed: u64) -> Generator {
+        Generator::new(self.point.records, self.values.clone(), seed)
     }
 }
 
 /// A running load.
-struct Asking {
+struct RunningLoad {
     run: Arc<Run>,
     tasks: JoinSet<Result<(), Failure>>,
     /// One histogram per connection.
@@ -203,7 +203,7 @@ struct Asking {
     begun: Instant,
 }
 
-impl Asking {
+impl RunningLoad {
     fn outcome(self) -> Outcome {
         let elapsed = self.begun.elapsed();
         let mut all = new_histogram();
@@ -238,7 +238,7 @@ struct Worker {
     rival: Client,
     latencies: Arc<Mutex<Histogram<u64>>>,
     workload: Workload,
-    draw: Draw,
+    draw: Generator,
 }
 
 impl Worker {

@@ -10,7 +10,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use crate::failure::Failure;
 
 /// How often the progress is drawn and the end condition is checked.
-const GLANCE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A progress display that is cleared when it is dropped.
 pub(super) struct Progress(ProgressBar);
@@ -24,7 +24,7 @@ impl Progress {
     /// A spinner, for work of unknown length.
     pub(super) fn waiting(title: &str) -> Self {
         let progress = Self::drawn(ProgressBar::new_spinner(), "{msg:12} {spinner}  {elapsed}", title);
-        progress.0.enable_steady_tick(GLANCE);
+        progress.0.enable_steady_tick(POLL_INTERVAL);
         progress
     }
 
@@ -38,7 +38,7 @@ impl Progress {
         while let Some(left) = time.checked_sub(begun.elapsed()).filter(|left| !left.is_zero()) {
             progress.set(begun.elapsed().as_millis() as u64);
             // Redraw rarely, so that the machine stays idle.
-            sleep(left.min(10 * GLANCE)).await;
+            sleep(left.min(10 * POLL_INTERVAL)).await;
         }
     }
 
@@ -51,15 +51,15 @@ impl Progress {
         mut is_over: impl AsyncFnMut() -> Result<bool, Failure>,
         ended: &AtomicBool,
     ) -> Result<(), Failure> {
-        let mut glances = interval(GLANCE);
-        glances.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 task = tasks.join_next() => match task {
                     Some(task) => outcome(task)?,
                     None => return Ok(()),
                 },
-                _ = glances.tick() => {
+                _ = ticks.tick() => {
                     self.set(position());
                     if !ended.load(Ordering::Relaxed) && is_over().await? {
                         ended.store(true, Ordering::Relaxed);

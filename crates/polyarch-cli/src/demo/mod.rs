@@ -74,7 +74,7 @@ impl Demo {
         stage.settle().await?;
         stage.agree().await?;
         if self.keep {
-            stage.say_how_to_go_on(program)?;
+            stage.print_next_steps(program)?;
         }
         stage.output.flush()
     }
@@ -223,7 +223,7 @@ deleted, and all nodes converged. `polyarch dev` starts a cluster for your own d
         )
     }
 
-    fn say_how_to_go_on(&mut self, program: &str) -> Result<(), Failure> {
+    fn print_next_steps(&mut self, program: &str) -> Result<(), Failure> {
         let (program, profile) = (terminal::shell_word(program.as_ref()), self.cluster.profile_path());
         let (profile, directory) = (terminal::shell_word(&profile), terminal::shell_word(self.cluster.directory()));
         let nodes = self.cluster.nodes();

@@ -34,7 +34,7 @@ fn page(first: u64, next: Option<&'static str>) -> Result<Response, Refusal> {
 }
 
 /// Responds to the request for one value.
-async fn tell_value(stream: &mut Stream, dot: Dot, value: Option<&'static str>) {
+async fn respond_with_value(stream: &mut Stream, dot: Dot, value: Option<&'static str>) {
     let request = stream.next().await;
     let Request::ConflictValue(query) = &request.request else { panic!("{request:?}") };
     assert_eq!((query.keyspace.as_str(), &query.key[..], query.dot), ("k", &b"a"[..], dot));
@@ -43,7 +43,7 @@ async fn tell_value(stream: &mut Stream, dot: Dot, value: Option<&'static str>) 
 }
 
 /// Responds to the request for the list of members.
-async fn tell_members(stream: &mut Stream, others: &[Node]) {
+async fn respond_with_members(stream: &mut Stream, others: &[Node]) {
     let request = stream.next().await;
     assert_eq!(request.request, Request::Status);
     let peer = |(node, server_id): (&Node, u32)| PeerView {
@@ -79,7 +79,7 @@ async fn tell_members(stream: &mut Stream, others: &[Node]) {
 }
 
 /// Serves a read of the key, and expects a put of this value that replaces the read's values.
-async fn take_restored(stream: &mut Stream, value: &'static str) {
+async fn expect_restore(stream: &mut Stream, value: &'static str) {
     let request = stream.next().await;
     stream.answer(&request, record(&["now"], &[])).await;
     let request = stream.next().await;
@@ -110,15 +110,15 @@ async fn a_value_of_any_page_is_rewritten_and_replaces_the_current_values() {
             assert_eq!((query.order, &query.after), (ConflictOrder::Ledger, &after.map(Bytes::from)));
             stream.answer(&request, page).await;
         }
-        take_restored(&mut stream, "v6").await;
+        expect_restore(&mut stream, "v6").await;
         // Only the values that a page omits are requested.
         for value in [Some("left out"), None] {
             let request = stream.next().await;
             stream.answer(&request, page(5, None)).await;
-            tell_value(&mut stream, dot(2, 5), value).await;
+            respond_with_value(&mut stream, dot(2, 5), value).await;
             match value {
-                Some(value) => take_restored(&mut stream, value).await,
-                None => tell_members(&mut stream, &[]).await,
+                Some(value) => expect_restore(&mut stream, value).await,
+                None => respond_with_members(&mut stream, &[]).await,
             }
         }
         let request = stream.next().await;
@@ -161,9 +161,9 @@ async fn a_value_is_missing_only_if_no_member_has_it() {
         for (value, ..) in expected.clone() {
             let request = stream.next().await;
             stream.answer(&request, page(6, None)).await;
-            tell_value(&mut stream, dot(2, 6), value).await;
+            respond_with_value(&mut stream, dot(2, 6), value).await;
             if value.is_none() {
-                tell_members(&mut stream, &[]).await;
+                respond_with_members(&mut stream, &[]).await;
             }
         }
     };
@@ -186,14 +186,14 @@ async fn a_missing_value_is_requested_from_the_other_members_once_and_a_failed_m
             let request = asked.next().await;
             asked.answer(&request, page).await;
         }
-        tell_value(&mut asked, dot(2, 5), None).await;
-        tell_members(&mut asked, &cluster.nodes[1..]).await;
+        respond_with_value(&mut asked, dot(2, 5), None).await;
+        respond_with_members(&mut asked, &cluster.nodes[1..]).await;
         let (mut old, mut other) = tokio::join!(cluster.nodes[1].accept(), cluster.nodes[2].accept());
         let request = old.next().await;
         old.answer(&request, Err(Refusal::Malformed("it is of an earlier version".to_owned()))).await;
-        tell_value(&mut other, dot(2, 5), None).await;
+        respond_with_value(&mut other, dot(2, 5), None).await;
 
-        tell_value(&mut asked, dot(2, 6), None).await;
+        respond_with_value(&mut asked, dot(2, 6), None).await;
         let (request, known) = (other.next().await, Some((Hlc::new(1, 0), Bytes::from("from afar"))));
         other.answer(&request, Ok(Response::ConflictValue { known, token: token(&[dot(3, 9)]) })).await;
         assert!(old.ends().await);

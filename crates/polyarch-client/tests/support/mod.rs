@@ -20,7 +20,7 @@ use polyarch_transport::{CloseCode, Connection, Credentials, Endpoint, FrameRead
 use tokio::time::timeout;
 
 /// A timeout that only a hang reaches.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A CA, the certificates it issued, and the fake nodes that use them.
 pub(crate) struct Cluster {
@@ -71,7 +71,7 @@ impl Cluster {
     }
 
     pub(crate) fn builder(&self) -> Builder {
-        Client::builder(self.profile(self.addresses()).with_timeout(PATIENCE)).prefer(0)
+        Client::builder(self.profile(self.addresses()).with_timeout(TIMEOUT)).prefer(0)
     }
 
     /// A client that tries the first node first.
@@ -139,7 +139,7 @@ impl Stream {
 }
 
 pub(crate) async fn in_time<T>(future: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, future).await.expect("the test hangs")
+    timeout(TIMEOUT, future).await.expect("the test hangs")
 }
 
 pub(crate) fn dot(server_id: u32, seq: u64) -> Dot {

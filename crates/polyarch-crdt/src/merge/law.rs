@@ -18,7 +18,7 @@ use super::{Candidate, FieldMerge, is_leaf};
 use crate::{Dot, Hlc, Origin};
 
 /// The number of random sets that are tried in addition to all small ones.
-const DRAWN: usize = 2_000;
+const RANDOM_SETS: usize = 2_000;
 /// The most sample values of a keyspace that are tried.
 const SAMPLES_MAX: usize = 24;
 /// The seed of the random sets.
@@ -132,12 +132,12 @@ pub fn check(rule: &dyn FieldMerge, path: &str, samples: &[Value]) -> Result<(),
         }
     }
     let mut random = SEED;
-    for _ in 0..DRAWN {
-        let len = 3 + draw(&mut random, 3);
-        let drawn: Vec<&Value> = (0..len).map(|_| &pool[draw(&mut random, pool.len())]).collect();
-        let drawn = candidates(drawn);
-        checked.alone(&drawn)?;
-        checked.in_groups(&drawn)?;
+    for _ in 0..RANDOM_SETS {
+        let len = 3 + sample(&mut random, 3);
+        let sampled: Vec<&Value> = (0..len).map(|_| &pool[sample(&mut random, pool.len())]).collect();
+        let sampled = candidates(sampled);
+        checked.alone(&sampled)?;
+        checked.in_groups(&sampled)?;
     }
     Ok(())
 }
@@ -252,7 +252,7 @@ impl Checked<'_> {
 }
 
 /// The next number below `end` (Marsaglia's xorshift, 2003).
-fn draw(random: &mut u64, end: usize) -> usize {
+fn sample(random: &mut u64, end: usize) -> usize {
     *random ^= *random << 13;
     *random ^= *random >> 7;
     *random ^= *random << 17;

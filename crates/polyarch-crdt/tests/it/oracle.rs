@@ -33,37 +33,37 @@ proptest! {
 
 #[test]
 fn without_absorb_a_superseded_write_that_arrives_late_is_visible() {
-    assert_the_oracle_notices(Rule::Absorb);
+    assert_the_oracle_detects(Rule::Absorb);
 }
 
 #[test]
 fn with_absorb_entries_removed_immediately_a_crash_revives_superseded_values() {
-    assert_the_oracle_notices(Rule::LazyAbsorb);
+    assert_the_oracle_detects(Rule::LazyAbsorb);
 }
 
 #[test]
 fn with_absorb_per_key_one_field_swallows_the_write_of_another() {
-    assert_the_oracle_notices(Rule::AbsorbPerField);
+    assert_the_oracle_detects(Rule::AbsorbPerField);
 }
 
 #[test]
 fn with_absorb_omitted_from_the_join_a_snapshot_revives_superseded_values() {
-    assert_the_oracle_notices(Rule::AbsorbInJoin);
+    assert_the_oracle_detects(Rule::AbsorbInJoin);
 }
 
 #[test]
 fn with_ranges_joined_but_not_the_log_after_them_values_beyond_the_applied_set_are_visible() {
-    assert_the_oracle_notices(Rule::OneStep);
+    assert_the_oracle_detects(Rule::OneStep);
 }
 
 #[test]
 fn with_absorb_dropped_during_a_scan_a_snapshot_revives_superseded_values() {
-    assert_the_oracle_notices(Rule::ScansPinAbsorb);
+    assert_the_oracle_detects(Rule::ScansPinAbsorb);
 }
 
 #[test]
 fn with_a_version_vector_for_the_exact_dots_a_write_removes_what_it_never_saw() {
-    assert_the_oracle_notices(Rule::ExactDots);
+    assert_the_oracle_detects(Rule::ExactDots);
 }
 
 /// A rule of the CRDT that a run can omit.
@@ -85,7 +85,7 @@ enum Rule {
     ExactDots,
 }
 
-fn assert_the_oracle_notices(rule: Rule) {
+fn assert_the_oracle_detects(rule: Rule) {
     // The same histories on every run, so that this never fails by luck.
     let mut runner = TestRunner::deterministic();
     let histories = histories();
@@ -247,7 +247,7 @@ impl World {
             }
             Action::Crash { node, newer } => {
                 self.end_scans_of(*node);
-                self.let_go(*node);
+                self.release(*node);
                 self.nodes[*node].crash(*newer);
                 *node
             }
@@ -355,7 +355,7 @@ impl World {
         self.nodes[donor].scans_from.clear();
     }
 
-    fn let_go(&mut self, receiver: usize) {
+    fn release(&mut self, receiver: usize) {
         if let Some(scan) = self.nodes[receiver].scan.take() {
             self.nodes[scan.donor].scans_from.remove(&receiver);
         }

@@ -13,7 +13,7 @@ fn apply(record: &mut Record, dot: Dot, supersedes: &[Dot], put: Option<&'static
 }
 
 /// The dots that were dropped, whether the value is new and whether it was absorbed, and how many siblings there are.
-fn told(outcome: &Outcome) -> (Vec<Dot>, bool, bool, usize) {
+fn summary(outcome: &Outcome) -> (Vec<Dot>, bool, bool, usize) {
     let dropped = outcome.dropped.iter().map(|sibling| sibling.dot).collect();
     (dropped, outcome.added, outcome.absorbed, outcome.siblings)
 }
@@ -22,12 +22,12 @@ fn told(outcome: &Outcome) -> (Vec<Dot>, bool, bool, usize) {
 fn a_change_reports_its_effect_on_its_field() {
     let (one, two, three, early) = (dot(1, 1), dot(2, 1), dot(3, 1), dot(4, 1));
     let mut record = Record::default();
-    assert_eq!(told(&apply(&mut record, one, &[], Some(b"1"))), (vec![], true, false, 1));
-    assert_eq!(told(&apply(&mut record, two, &[], Some(b"2"))), (vec![], true, false, 2));
-    assert_eq!(told(&apply(&mut record, two, &[], Some(b"2"))), (vec![], false, false, 2), "it is replayed");
-    assert_eq!(told(&apply(&mut record, three, &[one, two, early], Some(b"3"))), (vec![one, two], true, false, 1));
-    assert_eq!(told(&apply(&mut record, early, &[], Some(b"4"))), (vec![], false, true, 1), "it was seen before");
-    assert_eq!(told(&apply(&mut record, dot(1, 2), &[three], None)), (vec![three], false, false, 0));
+    assert_eq!(summary(&apply(&mut record, one, &[], Some(b"1"))), (vec![], true, false, 1));
+    assert_eq!(summary(&apply(&mut record, two, &[], Some(b"2"))), (vec![], true, false, 2));
+    assert_eq!(summary(&apply(&mut record, two, &[], Some(b"2"))), (vec![], false, false, 2), "it is replayed");
+    assert_eq!(summary(&apply(&mut record, three, &[one, two, early], Some(b"3"))), (vec![one, two], true, false, 1));
+    assert_eq!(summary(&apply(&mut record, early, &[], Some(b"4"))), (vec![], false, true, 1), "it was seen before");
+    assert_eq!(summary(&apply(&mut record, dot(1, 2), &[three], None)), (vec![three], false, false, 0));
 }
 
 #[test]

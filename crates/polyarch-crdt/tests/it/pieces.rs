@@ -10,7 +10,7 @@ use crate::support::{FIELDS, KEYS, State, cases, dot, small_history};
 /// The size of one sibling or absorb entry without its value and its field's path.
 const ITEM_BYTES: usize = 35;
 /// Absorb entries that stay together.
-const ABSORB_AT_ONCE: usize = 1_024;
+const ABSORB_PER_PIECE: usize = 1_024;
 
 /// Records of several fields with siblings and absorb entries of any lengths.
 fn record() -> impl Strategy<Value = Record> {
@@ -44,7 +44,7 @@ fn postcard_bytes(record: &Record) -> usize {
 fn greatest_item(piece: &Record) -> usize {
     let items = piece.fields().iter().map(|field| {
         let value = field.siblings().iter().map(|s| ITEM_BYTES + s.value.len()).max().unwrap_or(0);
-        let absorb = field.absorb().len().min(ABSORB_AT_ONCE) * 20;
+        let absorb = field.absorb().len().min(ABSORB_PER_PIECE) * 20;
         field.path().as_str().len() + value.max(absorb)
     });
     items.max().unwrap_or(0)

@@ -23,7 +23,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::edits::{self, FieldInput, Place, with_value_actions};
+use super::edits::{self, FieldInput, KeyspaceKey, with_value_actions};
 use super::reads::{self, Record};
 use super::{Reply, Written, fetch, json, keyspaces, write};
 use crate::call::{Call, invalid, parse};
@@ -248,7 +248,7 @@ type Fields = BTreeMap<FieldPath, Bytes>;
 /// The values of one write in a key's conflicts. `only` selects one field.
 async fn written_by(
     call: &Call,
-    place: &Place,
+    place: &KeyspaceKey,
     dot: Dot,
     states: &[ConflictState],
     only: Option<&str>,
@@ -275,7 +275,7 @@ async fn written_by(
 }
 
 /// A put of a document would skip the fields that equal the last read, and leave their conflicts open.
-async fn putting(call: &Call, place: &Place, mut fields: Fields) -> Result<Action, Problem> {
+async fn putting(call: &Call, place: &KeyspaceKey, mut fields: Fields) -> Result<Action, Problem> {
     if fields.remove(Component::TYPE_PATH).is_some() && fields.is_empty() {
         let (keyspace, feature) = (place.keyspace.clone(), "choosing a whole hash or set".to_owned());
         return Err(Refusal::NotForRedis { keyspace, feature }.into());
@@ -298,19 +298,24 @@ async fn newest(call: &Call, mut query: ConflictQuery) -> Result<ConflictPage, P
     }
 }
 
-async fn look_up(call: &Call, place: &Place, field: &FieldPath, dot: Dot) -> Result<Option<(Hlc, Bytes)>, Problem> {
-    let Place { keyspace, key } = place.clone();
+async fn look_up(
+    call: &Call,
+    place: &KeyspaceKey,
+    field: &FieldPath,
+    dot: Dot,
+) -> Result<Option<(Hlc, Bytes)>, Problem> {
+    let KeyspaceKey { keyspace, key } = place.clone();
     match call.send(Request::ConflictValue(ConflictValueQuery { keyspace, key, field: field.clone(), dot })).await? {
         Response::ConflictValue { known, .. } => Ok(known),
         _ => Err(Problem::unexpected()),
     }
 }
 
-async fn review(call: &Call, Place { keyspace, key }: Place, action: ReviewAction) -> Reply {
+async fn review(call: &Call, KeyspaceKey { keyspace, key }: KeyspaceKey, action: ReviewAction) -> Reply {
     write(call, Request::Review(ReviewRequest { keyspace, key, action })).await
 }
 
-fn query_of(place: &Place, states: &[ConflictState]) -> ConflictQuery {
+fn query_of(place: &KeyspaceKey, states: &[ConflictState]) -> ConflictQuery {
     ConflictQuery {
         keyspace: Some(place.keyspace.clone()),
         key: Some(place.key.clone()),
@@ -329,15 +334,15 @@ fn states(names: &str) -> Result<Vec<ConflictState>, Problem> {
     Ok(ConflictState::ALL.into_iter().filter(|state| names.contains(state.as_str())).collect())
 }
 
-fn place(call: &Call) -> Result<Place, Problem> {
+fn place(call: &Call) -> Result<KeyspaceKey, Problem> {
     let id = URL_SAFE_NO_PAD.decode(call.path::<String>("conflict")?).unwrap_or_default();
     let end = id.iter().position(|byte| *byte == b'/');
     let end = end.ok_or_else(|| invalid("conflict", "pass the `id` of an item of /v1/conflicts"))?;
-    Ok(Place { keyspace: parse("conflict", &id[..end])?, key: Bytes::copy_from_slice(&id[end + 1..]) })
+    Ok(KeyspaceKey { keyspace: parse("conflict", &id[..end])?, key: Bytes::copy_from_slice(&id[end + 1..]) })
 }
 
 /// The node authorizes the write itself. This check saves the reads before it.
-fn writable_place(call: &Call) -> Result<Place, Problem> {
+fn writable_place(call: &Call) -> Result<KeyspaceKey, Problem> {
     let (place, caller) = (place(call)?, call.caller()?);
     match caller.permissions().allows(&place.keyspace, &place.key, Access::Write) {
         true => Ok(place),

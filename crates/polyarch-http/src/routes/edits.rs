@@ -13,12 +13,12 @@ use crate::problem::Problem;
 
 /// A key and its keyspace.
 #[derive(Clone)]
-pub(super) struct Place {
+pub(super) struct KeyspaceKey {
     pub(super) keyspace: String,
     pub(super) key: Bytes,
 }
 
-impl Place {
+impl KeyspaceKey {
     pub(super) fn of_path(call: &crate::call::Call) -> Result<Self, Problem> {
         Ok(Self { keyspace: call.keyspace()?, key: call.key() })
     }

@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::edits::Place;
+use super::edits::KeyspaceKey;
 use super::{JSON, List, Raw, Reply, fetch, json, list};
 use crate::call::Call;
 use crate::json::{ExplainedFieldObject, KeyText, SiblingObject};
@@ -52,7 +52,7 @@ pub(super) struct Record {
 impl Record {
     pub(super) async fn of(
         call: &Call,
-        place: &Place,
+        place: &KeyspaceKey,
         view: &RecordView,
         explanation: Option<&Explanation>,
     ) -> Result<Self, Problem> {
@@ -84,7 +84,7 @@ impl Record {
     ),
 )]
 async fn get_key(call: Call) -> Reply {
-    let (place, explains) = (Place::of_path(&call)?, call.flag("explain")?);
+    let (place, explains) = (KeyspaceKey::of_path(&call)?, call.flag("explain")?);
     let view = get(&call, &place, call.flag("stale")?).await?;
     let Some(etag) = etag(&view) else { return Err(Problem::not_found("the key does not exist on this node")) };
     let response = if call.header(IF_NONE_MATCH)?.is_some_and(|tags| matches(tags, &etag)) {
@@ -134,7 +134,7 @@ async fn read_keys(call: Call) -> Reply {
     if input.keys.len() > READ_KEYS_MAX {
         return Err(Problem::too_large(format!("a read can have at most {READ_KEYS_MAX} keys")));
     }
-    let places = input.keys.into_iter().map(|one| Place::of_json(one.keyspace, one.key, one.key_base64));
+    let places = input.keys.into_iter().map(|one| KeyspaceKey::of_json(one.keyspace, one.key, one.key_base64));
     let places = places.collect::<Result<Vec<_>, _>>()?;
     let (mut records, mut budget) = (Vec::new(), Budget(READ_BYTES_MAX));
     for (place, view) in places.iter().zip(get_stable(&call, &places, input.stale).await?) {
@@ -147,7 +147,7 @@ async fn read_keys(call: Call) -> Reply {
     list(records)
 }
 
-async fn get_stable(call: &Call, places: &[Place], is_stale: bool) -> Result<Vec<RecordView>, Problem> {
+async fn get_stable(call: &Call, places: &[KeyspaceKey], is_stale: bool) -> Result<Vec<RecordView>, Problem> {
     let mut views = get_all(call, places, is_stale).await?;
     if places.len() < 2 {
         return Ok(views);
@@ -162,7 +162,7 @@ async fn get_stable(call: &Call, places: &[Place], is_stale: bool) -> Result<Vec
     Err(Problem::busy("the keys kept changing during the read; retry, or read fewer keys"))
 }
 
-async fn get_all(call: &Call, places: &[Place], is_stale: bool) -> Result<Vec<RecordView>, Problem> {
+async fn get_all(call: &Call, places: &[KeyspaceKey], is_stale: bool) -> Result<Vec<RecordView>, Problem> {
     let (mut views, mut budget) = (Vec::new(), Budget(READ_BYTES_MAX));
     for place in places {
         let view = get(call, place, is_stale).await?;
@@ -184,8 +184,8 @@ impl Budget {
     }
 }
 
-pub(super) async fn get(call: &Call, place: &Place, is_stale: bool) -> Result<RecordView, Problem> {
-    let Place { keyspace, key } = place.clone();
+pub(super) async fn get(call: &Call, place: &KeyspaceKey, is_stale: bool) -> Result<RecordView, Problem> {
+    let KeyspaceKey { keyspace, key } = place.clone();
     let request = if is_stale { Request::StaleGet { keyspace, key } } else { Request::Get { keyspace, key } };
     match call.send(request).await? {
         Response::Record { record, .. } => Ok(record),
@@ -193,17 +193,17 @@ pub(super) async fn get(call: &Call, place: &Place, is_stale: bool) -> Result<Re
     }
 }
 
-pub(super) async fn explain(call: &Call, place: &Place) -> Result<Explanation, Problem> {
-    let Place { keyspace, key } = place.clone();
+pub(super) async fn explain(call: &Call, place: &KeyspaceKey) -> Result<Explanation, Problem> {
+    let KeyspaceKey { keyspace, key } = place.clone();
     Ok(*fetch!(call, Request::Explain { keyspace, key }, Explained))
 }
 
-async fn deadline(call: &Call, place: &Place, view: &RecordView) -> Result<Option<u64>, Problem> {
+async fn deadline(call: &Call, place: &KeyspaceKey, view: &RecordView) -> Result<Option<u64>, Problem> {
     // Certified keys never expire, and the request would need the leader.
     if view.siblings.iter().all(|sibling| sibling.dot.origin.server_id == CERTIFIED_SERVER_ID) {
         return Ok(None);
     }
-    let Place { keyspace, key } = place.clone();
+    let KeyspaceKey { keyspace, key } = place.clone();
     match call.send(Request::Lifetime { keyspace, key }).await {
         Ok(Response::Lifetime { lifetime: Lifetime::Limited { deadline_ms, .. }, .. }) => Ok(Some(deadline_ms)),
         Ok(_) | Err(Refusal::WrongKind { .. }) => Ok(None),

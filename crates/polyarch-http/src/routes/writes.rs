@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::edits::{self, FieldInput, Place, with_value_actions};
+use super::edits::{self, FieldInput, KeyspaceKey, with_value_actions};
 use super::{Raw, Reply, Written, idempotency, reads, write};
 use crate::call::{Call, invalid, parse};
 use crate::media;
@@ -95,7 +95,7 @@ with_value_actions! {
 }
 
 impl EditInput {
-    fn add_to(mut self, commit: &mut Commit, place: &Place, context: Option<&str>) -> Result<(), Problem> {
+    fn add_to(mut self, commit: &mut Commit, place: &KeyspaceKey, context: Option<&str>) -> Result<(), Problem> {
         let mut actions = self.take_actions()?;
         actions.extend(self.increment.map(Action::Increment));
         actions.extend(edits::elements("add_base64", self.add, self.add_base64)?.map(Action::Add));
@@ -122,7 +122,7 @@ impl EditInput {
 
     fn add_to_batch(mut self, commit: &mut Commit) -> Result<(), Problem> {
         let keyspace = self.keyspace.take().ok_or_else(|| Problem::malformed("give `keyspace`"))?;
-        let place = Place::of_json(keyspace, self.key.take(), self.key_base64.take())?;
+        let place = KeyspaceKey::of_json(keyspace, self.key.take(), self.key_base64.take())?;
         self.add_to(commit, &place, None)
     }
 }
@@ -134,7 +134,7 @@ impl EditInput {
     responses((status = 200, body = Written)),
 )]
 async fn edit_key(call: Call) -> Reply {
-    let (input, place, mut commit) = (call.json::<EditInput>()?, Place::of_path(&call)?, new_commit(&call)?);
+    let (input, place, mut commit) = (call.json::<EditInput>()?, KeyspaceKey::of_path(&call)?, new_commit(&call)?);
     if input.keyspace.is_some() || input.key.is_some() || input.key_base64.is_some() {
         return Err(Problem::malformed("the path names the keyspace and the key, so the body must not"));
     }
@@ -180,7 +180,7 @@ impl ConditionInput {
             (false, None, Some(value)) => Check::Value(value),
             _ => return Err(Problem::malformed("give one of `absent`, `context` and `value`")),
         };
-        let Place { keyspace, key } = Place::of_json(self.keyspace, self.key, self.key_base64)?;
+        let KeyspaceKey { keyspace, key } = KeyspaceKey::of_json(self.keyspace, self.key, self.key_base64)?;
         Ok(Condition { keyspace, key, check })
     }
 }
@@ -209,14 +209,14 @@ async fn write_batch(call: Call) -> Reply {
 }
 
 async fn write_action(call: &Call, action: Action) -> Reply {
-    let (place, mut commit) = (Place::of_path(call)?, new_commit(call)?);
+    let (place, mut commit) = (KeyspaceKey::of_path(call)?, new_commit(call)?);
     commit.edits.push(edit(&place, action, call.header(CONTEXT)?)?);
     commit.expiries.extend(call.number("ttl", 1..=u32::MAX)?.map(|seconds| expiry(&place, Some(seconds))));
     write_key(call, place, commit).await
 }
 
 /// Commits under the request's conditional headers. The key's owner or the leader decides them, or else this node.
-async fn write_key(call: &Call, place: Place, commit: Commit) -> Reply {
+async fn write_key(call: &Call, place: KeyspaceKey, commit: Commit) -> Reply {
     match (call.header(IF_MATCH)?, call.header(IF_NONE_MATCH)?) {
         (None, None) => write(call, request(commit)).await,
         (None, Some("*")) => write(call, conditional(commit, place, Check::Absent)).await,
@@ -227,7 +227,7 @@ async fn write_key(call: &Call, place: Place, commit: Commit) -> Reply {
 }
 
 /// Compares the ETag here, and commits on the condition that the compared record is still current.
-async fn write_if_matching(call: &Call, place: Place, commit: Commit, tags: &str) -> Reply {
+async fn write_if_matching(call: &Call, place: KeyspaceKey, commit: Commit, tags: &str) -> Reply {
     if commit.idempotency.is_some() {
         // The retry of a successful write would fail the comparison before it reached its receipt.
         return Err(invalid(IDEMPOTENCY, "it cannot be combined with `If-Match`; use a condition of /v1/batch"));
@@ -247,7 +247,7 @@ async fn write_if_matching(call: &Call, place: Place, commit: Commit, tags: &str
     Err(Problem::busy("the key kept changing, so nothing was written; retry"))
 }
 
-fn conditional(mut commit: Commit, Place { keyspace, key }: Place, check: Check) -> Request {
+fn conditional(mut commit: Commit, KeyspaceKey { keyspace, key }: KeyspaceKey, check: Check) -> Request {
     commit.conditions.push(Condition { keyspace, key, check });
     commit.is_local = true;
     request(commit)
@@ -273,13 +273,13 @@ pub(super) fn concern(call: &Call) -> Result<Option<WriteConcern>, Problem> {
     call.header(CONCERN)?.map(|text| parse(CONCERN, text.as_bytes())).transpose()
 }
 
-fn edit(place: &Place, action: Action, context: Option<&str>) -> Result<Edit, Problem> {
-    let Place { keyspace, key } = place.clone();
+fn edit(place: &KeyspaceKey, action: Action, context: Option<&str>) -> Result<Edit, Problem> {
+    let KeyspaceKey { keyspace, key } = place.clone();
     let supersede = context.map(edits::context).transpose()?.map_or(Supersede::Held, Supersede::Shown);
     Ok(Edit { keyspace, key, action, supersede })
 }
 
-fn expiry(place: &Place, seconds: Option<u32>) -> KeyExpiry {
-    let Place { keyspace, key } = place.clone();
+fn expiry(place: &KeyspaceKey, seconds: Option<u32>) -> KeyExpiry {
+    let KeyspaceKey { keyspace, key } = place.clone();
     KeyExpiry { keyspace, key, ttl_ms: seconds.map(|seconds| u64::from(seconds) * 1_000) }
 }

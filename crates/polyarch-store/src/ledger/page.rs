@@ -24,9 +24,9 @@ pub(crate) fn append_entries(
 ) -> Result<(), StateError> {
     let mut page = Page { range, budget: target.remaining(), entries: BTreeMap::new(), bytes: 0 };
     // The largest source comes first: once the page is full, few entries are built only to be evicted.
-    page.take_of_sstables(state)?;
+    page.take_from_sstables(state)?;
     page.take_loose_runs(state)?;
-    page.take_of_journals(journals);
+    page.take_from_journals(journals);
     let whole = |(key, parts): (RecordKey, Parts)| (key, Arc::new(Settled::united(&parts.records)));
     let is_full = page.is_full();
     target.fill(page.entries.into_iter().map(whole));
@@ -72,7 +72,7 @@ struct Parts {
 type Position<'a> = (&'a [u8], Reverse<Hlc>);
 
 impl Page<'_> {
-    fn take_of_journals(&mut self, journals: &[Journal]) {
+    fn take_from_journals(&mut self, journals: &[Journal]) {
         // The nearest parts known to be before and after the page. A comparison with these skips most other parts
         // without building their keys.
         let start = start_of(self.range).and_then(position_of);
@@ -85,9 +85,9 @@ impl Page<'_> {
                 continue;
             }
             let place = Settled::key(&part.record_key(), part.hlc, part.dot());
-            if self.range.starts_behind(&place) {
+            if self.range.starts_after(&place) {
                 before = Some(position);
-            } else if self.has_no_room_for(&place) {
+            } else if self.is_after_page(&place) {
                 behind = Some(position);
             } else {
                 self.add(place, part.path(), part.values().map(Sibling::from));
@@ -96,7 +96,7 @@ impl Page<'_> {
     }
 
     /// Merges the runs of all SSTables in key order, until the next run is after the page.
-    fn take_of_sstables(&mut self, state: &impl StateStore) -> Result<(), StateError> {
+    fn take_from_sstables(&mut self, state: &impl StateStore) -> Result<(), StateError> {
         let mut cursors = Cursor::of_all(state, &first_run_key(self.range))?;
         let (mut next_runs, mut advanced) = (BTreeMap::new(), 0..cursors.len());
         loop {
@@ -107,7 +107,7 @@ impl Page<'_> {
             }
             let next = next_runs.pop_first().filter(|(_, (key, _))| !self.ends_before(key));
             let Some(((.., number), (key, run))) = next else { return Ok(()) };
-            if !self.starts_behind(&key) {
+            if !self.starts_after(&key) {
                 self.take_run(&key, &run)?;
             }
             advanced = number..number + 1;
@@ -121,7 +121,7 @@ impl Page<'_> {
             if self.ends_before(&key) {
                 return Ok(ControlFlow::Break(()));
             }
-            if !self.starts_behind(&key)
+            if !self.starts_after(&key)
                 && let Some(run) = bytes_under(state, place)?
             {
                 self.take_run(&key, &run)?;
@@ -133,7 +133,7 @@ impl Page<'_> {
     fn take_run(&mut self, key: &RunKey, run: &Bytes) -> Result<(), StateError> {
         for Part { hlc, dot, path, values } in parts(run)? {
             let place = Settled::key(&key.of, hlc, dot);
-            if !self.range.starts_behind(&place) && !self.has_no_room_for(&place) {
+            if !self.range.starts_after(&place) && !self.is_after_page(&place) {
                 let shared = |SiblingRef { dot, hlc, value }| Sibling { dot, hlc, value: run.slice_ref(value) };
                 self.add(place, path, values.into_iter().map(shared));
             }
@@ -165,22 +165,22 @@ impl Page<'_> {
     }
 
     /// Whether the entire run is before the page.
-    fn starts_behind(&self, RunKey { of, span }: &RunKey) -> bool {
-        self.range.starts_behind(&Settled::key(of, span.oldest, LAST_DOT))
+    fn starts_after(&self, RunKey { of, span }: &RunKey) -> bool {
+        self.range.starts_after(&Settled::key(of, span.oldest, LAST_DOT))
     }
 
     /// Whether the entire run is after the page, and therefore all runs with greater keys are.
     fn ends_before(&self, RunKey { of, span }: &RunKey) -> bool {
-        self.has_no_room_for(&Settled::key_with_rest(of, span.newest, &[]))
+        self.is_after_page(&Settled::key_with_rest(of, span.newest, &[]))
     }
 
     /// Whether all records after this one are after the page.
     fn ends_with(&self, of: &RecordKey) -> bool {
         let next = RecordKey::new(of.keyspace(), &[of.key(), &[0]].concat());
-        self.has_no_room_for(&Settled::key_with_rest(&next, Hlc::new(u64::MAX, u16::MAX), &[]))
+        self.is_after_page(&Settled::key_with_rest(&next, Hlc::new(u64::MAX, u16::MAX), &[]))
     }
 
-    fn has_no_room_for(&self, key: &RecordKey) -> bool {
+    fn is_after_page(&self, key: &RecordKey) -> bool {
         self.range.ends_before(key)
             || self.is_full() && self.entries.last_key_value().is_none_or(|(last, _)| last < key)
     }
@@ -203,7 +203,7 @@ impl Cursor {
         while let Some(sstable) = left.map_or(Ok(None), |blocks| first_of(state, &blocks, SsTable::of))? {
             let (first_record, blocks) = (first_record.clone(), sstable.blocks_from(first_run));
             cursors.push(Self { first_record, runs: vec::IntoIter::default(), blocks });
-            left = sstable.blocks_behind();
+            left = sstable.blocks_after();
         }
         Ok(cursors)
     }

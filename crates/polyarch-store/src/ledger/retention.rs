@@ -103,7 +103,7 @@ pub(crate) struct LedgerWatch {
     added: Extent,
     unfinished: Option<Sweep>,
     /// Whether the last sweep was abandoned.
-    lacked_room: bool,
+    was_out_of_space: bool,
     /// Whether a checkpoint is due because of the ledger.
     is_due: bool,
 }
@@ -117,7 +117,7 @@ impl LedgerWatch {
             kept: None,
             added: Extent::default(),
             unfinished: None,
-            lacked_room: false,
+            was_out_of_space: false,
             is_due: false,
         }
     }
@@ -125,7 +125,7 @@ impl LedgerWatch {
     /// Periodically requests a checkpoint, unless there is known to be nothing to prune. Returns whether it did.
     pub(crate) fn review(&mut self, in_memory: Extent, now_ms: u64) -> bool {
         self.now_ms = now_ms;
-        let has_work = self.is_due || self.lacked_room || self.may_exceed(in_memory);
+        let has_work = self.is_due || self.was_out_of_space || self.may_exceed(in_memory);
         let asks = has_work && now_ms.abs_diff(self.asked_ms) >= DUE_EVERY_MS;
         if asks {
             (self.is_due, self.asked_ms) = (true, now_ms);
@@ -143,20 +143,20 @@ impl LedgerWatch {
         let has_grown = self.added.united(frozen).bytes > self.bounds.bytes_max / 2 && self.may_exceed(frozen);
         let weighs = self.is_due || self.kept.is_none() || has_grown;
         let weigh = weighs.then_some(Pruning::Weigh { bounds: self.bounds, now_ms: self.now_ms });
-        self.unfinished.clone().map(Pruning::GoOn).or(weigh)
+        self.unfinished.clone().map(Pruning::Continue).or(weigh)
     }
 
     /// Records a finished checkpoint and the entries that it wrote.
     pub(crate) fn finish(&mut self, written: Extent, pruned: Option<Pruned>) {
         self.added = self.added.united(written);
         let Some(pruned) = pruned else { return };
-        pruned.tell();
+        pruned.log();
         if pruned.kept.is_some() {
             (self.kept, self.added) = (pruned.kept, Extent::default());
         }
-        self.is_due = pruned.unfinished.is_some() && !pruned.lacks_room();
+        self.is_due = pruned.unfinished.is_some() && !pruned.is_out_of_space();
         // The next requested checkpoint measures again, because the ledger grows meanwhile.
-        self.lacked_room = pruned.lacks_room();
+        self.was_out_of_space = pruned.is_out_of_space();
         self.unfinished = pruned.unfinished.filter(|_| self.is_due);
     }
 
@@ -176,7 +176,7 @@ pub(crate) enum Pruning {
     /// Find the cutoff time, and begin to remove older entries.
     Weigh { bounds: LedgerBounds, now_ms: u64 },
     /// Continue the previous sweep.
-    GoOn(Sweep),
+    Continue(Sweep),
 }
 
 impl Pruning {
@@ -190,7 +190,7 @@ impl Pruning {
     ) -> Result<Pruned, StateError> {
         let (bounds, now_ms) = match self {
             Self::Weigh { bounds, now_ms } => (bounds, *now_ms),
-            Self::GoOn(sweep) => return sweep.run(state, spare_bytes),
+            Self::Continue(sweep) => return sweep.run(state, spare_bytes),
         };
         let Weights { mut bytes_at_ms, heaviest_bytes, .. } = Weights::of(state, runs)?;
         let ledger_bytes = bytes_at_ms.values().sum();
@@ -292,9 +292,9 @@ pub(crate) struct Pruned {
 
 impl Pruned {
     /// Logs the result, once the checkpoint is written.
-    fn tell(&self) {
+    fn log(&self) {
         let Some(before_unix_ms) = self.before_ms else { return };
-        match self.lacks_room() {
+        match self.is_out_of_space() {
             true => warn!(
                 "the conflict ledger exceeds a retention limit, and there is not enough disk space to prune it; \
                  free disk space"
@@ -307,7 +307,7 @@ impl Pruned {
         }
     }
 
-    fn lacks_room(&self) -> bool {
+    fn is_out_of_space(&self) -> bool {
         self.unfinished.is_some() && self.removed.is_empty()
     }
 

@@ -133,7 +133,7 @@ impl SsTable {
     }
 
     /// The blocks of all following SSTables.
-    pub(super) fn blocks_behind(self) -> Option<ScanRange> {
+    pub(super) fn blocks_after(self) -> Option<ScanRange> {
         let next = u128::from_be_bytes(self.0).checked_add(1)?.to_be_bytes();
         Some(all_blocks().from(RecordKey::new(KeyspaceId::SETTLED, &[&BLOCKS[..], &next].concat())))
     }

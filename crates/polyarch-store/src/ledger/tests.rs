@@ -27,7 +27,7 @@ struct Ledger<S> {
 
 /// The conflict that a write set resolved in one field. A bit mask selects which of its three values are known.
 #[derive(Debug, Clone, Copy)]
-struct Drawn {
+struct Generated {
     record: u8,
     hlc: Hlc,
     server_id: u32,
@@ -35,7 +35,7 @@ struct Drawn {
     known: u8,
 }
 
-impl Drawn {
+impl Generated {
     /// The keys share a prefix.
     fn of(&self) -> RecordKey {
         RecordKey::new(KEYSPACE, &vec![0; self.record.into()])
@@ -73,7 +73,7 @@ impl<S: StateStore> Ledger<S> {
         }
     }
 
-    fn publish(&mut self, parts: impl IntoIterator<Item = Drawn>) {
+    fn publish(&mut self, parts: impl IntoIterator<Item = Generated>) {
         let mut settled = SettledFields::default();
         for drawn in parts {
             let (path, values) = (&FieldPath::from(["/a", "/b"][drawn.field]), drawn.values());
@@ -100,7 +100,7 @@ impl<S: StateStore> Ledger<S> {
     }
 
     fn check(&self, range: &ScanRange, limit: usize) {
-        let within = self.parts.iter().filter(|(key, _)| !range.starts_behind(key) && range.reaches(key.as_bytes()));
+        let within = self.parts.iter().filter(|(key, _)| !range.starts_after(key) && range.reaches(key.as_bytes()));
         let wanted: Vec<_> =
             within.take(limit).map(|(key, parts)| (key.clone(), Arc::new(Settled::united(parts)))).collect();
         assert_eq!(self.published.scan(range, ScanBudget::records(limit)).unwrap().records, wanted);
@@ -121,19 +121,19 @@ impl<S: StateStore> Ledger<S> {
 
 #[derive(Debug, Clone)]
 enum Step {
-    Publish(Vec<Drawn>),
+    Publish(Vec<Generated>),
     /// With this minimum size of an SSTable.
     Checkpoint(usize),
     /// A number of entries after an entry, of all records or only of that entry's record.
-    Scan(Drawn, usize, bool),
+    Scan(Generated, usize, bool),
 }
 
 /// Times in three windows, at their borders, and at the border of an hour, which is within a window.
-fn drawn() -> impl Strategy<Value = Drawn> {
+fn drawn() -> impl Strategy<Value = Generated> {
     let hlc =
         (prop::sample::select(&[1_000, 1_023, 1_024, 1_025, 1_026, 2_047, 2_048, 3_599_999, 3_600_000][..]), 0..6u16);
     (prop::sample::select(&[0, 1, 9, 10, 40][..]), hlc, 1..3u32, 0..2usize, 0..8u8).prop_map(
-        |(record, (ms, counter), server_id, field, known)| Drawn {
+        |(record, (ms, counter), server_id, field, known)| Generated {
             record,
             hlc: Hlc::new(ms, counter),
             server_id,
@@ -189,7 +189,7 @@ proptest! {
 #[test]
 fn stamps_that_stand_still_make_no_long_run_and_the_newest_page_reads_no_old_one() {
     let mut ledger = Ledger::over(MemoryState::new());
-    let drawn = |counter| Drawn { record: 1, hlc: Hlc::new(5_000, counter), server_id: 1, field: 0, known: 7 };
+    let drawn = |counter| Generated { record: 1, hlc: Hlc::new(5_000, counter), server_id: 1, field: 0, known: 7 };
     ledger.publish((0..4_000).map(drawn));
     (0..2).for_each(|_| ledger.step_checkpoint());
     let state = ledger.published.memtable.state();
@@ -217,7 +217,7 @@ fn entries_are_read_page_by_page_from_overlapping_runs_on_disk() {
         for server_id in 1..=3 {
             (0..2).for_each(|_| ledger.step_checkpoint());
             let hlc = |number: u16| Hlc::new(u64::from(number) * 20, number);
-            ledger.publish((0..200).map(|number| Drawn {
+            ledger.publish((0..200).map(|number| Generated {
                 record: number as u8 % 2,
                 hlc: hlc(number),
                 server_id,
@@ -236,7 +236,7 @@ fn entries_are_read_page_by_page_from_overlapping_runs_on_disk() {
 #[test]
 fn the_fields_that_one_write_set_settled_lie_in_one_run() {
     let mut ledger = Ledger::over(MemoryState::new());
-    let drawn = |counter, field| Drawn { record: 1, hlc: Hlc::new(5, counter), server_id: 1, field, known: 7 };
+    let drawn = |counter, field| Generated { record: 1, hlc: Hlc::new(5, counter), server_id: 1, field, known: 7 };
     ledger.publish(
         [drawn(0, 0)].into_iter().chain((1..100).flat_map(|counter| [0, 1].map(|field| drawn(counter, field)))),
     );
@@ -250,7 +250,7 @@ fn the_fields_that_one_write_set_settled_lie_in_one_run() {
 fn in_two_sstables() -> (Ledger<MemoryState>, Vec<RecordKey>) {
     let mut ledger = Ledger { sstable_bytes_min: 0, ..Ledger::over(MemoryState::new()) };
     let drawn =
-        |record, ms| Drawn { record, hlc: Hlc::new(ms + u64::from(record), 0), server_id: 1, field: 0, known: 7 };
+        |record, ms| Generated { record, hlc: Hlc::new(ms + u64::from(record), 0), server_id: 1, field: 0, known: 7 };
     ledger.publish((0..250).flat_map(|record| [0, 3_600_000].map(|ms| drawn(record, ms))));
     (0..2).for_each(|_| ledger.step_checkpoint());
     let blocks = ledger.published.memtable.state().scan(&all_blocks(), ScanBudget::UNLIMITED).unwrap().records;
@@ -280,7 +280,7 @@ fn a_damaged_block_fails_only_the_reads_that_need_it() {
     let state = ledger.published.memtable.state();
     assert!(read_all_runs(&*state).is_ok() && SsTable::of(&blocks[0]).is_some());
     let whole = super::run::bytes_in(&state.get(&blocks[0]).unwrap().unwrap()).unwrap().clone();
-    let of = |record| Drawn { record, hlc: Hlc::default(), server_id: 1, field: 0, known: 0 }.of();
+    let of = |record| Generated { record, hlc: Hlc::default(), server_id: 1, field: 0, known: 0 }.of();
     let range = |record| ScanRange::prefix(KeyspaceId::SETTLED, &LedgerScope::Key(of(record)).settled_prefix());
     for damaged in [whole.slice(..whole.len() - 1), [1, 7, 0, 0, 0].as_slice().into()] {
         let batch = vec![(blocks[0].clone(), Some(super::run::as_record(damaged)))];
@@ -293,7 +293,7 @@ fn a_damaged_block_fails_only_the_reads_that_need_it() {
 #[test]
 fn a_readers_clone_of_the_journal_does_not_change() {
     let mut ledger = Ledger::over(MemoryState::new());
-    let drawn = |counter| Drawn { record: 1, hlc: Hlc::new(5, counter), server_id: 1, field: 0, known: 7 };
+    let drawn = |counter| Generated { record: 1, hlc: Hlc::new(5, counter), server_id: 1, field: 0, known: 7 };
     ledger.publish([drawn(1)]);
     let page = ledger.published.memtable.page(&ScanRange::settled(), ScanBudget::records(9));
     ledger.publish([drawn(2)]);

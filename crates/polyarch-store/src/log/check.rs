@@ -48,10 +48,10 @@ impl<F: Files> LogCheck<F> {
 
     /// Reads the segments, oldest first, and passes each problem to `found`. Calls `may_continue` after each segment
     /// and after each MiB; that call may block.
-    pub fn run(self, mut goes_on: impl FnMut() -> bool, mut found: impl FnMut(LogError)) -> LogChecked {
+    pub fn run(self, mut may_continue: impl FnMut() -> bool, mut found: impl FnMut(LogError)) -> LogChecked {
         let mut checked = LogChecked::default();
         for pair in self.segments.windows(2) {
-            match self.segment(pair, &mut checked, &mut goes_on) {
+            match self.segment(pair, &mut checked, &mut may_continue) {
                 Ok(()) if checked.stopped => return checked,
                 Ok(()) => checked.segments += 1,
                 Err(_) if self.published.lock().is_removed(pair[0].number) => {}
@@ -60,7 +60,7 @@ impl<F: Files> LogCheck<F> {
                     found(error);
                 }
             }
-            if !goes_on() {
+            if !may_continue() {
                 checked.stopped = true;
                 return checked;
             }
@@ -73,7 +73,7 @@ impl<F: Files> LogCheck<F> {
         &self,
         pair: &[Segment],
         checked: &mut LogChecked,
-        goes_on: &mut impl FnMut() -> bool,
+        may_continue: &mut impl FnMut() -> bool,
     ) -> Result<(), LogError> {
         let mut walk = Walk::new(self.files.clone(), pair.to_vec(), self.salt, None, None, None)?;
         let mut pause_at = checked.bytes + PAUSE_BYTES;
@@ -85,7 +85,7 @@ impl<F: Files> LogCheck<F> {
             }
             if checked.bytes >= pause_at {
                 pause_at = checked.bytes + PAUSE_BYTES;
-                if !goes_on() {
+                if !may_continue() {
                     checked.stopped = true;
                     return Ok(());
                 }

@@ -9,8 +9,8 @@ use crate::files::Files;
 use crate::log::{LogCheck, LogChecked, LogError};
 
 /// The check pauses this many times as long as it reads, because it is less urgent than serving requests.
-const REST_TIMES: u32 = 3;
-const REST_MAX: Duration = Duration::from_secs(1);
+const PAUSE_FACTOR: u32 = 3;
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A result of the check of the log's older segments.
 #[derive(Debug)]
@@ -37,13 +37,13 @@ impl LogCheckThread {
         let (stop, stopped) = mpsc::channel();
         let run = move || {
             let mut since = Instant::now();
-            let goes_on = || {
-                let rest = (since.elapsed() * REST_TIMES).min(REST_MAX);
-                let goes_on = stopped.recv_timeout(rest) == Err(RecvTimeoutError::Timeout);
+            let may_continue = || {
+                let rest = (since.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
+                let may_continue = stopped.recv_timeout(rest) == Err(RecvTimeoutError::Timeout);
                 since = Instant::now();
-                goes_on
+                may_continue
             };
-            let checked = check.run(goes_on, |problem| found(LogFinding::Problem(problem)));
+            let checked = check.run(may_continue, |problem| found(LogFinding::Problem(problem)));
             if !checked.stopped {
                 found(LogFinding::Done(checked));
             }

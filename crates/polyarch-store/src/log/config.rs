@@ -67,11 +67,11 @@ pub struct LogBugs {
 /// The enabled faults. A build without the feature has none.
 #[cfg(feature = "seeded-bugs")]
 impl LogConfig {
-    pub(super) fn leaves_out_sync(&self) -> bool {
+    pub(super) fn skips_sync(&self) -> bool {
         self.bugs.no_sync
     }
 
-    pub(super) fn leaves_out_recovery_sync(&self) -> bool {
+    pub(super) fn skips_recovery_sync(&self) -> bool {
         self.bugs.no_sync_at_recovery
     }
 
@@ -79,18 +79,18 @@ impl LogConfig {
         self.bugs.ends_late_after_torn_group
     }
 
-    pub(super) fn takes_full_for_failed(&self) -> bool {
+    pub(super) fn treats_full_as_failed(&self) -> bool {
         self.bugs.full_is_failed
     }
 }
 
 #[cfg(not(feature = "seeded-bugs"))]
 impl LogConfig {
-    pub(super) fn leaves_out_sync(&self) -> bool {
+    pub(super) fn skips_sync(&self) -> bool {
         false
     }
 
-    pub(super) fn leaves_out_recovery_sync(&self) -> bool {
+    pub(super) fn skips_recovery_sync(&self) -> bool {
         false
     }
 
@@ -98,7 +98,7 @@ impl LogConfig {
         false
     }
 
-    pub(super) fn takes_full_for_failed(&self) -> bool {
+    pub(super) fn treats_full_as_failed(&self) -> bool {
         false
     }
 }

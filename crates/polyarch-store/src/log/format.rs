@@ -156,7 +156,7 @@ impl SegmentHeader {
     }
 
     /// The salt in a header, even if the rest of the header is damaged.
-    pub(crate) fn salt_said(fixed: &[u8]) -> Option<u32> {
+    pub(crate) fn stored_salt(fixed: &[u8]) -> Option<u32> {
         Self::bytes_needed(fixed).is_ok().then(|| u32_at(fixed, 32))
     }
 

@@ -2,7 +2,7 @@ use bytes::Bytes;
 use polyarch_protocol::{ChainHeads, LogPosition};
 
 use super::error::LogError;
-use super::walk::{Frame, Outline, Segment, Step, Walk, outline};
+use super::walk::{Frame, Segment, SegmentHeaders, Step, Walk, read_headers};
 use crate::files::Files;
 
 /// A read-only iterator over all segments and frames of a log that no process has open.
@@ -58,9 +58,9 @@ impl<F: Files> LogInspection<F> {
     /// # Errors
     /// When a segment is missing, its header damaged or of a newer version, or the disk fails.
     pub fn new(files: F, known_synced: Option<LogPosition>) -> Result<Self, LogError> {
-        let (walk, unborn) = match outline(&files, known_synced)? {
-            Outline::Blank { .. } => (None, None),
-            Outline::Segments { segments, salt, unborn } => {
+        let (walk, unborn) = match read_headers(&files, known_synced)? {
+            SegmentHeaders::Blank { .. } => (None, None),
+            SegmentHeaders::Segments { segments, salt, unborn } => {
                 (Some(Walk::new(files, segments, salt, unborn, known_synced, None)?), unborn)
             }
         };

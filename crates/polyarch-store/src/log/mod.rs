@@ -77,7 +77,7 @@ use walk::Segment;
 /// A staging buffer that has grown beyond this is freed after its sync.
 const STAGING_BYTES_KEPT: usize = 4 << 20;
 /// A full log accepts writes again once there is space for this many steps of [`LogConfig::allocate_bytes`].
-const ROOM_STEPS: u64 = 4;
+const SPARE_STEPS: u64 = 4;
 
 /// The single appender of a log.
 #[derive(Debug)]
@@ -173,13 +173,13 @@ impl<F: Files> Log<F> {
     ///
     /// # Errors
     /// When the disk fails or is full, or the chain heads are too large.
-    pub(crate) fn begin_behind(
+    pub(crate) fn begin_after(
         files: F,
         config: LogConfig,
         previous: LogPosition,
         heads: &ChainHeads,
     ) -> Result<Self, LogError> {
-        Ok(recovery::begin_behind(files, config.validated(), previous, heads, false)?.0)
+        Ok(recovery::begin_after(files, config.validated(), previous, heads, false)?.0)
     }
 
     /// Stages a write set at the end of the log, and returns the position of its end. It is durable once
@@ -195,7 +195,7 @@ impl<F: Files> Log<F> {
             return Err(LogError::WriteSetLength { len: write_set.len(), max: wire::WRITE_SET_BYTES_MAX });
         }
         let bytes = frame_bytes(write_set.len());
-        match self.make_room(bytes, before)? {
+        match self.reserve_space(bytes, before)? {
             Some((header, header_bytes)) => self.begin_segment(&header, header_bytes, before),
             None if self.unmarked_bytes >= self.config.mark_bytes => self.stage_mark(before, false),
             None => {}
@@ -214,9 +214,9 @@ impl<F: Files> Log<F> {
     /// If the log has failed, now or earlier. The error is permanent.
     pub fn has_room(&mut self, write_set_bytes: usize, before: &ChainHeads) -> Result<bool, LogError> {
         self.check_poison()?;
-        let spare = (ROOM_STEPS * self.config.allocate_bytes).min(self.config.segment_bytes);
+        let spare = (SPARE_STEPS * self.config.allocate_bytes).min(self.config.segment_bytes);
         let bytes = frame_bytes(write_set_bytes).max(spare);
-        match self.make_room(bytes, before) {
+        match self.reserve_space(bytes, before) {
             Ok(_) => Ok(true),
             Err(LogError::Full { .. }) => Ok(false),
             Err(error) => Err(error),
@@ -354,7 +354,7 @@ impl<F: Files> Log<F> {
     ///
     /// # Errors
     /// [`LogError::Full`] if the disk is full; any other error if the disk fails.
-    pub(crate) fn make_room_for_boundary(&mut self, heads: &ChainHeads) -> Result<(), LogError> {
+    pub(crate) fn reserve_space_for_boundary(&mut self, heads: &ChainHeads) -> Result<(), LogError> {
         let (header, _) = self.next_header(heads)?;
         self.make_next(header.number, header.first)
     }
@@ -431,21 +431,21 @@ impl<F: Files> Log<F> {
 
     /// Allocates space for a frame of this size, in the current segment or else in the next segment's file. In the
     /// second case it returns that segment's header. Readers see no change.
-    fn make_room(
+    fn reserve_space(
         &mut self,
         frame_bytes: u64,
         before: &ChainHeads,
     ) -> Result<Option<(SegmentHeader, Vec<u8>)>, LogError> {
-        let made = self.try_make_room(frame_bytes, before);
+        let made = self.try_reserve_space(frame_bytes, before);
         if let Err(error) = &made
-            && (matches!(error, LogError::Write { .. }) || self.config.takes_full_for_failed())
+            && (matches!(error, LogError::Write { .. }) || self.config.treats_full_as_failed())
         {
             self.poison = Some(error.to_string());
         }
         made
     }
 
-    fn try_make_room(
+    fn try_reserve_space(
         &mut self,
         frame_bytes: u64,
         before: &ChainHeads,
@@ -530,7 +530,7 @@ impl<F: Files> Log<F> {
         debug_assert!(group.offset + group.bytes.len() as u64 <= self.current.allocated, "staged without room");
         let file = &self.current.file;
         file.write_at(&group.bytes, group.offset).map_err(LogError::write("write", &name))?;
-        if self.config.leaves_out_sync() {
+        if self.config.skips_sync() {
             return Ok(());
         }
         file.sync().map_err(LogError::write("sync", &name))?;

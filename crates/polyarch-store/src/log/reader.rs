@@ -14,7 +14,7 @@ use crate::files::{Files, LogFile};
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// The most damaged positions that are logged. Further messages would add nothing.
-const DAMAGE_TOLD_MAX: usize = 1_000;
+const DAMAGE_LOGGED_MAX: usize = 1_000;
 
 /// The most synced groups that a reader takes from memory at a time, while the appender may be waiting.
 const BLOCKS_MAX: usize = 256;
@@ -30,7 +30,7 @@ pub(crate) struct Published {
     pub(crate) marks: Arc<Vec<Mark>>,
     pub(crate) tail: Tail,
     /// The positions of failed reads that were logged.
-    pub(crate) damage_told: BTreeSet<LogPosition>,
+    pub(crate) damage_logged: BTreeSet<LogPosition>,
     /// Seeded bug: recovery has left invalid frames in the log, so readers skip them.
     pub(crate) leap: bool,
 }
@@ -116,7 +116,7 @@ impl Tail {
 }
 
 /// The location of the next frames.
-enum Place {
+enum FrameSource {
     End,
     Memory(Vec<Block>),
     File { end: u64, salt: u32, leap: bool },
@@ -124,7 +124,7 @@ enum Place {
 
 impl Published {
     /// Locates the frames at `position`, and advances it across a segment border.
-    fn locate(&self, position: &mut LogPosition, bytes_max: usize) -> Result<Place, LogReadError> {
+    fn locate(&self, position: &mut LogPosition, bytes_max: usize) -> Result<FrameSource, LogReadError> {
         let first = self.segments.front().expect("a log has a current segment");
         // If the log begins with segment 1, this is the position 0:0, which precedes all frames.
         if *position == first.previous {
@@ -151,12 +151,12 @@ impl Published {
             return Err(damaged(*position, "a position that is not in the durable log"));
         }
         if position.offset == segment.end {
-            return Ok(Place::End);
+            return Ok(FrameSource::End);
         }
         let blocks = self.tail.blocks_from(*position, bytes_max);
         Ok(match blocks.is_empty() {
-            false => Place::Memory(blocks),
-            true => Place::File { end: segment.end, salt: self.salt, leap: self.leap },
+            false => FrameSource::Memory(blocks),
+            true => FrameSource::File { end: segment.end, salt: self.salt, leap: self.leap },
         })
     }
 
@@ -200,7 +200,7 @@ impl Published {
     }
 
     /// The chain heads after the last snapshot gap between two positions or, if the positions are equal, after them.
-    fn joined_behind(&self, from: LogPosition, to: LogPosition) -> Option<Arc<ChainHeads>> {
+    fn joined_after(&self, from: LogPosition, to: LogPosition) -> Option<Arc<ChainHeads>> {
         // Every gap has an empty segment, and those are rare.
         self.segments.iter().any(PublishedSegment::is_empty).then_some(())?;
         let behind = |boundary: &LogBoundary| boundary.position > from && (boundary.position <= to || from == to);
@@ -278,9 +278,9 @@ impl<F: Files> LogReader<F> {
             let bytes_left = piece.bytes_left();
             let place = self.published.lock().locate(&mut piece.next, bytes_left);
             let read = match place {
-                Ok(Place::End) => return Ok(()),
-                Ok(Place::Memory(blocks)) => blocks.iter().try_for_each(|block| piece.take_from_memory(block)),
-                Ok(Place::File { end, salt, leap }) => self.read_file(piece, end, salt, leap),
+                Ok(FrameSource::End) => return Ok(()),
+                Ok(FrameSource::Memory(blocks)) => blocks.iter().try_for_each(|block| piece.take_from_memory(block)),
+                Ok(FrameSource::File { end, salt, leap }) => self.read_file(piece, end, salt, leap),
                 Err(error) => Err(error),
             };
             match read {
@@ -294,10 +294,10 @@ impl<F: Files> LogReader<F> {
 
     /// Logs, once per position, that this node cannot read its own log. The peers that it replicates to also get the
     /// error, but cannot fix it.
-    fn tell(&self, at: LogPosition, error: &LogReadError) {
+    fn log_damage(&self, at: LogPosition, error: &LogReadError) {
         let is_removed = matches!(error, LogReadError::Removed(_));
-        let told = &mut self.published.lock().damage_told;
-        if is_removed || told.len() >= DAMAGE_TOLD_MAX || !told.insert(at) {
+        let logged = &mut self.published.lock().damage_logged;
+        if is_removed || logged.len() >= DAMAGE_LOGGED_MAX || !logged.insert(at) {
             return;
         }
         tracing::error!(
@@ -349,8 +349,8 @@ impl<F: Files> LogSource for LogReader<F> {
 
     fn read(&self, from: LogPosition, bytes_max: usize) -> Result<LogBatch, LogReadError> {
         let mut piece = Piece::new(from, bytes_max);
-        self.read_piece(&mut piece).inspect_err(|error| self.tell(piece.next, error))?;
-        let joined = self.published.lock().joined_behind(from, piece.next);
+        self.read_piece(&mut piece).inspect_err(|error| self.log_damage(piece.next, error))?;
+        let joined = self.published.lock().joined_after(from, piece.next);
         Ok(LogBatch {
             write_sets: piece.frames.into_iter().map(|(_, write_set)| write_set).collect(),
             next: piece.next,

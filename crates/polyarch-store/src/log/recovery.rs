@@ -7,7 +7,7 @@ use polyarch_protocol::{ChainHeads, LogPosition};
 use super::error::LogError;
 use super::format::{SegmentHeader, segment_name};
 use super::reader::{Mark, Published, PublishedSegment, Tail};
-use super::walk::{LogEnd, Outline, Segment, Step, Walk, Window, outline};
+use super::walk::{LogEnd, Segment, SegmentHeaders, Step, Walk, Window, read_headers};
 use super::{CurrentSegment, Log, LogConfig};
 use crate::files::{Files, LogFile};
 
@@ -57,11 +57,11 @@ enum Found<F: Files> {
 impl<F: Files> Survey<F> {
     pub(crate) fn new(files: F, config: LogConfig, known_synced: Option<LogPosition>) -> Result<Self, LogError> {
         let config = config.validated();
-        let found = match outline(&files, known_synced)? {
-            Outline::Blank { file } => Found::Blank { file_exists: file },
-            Outline::Segments { segments, salt, unborn } => {
+        let found = match read_headers(&files, known_synced)? {
+            SegmentHeaders::Blank { file } => Found::Blank { file_exists: file },
+            SegmentHeaders::Segments { segments, salt, unborn } => {
                 let mut walk = Walk::new(files.clone(), segments, salt, unborn, known_synced, known_synced)?;
-                walk.leap_over_invalid(config.ends_late());
+                walk.skip_invalid(config.ends_late());
                 let end = loop {
                     if let Step::End(end) = walk.step()? {
                         break end;
@@ -135,12 +135,12 @@ pub(crate) fn check_begins(first: u64, begins: u64) -> Result<(), LogError> {
 
 /// Creates a log with an empty segment 1.
 fn begin<F: Files>(files: F, config: LogConfig, file_exists: bool) -> Result<(Log<F>, Recovery), LogError> {
-    begin_behind(files, config, LogPosition::default(), &ChainHeads::default(), file_exists)
+    begin_after(files, config, LogPosition::default(), &ChainHeads::default(), file_exists)
 }
 
 /// Creates a log with an empty segment, as if earlier segments that ended at `previous` with the chain heads `heads`
 /// had been removed.
-pub(super) fn begin_behind<F: Files>(
+pub(super) fn begin_after<F: Files>(
     files: F,
     config: LogConfig,
     previous: LogPosition,
@@ -189,21 +189,21 @@ fn resume<F: Files>(
     unborn: Option<u64>,
 ) -> Result<(Log<F>, Recovery), LogError> {
     if let Some(number) = unborn {
-        remove_unborn(&files, number)?;
+        remove_headerless(&files, number)?;
     }
     let name = segment_name(end.at.segment);
     let file = files.open(&name).map_err(LogError::io("open", &name))?;
     let window = walk.window();
     let allocated = window.len();
     let discarded_bytes = window.last_byte_from(end.at.offset)? - end.at.offset;
-    let rewritten_bytes = match config.leaves_out_recovery_sync() {
+    let rewritten_bytes = match config.skips_recovery_sync() {
         true => 0,
-        false => secure(window, &file, &name, end)?,
+        false => rewrite_tail(window, &file, &name, end)?,
     };
     files.sync_directory().map_err(LogError::io("sync the directory with", &name))?;
 
     let current = CurrentSegment { number: end.at.segment, file, allocated };
-    let unread = walk.passed_over().to_vec();
+    let unread = walk.skipped_segments().to_vec();
     let segments = walk.into_segments();
     let recovery = Recovery {
         first_segment: segments[0].number,
@@ -218,7 +218,7 @@ fn resume<F: Files>(
 }
 
 /// The next segment reuses the number, so the removal must be durable first.
-fn remove_unborn<F: Files>(files: &F, number: u64) -> Result<(), LogError> {
+fn remove_headerless<F: Files>(files: &F, number: u64) -> Result<(), LogError> {
     let name = segment_name(number);
     files.remove(&name).map_err(LogError::io("remove", &name))?;
     files.sync_directory().map_err(LogError::io("sync the directory after removing", &name))
@@ -226,7 +226,7 @@ fn remove_unborn<F: Files>(files: &F, number: u64) -> Result<(), LogError> {
 
 /// Makes the last segment on disk match what was read up to the end, followed by zeros, regardless of the page cache's
 /// state. Returns the number of rewritten bytes.
-fn secure<L: LogFile>(window: &mut Window<L>, file: &L, name: &str, end: &LogEnd) -> Result<u64, LogError> {
+fn rewrite_tail<L: LogFile>(window: &mut Window<L>, file: &L, name: &str, end: &LogEnd) -> Result<u64, LogError> {
     let from = match end.synced.segment == end.at.segment {
         true => end.synced.offset,
         false => 0,
@@ -277,7 +277,7 @@ fn assemble<F: Files>(
         segments: published_segments(segments, end),
         marks: Arc::new(segments.iter().map(mark).collect()),
         tail: Tail::default(),
-        damage_told: BTreeSet::new(),
+        damage_logged: BTreeSet::new(),
         leap: config.ends_late(),
     };
     Log {

@@ -51,7 +51,7 @@ pub fn salvage<F: Files, E: From<LogError>>(
         return Err(LogError::TwoLogs { segments: segments.collect() }.into());
     }
     let salts = match headers.salts.into_keys().next() {
-        None => most(&salts_of_frames(files, &numbers)?),
+        None => most_voted(&salts_of_frames(files, &numbers)?),
         Some(salt) => vec![salt],
     };
     for number in numbers {
@@ -61,7 +61,7 @@ pub fn salvage<F: Files, E: From<LogError>>(
         let (mut at, end) = (LogPosition { segment: number, offset: first }, window.last_byte_from(first)?);
         let mut is_whole = true;
         while at.offset < end {
-            match whole_frame(&mut window, at, &salts)? {
+            match intact_frame(&mut window, at, &salts)? {
                 Some(header) => {
                     salvaged.damaged_places += u64::from(!is_whole);
                     is_whole = true;
@@ -109,7 +109,7 @@ impl Headers {
 }
 
 /// The frame at this position, if it is intact under one of the salts.
-fn whole_frame<F: LogFile>(
+fn intact_frame<F: LogFile>(
     window: &mut Window<F>,
     at: LogPosition,
     salts: &[u32],
@@ -123,9 +123,9 @@ fn whole_frame<F: LogFile>(
 }
 
 /// The salts with the most votes; several in a tie.
-fn most(salts: &BTreeMap<u32, (u64, u64)>) -> Vec<u32> {
-    let most = salts.values().max();
-    salts.iter().filter(|(_, votes)| Some(*votes) == most).map(|(salt, _)| *salt).collect()
+fn most_voted(salts: &BTreeMap<u32, (u64, u64)>) -> Vec<u32> {
+    let most_voted = salts.values().max();
+    salts.iter().filter(|(_, votes)| Some(*votes) == most_voted).map(|(salt, _)| *salt).collect()
 }
 
 /// The salts under which frames are intact, each with the number of such frames and the number of segment headers that
@@ -134,7 +134,7 @@ fn salts_of_frames<F: Files>(files: &F, numbers: &[u64]) -> Result<BTreeMap<u32,
     let mut salts = BTreeMap::<u32, (u64, u64)>::new();
     for number in numbers {
         let mut window = Window::open(files, *number)?;
-        if let Some(salt) = SegmentHeader::salt_said(window.bytes(0, SEGMENT_HEADER_BYTES)?) {
+        if let Some(salt) = SegmentHeader::stored_salt(window.bytes(0, SEGMENT_HEADER_BYTES)?) {
             salts.entry(salt).or_default().1 += 1;
         }
         let (mut at, end) = (LogPosition { segment: *number, offset: 0 }, window.last_byte_from(0)?);

@@ -162,7 +162,7 @@ impl Segment {
 }
 
 /// The contents of the headers of a directory's segments.
-pub(crate) enum Outline {
+pub(crate) enum SegmentHeaders {
     /// There is no log yet, or its creation was interrupted before it could hold any frame.
     Blank {
         /// Whether the file of segment 1 exists anyway.
@@ -178,13 +178,13 @@ pub(crate) enum Outline {
 }
 
 /// Reads the headers of all segments.
-pub(crate) fn outline<F: Files>(files: &F, known_synced: Option<LogPosition>) -> Result<Outline, LogError> {
+pub(crate) fn read_headers<F: Files>(files: &F, known_synced: Option<LogPosition>) -> Result<SegmentHeaders, LogError> {
     // The zero position precedes all frames, so it is no evidence.
     let known_synced = known_synced.filter(|synced| *synced > LogPosition::default());
     let numbers = segment_numbers(files)?;
     let Some((&first, &last)) = numbers.first().zip(numbers.last()) else {
         return match known_synced {
-            None => Ok(Outline::Blank { file: false }),
+            None => Ok(SegmentHeaders::Blank { file: false }),
             Some(synced) => Err(LogError::Lost { end: LogPosition::default(), synced }),
         };
     };
@@ -217,7 +217,7 @@ pub(crate) fn outline<F: Files>(files: &F, known_synced: Option<LogPosition>) ->
             // A log's first header is synced before the first frame is written.
             Err(HeaderError::Invalid(found)) if number == first => {
                 if number == 1 && known_synced.is_none() && window.is_blank_from(SEGMENT_HEADER_BYTES as u64)? {
-                    return Ok(Outline::Blank { file: true });
+                    return Ok(SegmentHeaders::Blank { file: true });
                 }
                 return Err(damaged(header_of(number), found, "it is the first segment of a log that was in use"));
             }
@@ -225,7 +225,7 @@ pub(crate) fn outline<F: Files>(files: &F, known_synced: Option<LogPosition>) ->
         }
     }
     let salt = salt.expect("a first segment without a valid header has returned");
-    Ok(Outline::Segments { segments, salt, unborn })
+    Ok(SegmentHeaders::Segments { segments, salt, unborn })
 }
 
 /// The numbers of the segments that have a file, in order.
@@ -278,7 +278,7 @@ pub(crate) struct Walk<F: Files> {
     known_synced: Option<LogPosition>,
     /// The index of the current segment, and whether its start was reported.
     index: usize,
-    told: bool,
+    is_start_reported: bool,
     /// The index of the first segment that was scanned.
     began: usize,
     window: Window<F::File>,
@@ -311,7 +311,7 @@ impl<F: Files> Walk<F> {
             unborn,
             known_synced,
             index,
-            told: false,
+            is_start_reported: false,
             began: index,
             window,
             at,
@@ -322,7 +322,7 @@ impl<F: Files> Walk<F> {
     }
 
     /// Seeded bug: invalid frames are skipped if valid ones follow.
-    pub(crate) fn leap_over_invalid(&mut self, leap: bool) {
+    pub(crate) fn skip_invalid(&mut self, leap: bool) {
         self.leap = leap;
     }
 
@@ -331,7 +331,7 @@ impl<F: Files> Walk<F> {
     }
 
     /// The segments that the scan skipped, and the one at which it began.
-    pub(crate) fn passed_over(&self) -> &[Segment] {
+    pub(crate) fn skipped_segments(&self) -> &[Segment] {
         &self.segments[..=self.began]
     }
 
@@ -349,8 +349,8 @@ impl<F: Files> Walk<F> {
 
     /// The next frame or the end. After the end, it returns the end again.
     pub(crate) fn step(&mut self) -> Result<Step<'_>, LogError> {
-        if !self.told {
-            self.told = true;
+        if !self.is_start_reported {
+            self.is_start_reported = true;
             return Ok(Step::Segment(&self.segments[self.index]));
         }
         let header = loop {
@@ -419,7 +419,7 @@ impl<F: Files> Walk<F> {
         if let Some(synced) = self.known_synced.filter(|synced| *synced > end.at) {
             return Err(match self.window.is_blank_from(end.at.offset)? && self.unborn.is_none() {
                 true => LogError::Lost { end: end.at, synced },
-                false => damaged(end.at, found, checkpoint_says(synced)),
+                false => damaged(end.at, found, checkpoint_evidence(synced)),
             });
         }
         if end.synced > end.at {
@@ -448,7 +448,7 @@ fn header_of(segment: u64) -> LogPosition {
     LogPosition { segment, offset: 0 }
 }
 
-fn checkpoint_says(synced: LogPosition) -> String {
+fn checkpoint_evidence(synced: LogPosition) -> String {
     format!("the checkpoint records that the log was synced to {synced}")
 }
 

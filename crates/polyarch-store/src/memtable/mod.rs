@@ -33,7 +33,7 @@ use arena::{Copies, Stored};
 use table::{Order, Table};
 
 /// The number of keys that a scan copies at a time for sorting. The writer waits during each copy.
-const KEYS_NOTED_MAX: usize = 4_096;
+const KEYS_COPIED_MAX: usize = 4_096;
 
 /// A key and its record. An empty record hides a key that the state store may still have.
 pub type Entry = (RecordKey, Arc<Record>);
@@ -176,7 +176,7 @@ impl<S> Memtable<S> {
 
     /// The first records of `range` up to `budget`, as they were at one moment. Empty records are not counted.
     pub fn page(&self, range: &ScanRange, mut budget: ScanBudget) -> MemtablePage<S> {
-        if Order::is_put_off(range) {
+        if Order::needs_sorting(range) {
             self.put_in_order();
         }
         let generations = self.generations.read();
@@ -194,7 +194,7 @@ impl<S> Memtable<S> {
         let orders: Vec<_> = loop {
             let generations = self.generations.read();
             // The loop ends, because copying a key is much faster than writing one.
-            if generations.iter().all(|generation| generation.records.note_keys(KEYS_NOTED_MAX)) {
+            if generations.iter().all(|generation| generation.records.copy_keys(KEYS_COPIED_MAX)) {
                 break generations.iter().map(|generation| Arc::clone(generation.records.order())).collect();
             }
         };
@@ -226,7 +226,7 @@ impl<S> Memtable<S> {
     }
 
     /// The bytes of the active generation's records, and of its conflict ledger.
-    pub(crate) fn active_bytes_parted(&self) -> (usize, usize) {
+    pub(crate) fn active_bytes_split(&self) -> (usize, usize) {
         let active = &self.generations.read().active;
         let ledger_bytes = active.records.open_bytes() + active.settled.bytes();
         (active.bytes() - ledger_bytes, ledger_bytes)
@@ -498,7 +498,7 @@ mod tests {
                     Step::Scan { after, limit } => {
                         let range = ScanRange::with_ledger().after(any_key(after));
                         let merged: BTreeMap<_, _> = model[1].iter().chain(&model[0]).collect();
-                        let is_within = |key: &RecordKey| !range.starts_behind(key) && range.reaches(key.as_bytes());
+                        let is_within = |key: &RecordKey| !range.starts_after(key) && range.reaches(key.as_bytes());
                         let within: Vec<_> = merged.into_iter().filter(|(key, _)| is_within(key)).collect();
                         let is_full = |(_, record): &&(&RecordKey, &Record)| !record.is_empty();
                         let has_room = |at: &usize| within[..*at].iter().filter(is_full).count() < limit;
@@ -522,7 +522,7 @@ mod tests {
     /// An open entry that was stored as a record, as at the first start after version 1, is older.
     #[test]
     fn open_entries_match_their_records() {
-        const RECORDS: usize = KEYS_NOTED_MAX / 2 + 3;
+        const RECORDS: usize = KEYS_COPIED_MAX / 2 + 3;
         let key = |number: usize| RecordKey::new(OF_CLIENTS, &number.to_be_bytes());
         let changed = |number, values: u64| {
             let mut record = Record::default();

@@ -5,7 +5,7 @@ use std::mem;
 use std::sync::Arc;
 
 use indexmap::IndexMap;
-use indexmap::map::Entry as Place;
+use indexmap::map::Entry as MapEntry;
 use polyarch_crdt::Record;
 use polyarch_protocol::{KeyspaceId, LedgerNotes, RecordKey, Records, StorageError, open_entry, open_key};
 
@@ -62,7 +62,7 @@ impl Held {
 /// The most records that are kept only because they were read.
 const READ_MAX: usize = 4_096;
 /// The capacity, in records, that is kept between publications.
-const ROOM_KEPT: usize = 4_096;
+const CAPACITY_KEPT: usize = 4_096;
 
 impl<S: StateStore> StagedRecords<S> {
     pub(crate) fn new(published: Arc<Published<S>>) -> Self {
@@ -186,7 +186,7 @@ impl<S: StateStore> StagedRecords<S> {
             self.published.memtable.publish(&mut self.notes.settled, records);
         }
         self.staged = 0;
-        self.records.shrink_to(ROOM_KEPT);
+        self.records.shrink_to(CAPACITY_KEPT);
         retired
     }
 
@@ -234,8 +234,8 @@ impl<S: StateStore> StagedRecords<S> {
         let place = self.records.entry(key.clone());
         self.changed_last = place.index();
         let held = match place {
-            Place::Occupied(held) => held.into_mut(),
-            Place::Vacant(place) => {
+            MapEntry::Occupied(held) => held.into_mut(),
+            MapEntry::Vacant(place) => {
                 let record = below(&self.adopted, &self.published, key).map_err(storage_error)?;
                 place.insert(Held::new(record, false))
             }

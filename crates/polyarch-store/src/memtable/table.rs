@@ -6,7 +6,7 @@ use std::mem;
 use std::sync::Arc;
 
 use hashbrown::HashTable;
-use hashbrown::hash_table::Entry as Place;
+use hashbrown::hash_table::Entry as TableEntry;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use polyarch_protocol::{KeyspaceId, RecordKey, is_open_entry, open_key};
 
@@ -58,12 +58,12 @@ impl Table {
         let place =
             self.slots.entry(widened(hash), |slot| slot.is_of(&key, hash, &self.arena), |slot| widened(slot.hash));
         let slot = match place {
-            Place::Occupied(place) => {
+            TableEntry::Occupied(place) => {
                 let slot = place.into_mut();
                 slot.cell = self.arena.put(key.as_bytes(), Some(slot.cell), record);
                 slot
             }
-            Place::Vacant(place) => {
+            TableEntry::Vacant(place) => {
                 let cell = self.arena.put(key.as_bytes(), None, record);
                 self.keys_bytes += KEY_BYTES + key.memory_bytes() + batch_bytes(&key);
                 match key.keyspace() == KeyspaceId::SYSTEM {
@@ -109,8 +109,8 @@ impl Table {
     }
 
     /// Passes at most `limit` missing keys to the table's [`Order`], and returns whether it now has all keys.
-    pub(super) fn note_keys(&self, limit: usize) -> bool {
-        let Noted { keys, count, open_count } = &mut *self.order.noted.lock();
+    pub(super) fn copy_keys(&self, limit: usize) -> bool {
+        let UnsortedKeys { keys, count, open_count } = &mut *self.order.noted.lock();
         let lacking = self.arrivals[*count..].iter().take(limit);
         let lacking_open = self.contested[*open_count..].iter().take(limit - lacking.len());
         (*count, *open_count) = (*count + lacking.len(), *open_count + lacking_open.len());
@@ -121,8 +121,8 @@ impl Table {
 
     /// A set that contains all keys of a range, and possibly others.
     pub(super) fn keys(&self, range: &ScanRange) -> RwLockReadGuard<'_, BTreeSet<RecordKey>> {
-        if Order::is_put_off(range) {
-            self.note_keys(usize::MAX);
+        if Order::needs_sorting(range) {
+            self.copy_keys(usize::MAX);
             self.order.sort();
         }
         self.order.sorted.read()
@@ -160,12 +160,12 @@ fn widened(hash: u32) -> u64 {
 pub(super) struct Order {
     // Locked before `noted`.
     sorted: RwLock<BTreeSet<RecordKey>>,
-    noted: Mutex<Noted>,
+    noted: Mutex<UnsortedKeys>,
 }
 
 /// Copies of keys, which can be sorted while the table is written to.
 #[derive(Debug, Default)]
-struct Noted {
+struct UnsortedKeys {
     keys: Vec<RecordKey>,
     /// The total number of keys copied so far, of records and of open entries.
     count: usize,
@@ -174,7 +174,7 @@ struct Noted {
 
 impl Order {
     /// Whether a range can contain keys that a scan has to sort first.
-    pub(super) fn is_put_off(range: &ScanRange) -> bool {
+    pub(super) fn needs_sorting(range: &ScanRange) -> bool {
         !range.is_within(KeyspaceId::SYSTEM) && !range.is_within(KeyspaceId::SETTLED)
     }
 

@@ -349,7 +349,7 @@ fn header() -> [u8; HEADER_BYTES] {
 }
 
 /// The progress of a stored snapshot, without opening it for writing; `None` if there is none.
-pub(crate) fn look<F: Files>(files: &F) -> Result<Option<SnapshotProgress>, SnapshotError> {
+pub(crate) fn inspect<F: Files>(files: &F) -> Result<Option<SnapshotProgress>, SnapshotError> {
     let file = match files.open_to_read(INCOMING) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file.map_err(SnapshotError::io("open"))?,

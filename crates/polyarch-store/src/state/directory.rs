@@ -48,13 +48,13 @@ type Open<S> = dyn Fn(&Path) -> Result<S, StateError> + Send + Sync;
 /// The numbers have a second purpose. A hung open cannot be cancelled, only abandoned. If it resumes, it uses paths
 /// that no longer exist instead of its successor's files.
 pub struct StateDirectory<S> {
-    place: Arc<Place<S>>,
+    location: Arc<StateLocation<S>>,
 }
 
 /// The location of the state stores, and the function that opens one.
-struct Place<S> {
+struct StateLocation<S> {
     data: PathBuf,
-    patience: Duration,
+    timeout: Duration,
     open: Arc<Open<S>>,
     /// Held while a state store is marked as not yet current, and while older ones are removed. The removal depends on
     /// these markers and runs on another thread.
@@ -100,10 +100,17 @@ impl<S: StateStore> StateDirectory<S> {
     /// A state store that `open` opens in a given directory, within `timeout`.
     pub fn new(
         data: impl Into<PathBuf>,
-        patience: Duration,
+        timeout: Duration,
         open: impl Fn(&Path) -> Result<S, StateError> + Send + Sync + 'static,
     ) -> Self {
-        Self { place: Arc::new(Place { data: data.into(), patience, open: Arc::new(open), marking: Mutex::default() }) }
+        Self {
+            location: Arc::new(StateLocation {
+                data: data.into(),
+                timeout,
+                open: Arc::new(open),
+                marking: Mutex::default(),
+            }),
+        }
     }
 }
 
@@ -111,8 +118,8 @@ impl<S: StateStore> StateDirectory<S> {
     /// Opens the current state store even if it is marked as damaged, for a caller that then checks all of its records.
     /// The marker is removed, because a stalled disk may have caused it.
     pub(crate) fn open_suspect(&mut self) -> Result<S, StateError> {
-        let number = self.place.current().map_err(StateError::io("found"))?;
-        match fs::remove_file(self.place.directory(number).join(SUSPECT)) {
+        let number = self.location.current().map_err(StateError::io("found"))?;
+        match fs::remove_file(self.location.directory(number).join(SUSPECT)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 Err(StateError::io("cleared of its damage marker")(error))
             }
@@ -121,7 +128,7 @@ impl<S: StateStore> StateDirectory<S> {
     }
 }
 
-impl<S: StateStore> Place<S> {
+impl<S: StateStore> StateLocation<S> {
     fn state(&self) -> PathBuf {
         self.data.join(STATE)
     }
@@ -174,7 +181,7 @@ impl<S: StateStore> Place<S> {
         }
         let open = Arc::clone(&self.open);
         let opened_in = dir.clone();
-        let state = watched_open(self.patience, move || open(&opened_in))?;
+        let state = watched_open(self.timeout, move || open(&opened_in))?;
         // A backend may create directories of its own without syncing their parent.
         File::open(&dir).and_then(|dir| dir.sync_all()).map_err(StateError::io("synced"))?;
         Ok(state)
@@ -278,7 +285,7 @@ fn remove_directory(dir: &Path) -> io::Result<()> {
     }
 }
 
-impl<S: StateStore> Succession<S> for Place<S> {
+impl<S: StateStore> Succession<S> for StateLocation<S> {
     fn begin(&self) -> Result<S, StateError> {
         self.abandon()?;
         let number = self.begin_next().map_err(StateError::io("prepared for a snapshot merge"))?;
@@ -302,24 +309,24 @@ impl<S: StateStore> StateOpener for StateDirectory<S> {
     type State = S;
 
     fn open(&mut self) -> Result<S, StateError> {
-        self.place.abandon()?;
-        self.place.remove_previous()?;
-        self.place.open(self.place.current().map_err(StateError::io("found"))?)
+        self.location.abandon()?;
+        self.location.remove_previous()?;
+        self.location.open(self.location.current().map_err(StateError::io("found"))?)
     }
 
     fn set_aside(&mut self) -> Result<String, StateError> {
-        let place = &self.place;
+        let location = &self.location;
         let rename = || {
-            let aside = place.data.join(set_aside_name(set_aside_count(&place.data)? + 1));
-            fs::rename(place.state(), &aside)?;
-            File::open(&place.data)?.sync_all()?;
+            let aside = location.data.join(set_aside_name(set_aside_count(&location.data)? + 1));
+            fs::rename(location.state(), &aside)?;
+            File::open(&location.data)?.sync_all()?;
             Ok(aside.display().to_string())
         };
         rename().map_err(StateError::io("set aside"))
     }
 
     fn succession(&self) -> Arc<dyn Succession<S>> {
-        Arc::clone(&self.place) as Arc<dyn Succession<S>>
+        Arc::clone(&self.location) as Arc<dyn Succession<S>>
     }
 
     fn guarded<T: Send + 'static>(
@@ -327,10 +334,10 @@ impl<S: StateStore> StateOpener for StateDirectory<S> {
         read: impl FnOnce() -> Result<T, StateError> + Send + 'static,
     ) -> Result<T, StateError> {
         // A read scans all records, whereas an open reads only an index.
-        watched(self.place.patience.saturating_mul(10), read).map_err(|error| {
+        watched(self.location.timeout.saturating_mul(10), read).map_err(|error| {
             // The backend's own watchdog may have found the read in an endless loop.
-            let current = self.place.current().ok().filter(|_| matches!(error, StateError::Hung(_)));
-            current.and_then(|number| suspicion(&self.place.directory(number))).map_or(error, StateError::Damaged)
+            let current = self.location.current().ok().filter(|_| matches!(error, StateError::Hung(_)));
+            current.and_then(|number| suspicion(&self.location.directory(number))).map_or(error, StateError::Damaged)
         })
     }
 }
@@ -353,16 +360,16 @@ fn suspicion(dir: &Path) -> Option<String> {
 /// The errors of `work`, [`StateError::Panicked`] and [`StateError::Hung`]. After a timeout the thread keeps running,
 /// because it cannot be cancelled, and its result is dropped.
 pub fn watched<T: Send + 'static>(
-    patience: Duration,
+    timeout: Duration,
     work: impl FnOnce() -> Result<T, StateError> + Send + 'static,
 ) -> Result<T, StateError> {
-    wait(&spawn(work)?, patience).unwrap_or(Err(StateError::Hung(patience)))
+    wait(&spawn(work)?, timeout).unwrap_or(Err(StateError::Hung(timeout)))
 }
 
 /// Like [`watched`], but keeps waiting while the thread computes. A thread that only waits has met a slow disk, and one
 /// that computes endlessly has met damaged pages.
 fn watched_open<T: Send + 'static>(
-    patience: Duration,
+    timeout: Duration,
     open: impl FnOnce() -> Result<T, StateError> + Send + 'static,
 ) -> Result<T, StateError> {
     let clock = Arc::new(OnceLock::new());
@@ -372,17 +379,17 @@ fn watched_open<T: Send + 'static>(
         open()
     })?;
     let used = || clock.get().copied().flatten().map_or(Duration::ZERO, CpuClock::used);
-    let mut period = patience;
+    let mut period = timeout;
     loop {
         let before = used();
         if let Some(result) = wait(&outcome, period) {
             return result;
         }
-        if used() >= patience.max(OPEN_CPU_MIN) {
+        if used() >= timeout.max(OPEN_CPU_MIN) {
             return Err(StateError::Damaged("opening it loops endlessly".into()));
         }
         if used().saturating_sub(before) < period / BUSY_SHARE {
-            return wait(&outcome, Duration::ZERO).unwrap_or(Err(StateError::Hung(patience)));
+            return wait(&outcome, Duration::ZERO).unwrap_or(Err(StateError::Hung(timeout)));
         }
         period = Duration::from_secs(1);
     }

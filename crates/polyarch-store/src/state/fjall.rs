@@ -130,7 +130,7 @@ impl Handles {
     }
 
     /// Whether there is disk space for a compaction, and as much again for concurrent writes to the log.
-    fn has_room_to_compact(&self) -> bool {
+    fn has_space_to_compact(&self) -> bool {
         let tables = self.records.l0_table_count() as u64 + OVERLAPPING_TABLES;
         let bytes = self.records.disk_space().min(tables * TABLE_BYTES_MAX);
         self.directory.free_bytes().is_none_or(|free| free / 2 >= bytes)
@@ -187,7 +187,7 @@ impl StateStore for FjallState {
         debug_assert!(batch.windows(2).all(|pair| pair[0].0 < pair[1].0), "a batch is sorted");
         self.health.check_write()?;
         let (has_room, waiting) =
-            self.read(|handles| Ok((handles.has_room_to_compact(), handles.records.l0_table_count())))?;
+            self.read(|handles| Ok((handles.has_space_to_compact(), handles.records.l0_table_count())))?;
         if !has_room && waiting > WAITING_TABLES_MAX {
             // The state store has not failed, and continues once there is space.
             let why = format!("not enough disk space to compact {waiting} of its tables");

@@ -128,7 +128,7 @@ impl Layout {
         entries: impl Iterator<Item = Result<(K, V), StateError>>,
         mut visit: impl FnMut(RecordKey, &[u8]) -> Result<ControlFlow<()>, StateError>,
     ) -> Result<(), StateError> {
-        let mut is_last = |key: RecordKey, value: &[u8]| match range.starts_behind(&key) {
+        let mut is_last = |key: RecordKey, value: &[u8]| match range.starts_after(&key) {
             true => Ok(false),
             false => Ok(!range.reaches(key.as_bytes()) || visit(key, value)?.is_break()),
         };

@@ -22,13 +22,13 @@ const FLUSHED_MAX: usize = 4;
 /// stays with its state when a merged one replaces it.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryState {
-    place: Arc<RwLock<Place>>,
+    slots: Arc<RwLock<Slots>>,
     opened: Option<Arc<RwLock<Images>>>,
 }
 
 /// The current state and its possible successor.
 #[derive(Debug, Default)]
-struct Place {
+struct Slots {
     current: Arc<RwLock<Images>>,
     next: Option<Arc<RwLock<Images>>>,
     // How many more batches, flushes and installations succeed.
@@ -72,27 +72,27 @@ impl MemoryState {
     /// An independent copy, like a copied disk.
     pub fn copy(&self) -> Self {
         let copied = |images: &Arc<RwLock<Images>>| Arc::new(RwLock::new(images.read().clone()));
-        let place = self.place.read();
-        let (current, next) = (copied(&place.current), place.next.as_ref().map(copied));
-        Self { place: Arc::new(RwLock::new(Place { current, next, writes_left: None })), opened: None }
+        let slots = self.slots.read();
+        let (current, next) = (copied(&slots.current), slots.next.as_ref().map(copied));
+        Self { slots: Arc::new(RwLock::new(Slots { current, next, writes_left: None })), opened: None }
     }
 
     /// Simulates a crash. A successor that was not installed is lost too.
     pub fn crash(&self, keep: Rollback) {
-        let place = &mut *self.place.write();
-        place.next = None;
-        place.writes_left = None;
-        place.current.write().crash(keep);
+        let slots = &mut *self.slots.write();
+        slots.next = None;
+        slots.writes_left = None;
+        slots.current.write().crash(keep);
     }
 
     /// Makes every open fail until the state is set aside.
     pub fn damage(&self) {
-        self.place.read().current.write().damaged = true;
+        self.slots.read().current.write().damaged = true;
     }
 
     /// Makes every batch, flush and installation after the next `writes` of them fail, until the next crash.
     pub fn fail_after(&self, writes: usize) {
-        self.place.write().writes_left = Some(writes);
+        self.slots.write().writes_left = Some(writes);
     }
 
     /// How many records the state holds.
@@ -107,26 +107,26 @@ impl MemoryState {
 
     /// Whether there is a successor that was not installed.
     pub fn has_next(&self) -> bool {
-        self.place.read().next.is_some()
+        self.slots.read().next.is_some()
     }
 
     fn images(&self) -> Arc<RwLock<Images>> {
         match &self.opened {
             Some(images) => Arc::clone(images),
-            None => Arc::clone(&self.place.read().current),
+            None => Arc::clone(&self.slots.read().current),
         }
     }
 
     fn opened(&self, images: &Arc<RwLock<Images>>) -> Self {
-        Self { place: Arc::clone(&self.place), opened: Some(Arc::clone(images)) }
+        Self { slots: Arc::clone(&self.slots), opened: Some(Arc::clone(images)) }
     }
 
     fn count_write(&self) -> Result<(), StateError> {
-        self.place.write().count_write()
+        self.slots.write().count_write()
     }
 }
 
-impl Place {
+impl Slots {
     fn count_write(&mut self) -> Result<(), StateError> {
         match &mut self.writes_left {
             Some(0) => return Err(StateError::Stopped("injected failure".into())),
@@ -156,20 +156,20 @@ impl Images {
 impl Succession<MemoryState> for MemoryState {
     fn begin(&self) -> Result<MemoryState, StateError> {
         let images = Arc::default();
-        self.place.write().next = Some(Arc::clone(&images));
+        self.slots.write().next = Some(Arc::clone(&images));
         Ok(self.opened(&images))
     }
 
     fn adopt(&self) -> Result<(), StateError> {
-        let place = &mut *self.place.write();
-        place.count_write()?;
-        let next = place.next.take();
-        place.current = next.ok_or_else(|| StateError::Damaged("there is no next state".into()))?;
+        let slots = &mut *self.slots.write();
+        slots.count_write()?;
+        let next = slots.next.take();
+        slots.current = next.ok_or_else(|| StateError::Damaged("there is no next state".into()))?;
         Ok(())
     }
 
     fn abandon(&self) -> Result<(), StateError> {
-        self.place.write().next = None;
+        self.slots.write().next = None;
         Ok(())
     }
 
@@ -265,8 +265,8 @@ impl StateOpener for MemoryOpener {
     type State = MemoryState;
 
     fn open(&mut self) -> Result<MemoryState, StateError> {
-        let images = Arc::clone(&self.state.place.read().current);
-        self.state.place.write().next = None;
+        let images = Arc::clone(&self.state.slots.read().current);
+        self.state.slots.write().next = None;
         match images.read().damaged {
             true => Err(StateError::Damaged("injected damage".into())),
             false => Ok(self.state.opened(&images)),
@@ -274,7 +274,7 @@ impl StateOpener for MemoryOpener {
     }
 
     fn set_aside(&mut self) -> Result<String, StateError> {
-        self.state.place.write().current = Arc::default();
+        self.state.slots.write().current = Arc::default();
         self.set_aside += 1;
         Ok(format!("memory, forgotten {} times", self.set_aside))
     }

@@ -382,7 +382,7 @@ impl ScanRange {
     }
 
     /// Whether `key` is before the start.
-    pub(crate) fn starts_behind(&self, key: &RecordKey) -> bool {
+    pub(crate) fn starts_after(&self, key: &RecordKey) -> bool {
         match &self.start {
             Bound::Included(start) => key < start,
             Bound::Excluded(start) => key <= start,
@@ -397,7 +397,7 @@ impl ScanRange {
 
     /// Whether `key` and all keys with that prefix are after the end.
     pub(crate) fn ends_before(&self, key: &RecordKey) -> bool {
-        !self.starts_behind(key) && !self.reaches(key.as_bytes())
+        !self.starts_after(key) && !self.reaches(key.as_bytes())
     }
 
     /// Whether the range can contain keys with this prefix, if they are not before the start.

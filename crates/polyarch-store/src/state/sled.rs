@@ -78,7 +78,7 @@ struct Handles {
 }
 
 /// The value that sled stores under a key.
-enum Lying {
+enum StoredValue {
     Here(Option<Record>),
     InFile(Pointer),
 }
@@ -91,13 +91,13 @@ struct Handle {
 
 /// A borrowed handle. The watchdog monitors each of its steps, because there is no other way to detect an endless loop
 /// in sled.
-struct Lent<'a> {
+struct BorrowedHandle<'a> {
     tree: &'a Tree,
     beat: &'a Beat,
     watch: &'a Watch,
 }
 
-impl Lent<'_> {
+impl BorrowedHandle<'_> {
     /// Begins a step, which is an operation on one or a few records.
     fn step(&self) -> &Tree {
         self.watch.step(self.beat);
@@ -144,18 +144,18 @@ impl SledState {
 
     /// Lends a handle to `work`. A panic or an endless step disables this state store. Damage is recorded for the next
     /// open.
-    fn with_tree<T>(&self, work: impl FnOnce(&Lent<'_>) -> Result<T, StateError>) -> Result<T, StateError> {
+    fn with_tree<T>(&self, work: impl FnOnce(&BorrowedHandle<'_>) -> Result<T, StateError>) -> Result<T, StateError> {
         self.health.check_read()?;
         if self.watch.is_stuck() {
-            return Err(StateError::Hung(self.watch.patience()));
+            return Err(StateError::Hung(self.watch.timeout()));
         }
         let handles = self.handles();
         let idle = handles.idle.lock().pop();
         let handle = idle.unwrap_or_else(|| Handle { tree: Tree::clone(&handles.db.lock()), beat: self.watch.beat() });
         handle.beat.enter();
-        let lent = Lent { tree: &handle.tree, beat: &handle.beat, watch: &self.watch };
+        let lent = BorrowedHandle { tree: &handle.tree, beat: &handle.beat, watch: &self.watch };
         let result = caught(|| work(&lent));
-        handle.beat.rest();
+        handle.beat.leave();
         handles.idle.lock().push(handle);
         result.inspect_err(|error| self.health.note(error))
     }
@@ -165,7 +165,7 @@ impl SledState {
     }
 
     /// Writes, unless the state store has failed.
-    fn write(&self, work: impl FnOnce(&Lent<'_>) -> Result<(), StateError>) -> Result<(), StateError> {
+    fn write(&self, work: impl FnOnce(&BorrowedHandle<'_>) -> Result<(), StateError>) -> Result<(), StateError> {
         self.health.check_write()?;
         self.with_tree(work)
     }
@@ -174,7 +174,7 @@ impl SledState {
     fn writes_of(
         &self,
         part: &[BatchEntry],
-        lent: &Lent<'_>,
+        lent: &BorrowedHandle<'_>,
         runs: &mut RunWriter<'_, Directory>,
     ) -> Result<Batch, StateError> {
         let mut writes = Batch::default();
@@ -245,17 +245,17 @@ impl StateStore for SledState {
     fn get(&self, key: &RecordKey) -> Result<Option<Record>, StateError> {
         let mut gone = None;
         loop {
-            let lying = self.with_tree(|lent| {
+            let stored_value = self.with_tree(|lent| {
                 let value = lent.step().get(LAYOUT.place(key)).map_err(failed("read"))?;
                 match value.as_deref().and_then(Pointer::of) {
-                    Some(pointer) => Ok(Lying::InFile(pointer)),
-                    None => Ok(Lying::Here(value.map_or(Ok(None), |value| LAYOUT.record(key, &value))?)),
+                    Some(pointer) => Ok(StoredValue::InFile(pointer)),
+                    None => Ok(StoredValue::Here(value.map_or(Ok(None), |value| LAYOUT.record(key, &value))?)),
                 }
             })?;
-            let pointer = match lying {
-                Lying::Here(record) => return Ok(record),
-                Lying::InFile(pointer) if gone.as_ref() == Some(&pointer) => return Ok(None),
-                Lying::InFile(pointer) => pointer,
+            let pointer = match stored_value {
+                StoredValue::Here(record) => return Ok(record),
+                StoredValue::InFile(pointer) if gone.as_ref() == Some(&pointer) => return Ok(None),
+                StoredValue::InFile(pointer) => pointer,
             };
             // Read without a handle: a damaged run file is no evidence about sled, which stays in use.
             if let Some(value) = self.runs.read(&pointer)? {
@@ -328,7 +328,7 @@ impl StateStore for SledState {
     }
 
     fn failure(&self) -> Option<StateError> {
-        let hung = || self.watch.is_stuck().then(|| StateError::Hung(self.watch.patience()));
+        let hung = || self.watch.is_stuck().then(|| StateError::Hung(self.watch.timeout()));
         self.health.check_write().err().or_else(hung)
     }
 

@@ -16,7 +16,7 @@ use crate::host::CpuClock;
 /// step also keeps using the CPU: a step that waits has met a stalled disk.
 pub(super) struct Watch {
     dir: PathBuf,
-    patience: Duration,
+    timeout: Duration,
     /// At least 1.
     tick: AtomicU64,
     beats: Mutex<Vec<Weak<Step>>>,
@@ -55,16 +55,16 @@ const TICKS_MAX: u64 = 8;
 
 impl Watch {
     /// Watches the state store in `dir` until the watchdog is dropped. If no thread can be started, nothing is watched.
-    pub(super) fn begin(dir: PathBuf, patience: Duration) -> Arc<Self> {
+    pub(super) fn begin(dir: PathBuf, timeout: Duration) -> Arc<Self> {
         let (tick, beats, is_stuck) = (AtomicU64::new(1), Mutex::default(), AtomicBool::new(false));
-        let watch = Arc::new(Self { dir, patience, tick, beats, is_stuck });
+        let watch = Arc::new(Self { dir, timeout, tick, beats, is_stuck });
         let watched = Arc::downgrade(&watch);
         let spawned = thread::Builder::new().name("state-watch".into()).spawn(move || {
-            let pause = patience / TICKS_MAX as u32;
+            let pause = timeout / TICKS_MAX as u32;
             loop {
                 thread::sleep(pause);
                 match watched.upgrade() {
-                    Some(watch) if watch.look() => {}
+                    Some(watch) if watch.count_tick() => {}
                     _ => return,
                 }
             }
@@ -80,8 +80,8 @@ impl Watch {
     }
 
     /// How long a step may take.
-    pub(super) fn patience(&self) -> Duration {
-        self.patience
+    pub(super) fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     /// Registers a new user.
@@ -97,10 +97,10 @@ impl Watch {
     }
 
     /// Counts a tick. Returns false once the state store is marked as damaged.
-    fn look(&self) -> bool {
+    fn count_tick(&self) -> bool {
         let now = self.tick.fetch_add(1, Ordering::Relaxed) + 1;
         let Some(cpu_time) = self.overdue_cpu_time(now) else { return true };
-        let is_looping = cpu_time >= STEP_CPU_MIN.max(self.patience / 4);
+        let is_looping = cpu_time >= STEP_CPU_MIN.max(self.timeout / 4);
         if is_looping {
             suspect(&self.dir, "reading it loops endlessly");
             tracing::error!(
@@ -113,7 +113,7 @@ impl Watch {
             tracing::error!(
                 directory = %self.dir.display(),
                 "the state store did not respond within {} s and is no longer read. Check the disk and restart the node",
-                self.patience.as_secs_f32()
+                self.timeout.as_secs_f32()
             );
         }
         !is_looping
@@ -139,7 +139,7 @@ impl Beat {
     }
 
     /// Ends the current step. The following work has no timeout.
-    pub(super) fn rest(&self) {
+    pub(super) fn leave(&self) {
         self.0.began.store(0, Ordering::Relaxed);
     }
 }
@@ -152,16 +152,16 @@ mod tests {
     fn a_step_that_waits_is_stuck_but_no_damage() {
         let dir = tempfile::tempdir().unwrap();
         let watch = Watch::begin(dir.path().into(), Duration::from_secs(3_600));
-        let (resting, stepping) = (watch.beat(), watch.beat());
-        watch.step(&resting);
-        resting.rest();
+        let (idle, stepping) = (watch.beat(), watch.beat());
+        watch.step(&idle);
+        idle.leave();
         stepping.enter();
         for _ in 0..20 * TICKS_MAX {
             watch.step(&stepping);
-            watch.look();
+            watch.count_tick();
         }
         assert!(!watch.is_stuck());
-        assert!((0..=TICKS_MAX).all(|_| watch.look()));
+        assert!((0..=TICKS_MAX).all(|_| watch.count_tick()));
         assert!(watch.is_stuck() && !dir.path().join("DAMAGED").exists());
     }
 

@@ -66,7 +66,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
             config: self.join.clone(),
             checkpoint: self.checkpointer.config().clone(),
             #[cfg(feature = "seeded-bugs")]
-            leaves_out_log: self.bugs.join_without_log,
+            skips_log: self.bugs.join_without_log,
             running,
         })
     }
@@ -120,7 +120,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
         let spare = self.log.begin_spare_segment(own);
         spare.map_err(|error| self.not_adopted(error))?;
         joined.complete(self.log.durable_end(), own)?;
-        let room = self.log.make_room_for_boundary(joined.heads());
+        let room = self.log.reserve_space_for_boundary(joined.heads());
         room.map_err(|error| self.not_adopted(error))
     }
 

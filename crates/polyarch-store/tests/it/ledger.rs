@@ -18,12 +18,12 @@ use crate::support::{Node, key, keyspace, origin};
 type MemoryNode = Node<SimulatedDisk, MemoryState>;
 
 /// Where a node's files are.
-struct Place {
+struct NodeFiles {
     disk: SimulatedDisk,
     state: MemoryState,
 }
 
-impl Place {
+impl NodeFiles {
     fn new(seed: u64) -> Self {
         Self { disk: SimulatedDisk::new(seed, 512), state: MemoryState::new() }
     }
@@ -78,7 +78,7 @@ fn review(node: &mut MemoryNode, now_ms: u64) -> bool {
 const DAY_MS: u64 = 86_400_000;
 
 /// With a ledger that keeps 30 days.
-fn open_bounded(place: &Place, bytes_max: u64) -> MemoryNode {
+fn open_bounded(place: &NodeFiles, bytes_max: u64) -> MemoryNode {
     let mut config = StoreConfig::default();
     config.checkpoint.ledger = Some(LedgerBounds { bytes_max, age_max: Duration::from_millis(30 * DAY_MS) });
     let mut node = Node::open(place.disk.clone(), MemoryOpener::new(place.state.clone()), &config).unwrap();
@@ -103,7 +103,7 @@ fn days(node: &MemoryNode) -> Vec<u64> {
 
 #[test]
 fn old_entries_are_pruned_from_state_and_memory_and_nothing_else_makes_a_checkpoint_due() {
-    let mut node = open_bounded(&Place::new(1), u64::MAX);
+    let mut node = open_bounded(&NodeFiles::new(1), u64::MAX);
     settle_on(&mut node, 1);
     assert!(review(&mut node, DAY_MS), "what the state has is not known after a start");
     [2, 20, 40].into_iter().for_each(|day| settle_on(&mut node, day));
@@ -117,7 +117,7 @@ fn old_entries_are_pruned_from_state_and_memory_and_nothing_else_makes_a_checkpo
 #[test]
 fn a_ledger_that_grows_stays_near_its_bound_though_no_time_passes_and_the_node_starts_often() {
     const BYTES_MAX: usize = 4_000;
-    let place = Place::new(1);
+    let place = NodeFiles::new(1);
     let mut node = open_bounded(&place, BYTES_MAX as u64);
     for day in 1..=100 {
         if day > 60 {
@@ -138,7 +138,7 @@ fn a_ledger_that_grows_stays_near_its_bound_though_no_time_passes_and_the_node_s
 
 #[test]
 fn with_little_disk_space_the_ledger_is_pruned_in_parts() {
-    let place = Place::new(1);
+    let place = NodeFiles::new(1);
     let mut node = open_bounded(&place, u64::MAX);
     (1..=100).for_each(|day| settle_on(&mut node, day));
     node.checkpoint();
@@ -152,7 +152,7 @@ fn with_little_disk_space_the_ledger_is_pruned_in_parts() {
 
 #[test]
 fn a_pruned_entry_stays_pruned_after_a_crash_and_returns_with_a_snapshot() {
-    let places = [1, 2].map(Place::new);
+    let places = [1, 2].map(NodeFiles::new);
     let [mut one, mut two] = [0, 1].map(|at: usize| open_bounded(&places[at], u64::MAX));
     for day in [1, 40] {
         settle_on(&mut one, day);
@@ -200,7 +200,7 @@ fn spill(node: &mut MemoryNode) -> CheckpointSummary {
 
 #[test]
 fn after_a_crash_replay_records_only_the_entries_that_were_not_spilled() {
-    let place = Place::new(1);
+    let place = NodeFiles::new(1);
     let mut node = place.open();
     let position = node.store.checkpointed();
     flood_on(&mut node, 1);
@@ -213,7 +213,7 @@ fn after_a_crash_replay_records_only_the_entries_that_were_not_spilled() {
     let (settled, digest) = (entries(&node, KeyspaceId::SETTLED), node.frontier.digest.clone());
     assert_eq!(settled.len(), 2 * FLOODED_KEYS as usize);
 
-    let spilled_bytes = |place: &Place| -> usize {
+    let spilled_bytes = |place: &NodeFiles| -> usize {
         place
             .state
             .scan(&ScanRange::settled(), ScanBudget::UNLIMITED)
@@ -234,7 +234,7 @@ fn after_a_crash_replay_records_only_the_entries_that_were_not_spilled() {
 
 #[test]
 fn spills_keep_the_ledger_within_its_limit_release_no_log_and_are_in_snapshots() {
-    let place = Place::new(1);
+    let place = NodeFiles::new(1);
     let mut node = open_bounded(&place, 10 << 20);
     for day in 1..=3 {
         flood_on(&mut node, day);
@@ -242,7 +242,7 @@ fn spills_keep_the_ledger_within_its_limit_release_no_log_and_are_in_snapshots()
         assert_eq!(days(&node), [u64::from(day); FLOODED_KEYS as usize]);
     }
     assert!(node.store.remove_log_before(node.store.durable_end()).unwrap().is_empty());
-    let mut new = Place::new(2).open();
+    let mut new = NodeFiles::new(2).open();
     join(&mut node, &mut new);
     assert!(entries(&new, KeyspaceId::SETTLED) == entries(&node, KeyspaceId::SETTLED));
     assert_eq!(days(&place.reopen(node)), [3; FLOODED_KEYS as usize], "what was forgotten does not come back");
@@ -252,7 +252,7 @@ fn spills_keep_the_ledger_within_its_limit_release_no_log_and_are_in_snapshots()
 #[test]
 fn replay_closes_a_conflict_again_over_a_newer_record() {
     for seed in [0, 1] {
-        let place = Place::new(seed);
+        let place = NodeFiles::new(seed);
         let mut node = place.open();
         // With this many keys, some records are in the half that survives a crash while their entries are in the other
         // half.
@@ -283,7 +283,7 @@ fn replay_closes_a_conflict_again_over_a_newer_record() {
 }
 
 /// The known values of the only resolved conflict, and the write that resolved it.
-fn told(node: &MemoryNode) -> (Vec<String>, Option<String>) {
+fn resolved_conflict(node: &MemoryNode) -> (Vec<String>, Option<String>) {
     let entries = entries(node, KeyspaceId::SETTLED);
     let [(key, entry)] = &entries[..] else { panic!("{entries:?}") };
     let settled = Settled::read(key, Record::clone(entry)).expect("it is an entry");
@@ -294,7 +294,7 @@ fn told(node: &MemoryNode) -> (Vec<String>, Option<String>) {
 
 #[test]
 fn a_merge_keeps_each_value_that_either_side_knew() {
-    let [mut one, mut two, mut new] = [1, 2, 3].map(|seed| Place::new(seed).open());
+    let [mut one, mut two, mut new] = [1, 2, 3].map(|seed| NodeFiles::new(seed).open());
     let [left, right, mut settler] = conflict();
     let (keyspace, key) = (KeyspaceId::REVIEWS, Review::key(&key(1)).key_bytes());
     settler.changes.push(Change { keyspace, key, field: "ada".into(), supersedes: Vec::new(), effect: Effect::Delete });
@@ -305,12 +305,12 @@ fn a_merge_keeps_each_value_that_either_side_knew() {
     }
     let [left, right] = [left, right].map(|write_set| write_set.dot.to_string());
     let ada = Some("ada".to_owned());
-    assert_eq!(told(&one), (vec![left.clone(), String::new()], ada.clone()));
-    assert_eq!(told(&two), (vec![String::new(), right.clone()], ada.clone()));
+    assert_eq!(resolved_conflict(&one), (vec![left.clone(), String::new()], ada.clone()));
+    assert_eq!(resolved_conflict(&two), (vec![String::new(), right.clone()], ada.clone()));
     join(&mut two, &mut one);
-    assert_eq!(told(&one), (vec![left.clone(), right.clone()], ada.clone()));
+    assert_eq!(resolved_conflict(&one), (vec![left.clone(), right.clone()], ada.clone()));
     join(&mut one, &mut new);
-    assert_eq!(told(&new), (vec![left, right], ada));
+    assert_eq!(resolved_conflict(&new), (vec![left, right], ada));
 }
 
 /// One side has both values, and the other has only the write that supersedes them. A snapshot in either direction
@@ -318,7 +318,7 @@ fn a_merge_keeps_each_value_that_either_side_knew() {
 #[test]
 fn a_merge_loses_no_value_that_one_side_resolved_before_it_arrived() {
     for from_settler in [true, false] {
-        let [mut one, mut two] = [1, 2].map(|seed| Place::new(seed).open());
+        let [mut one, mut two] = [1, 2].map(|seed| NodeFiles::new(seed).open());
         let [left, right, settler] = conflict();
         apply(&mut one, &left);
         apply(&mut one, &right);
@@ -328,8 +328,8 @@ fn a_merge_loses_no_value_that_one_side_resolved_before_it_arrived() {
         let read =
             |(key, entry): (RecordKey, Arc<Record>)| Settled::read(&key, Record::clone(&entry)).expect("an entry");
         let settled: Vec<Settled> = entries(receiver, KeyspaceId::SETTLED).into_iter().map(read).collect();
-        let told: Vec<_> = settled.iter().flat_map(|entry| entry.fields().map(|_| entry.dot)).collect();
-        assert_eq!(told, [settler.dot], "it is one conflict");
+        let resolved_conflict: Vec<_> = settled.iter().flat_map(|entry| entry.fields().map(|_| entry.dot)).collect();
+        assert_eq!(resolved_conflict, [settler.dot], "it is one conflict");
         let values = settled.iter().flat_map(|entry| entry.values.siblings(&FieldPath::opaque()));
         let mut known: Vec<_> = values.filter(|value| Settled::knows(value)).map(|value| value.dot).collect();
         known.sort_unstable();
@@ -340,7 +340,7 @@ fn a_merge_loses_no_value_that_one_side_resolved_before_it_arrived() {
 /// A client that read both values at the receiver can still resolve them.
 #[test]
 fn a_merge_keeps_a_value_that_it_separates_from_its_sibling() {
-    let [mut receiver, mut donor] = [1, 2].map(|seed| Place::new(seed).open());
+    let [mut receiver, mut donor] = [1, 2].map(|seed| NodeFiles::new(seed).open());
     let [left, right, _] = conflict();
     apply(&mut receiver, &left);
     apply(&mut receiver, &right);
@@ -368,7 +368,7 @@ fn take_back_to_version_1(state: &MemoryState) {
 
 #[test]
 fn conflicts_that_predate_the_ledger_are_in_it_from_the_first_start() {
-    let place = Place::new(1);
+    let place = NodeFiles::new(1);
     let mut node = place.open();
     let [one, two, settler] = conflict();
     apply(&mut node, &one);

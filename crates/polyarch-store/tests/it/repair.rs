@@ -109,9 +109,9 @@ impl LeftOut for Listed {
 }
 
 /// Rejects every write set.
-struct Refusing;
+struct Rejecting;
 
-impl LeftOut for Refusing {
+impl LeftOut for Rejecting {
     fn take(&mut self, _: &WriteSet) -> io::Result<()> {
         Err(io::Error::other("no"))
     }
@@ -126,7 +126,7 @@ fn live(node: &DiskNode) -> Vec<String> {
 }
 
 /// Applies the salvaged write sets whose dependencies are applied, and returns how many remain.
-fn pour(node: &mut DiskNode, path: &Path) -> u64 {
+fn apply_salvage(node: &mut DiskNode, path: &Path) -> u64 {
     let Some(salvage) = Salvage::open(path).unwrap() else { return 0 };
     let (mut from, mut left) = (LogPosition::default(), 0);
     loop {
@@ -164,7 +164,7 @@ fn damage_before_the_checkpoint_loses_nothing(backend: StateBackend) {
     assert_eq!(report.log.frames, WRITES - 1);
     assert_eq!(report.log.damaged_places, 1);
     let mut node = try_open(&data.path).unwrap();
-    assert_eq!(pour(&mut node, &data.path), 0);
+    assert_eq!(apply_salvage(&mut node, &data.path), 0);
     assert_eq!(live(&node), data.live);
     drop(node);
     assert_eq!(data.verified(), Vec::<String>::new());
@@ -197,7 +197,7 @@ fn write_sets_after_the_damage_wait_in_the_salvage() {
     let report = data.repair();
     assert_eq!((report.state_lost, report.log.frames), (None, WRITES - 1));
     let mut node = try_open(&data.path).unwrap();
-    let left = pour(&mut node, &data.path);
+    let left = apply_salvage(&mut node, &data.path);
     let applied = node.frontier.heads.applied().seq(origin(0));
     assert!(left > 0 && applied > CHECKPOINTED);
     assert_eq!(applied + 1 + left, WRITES);
@@ -211,7 +211,7 @@ fn a_lost_state_is_recovered_from_the_log() {
     assert_eq!((report.waiting, report.log.frames), (WRITES, WRITES));
     assert!(report.state_lost.is_some());
     let mut node = try_open(&data.path).unwrap();
-    assert_eq!(pour(&mut node, &data.path), 0);
+    assert_eq!(apply_salvage(&mut node, &data.path), 0);
     assert_eq!(live(&node), data.live);
     drop(node);
     assert_eq!(data.verified(), Vec::<String>::new());
@@ -227,7 +227,7 @@ fn frames_are_found_without_any_header() {
     let report = data.repair();
     assert_eq!(report.log.frames, WRITES);
     let mut node = try_open(&data.path).unwrap();
-    assert_eq!(pour(&mut node, &data.path), 0);
+    assert_eq!(apply_salvage(&mut node, &data.path), 0);
     assert_eq!(live(&node), data.live);
 }
 
@@ -245,7 +245,7 @@ fn with_missing_or_swapped_segments_the_rest_is_recovered() {
     assert_eq!(report.state_lost, None);
     assert!(report.log.frames < WRITES && report.log.frames > WRITES / 2, "{report:?}");
     let mut node = try_open(&data.path).unwrap();
-    pour(&mut node, &data.path);
+    apply_salvage(&mut node, &data.path);
     assert!(node.frontier.heads.applied().seq(origin(0)) >= CHECKPOINTED);
 }
 
@@ -256,7 +256,7 @@ fn a_second_repair_keeps_the_salvage_of_the_first() {
     data.damage(segments.last().unwrap(), |bytes| bytes[1_000] ^= 1);
     let first = data.repair();
     let mut node = try_open(&data.path).unwrap();
-    let left = pour(&mut node, &data.path);
+    let left = apply_salvage(&mut node, &data.path);
     let applied = node.frontier.heads.applied().clone();
     node.checkpoint();
     drop(node);
@@ -264,7 +264,7 @@ fn a_second_repair_keeps_the_salvage_of_the_first() {
     assert!(first.waiting > second.waiting);
     let mut node = try_open(&data.path).unwrap();
     assert_eq!(node.frontier.heads.applied(), &applied);
-    assert_eq!(pour(&mut node, &data.path), left);
+    assert_eq!(apply_salvage(&mut node, &data.path), left);
     assert!(data.path.join("log.damaged-2").exists() && data.path.join("salvage.damaged-1").exists());
 }
 
@@ -304,7 +304,7 @@ fn an_interrupted_repair_is_completed_or_repeated() {
         assert_eq!(data.verified()[0].split(':').next(), Some("repair"));
         assert!(data.repair().is_resumed);
         let mut node = try_open(&data.path).unwrap();
-        assert_eq!(pour(&mut node, &data.path), 0, "{steps}");
+        assert_eq!(apply_salvage(&mut node, &data.path), 0, "{steps}");
         assert_eq!(live(&node), data.live);
         drop(node);
         assert_eq!(data.verified(), Vec::<String>::new(), "{steps}");
@@ -337,7 +337,7 @@ fn one_branch_of_a_fork_is_discarded_with_all_its_dependents() {
     left_out.dots.sort_unstable();
     assert_eq!((left_out, report.left_out), (Listed { dots: expected, is_synced: true }, 12));
     let mut node = try_open(&path).unwrap();
-    assert_eq!(pour(&mut node, &path), 0);
+    assert_eq!(apply_salvage(&mut node, &path), 0);
     let applied = node.frontier.heads.applied();
     assert_eq!([0, 1, 2].map(|number| applied.seq(origin(number))), [10, 0, 20]);
 }
@@ -414,7 +414,7 @@ fn an_intact_state_that_is_marked_as_damaged_is_kept() {
     fs::write(data.path.join("state/0001/DAMAGED"), "the disk stood still").unwrap();
     assert_eq!(data.repair().state_lost, None);
     let mut node = try_open(&data.path).unwrap();
-    assert_eq!(pour(&mut node, &data.path), 0);
+    assert_eq!(apply_salvage(&mut node, &data.path), 0);
     assert_eq!(live(&node), data.live);
 }
 
@@ -436,7 +436,7 @@ fn damage_to_the_salvage_is_found_and_another_repair_keeps_the_rest() {
     assert!(data.verified().iter().any(|problem| problem.starts_with("salvage: ")));
     assert_eq!(data.repair().waiting, WRITES - 1);
     let mut node = try_open(&data.path).unwrap();
-    let left = pour(&mut node, &data.path);
+    let left = apply_salvage(&mut node, &data.path);
     assert_eq!(node.frontier.heads.applied().seq(origin(0)) + 1 + left, WRITES);
 }
 
@@ -460,7 +460,7 @@ fn segments_of_two_logs_are_not_mixed() {
 fn a_failure_to_save_discarded_write_sets_stops_the_repair() {
     let data = Data::new();
     let kept = AppliedSet::new();
-    let parting = Parting { origin: origin(0), common: 10, kept: &kept, left_out: &mut Refusing };
+    let parting = Parting { origin: origin(0), common: 10, kept: &kept, left_out: &mut Rejecting };
     assert!(matches!(repair(&data.path, &config(), Some(parting), |_| true), Err(RepairError::LeftOut(_))));
     assert!(!data.path.join("repair").exists());
     assert_eq!(live(&try_open(&data.path).unwrap()), data.live);

@@ -93,7 +93,7 @@ impl Data {
     }
 
     /// Checks that the store recovers its contents, and is consistent after the next checkpoint.
-    fn comes_back(&self, config: &StoreConfig) -> StateReport {
+    fn assert_recovers(&self, config: &StoreConfig) -> StateReport {
         let mut node = open(&self.path(), config).unwrap();
         self.check(&node);
         let report = node.report.state.clone();
@@ -106,10 +106,10 @@ impl Data {
     }
 
     /// The same, and checks first that `verify` finds a problem.
-    fn is_found_and_comes_back(&self, config: &StoreConfig) -> StateReport {
+    fn assert_detected_and_recovers(&self, config: &StoreConfig) -> StateReport {
         let before = self.verify();
         assert!(!before.is_clean());
-        self.comes_back(config)
+        self.assert_recovers(config)
     }
 }
 
@@ -196,7 +196,7 @@ fn an_intact_state_is_kept_and_verifies() {
         assert!(report.from_the_beginning && report.segments > 1 && report.state_records > 2_000);
         assert_eq!(report.frontier.as_ref(), Some(&data.frontier));
         assert!(contents(&data.path()) == before, "nothing was changed");
-        assert_eq!(data.comes_back(&config_in(backend)), StateReport::Intact);
+        assert_eq!(data.assert_recovers(&config_in(backend)), StateReport::Intact);
     }
 }
 
@@ -205,7 +205,7 @@ fn a_state_whose_directory_is_gone_is_rebuilt() {
     for backend in BACKENDS {
         let data = Data::new_in(backend);
         fs::remove_dir_all(data.path().join("state")).unwrap();
-        assert!(matches!(data.is_found_and_comes_back(&config_in(backend)), StateReport::Behind { .. }));
+        assert!(matches!(data.assert_detected_and_recovers(&config_in(backend)), StateReport::Behind { .. }));
     }
 }
 
@@ -213,14 +213,14 @@ fn a_state_whose_directory_is_gone_is_rebuilt() {
 fn a_state_whose_leaves_are_gone_is_rebuilt() {
     let data = Data::new();
     records(&data, StateBackend::Sled).iter().for_each(|path| fs::remove_file(path).unwrap());
-    assert!(matches!(data.is_found_and_comes_back(&config()), StateReport::Rebuilt { .. }));
+    assert!(matches!(data.assert_detected_and_recovers(&config()), StateReport::Rebuilt { .. }));
 }
 
 #[test]
 fn a_state_whose_index_is_gone_is_rebuilt() {
     let data = Data::new();
     metadata(&data).iter().for_each(|path| fs::remove_file(path).unwrap());
-    assert!(!matches!(data.is_found_and_comes_back(&config()), StateReport::Intact));
+    assert!(!matches!(data.assert_detected_and_recovers(&config()), StateReport::Intact));
 }
 
 #[test]
@@ -234,7 +234,7 @@ fn a_flipped_byte_in_the_records_is_found_when_the_state_is_checked() {
             });
         }
         let config = StoreConfig { check_state_at_open: true, ..config_in(backend) };
-        assert!(matches!(data.is_found_and_comes_back(&config), StateReport::Rebuilt { .. }));
+        assert!(matches!(data.assert_detected_and_recovers(&config), StateReport::Rebuilt { .. }));
     }
 }
 
@@ -271,7 +271,7 @@ fn a_reader_meets_a_flipped_byte(backend: StateBackend) {
         }
     };
     assert!(met, "some reader meets it");
-    data.comes_back(&config);
+    data.assert_recovers(&config);
 }
 
 #[test]
@@ -284,7 +284,7 @@ fn an_index_with_flipped_bytes_is_rebuilt_or_recovered_by_replay() {
                 bytes[at] ^= 0x10;
             });
         }
-        assert_ne!(data.comes_back(&config()), StateReport::Intact, "a flip at {place}/4");
+        assert_ne!(data.assert_recovers(&config()), StateReport::Intact, "a flip at {place}/4");
     }
 }
 
@@ -295,7 +295,7 @@ fn a_truncated_index_is_rebuilt_or_recovered_by_replay() {
         for path in metadata(&data) {
             change(&path, |bytes| bytes.truncate(bytes.len().saturating_sub(cut)));
         }
-        assert_ne!(data.comes_back(&config()), StateReport::Intact, "cut by {cut}");
+        assert_ne!(data.assert_recovers(&config()), StateReport::Intact, "cut by {cut}");
     }
 }
 
@@ -306,7 +306,7 @@ fn truncated_leaves_are_rebuilt() {
         change(&path, |bytes| bytes.truncate(bytes.len() / 2));
     }
     let config = StoreConfig { check_state_at_open: true, ..config() };
-    assert!(matches!(data.is_found_and_comes_back(&config), StateReport::Rebuilt { .. }));
+    assert!(matches!(data.assert_detected_and_recovers(&config), StateReport::Rebuilt { .. }));
 }
 
 #[test]
@@ -316,7 +316,7 @@ fn garbage_instead_of_a_state_is_set_aside() {
         for path in files_below(&data.state()) {
             fs::write(path, b"rubbish").unwrap();
         }
-        assert!(matches!(data.is_found_and_comes_back(&config_in(backend)), StateReport::Rebuilt { .. }));
+        assert!(matches!(data.assert_detected_and_recovers(&config_in(backend)), StateReport::Rebuilt { .. }));
         assert!(data.path().join("state.damaged-1/0001").is_dir());
         assert!(data.path().join("state/0002").is_dir());
     }
@@ -328,7 +328,7 @@ fn a_state_that_rolled_back_is_recovered_by_replay() {
         let data = Data::new_in(backend);
         fs::remove_dir_all(data.path().join("state")).unwrap();
         copy_tree(&data.early_state, &data.path().join("state"));
-        assert!(matches!(data.is_found_and_comes_back(&config_in(backend)), StateReport::Behind { .. }));
+        assert!(matches!(data.assert_detected_and_recovers(&config_in(backend)), StateReport::Behind { .. }));
     }
 }
 
@@ -357,7 +357,7 @@ fn files_that_fjall_takes_on_trust_are_checked_at_the_open() {
     for damage in damages {
         let data = Data::new_in(StateBackend::Fjall);
         damage(&data.state());
-        let report = data.is_found_and_comes_back(&config_in(StateBackend::Fjall));
+        let report = data.assert_detected_and_recovers(&config_in(StateBackend::Fjall));
         assert!(matches!(report, StateReport::Rebuilt { .. }), "{report:?}");
     }
 }
@@ -384,7 +384,7 @@ fn a_state_keeps_the_backend_that_it_was_created_with() {
         assert!(matches!(refused, OpenError::State(StateError::OtherBackend { .. })), "{refused}");
         assert!(refused.to_string().contains(&format!("`storage.state_backend = \"{backend}\"`")), "{refused}");
         assert!(contents(&data.path().join("state")) == before, "nothing was changed");
-        assert_eq!(data.comes_back(&config_in(backend)), StateReport::Intact);
+        assert_eq!(data.assert_recovers(&config_in(backend)), StateReport::Intact);
 
         // Its replacement keeps the backend too, even if none is configured.
         let mut unnamed = StateDirectory::on_disk(data.path(), StateConfig::default());
@@ -401,7 +401,7 @@ fn a_rebuilt_state_keeps_its_backend_if_none_is_configured() {
     let data = Data::new_in(StateBackend::Fjall);
     fs::write(data.state().join("DAMAGED"), "a reader found damage").unwrap();
     let config = StoreConfig { state: StateConfig::default(), ..config() };
-    assert!(matches!(data.comes_back(&config), StateReport::Rebuilt { .. }));
+    assert!(matches!(data.assert_recovers(&config), StateReport::Rebuilt { .. }));
     assert!(data.path().join("state/0002/keyspaces").is_dir());
 }
 
@@ -443,7 +443,7 @@ fn a_state_that_rolled_back_in_part_is_rebuilt() {
     // An older index over current leaves, whose checksums sled accepts.
     fs::remove_dir_all(data.state().join("metadata")).unwrap();
     copy_tree(&data.early_state.join("0001/metadata"), &data.state().join("metadata"));
-    assert_ne!(data.is_found_and_comes_back(&config()), StateReport::Intact);
+    assert_ne!(data.assert_detected_and_recovers(&config()), StateReport::Intact);
 }
 
 #[test]
@@ -456,7 +456,7 @@ fn an_open_that_times_out_sets_nothing_aside() {
         Err(StateError::Damaged("the test has ended".into()))
     });
     assert!(matches!(open_with(&data.path(), state), Err(OpenError::State(StateError::Hung(_)))));
-    assert_eq!(data.comes_back(&config()), StateReport::Intact);
+    assert_eq!(data.assert_recovers(&config()), StateReport::Intact);
 }
 
 #[test]
@@ -486,7 +486,7 @@ fn an_open_that_the_system_denies_sets_nothing_aside() {
             assert!(matches!(open_with(&data.path(), state), Err(OpenError::State(_))), "{code}");
         }
     }
-    assert_eq!(data.comes_back(&config()), StateReport::Intact);
+    assert_eq!(data.assert_recovers(&config()), StateReport::Intact);
 }
 
 #[test]

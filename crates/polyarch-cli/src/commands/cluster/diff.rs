@@ -29,7 +29,7 @@ use crate::waiting::wait_until;
 /// Records that a node examines for one page.
 const PAGE_RECORDS: u32 = 4_096;
 /// How often a key that keeps changing is rechecked.
-const LOOKS_MAX: usize = 5;
+const RECHECKS_MAX: usize = 5;
 /// The displayed name of the system keyspace.
 const SYSTEM: &str = "system";
 /// The displayed name of the keyspace that holds reviews of conflicts.
@@ -133,14 +133,14 @@ impl Diff {
         let mut here = Side::new(&pair.here.client, &buckets, keyspaces.only);
         let mut there = Side::new(&pair.there.client, &buckets, keyspaces.only);
         while let Some(key) = next_suspect(&mut here, &mut there, &progress).await? {
-            match pair.look_again(&key).await? {
-                Look::Same => {}
-                Look::Unsettled => found.unsettled += 1,
-                Look::Differs(_) if found.keys == self.limit => {
+            match pair.recheck(&key).await? {
+                Recheck::Same => {}
+                Recheck::Unsettled => found.unsettled += 1,
+                Recheck::Differs(_) if found.keys == self.limit => {
                     found.more = true;
                     break;
                 }
-                Look::Differs(sides) => {
+                Recheck::Differs(sides) => {
                     found.keys += 1;
                     progress.suspend(|| self.list(pair, keyspaces, &key, &sides, output))?;
                 }
@@ -249,7 +249,7 @@ pub(in crate::commands) struct Pair {
 }
 
 /// The result of rechecking a key.
-enum Look {
+enum Recheck {
     Same,
     /// The values on the first and on the second node.
     Differs([Vec<SiblingOutline>; 2]),
@@ -318,19 +318,19 @@ impl Pair {
         .hint("raise --wait, or use --all to compare all records without waiting"))
     }
 
-    async fn look_again(&self, key: &RecordKey) -> Result<Look, Failure> {
-        for _ in 0..LOOKS_MAX {
+    async fn recheck(&self, key: &RecordKey) -> Result<Recheck, Failure> {
+        for _ in 0..RECHECKS_MAX {
             let before = siblings_of(&self.here.in_session, key).await?;
             let there = siblings_of(&self.there.in_session, key).await?;
             if before == there {
-                return Ok(Look::Same);
+                return Ok(Recheck::Same);
             }
             let after = siblings_of(&self.here.in_session, key).await?;
             if before == after {
-                return Ok(Look::Differs([after, there]));
+                return Ok(Recheck::Differs([after, there]));
             }
         }
-        Ok(Look::Unsettled)
+        Ok(Recheck::Unsettled)
     }
 }
 

@@ -15,9 +15,9 @@ use crate::json::{MemberObject, WrittenObject};
 use crate::terminal::Output;
 
 /// How often a drain polls the member's status.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of polls between progress messages.
-const SAY_EVERY: u32 = 25;
+const POLLS_PER_MESSAGE: u32 = 25;
 
 /// List, drain, remove and readmit members.
 #[derive(Debug, Subcommand)]
@@ -115,7 +115,7 @@ impl Which {
     fn change(self, connection: ConnectionArguments, change: MemberChange, waits: bool) -> Result<(), Failure> {
         connection.run(async |connection| {
             let client = match change {
-                MemberChange::Rejoin => told_of_rejoin(connection, self.server_id).await?,
+                MemberChange::Rejoin => rejoin_client(connection, self.server_id).await?,
                 _ => connection.client.clone(),
             };
             let written = client.change_member(self.server_id, change).await.map_err(not_changed)?;
@@ -133,7 +133,7 @@ impl Which {
 
 /// The client for a rejoin request. If the responding node is the removed member itself, this selects another node. A
 /// removed member has no links, so the change would not replicate from it.
-async fn told_of_rejoin(connection: &Connection, server_id: u32) -> Result<Client, Failure> {
+async fn rejoin_client(connection: &Connection, server_id: u32) -> Result<Client, Failure> {
     let (asked, status) = connection.client.status_with_node().await?;
     if status.server_id == server_id && status.status == Some(MemberStatus::Removed) {
         for node in connection.nodes.iter().filter(|node| **node != asked) {
@@ -157,19 +157,19 @@ fn not_changed(error: Error) -> Failure {
 /// Waits until another member has all write sets of this one. The member then reports itself as down, and the
 /// responding node must have received that status.
 async fn until_down(client: &Client, server_id: u32) -> Result<(), Failure> {
-    for looked in 0_u32.. {
+    for polls in 0_u32.. {
         let status = client.status().await?;
         match status_of(&status, server_id) {
             Some(MemberStatus::Down | MemberStatus::Removed) if is_known_elsewhere(&status, server_id) => break,
-            Some(MemberStatus::Active | MemberStatus::Joining) if looked > 0 => {
+            Some(MemberStatus::Active | MemberStatus::Joining) if polls > 0 => {
                 return Err(Failure::refused(format_args!("member {server_id} was readmitted during the drain")));
             }
-            _ if looked % SAY_EVERY == SAY_EVERY - 1 => {
+            _ if polls % POLLS_PER_MESSAGE == POLLS_PER_MESSAGE - 1 => {
                 let _ = writeln!(io::stderr(), "{}", waited_for(&status, server_id));
             }
             _ => {}
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
@@ -177,10 +177,10 @@ async fn until_down(client: &Client, server_id: u32) -> Result<(), Failure> {
 /// Whether another node than the member itself knows its status. The member may be the responding node.
 fn is_known_elsewhere(status: &StatusView, server_id: u32) -> bool {
     status.server_id != server_id
-        || status.peers.iter().any(|peer| peer.linked && peer.ahead == 0 && takes_writes(peer.status))
+        || status.peers.iter().any(|peer| peer.linked && peer.ahead == 0 && accepts_writes(peer.status))
 }
 
-fn takes_writes(status: MemberStatus) -> bool {
+fn accepts_writes(status: MemberStatus) -> bool {
     matches!(status, MemberStatus::Active | MemberStatus::Joining)
 }
 

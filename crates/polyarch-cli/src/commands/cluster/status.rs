@@ -226,7 +226,7 @@ impl Status {
                 "  {head} {minute} of keyspace {keyspace} in the last minute; `polyarch doctor` shows the cause"
             ))?;
         }
-        if status.peers.iter().any(is_out_of_knowledge) {
+        if status.peers.iter().any(is_progress_unknown) {
             output.line(
                 "  note   this node does not know the progress of unlinked members; `polyarch status --all` queries them",
             )?;
@@ -451,7 +451,7 @@ fn described(peer: &PeerView) -> String {
 }
 
 /// Whether a member is reachable only through others, so that its progress is unknown here.
-fn is_out_of_knowledge(peer: &PeerView) -> bool {
+fn is_progress_unknown(peer: &PeerView) -> bool {
     peer.reachable && !peer.linked
 }
 

@@ -111,10 +111,10 @@ impl List {
         let session = client.session();
         let mut output = Output::stdout();
         let mut query = self.query(PAGE_CONFLICTS, ConflictOrder::Ledger);
-        let mut lacking = 0;
+        let mut incomplete = 0;
         loop {
             let page = session.conflicts(query.clone()).await?;
-            lacking += count_lacking(&page.conflicts);
+            incomplete += count_incomplete(&page.conflicts);
             page.conflicts.iter().try_for_each(|conflict| output.json(&ConflictObject::from(conflict)))?;
             match page.next {
                 Some(next) => query.after = Some(next),
@@ -122,7 +122,7 @@ impl List {
             }
         }
         output.flush()?;
-        note_lacking(lacking);
+        note_incomplete(incomplete);
         Ok(())
     }
 
@@ -137,7 +137,7 @@ impl List {
             (false, conflicts) => print_table(conflicts, &mut output)?,
         }
         output.flush()?;
-        note_lacking(count_lacking(&page.conflicts));
+        note_incomplete(count_incomplete(&page.conflicts));
         if page.has_more {
             note("there are more conflicts; raise --limit, or use --all to list the whole ledger");
         }
@@ -145,11 +145,11 @@ impl List {
     }
 }
 
-fn count_lacking(conflicts: &[ConflictView]) -> usize {
+fn count_incomplete(conflicts: &[ConflictView]) -> usize {
     conflicts.iter().filter(|conflict| conflict.lacks_values()).count()
 }
 
-fn note_lacking(conflicts: usize) {
+fn note_incomplete(conflicts: usize) {
     if conflicts > 0 {
         note(&format!(
             "no responding member has all values of {conflicts}; `polyarch status --all` shows which members are \
@@ -201,14 +201,14 @@ fn described(ConflictValue { dot, known }: &ConflictValue, latest: &str) -> Stri
     match known {
         Some((hlc, value)) => {
             let (value, time) = (shortened(escaped(value), VALUE_CHARS_MAX), moment(hlc.millis()));
-            format!("{value} (server {server_id}, {})", beside(&time, latest))
+            format!("{value} (server {server_id}, {})", short_time(&time, latest))
         }
         None => format!("? (server {server_id})"),
     }
 }
 
 /// A timestamp truncated to seconds, without its date if `other` has the same date.
-fn beside<'a>(moment: &'a str, other: &str) -> &'a str {
+fn short_time<'a>(moment: &'a str, other: &str) -> &'a str {
     let is_same_day = moment.get(..11).is_some_and(|day| other.starts_with(day));
     let shown = if is_same_day { moment.get(11..19) } else { moment.get(..19) };
     shown.unwrap_or(moment)

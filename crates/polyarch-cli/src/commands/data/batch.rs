@@ -16,7 +16,7 @@ use crate::failure::Failure;
 use crate::json::duplicates::check_unique_names;
 use crate::json::input::{BatchLine, BatchStep, Deadline};
 use crate::json::scanner::{InputError, Scanner, quoted};
-use crate::terminal::Place;
+use crate::terminal::PathOrStdio;
 
 /// Change several keys atomically
 #[derive(Debug, Args)]
@@ -71,7 +71,7 @@ pub(super) struct Change {
 
 impl BatchCommand {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
-        let place = Place::from(self.file.as_os_str());
+        let place = PathOrStdio::from(self.file.as_os_str());
         let (changes, name) = (read_changes(&place)?, place.name());
         connection.run(async |connection| {
             let session = self.session.session(&connection.client)?;
@@ -103,7 +103,7 @@ fn add_step(mut batch: Batch, BatchStep { keyspace, key, action, supersede, chec
 }
 
 /// Reads all changes, and stops at the first one that exceeds a limit of the protocol.
-fn read_changes(place: &Place) -> Result<Vec<Change>, Failure> {
+fn read_changes(place: &PathOrStdio) -> Result<Vec<Change>, Failure> {
     let name = place.name();
     let input = text::open(place.open()?.0, Charset::Unicode)
         .map_err(|error| Failure::usage(format_args!("{name}: {error}")))?;

@@ -60,7 +60,7 @@ impl Repair {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let config = NodeConfig::load(&self.config)?;
         match &self.abandon {
-            Some(file) => self.give_up_waiting(&config, file),
+            Some(file) => self.discard_salvage(&config, file),
             None => self.repair(config),
         }
     }
@@ -115,7 +115,7 @@ impl Repair {
         output.flush()
     }
 
-    fn give_up_waiting(&self, config: &NodeConfig, file: &Path) -> Result<(), Failure> {
+    fn discard_salvage(&self, config: &NodeConfig, file: &Path) -> Result<(), Failure> {
         let mut left_out = DroppedWritesFile::create(file)?;
         let given = abandon_salvage(config, &mut left_out);
         match given {

@@ -76,10 +76,10 @@ fn segments_that_are_removed_meanwhile_are_no_problem() {
 fn a_check_stops_on_request() {
     let (_, mut life) = reopened();
     let mut asked = 0;
-    let goes_on = || {
+    let may_continue = || {
         asked += 1;
         asked < 2
     };
-    let found = life.log.check().run(goes_on, |problem| panic!("{problem}"));
+    let found = life.log.check().run(may_continue, |problem| panic!("{problem}"));
     assert!(found.stopped && found.segments == 2, "{found:?}");
 }

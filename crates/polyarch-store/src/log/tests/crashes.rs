@@ -12,7 +12,7 @@ use crate::files::simulated::{SimulatedDisk, SplitMix64};
 use crate::log::{LogConfig, LogError};
 
 /// A disk, and the guarantees that the log on it has given.
-struct Ordeal {
+struct CrashTest {
     disk: SimulatedDisk,
     config: LogConfig,
     random: SplitMix64,
@@ -33,7 +33,7 @@ const DISK_FULL: u64 = 3;
 /// A description of a violation.
 type Broken = String;
 
-impl Ordeal {
+impl CrashTest {
     fn new(seed: u64, config: &LogConfig) -> Self {
         let mut random = SplitMix64::new(seed);
         let page_bytes = if random.below(2) == 0 { 512 } else { 4096 };
@@ -163,13 +163,13 @@ proptest! {
 
     #[test]
     fn durable_frames_survive_every_fault(seed: u64) {
-        Ordeal::new(seed, &small_config()).run(6).map_err(TestCaseError::fail)?;
+        CrashTest::new(seed, &small_config()).run(6).map_err(TestCaseError::fail)?;
     }
 
     #[test]
     fn durable_frames_survive_when_segments_are_shorter_than_groups(seed: u64) {
         let config = LogConfig { segment_bytes: 400, ..small_config() };
-        Ordeal::new(seed, &config).run(6).map_err(TestCaseError::fail)?;
+        CrashTest::new(seed, &config).run(6).map_err(TestCaseError::fail)?;
     }
 }
 
@@ -205,10 +205,10 @@ mod seeded_bugs {
     use super::*;
     use crate::log::LogBugs;
 
-    fn assert_seen(bugs: LogBugs) {
+    fn assert_detected(bugs: LogBugs) {
         let config = LogConfig { bugs, ..small_config() };
         let broken = |seed| {
-            let run = std::panic::AssertUnwindSafe(|| Ordeal::new(seed, &config).run(6).is_err());
+            let run = std::panic::AssertUnwindSafe(|| CrashTest::new(seed, &config).run(6).is_err());
             std::panic::catch_unwind(run).unwrap_or(true)
         };
         let first = (0..2_000).find(|seed| broken(*seed));
@@ -218,16 +218,16 @@ mod seeded_bugs {
 
     #[test]
     fn a_log_without_syncs_is_detected() {
-        assert_seen(LogBugs { no_sync: true, ..LogBugs::default() });
+        assert_detected(LogBugs { no_sync: true, ..LogBugs::default() });
     }
 
     #[test]
     fn a_recovery_without_a_sync_is_detected() {
-        assert_seen(LogBugs { no_sync_at_recovery: true, ..LogBugs::default() });
+        assert_detected(LogBugs { no_sync_at_recovery: true, ..LogBugs::default() });
     }
 
     #[test]
     fn a_log_that_ends_late_is_detected() {
-        assert_seen(LogBugs { ends_late_after_torn_group: true, ..LogBugs::default() });
+        assert_detected(LogBugs { ends_late_after_torn_group: true, ..LogBugs::default() });
     }
 }

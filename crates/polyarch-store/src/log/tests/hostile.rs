@@ -220,7 +220,7 @@ fn a_reader_reports_where_a_file_is_damaged() {
     let batch = reader.read(segments[0].start, usize::MAX).unwrap();
     assert!(!batch.write_sets.is_empty());
     assert!(reader.read(batch.next, 1).is_err());
-    let told = || life.log.published.lock().damage_told.iter().copied().collect::<Vec<_>>();
+    let told = || life.log.published.lock().damage_logged.iter().copied().collect::<Vec<_>>();
     assert_eq!(told(), [at], "it is logged once");
     disk.lose(&segment_name(1));
     assert!(matches!(reader.read(segments[0].start, 1), Err(LogReadError::Damaged { .. })));

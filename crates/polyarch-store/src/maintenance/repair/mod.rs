@@ -187,23 +187,23 @@ pub fn repair(
     directory: &Path,
     config: &StoreConfig,
     parting: Option<Parting<'_>>,
-    mut goes_on: impl FnMut(u64) -> bool,
+    mut may_continue: impl FnMut(u64) -> bool,
 ) -> Result<RepairReport, RepairError> {
-    let place = Place(directory);
-    let parts = [LOG, STATE, REPAIR, SALVAGE, CHECKPOINT, LOG_BEGINS].iter().map(|part| is_present(&place.path(part)));
+    let data = DataDirectory(directory);
+    let parts = [LOG, STATE, REPAIR, SALVAGE, CHECKPOINT, LOG_BEGINS].iter().map(|part| is_present(&data.path(part)));
     if !parts.collect::<Result<Vec<_>, _>>()?.contains(&true) {
         return Err(RepairError::Nothing(directory.to_owned()));
     }
     let _lock = DirectoryLock::acquire(directory)?;
-    if let Some(report) = place.resume(config)? {
+    if let Some(report) = data.resume(config)? {
         return Ok(report);
     }
-    let made = place.make(config, parting, &mut goes_on);
+    let made = data.make(config, parting, &mut may_continue);
     let (ready, mut report) = made.inspect_err(|_| {
         // A leftover directory is harmless, and the next repair removes it.
-        let _ = remove_directory(&place.path(REPAIR));
+        let _ = remove_directory(&data.path(REPAIR));
     })?;
-    report.set_aside = place.finish(config, &ready)?;
+    report.set_aside = data.finish(config, &ready)?;
     Ok(report)
 }
 
@@ -216,7 +216,7 @@ pub fn resume_repair(directory: &Path, config: &StoreConfig) -> Result<Option<Re
         false => Ok(None),
         true => {
             let _lock = DirectoryLock::acquire(directory)?;
-            Place(directory).resume(config)
+            DataDirectory(directory).resume(config)
         }
     }
 }
@@ -231,9 +231,9 @@ fn io_error(path: &Path) -> impl FnOnce(io::Error) -> RepairError {
 }
 
 /// A data directory.
-struct Place<'a>(&'a Path);
+struct DataDirectory<'a>(&'a Path);
 
-impl RepairParts for Place<'_> {
+impl RepairParts for DataDirectory<'_> {
     type Files = Directory;
 
     fn damaged(&self, part: RepairPart) -> Directory {
@@ -246,7 +246,7 @@ impl RepairParts for Place<'_> {
     }
 }
 
-impl Place<'_> {
+impl DataDirectory<'_> {
     fn path(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
@@ -289,10 +289,10 @@ impl Place<'_> {
         &self,
         config: &StoreConfig,
         parting: Option<Parting<'_>>,
-        goes_on: &mut dyn FnMut(u64) -> bool,
+        may_continue: &mut dyn FnMut(u64) -> bool,
     ) -> Result<(Ready, RepairReport), RepairError> {
         self.begin()?;
-        let Repaired { kept, report } = make_repair(self, self.kept(config), &config.log, parting, goes_on)?;
+        let Repaired { kept, report } = make_repair(self, self.kept(config), &config.log, parting, may_continue)?;
         let ready = Ready::new(kept);
         self.note(&ready)?;
         Ok((ready, report))

@@ -18,7 +18,7 @@ use crate::state::{Checkpoint, Provenance, StateError, StateOpener, StateStore, 
 use crate::store::LOG;
 
 /// The number of write sets between two calls of `may_continue`.
-const ASK_EVERY: u64 = 1_024;
+const PROGRESS_INTERVAL: u64 = 1_024;
 
 /// A part of a data directory that a repair reads and rebuilds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,7 +73,7 @@ pub fn make_repair<P: RepairParts>(
     held: Result<Checkpoint, StateError>,
     log: &LogConfig,
     parting: Option<Parting<'_>>,
-    goes_on: &mut dyn FnMut(u64) -> bool,
+    may_continue: &mut dyn FnMut(u64) -> bool,
 ) -> Result<Repaired, RepairError> {
     let mut report = RepairReport::default();
     let mut only_here = None;
@@ -93,22 +93,22 @@ pub fn make_repair<P: RepairParts>(
     };
     let nothing = AppliedSet::default();
     let applied = kept.as_ref().map_or(&nothing, |held| held.frontier.heads.applied());
-    let mut sorting = Sorting::new(applied, parting);
+    let mut triage = Triage::new(applied, parting);
     let rebuild = Rebuild { parts, log };
-    report.log = rebuild.salvage(&mut sorting, goes_on)?;
-    report.left_out = sorting.left_out;
-    if let (Some(state), Some(parting)) = (&only_here, &sorting.parting) {
-        let origins = sorting.only_in(state, parting);
+    report.log = rebuild.salvage(&mut triage, may_continue)?;
+    report.left_out = triage.left_out;
+    if let (Some(state), Some(parting)) = (&only_here, &triage.parting) {
+        let origins = triage.only_in(state, parting);
         if !origins.is_empty() {
             return Err(RepairError::OnlyInState { origins });
         }
     }
-    if let Some(parting) = &mut sorting.parting {
+    if let Some(parting) = &mut triage.parting {
         parting.left_out.sync().map_err(RepairError::LeftOut)?;
     }
-    report.waiting = sorting.writer.map_or(Ok(0), SalvageWriter::finish)?;
+    report.waiting = triage.writer.map_or(Ok(0), SalvageWriter::finish)?;
     if let Some(held) = &kept {
-        rebuild.log_behind(held.position, &held.frontier.heads)?;
+        rebuild.log_after(held.position, &held.frontier.heads)?;
     }
     Ok(Repaired { kept: kept.map(|held| held.position), report })
 }
@@ -177,23 +177,23 @@ impl<P: RepairParts> Rebuild<'_, P> {
     /// Extracts the intact frames of the log and of an earlier salvage. Damage to the salvage is not counted.
     fn salvage(
         &self,
-        sorting: &mut Sorting<'_, '_, P::Files>,
-        goes_on: &mut dyn FnMut(u64) -> bool,
+        triage: &mut Triage<'_, '_, P::Files>,
+        may_continue: &mut dyn FnMut(u64) -> bool,
     ) -> Result<LogSalvaged, RepairError> {
         let mut frames = 0;
         let mut take = |_: LogPosition, bytes: &[u8]| {
             frames += 1;
-            if frames % ASK_EVERY == 0 && !goes_on(frames) {
+            if frames % PROGRESS_INTERVAL == 0 && !may_continue(frames) {
                 return Err(RepairError::Stopped);
             }
-            sorting.take(bytes, self)
+            triage.take(bytes, self)
         };
         // The salvage of an earlier repair can depend on the log's write sets, but not the reverse.
         let mut salvaged = salvage(&self.parts.damaged(RepairPart::Log), &mut take)?;
         let earlier = salvage(&self.parts.damaged(RepairPart::Salvage), &mut take)?;
         if earlier.segments > 0 {
             // Even an empty salvage replaces the previous one.
-            sorting.writer(self)?;
+            triage.writer(self)?;
         }
         salvaged.frames += earlier.frames;
         salvaged.bytes += earlier.bytes;
@@ -201,14 +201,14 @@ impl<P: RepairParts> Rebuild<'_, P> {
     }
 
     /// Creates a log that continues after the state store.
-    fn log_behind(&self, previous: LogPosition, heads: &ChainHeads) -> Result<(), RepairError> {
-        Log::begin_behind(self.parts.make(RepairPart::Log)?, self.log.clone(), previous, heads)?;
+    fn log_after(&self, previous: LogPosition, heads: &ChainHeads) -> Result<(), RepairError> {
+        Log::begin_after(self.parts.make(RepairPart::Log)?, self.log.clone(), previous, heads)?;
         Ok(())
     }
 }
 
 /// Decides whether each write set is skipped, salvaged or discarded.
-struct Sorting<'a, 'p, F: Files> {
+struct Triage<'a, 'p, F: Files> {
     /// The write sets that the records contain.
     applied: &'a AppliedSet,
     parting: Option<Parting<'p>>,
@@ -221,7 +221,7 @@ struct Sorting<'a, 'p, F: Files> {
     left_out: u64,
 }
 
-impl<'a, 'p, F: Files> Sorting<'a, 'p, F> {
+impl<'a, 'p, F: Files> Triage<'a, 'p, F> {
     fn new(applied: &'a AppliedSet, parting: Option<Parting<'p>>) -> Self {
         let lost = parting.iter().map(|parting| (parting.origin, parting.common + 1)).collect();
         Self { applied, parting, lost, found: BTreeMap::new(), writer: None, left_out: 0 }

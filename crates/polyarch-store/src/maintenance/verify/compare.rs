@@ -269,13 +269,13 @@ impl<S: StateStore> Walk<S> {
         self.is_segment_empty = false;
         let write_set = match WriteSet::decode(bytes) {
             Ok(write_set) => write_set,
-            Err(error) => return self.pass_over(end, findings, error),
+            Err(error) => return self.skip_write_set(end, findings, error),
         };
         let heads = self.heads.get_or_insert_default();
         let applied = heads.applied().seq(write_set.dot.origin);
         if write_set.dot.seq != applied + 1 {
             let what = format!("{} comes after seq {applied} of its origin", write_set.dot);
-            return self.pass_over(end, findings, what);
+            return self.skip_write_set(end, findings, what);
         }
         heads.extend(write_set.dot, bytes);
         self.apply(end, &write_set, bytes, findings);
@@ -283,7 +283,7 @@ impl<S: StateStore> Walk<S> {
     }
 
     /// Handles a write set that cannot be applied. The scan continues, but records are no longer compared.
-    fn pass_over(&mut self, end: LogPosition, findings: &mut Findings, what: impl fmt::Display) {
+    fn skip_write_set(&mut self, end: LogPosition, findings: &mut Findings, what: impl fmt::Display) {
         findings.add(format!("log, before {end}"), what);
         self.cannot_compare();
     }
@@ -340,10 +340,11 @@ fn compare_replicas<S: StateStore>(
     }
     let (problems_before, mut digest) = (findings.count(), Digest::default());
     let published = upon_state.records.published();
-    let mut expected = whole.records.0.iter().filter(|(_, record)| !essence(record, applied).is_empty()).peekable();
+    let mut expected =
+        whole.records.0.iter().filter(|(_, record)| !without_obsolete_absorb(record, applied).is_empty()).peekable();
     for entry in paged(ScanRange::everything(), |rest| published.scan(rest, ScanBudget::PAGE)) {
         let (key, record) = match entry {
-            Ok((key, record)) => (key, essence(&record, applied)),
+            Ok((key, record)) => (key, without_obsolete_absorb(&record, applied)),
             Err(error) => return findings.add_state_error("state", &error),
         };
         if record.is_empty() {
@@ -357,7 +358,7 @@ fn compare_replicas<S: StateStore>(
         }
         match expected.next_if(|(expected, _)| **expected == key) {
             None => findings.add(format!("state, {key:?}"), "the record is not in the log"),
-            Some((_, other)) if !is_fingerprint_of(&essence(other, applied), &record) => {
+            Some((_, other)) if !is_fingerprint_of(&without_obsolete_absorb(other, applied), &record) => {
                 findings.add(format!("state, {key:?}"), "the record does not match the log");
             }
             Some(_) => {}
@@ -371,7 +372,7 @@ fn compare_replicas<S: StateStore>(
 }
 
 /// A record without the absorb entries that checkpoints may have removed.
-fn essence(record: &Record, applied: &AppliedSet) -> Record {
+fn without_obsolete_absorb(record: &Record, applied: &AppliedSet) -> Record {
     let mut record = record.clone();
     record.drop_void_absorb(applied);
     record

@@ -25,7 +25,7 @@ use crate::host::HostFault;
 use crate::lock::{DirectoryLock, LockError};
 use crate::maintenance::salvage::{SALVAGE, Salvage};
 use crate::marks::{self, CHECKPOINT, MarkError, read_log_begins, read_mark};
-use crate::snapshot::{INCOMING, SnapshotError, SnapshotProgress, look};
+use crate::snapshot::{INCOMING, SnapshotError, SnapshotProgress, inspect};
 use crate::state::{STATE, StateConfig, StateDirectory, StateError, StateOpener};
 use crate::store::{LOG, SNAPSHOT, StoreFiles};
 use compare::{Base, Walk};
@@ -237,7 +237,7 @@ impl Findings {
 
     /// Inspects an incoming snapshot. The node fetches any invalid part of it again.
     fn snapshot(&mut self, files: &impl Files) -> Result<(), VerifyError> {
-        match look(files) {
+        match inspect(files) {
             Ok(progress) => self.report.snapshot = progress,
             Err(SnapshotError::Io { source, .. }) => {
                 return Err(VerifyError::Unreadable { path: Path::new(SNAPSHOT).join(INCOMING), source });

@@ -166,7 +166,7 @@ pub struct JoinJob<F: Files, S: StateStore> {
     pub(crate) checkpoint: CheckpointConfig,
     /// Seeded bug: the donor's log is not applied, as if a scan had a single applied-set.
     #[cfg(feature = "seeded-bugs")]
-    pub(crate) leaves_out_log: bool,
+    pub(crate) skips_log: bool,
     pub(crate) running: Arc<()>,
 }
 
@@ -227,17 +227,17 @@ impl<F: Files, S: StateStore> JoinJob<F, S> {
     /// If a part cannot be read or written, the snapshot is inconsistent, `may_continue` returned false, or the job
     /// panicked. The caller always gets a result. The snapshot's file still exists
     /// ([`Store::pending_snapshot`](crate::Store::pending_snapshot)).
-    pub fn run(self, mut goes_on: impl FnMut(&JoinProgress) -> bool) -> Result<Joined<F, S>, JoinError> {
+    pub fn run(self, mut may_continue: impl FnMut(&JoinProgress) -> bool) -> Result<Joined<F, S>, JoinError> {
         // A panic leaves only a partial state store that no reader has seen.
-        catch_unwind(AssertUnwindSafe(|| self.join(&mut goes_on)))
+        catch_unwind(AssertUnwindSafe(|| self.join(&mut may_continue)))
             .unwrap_or_else(|panic| Err(JoinError::Abandoned(panic_message(&*panic))))
     }
 
-    fn join(self, goes_on: &mut dyn FnMut(&JoinProgress) -> bool) -> Result<Joined<F, S>, JoinError> {
-        let leaves_out_log = self.leaves_out_log();
+    fn join(self, may_continue: &mut dyn FnMut(&JoinProgress) -> bool) -> Result<Joined<F, S>, JoinError> {
+        let skips_log = self.skips_log();
         let Self { snapshot, records, log, pin, succession, config, checkpoint, running, .. } = self;
         let next = NextState::begin(succession)?;
-        let mut told = Told { goes_on, progress: JoinProgress::new() };
+        let mut reporter = ProgressReporter { may_continue, progress: JoinProgress::new() };
         let start = &snapshot.begun().start;
         let mut reader = snapshot.reader()?;
         // Seeded bug: the records are interpreted under the donor's final applied-set.
@@ -248,7 +248,7 @@ impl<F: Files, S: StateStore> JoinJob<F, S> {
         let (digest, absorbing) = thread::scope(|scope| {
             let mut writer = Writer::new(scope, &*state, &config);
             let own = records.iter(ScanRange::with_ledger(), ScanBudget::new(PAGE_RECORDS_MAX, config.page_bytes));
-            ours.merge(own, &mut reader, &mut writer, &mut told)?;
+            ours.merge(own, &mut reader, &mut writer, &mut reporter)?;
             Ok::<_, JoinError>(writer.finish()?)
         })?;
         let frontier = pin.start().join(start, digest).map_err(|forked| JoinError::Fork(forked.0))?;
@@ -257,17 +257,17 @@ impl<F: Files, S: StateStore> JoinJob<F, S> {
         let provenance = Provenance::Joining;
         let held = Checkpoint { position, frontier: frontier.clone(), absorbing, provenance, ..Checkpoint::default() };
         let mut replay = Replay::new(state, checkpoint, held);
-        told.phase(JoinPhase::SnapshotLog)?;
-        if !leaves_out_log {
+        reporter.phase(JoinPhase::SnapshotLog)?;
+        if !skips_log {
             while let Some(write_sets) = reader.next_write_sets()? {
-                told.apply(&mut replay, &write_sets)?;
+                reporter.apply(&mut replay, &write_sets)?;
             }
             check_end(&replay.frontier, snapshot.heads())?;
         }
-        told.phase(JoinPhase::OwnLog)?;
+        reporter.phase(JoinPhase::OwnLog)?;
         let mut joined = Joined { replay, position, log, snapshot, pin, next, _running: running };
         for _ in 0..ROUNDS_MAX {
-            if joined.follow(Some(&mut told))? <= REST_WRITE_SETS {
+            if joined.follow(Some(&mut reporter))? <= REST_WRITE_SETS {
                 break;
             }
         }
@@ -277,12 +277,12 @@ impl<F: Files, S: StateStore> JoinJob<F, S> {
     }
 
     #[cfg(feature = "seeded-bugs")]
-    fn leaves_out_log(&self) -> bool {
-        self.leaves_out_log
+    fn skips_log(&self) -> bool {
+        self.skips_log
     }
 
     #[cfg(not(feature = "seeded-bugs"))]
-    fn leaves_out_log(&self) -> bool {
+    fn skips_log(&self) -> bool {
         false
     }
 }
@@ -303,7 +303,7 @@ fn check_end(frontier: &Frontier, end: Option<&ChainHeads>) -> Result<(), JoinEr
 
 impl<F: Files, S: StateStore> Joined<F, S> {
     /// Applies the local write sets that have become durable, and returns their number.
-    fn follow(&mut self, mut told: Option<&mut Told<'_>>) -> Result<u64, JoinError> {
+    fn follow(&mut self, mut reporter: Option<&mut ProgressReporter<'_>>) -> Result<u64, JoinError> {
         let end = self.log.durable_end();
         let mut count = 0;
         while self.position < end {
@@ -311,8 +311,8 @@ impl<F: Files, S: StateStore> Joined<F, S> {
             if batch.write_sets.is_empty() {
                 break;
             }
-            match &mut told {
-                Some(told) => told.apply(&mut self.replay, &batch.write_sets)?,
+            match &mut reporter {
+                Some(reporter) => reporter.apply(&mut self.replay, &batch.write_sets)?,
                 None => self.replay.apply_all(&batch.write_sets)?,
             }
             count += batch.write_sets.len() as u64;
@@ -394,19 +394,19 @@ impl JoinProgress {
 }
 
 /// Reports the progress of the merge to the caller.
-struct Told<'a> {
-    goes_on: &'a mut dyn FnMut(&JoinProgress) -> bool,
+struct ProgressReporter<'a> {
+    may_continue: &'a mut dyn FnMut(&JoinProgress) -> bool,
     progress: JoinProgress,
 }
 
-impl Told<'_> {
+impl ProgressReporter<'_> {
     fn phase(&mut self, phase: JoinPhase) -> Result<(), JoinError> {
         self.progress.phase = phase;
-        self.ask()
+        self.report()
     }
 
-    fn ask(&mut self) -> Result<(), JoinError> {
-        match (self.goes_on)(&self.progress) {
+    fn report(&mut self) -> Result<(), JoinError> {
+        match (self.may_continue)(&self.progress) {
             true => Ok(()),
             false => Err(JoinError::Stopped),
         }
@@ -415,7 +415,7 @@ impl Told<'_> {
     fn apply<S: StateStore>(&mut self, replay: &mut Replay<S>, write_sets: &[Bytes]) -> Result<(), JoinError> {
         replay.apply_all(write_sets)?;
         self.progress.write_sets += write_sets.len() as u64;
-        self.ask()
+        self.report()
     }
 }
 
@@ -434,7 +434,7 @@ impl Sides<'_> {
         mut ours: impl Iterator<Item = Result<Entry, StateError>>,
         theirs: &mut SnapshotRecordReader<L>,
         writer: &mut Writer<'_, '_, S>,
-        told: &mut Told<'_>,
+        reporter: &mut ProgressReporter<'_>,
     ) -> Result<(), JoinError> {
         let nothing = Record::default();
         let (mut our, mut their) = (ours.next().transpose()?, theirs.next_record()?);
@@ -467,9 +467,9 @@ impl Sides<'_> {
                 }
             };
             if !joined.is_empty() {
-                told.progress.records += 1;
+                reporter.progress.records += 1;
                 if writer.push(key, joined)? {
-                    told.ask()?;
+                    reporter.report()?;
                 }
             }
         }

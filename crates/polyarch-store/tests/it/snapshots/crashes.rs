@@ -11,7 +11,7 @@ use crate::support::{Model, Node, Sees, Write};
 type MemoryNode = Node<SimulatedDisk, MemoryState>;
 
 /// A receiver that has fetched a complete snapshot, and its expected contents after the merge.
-struct Scene {
+struct Scenario {
     disk: SimulatedDisk,
     state: MemoryState,
     node: MemoryNode,
@@ -22,7 +22,7 @@ fn open(disk: &SimulatedDisk, state: &MemoryState) -> Result<MemoryNode, OpenErr
     Node::open(disk.clone(), MemoryOpener::new(state.clone()), &StoreConfig::default())
 }
 
-impl Scene {
+impl Scenario {
     fn new(seed: u64) -> Self {
         let (disk, state) = (SimulatedDisk::new(seed, 512), MemoryState::new());
         let mut donor = open(&SimulatedDisk::new(seed + 1_000, 512), &MemoryState::new()).unwrap();
@@ -81,7 +81,7 @@ impl Scene {
     }
 
     /// Checks that, whatever the crash left, the merge can be completed and the store continues.
-    fn ends_well(mut self) -> bool {
+    fn assert_completes(mut self) -> bool {
         let was_adopted = self.node.frontier.heads == self.both.frontier.heads;
         if !was_adopted {
             let joined = self.joined().expect("nothing fails any more");
@@ -112,7 +112,7 @@ fn put(number: u32, origin: u32) -> Write {
 fn a_power_failure_during_an_installation_leaves_the_old_state_or_the_new_one() {
     let (mut cut_off, mut whole) = (0, 0);
     for changes in 0..24 {
-        let mut scene = Scene::new(changes);
+        let mut scene = Scenario::new(changes);
         let joined = scene.joined().unwrap();
         scene.write(7);
         scene.node.store.sync().unwrap();
@@ -121,7 +121,7 @@ fn a_power_failure_during_an_installation_leaves_the_old_state_or_the_new_one() 
         scene.power_cut();
         scene.reopen(changes % 7);
         // The open completes the steps that were interrupted after the removal of the marker.
-        assert!(scene.ends_well() || !adopted);
+        assert!(scene.assert_completes() || !adopted);
         match adopted {
             true => whole += 1,
             false => cut_off += 1,
@@ -134,7 +134,7 @@ fn a_power_failure_during_an_installation_leaves_the_old_state_or_the_new_one() 
 fn a_state_that_fails_during_a_merge_or_its_installation_leaves_the_old_one() {
     let (mut failed_joins, mut failed_adoptions) = (0, 0);
     for writes in 0..12 {
-        let mut scene = Scene::new(writes);
+        let mut scene = Scenario::new(writes);
         scene.state.fail_after(writes as usize);
         match scene.joined() {
             None => failed_joins += 1,
@@ -142,21 +142,21 @@ fn a_state_that_fails_during_a_merge_or_its_installation_leaves_the_old_one() {
         }
         scene.power_cut();
         scene.reopen(writes);
-        scene.ends_well();
+        scene.assert_completes();
     }
     assert!(failed_joins > 2 && failed_adoptions > 2, "{failed_joins} {failed_adoptions}");
 }
 
 #[test]
 fn a_stopped_merge_can_be_restarted() {
-    let mut scene = Scene::new(1);
+    let mut scene = Scenario::new(1);
     let pending = scene.node.store.pending_snapshot(&scene.node.frontier).unwrap().unwrap();
     let job = scene.node.store.begin_join(pending, &scene.node.frontier).ok().unwrap();
     let pending = scene.node.store.pending_snapshot(&scene.node.frontier).unwrap().unwrap();
     assert!(scene.node.store.begin_join(pending, &scene.node.frontier).is_err(), "one at a time");
     assert!(job.run(|_| false).is_err());
     assert!(!scene.state.has_next());
-    assert!(!scene.ends_well());
+    assert!(!scene.assert_completes());
 }
 
 #[test]
@@ -166,12 +166,12 @@ fn a_log_with_a_snapshot_gap_rebuilds_nothing_and_the_error_has_a_remedy() {
         assert!(matches!(error, OpenError::StateLostBehindSnapshot { .. }), "{error}");
         assert!(error.to_string().contains("polyarch repair"));
     };
-    let mut scene = Scene::new(1);
+    let mut scene = Scenario::new(1);
     let joined = scene.joined().unwrap();
     assert!(scene.adopt(joined));
     scene.write(9);
     scene.node.checkpoint();
-    let Scene { disk, state, node, .. } = scene;
+    let Scenario { disk, state, node, .. } = scene;
     drop(node);
     // A new state store, a damaged one, and one that rolled back into the merge.
     disk.restart();
@@ -181,10 +181,10 @@ fn a_log_with_a_snapshot_gap_rebuilds_nothing_and_the_error_has_a_remedy() {
     state.damage();
     refused(&state, &disk);
 
-    let mut scene = Scene::new(2);
+    let mut scene = Scenario::new(2);
     let joined = scene.joined().unwrap();
     assert!(scene.adopt(joined));
-    let Scene { disk, state, node, .. } = scene;
+    let Scenario { disk, state, node, .. } = scene;
     drop(node);
     disk.restart();
     // Like any state store, it may roll back by one flush.

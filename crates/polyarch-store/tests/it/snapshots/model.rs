@@ -48,10 +48,10 @@ struct Fetch {
 struct Walk {
     pin: Pin,
     begin: SnapshotBegin,
-    place: Place,
+    place: NodeFiles,
 }
 
-enum Place {
+enum NodeFiles {
     Beginning(KeysHeld),
     Behind(Option<RecordKey>),
     Pieces(RecordKey, Vec<polyarch_crdt::Record>),
@@ -149,7 +149,7 @@ impl World {
                 self.fetch_step(at)?;
             }
         }
-        self.judge()
+        self.check_oracle()
     }
 
     fn put(&mut self, at: usize) {
@@ -243,8 +243,8 @@ impl World {
             && receiver.id() == fetch.walk.begin.id
         {
             let place = match receiver.is_whole() {
-                true => Place::Done,
-                false => Place::Beginning(receiver.resume().keys),
+                true => NodeFiles::Done,
+                false => NodeFiles::Beginning(receiver.resume().keys),
             };
             let walk = Walk { place, ..fetch.walk };
             self.members[at].fetch = Some(Fetch { donor: fetch.donor, walk, receiver });
@@ -265,7 +265,7 @@ impl World {
         let first = SnapshotPart::Begin(begin.clone()).encode();
         let files = self.members[at].node.store.snapshot_files().clone();
         let receiver = SnapshotReceiver::begin(files, &first).unwrap();
-        let walk = Walk { pin, begin, place: Place::Behind(None) };
+        let walk = Walk { pin, begin, place: NodeFiles::Behind(None) };
         self.members[at].fetch = Some(Fetch { donor, walk, receiver });
     }
 
@@ -295,7 +295,7 @@ impl World {
         let mut failed = None;
         let joined = job.run(|_| {
             let stepped = if self.chance(50) { self.small_step() } else { Ok(()) };
-            failed = stepped.and_then(|()| self.judge()).err();
+            failed = stepped.and_then(|()| self.check_oracle()).err();
             failed.is_none()
         });
         if let Some(failed) = failed {
@@ -329,7 +329,7 @@ impl World {
     }
 
     /// Checks that every store matches the oracle, and that its digest matches its values.
-    fn judge(&mut self) -> Result<(), Failed> {
+    fn check_oracle(&mut self) -> Result<(), Failed> {
         for (number, member) in self.members.iter_mut().enumerate() {
             member.node.store.sync().unwrap();
             let expected = oracle(&self.written, member.node.frontier.heads.applied());
@@ -360,7 +360,7 @@ impl World {
             if self.members.iter().all(is_equal) {
                 let digest = &self.members[0].node.frontier.digest;
                 assert!(self.members.iter().all(|member| member.node.frontier.digest == *digest));
-                return self.judge();
+                return self.check_oracle();
             }
             let at = self.any();
             let donor = self.other(at);
@@ -379,16 +379,16 @@ impl Walk {
         donor: &Node<SimulatedDisk, MemoryState>,
         in_pieces: bool,
     ) -> Result<Option<SnapshotPart>, Failed> {
-        let (part, place) = match std::mem::replace(&mut self.place, Place::Done) {
-            Place::Beginning(KeysHeld::Through(after)) => {
+        let (part, place) = match std::mem::replace(&mut self.place, NodeFiles::Done) {
+            NodeFiles::Beginning(KeysHeld::Through(after)) => {
                 let after = after.and_then(RecordKey::from_bytes);
-                (SnapshotPart::Resumed(self.begin.id), Place::Behind(after))
+                (SnapshotPart::Resumed(self.begin.id), NodeFiles::Behind(after))
             }
-            Place::Beginning(KeysHeld::All) => {
+            NodeFiles::Beginning(KeysHeld::All) => {
                 let end = donor.store.durable_end();
-                (SnapshotPart::Resumed(self.begin.id), Place::Log(self.pin.position(), end, self.heads()))
+                (SnapshotPart::Resumed(self.begin.id), NodeFiles::Log(self.pin.position(), end, self.heads()))
             }
-            Place::Behind(after) => {
+            NodeFiles::Behind(after) => {
                 let all = ScanRange::everything();
                 let rest = after.map_or(all.clone(), |after| all.after(after));
                 match donor.store.reader().scan(&rest, ScanBudget::records(1)).unwrap().records.pop() {
@@ -401,28 +401,28 @@ impl Walk {
                     Some((key, record)) => {
                         let record = polyarch_crdt::Record::clone(&record);
                         let records = vec![SnapshotRecord { key: key.clone(), record }];
-                        (SnapshotPart::Records { records, cut: false }, Place::Behind(Some(key)))
+                        (SnapshotPart::Records { records, cut: false }, NodeFiles::Behind(Some(key)))
                     }
                     None => {
                         let end = donor.store.durable_end();
-                        self.place = Place::Log(self.pin.position(), end, self.heads());
+                        self.place = NodeFiles::Log(self.pin.position(), end, self.heads());
                         return self.next(donor, in_pieces);
                     }
                 }
             }
-            Place::Pieces(key, mut pieces) => {
+            NodeFiles::Pieces(key, mut pieces) => {
                 let piece = pieces.pop().unwrap();
                 self.piece(key, piece, pieces)
             }
-            Place::Log(next, end, heads) if next >= end => (SnapshotPart::End(heads), Place::Done),
-            Place::Log(next, end, mut heads) => {
+            NodeFiles::Log(next, end, heads) if next >= end => (SnapshotPart::End(heads), NodeFiles::Done),
+            NodeFiles::Log(next, end, mut heads) => {
                 let read = donor.store.log_reader().read(next, 1).map_err(|error| error.to_string())?;
                 for bytes in &read.write_sets {
                     heads.extend(WriteSet::peek_dot(bytes).unwrap(), bytes);
                 }
-                (SnapshotPart::Log(read.write_sets), Place::Log(read.next, end, heads))
+                (SnapshotPart::Log(read.write_sets), NodeFiles::Log(read.next, end, heads))
             }
-            Place::Done => return Ok(None),
+            NodeFiles::Done => return Ok(None),
         };
         self.place = place;
         Ok(Some(part))
@@ -437,11 +437,11 @@ impl Walk {
         key: RecordKey,
         record: polyarch_crdt::Record,
         rest: Vec<polyarch_crdt::Record>,
-    ) -> (SnapshotPart, Place) {
+    ) -> (SnapshotPart, NodeFiles) {
         let records = vec![SnapshotRecord { key: key.clone(), record }];
         match rest.is_empty() {
-            true => (SnapshotPart::Records { records, cut: false }, Place::Behind(Some(key))),
-            false => (SnapshotPart::Records { records, cut: true }, Place::Pieces(key, rest)),
+            true => (SnapshotPart::Records { records, cut: false }, NodeFiles::Behind(Some(key))),
+            false => (SnapshotPart::Records { records, cut: true }, NodeFiles::Pieces(key, rest)),
         }
     }
 }
@@ -475,7 +475,7 @@ fn run(seed: u64, config: &StoreConfig) -> Result<(u32, u32), Failed> {
         world.checkpoint(at);
         world.crash(at)?;
     }
-    world.judge()?;
+    world.check_oracle()?;
     Ok((world.joins, world.joined_anew))
 }
 
@@ -495,7 +495,7 @@ fn every_store_contains_the_writes_that_no_applied_write_superseded() {
     assert!(joins > 100 && anew > 5, "{joins} joins, {anew} begun again");
 }
 
-fn is_seen(bug: impl Fn(&mut StoreConfig)) -> bool {
+fn is_detected(bug: impl Fn(&mut StoreConfig)) -> bool {
     let mut config = config();
     bug(&mut config);
     (0..seeds()).any(|seed| run(seed, &config).is_err())
@@ -503,10 +503,10 @@ fn is_seen(bug: impl Fn(&mut StoreConfig)) -> bool {
 
 #[test]
 fn removing_the_log_under_a_pin_is_detected() {
-    assert!(is_seen(|config| config.bugs.log_not_pinned = true));
+    assert!(is_detected(|config| config.bugs.log_not_pinned = true));
 }
 
 #[test]
 fn without_its_log_a_snapshot_exposes_writes_that_were_not_applied() {
-    assert!(is_seen(|config| config.bugs.join_without_log = true));
+    assert!(is_detected(|config| config.bugs.join_without_log = true));
 }

@@ -56,7 +56,7 @@ impl Review {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
             let session = connection.client.session();
-            let mut desk = Desk {
+            let mut reviewer = Reviewer {
                 session: &session,
                 output: Output::stdout(),
                 stop_signals: StopSignals::listen()?.and_hang_up()?,
@@ -64,14 +64,14 @@ impl Review {
                 skipped: BTreeSet::new(),
                 claimed: 0,
             };
-            let ended = desk.review_all(self.keyspace.as_deref()).await;
-            desk.conclude(ended)
+            let ended = reviewer.review_all(self.keyspace.as_deref()).await;
+            reviewer.conclude(ended)
         })
     }
 }
 
 /// The state of an interactive review.
-struct Desk<'a> {
+struct Reviewer<'a> {
     session: &'a Session,
     output: Output,
     stop_signals: StopSignals,
@@ -110,7 +110,7 @@ impl Answer {
     }
 }
 
-impl Desk<'_> {
+impl Reviewer<'_> {
     async fn review_all(&mut self, keyspace: Option<&str>) -> Result<Course, Failure> {
         let mut query = ConflictQuery {
             keyspace: keyspace.map(str::to_owned),

@@ -73,11 +73,11 @@ fn side_by_side(rows: &[Row], values: usize, columns: usize) -> Option<Vec<Strin
     }
     let width = room.min(widest(rows.iter().flat_map(|row| &row.cells)));
     let numbers = Row { name: String::new(), cells: (1..=values).map(|number| number.to_string()).collect() };
-    Some(iter::once(&numbers).chain(rows).flat_map(|row| beside(row, names, width)).collect())
+    Some(iter::once(&numbers).chain(rows).flat_map(|row| row_lines(row, names, width)).collect())
 }
 
 /// The lines of one row, in which each cell has the same width.
-fn beside(row: &Row, names: usize, width: usize) -> Vec<String> {
+fn row_lines(row: &Row, names: usize, width: usize) -> Vec<String> {
     let cells: Vec<Vec<String>> = row.cells.iter().map(|cell| wrapped(cell, width)).collect();
     let height = cells.iter().map(Vec::len).max().unwrap_or(0);
     let line = |at: usize| {

@@ -10,7 +10,7 @@ use serde::Serialize;
 use tempfile::{NamedTempFile, TempPath};
 
 use crate::failure::Failure;
-use crate::terminal::{Output, Place, broken, write_json};
+use crate::terminal::{Output, PathOrStdio, broken, write_json};
 
 /// The longest chain of symbolic links, as on Linux.
 const LINKS_MAX: usize = 40;
@@ -26,10 +26,10 @@ pub(super) struct Destination {
 }
 
 impl Destination {
-    pub(super) fn open(place: Place) -> Result<Self, Failure> {
+    pub(super) fn open(place: PathOrStdio) -> Result<Self, Failure> {
         let stdout = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(|error| broken(&error))?);
         match place {
-            Place::File(path) if !is_same_file(&path, &stdout) => {
+            PathOrStdio::File(path) if !is_same_file(&path, &stdout) => {
                 Self::open_path(&path).map_err(|error| Failure::file(&path, &error))
             }
             _ => Ok(Self {

@@ -24,7 +24,7 @@ use crate::json::RecordObject;
 use crate::json::redis::{RedisLine, RedisPage};
 use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::counted;
-use crate::terminal::{Place, note};
+use crate::terminal::{PathOrStdio, note};
 
 /// After a signal, how long to wait for a write to a pipe that nobody may be reading.
 const STALLED_WAIT: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ pub(crate) struct Export {
 
 impl Export {
     pub(crate) fn run(self, connection: ConnectionArguments, node: NodeBuilder) -> Result<(), Failure> {
-        let place = Place::from(self.file.as_os_str());
+        let place = PathOrStdio::from(self.file.as_os_str());
         if let Some(extension) = misleading_extension(&place) {
             note(&format!("the export is uncompressed JSON Lines, although the file's name ends with .{extension}"));
         }
@@ -205,8 +205,8 @@ fn from_backup(node: NodeBuilder, backup: PathBuf, keyspace: String, mut exporte
 }
 
 /// The extension of an output file, if it suggests another format than plain JSON Lines.
-fn misleading_extension(place: &Place) -> Option<String> {
-    let Place::File(path) = place else { return None };
+fn misleading_extension(place: &PathOrStdio) -> Option<String> {
+    let PathOrStdio::File(path) = place else { return None };
     let extension = path.extension()?.to_str()?.to_lowercase();
     ["csv", "tsv", "xlsx", "xml", "yaml", "yml", "sql", "gz", "zip"].contains(&extension.as_str()).then_some(extension)
 }
@@ -219,8 +219,8 @@ fn private_directory() -> Result<tempfile::TempDir, Failure> {
 }
 
 /// Rejects an output file in the backup's directory, where it could replace a part of the backup.
-fn check_outside(place: &Place, backup: &Path) -> Result<(), Failure> {
-    let (Place::File(path), Ok(backup)) = (place, backup.canonicalize()) else { return Ok(()) };
+fn check_outside(place: &PathOrStdio, backup: &Path) -> Result<(), Failure> {
+    let (PathOrStdio::File(path), Ok(backup)) = (place, backup.canonicalize()) else { return Ok(()) };
     let resolved = path.canonicalize().or_else(|_| Path::new(".").join(path).with_file_name("").canonicalize());
     match resolved.is_ok_and(|resolved| resolved.starts_with(&backup)) {
         true => {
@@ -254,7 +254,7 @@ struct Exporter {
 }
 
 impl Exporter {
-    fn open(place: Place) -> Result<Self, Failure> {
+    fn open(place: PathOrStdio) -> Result<Self, Failure> {
         let destination = Destination::open(place)?;
         // Standard output and the progress display could share a terminal.
         let progress = if destination.is_stdout() { ProgressBar::hidden() } else { ProgressBar::new_spinner() };

@@ -20,7 +20,7 @@ use crate::commands::data::text::view_of;
 use crate::connection::ConnectionArguments;
 use crate::failure::{Failure, Status};
 use crate::signals::StopSignals;
-use crate::terminal::{Output, Place, note};
+use crate::terminal::{Output, PathOrStdio, note};
 
 const FILE_ARGUMENTS: [&str; 10] = [
     "keyspace",
@@ -149,13 +149,13 @@ impl Import {
                 connection,
             ),
             (None, Some(keyspace), Some(file)) => {
-                self.import_file(keyspace, &Place::from(file.as_os_str()), connection)
+                self.import_file(keyspace, &PathOrStdio::from(file.as_os_str()), connection)
             }
             _ => unreachable!("clap requires a URL, or a keyspace and a file"),
         }
     }
 
-    fn import_file(&self, keyspace: &str, place: &Place, connection: ConnectionArguments) -> Result<(), Failure> {
+    fn import_file(&self, keyspace: &str, place: &PathOrStdio, connection: ConnectionArguments) -> Result<(), Failure> {
         let (input, file_bytes) = place.open()?;
         connection.run(async |connection| {
             let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
