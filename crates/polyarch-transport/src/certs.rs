@@ -3,7 +3,7 @@
 //! The layout of a directory is fixed, so that every command and every document can name the files:
 //!
 //! ```text
-//! ca.pem  ca.key                      the authority; ca.key is needed to issue and nowhere else
+//! ca.pem  ca.key                      the CA; ca.key is needed only to issue certificates
 //! node-<SERVER_ID>.pem  .key          one node
 //! client-<NAME>.pem  .key             one client
 //! ```

@@ -1,12 +1,12 @@
 //! The run format: a few KiB of the conflicts that were resolved in one record within one time window.
 //!
 //! ```text
-//! key     as that of an entry, up to the newest stamp in the run | the oldest stamp (8) | XXH3 of the run (8)
+//! key     an entry's key, up to the run's newest timestamp | the oldest timestamp (8) | XXH3 of the run (8)
 //! run     base: milliseconds | part, part, ..                         all in postcard
-//! part    write | field | how many values | value, value, ..
+//! part    write | field | number of values | value, value, ..
 //! write   origin | seq | milliseconds after the base | counter
-//! origin  0 | server id | epoch          or how many bytes before such a one is
-//! value   0 | write | bytes              or how many bytes before such a one is
+//! origin  0 | server id | epoch          or the distance in bytes back to an earlier one
+//! value   0 | write | bytes              or the distance in bytes back to an earlier one
 //! ```
 //!
 //! If five clients write a key concurrently, each resolves the same five values. A run stores them once, and is pruned

@@ -2,10 +2,11 @@
 //! store.
 //!
 //! ```text
-//! key of a block   00 00 | SSTable | as the key of its last run, up to the newest stamp | its number (8) | its newest stamp (8)
-//! SSTable          its newest stamp (8) | XXH3 of the XXH3s of its runs (8)
+//! key of a block   00 00 | SSTable | its last run's key, up to the newest timestamp | its number (8)
+//!                  | its newest timestamp (8)
+//! SSTable          its newest timestamp (8) | XXH3 of the XXH3s of its runs (8)
 //! block            run, run, ..                                       all in postcard
-//! run              the record's key | newest stamp | oldest stamp | bytes
+//! run              the record's key | newest timestamp | oldest timestamp | bytes
 //! ```
 //!
 //! Individually stored runs of many records interleave with all existing runs, so the state store would rewrite the

@@ -16,11 +16,11 @@
 //! |     12 |    4 | H, the length of the chain heads                                |
 //! |     16 |    8 | number of this segment, as in its name                          |
 //! |     24 |    4 | offset where the previous segment ends; 0 in segment 1          |
-//! |     28 |    4 | link: that of the first frame there would be in the previous    |
-//! |        |      | segment behind its end; 0 in segment 1                          |
+//! |     28 |    4 | link that a further frame at the end of the previous segment    |
+//! |        |      | would have; 0 in segment 1                                      |
 //! |     32 |    4 | salt of the log, the same in all of its segments                |
 //! |     36 |    4 | CRC of bytes 0..36 and then of the chain heads                  |
-//! |     40 |    H | chain heads of all that lies before this segment, in postcard   |
+//! |     40 |    H | chain heads of all write sets before this segment, in postcard  |
 //! |   40+H |  0-7 | zeros, up to a multiple of 8                                    |
 //! +--------+------+-----------------------------------------------------------------+
 //!

@@ -10,7 +10,7 @@ use super::LogBoundary;
 use super::format::{ALIGNMENT, FRAME_HEADER_BYTES, FrameHeader, Invalid, frame_bytes, segment_name, write_set_bytes};
 use crate::files::{Files, LogFile};
 
-/// Bytes read from a file at once, unless a single frame is longer.
+/// Bytes read from a file at a time, unless a single frame is longer.
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// The most damaged positions that are logged. Further messages would add nothing.

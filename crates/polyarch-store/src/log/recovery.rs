@@ -11,7 +11,7 @@ use super::walk::{LogEnd, Segment, SegmentHeaders, Step, Walk, Window, read_head
 use super::{CurrentSegment, Log, LogConfig};
 use crate::files::{Files, LogFile};
 
-/// Bytes written at once while a log is opened.
+/// Bytes written at a time while a log is opened.
 const WRITE_BYTES: usize = 256 << 10;
 
 /// What was found and done when a log was opened.

@@ -15,7 +15,7 @@ use super::format::{
 };
 use crate::files::{Files, LogFile};
 
-/// Bytes read at once.
+/// Bytes read at a time.
 const WINDOW_BYTES: usize = 256 << 10;
 
 /// A file seen through a buffer that moves forward.

@@ -33,7 +33,7 @@ const FIRST_FORMAT: u32 = 1;
 const FORMAT: u32 = Level::NEWEST.data_format();
 /// The size limit of a manifest. Its longest part is a frontier of very many origins.
 const MANIFEST_BYTES_MAX: usize = 64 << 20;
-/// Bytes that are hashed at once.
+/// Bytes that are hashed at a time.
 const HASH_BYTES: usize = 1 << 20;
 
 /// `manifest.toml` of a backup.

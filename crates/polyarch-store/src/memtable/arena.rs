@@ -7,7 +7,7 @@
 //! copy it while they hold a lock.
 //!
 //! ```text
-//! cell   key's length (4) | room (2) | record's length (2) | key | record, and what is left of its room
+//! cell   key's length (4) | capacity (2) | record's length (2) | key | record, and its unused capacity
 //! ```
 
 use std::borrow::Cow;

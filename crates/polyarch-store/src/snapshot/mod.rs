@@ -10,7 +10,7 @@
 //! |     12 |    4 | CRC of bytes 0..12                                              |
 //! +--------+------+-----------------------------------------------------------------+
 //!
-//! frame, one behind the other
+//! frame, repeated
 //! +--------+------+-----------------------------------------------------------------+
 //! |      0 |    4 | L, the length of the part                                       |
 //! |      4 |    4 | CRC of bytes 0..4 and then of the part, begun with the CRC of   |

@@ -9,7 +9,7 @@ use super::sequence::Sequence;
 use super::{FRAME_HEADER_BYTES, HEADER_BYTES, MAGIC, SnapshotError, header};
 use crate::files::LogFile;
 
-/// Bytes read from the file at once, unless a frame is longer.
+/// Bytes read from the file at a time, unless a frame is longer.
 const READ_BYTES: usize = 1 << 20;
 
 /// The valid contents of a file.

@@ -1,8 +1,8 @@
 //! Bundles: records that are stored together under a common key prefix, as one value of a backend.
 //!
 //! ```text
-//! plain        1 | in postcard, a map from the rest of each key to the record as it would lie alone
-//! compressed   2 | length (4) | all of the plain one, as an LZ4 block
+//! plain        1 | in postcard, a map from each key's suffix to the record, encoded as outside a bundle
+//! compressed   2 | length (4) | the entire plain form, as an LZ4 block
 //! ```
 //!
 //! The backends compress too, but cache values uncompressed.

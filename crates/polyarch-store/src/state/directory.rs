@@ -37,9 +37,9 @@ type Open<S> = dyn Fn(&Path) -> Result<S, StateError> + Send + Sync;
 ///
 /// ```text
 /// data/state/0001/            the backend's files
-/// data/state/0002/            a state that a snapshot is joined into, as long as this file is there:
-/// data/state/0002.joining     removed, durably, it makes 0002 the current one
-/// data/state.damaged-1/0001/  a state that was set aside; the next is data/state/0002/
+/// data/state/0002/            the target of a snapshot merge, as long as this file exists:
+/// data/state/0002.joining     its durable removal makes 0002 the current state store
+/// data/state.damaged-1/0001/  a state store that was set aside; the next is data/state/0002/
 /// ```
 ///
 /// The current state store is the one with the greatest number and no such marker file. An open removes those with a

@@ -5,7 +5,7 @@
 //! change and are hardly ever read, so storing them in sled nearly doubles the ledger's cost.
 //!
 //! ```text
-//! file      named by a random number: the values of one batch, one behind the other
+//! file      named by a random number: the concatenated values of one batch
 //! pointer   3 | in postcard: the file's number, offset, length, XXH3 of the value
 //! ```
 //!

@@ -49,7 +49,7 @@ use crate::files::Directory;
 
 /// Entries in a leaf: small enough that a changed record does not rewrite much.
 const LEAF_FANOUT: usize = 128;
-/// Records given to sled at once; their leaves are locked against readers meanwhile.
+/// Records given to sled at a time; their leaves are locked against readers meanwhile.
 const PART_RECORDS: usize = 256;
 /// The disk space that a flush can need in addition to the records, because sled occasionally rewrites all of its
 /// metadata.

@@ -45,7 +45,7 @@ const PAGE_RECORDS_MAX: usize = 1_024;
 /// Records, and bytes of write sets, that are changed between two publications.
 const REPLAY_RECORDS: usize = 1_024;
 const REPLAY_BYTES: usize = 8 << 20;
-/// Bytes of the local log that are read at once.
+/// Bytes of the local log that are read at a time.
 const LOG_BYTES: usize = 1 << 20;
 /// The local log is applied in rounds until a round has at most this many write sets. The rest is applied during the
 /// installation, which blocks writes.
