@@ -109,12 +109,12 @@ pub(crate) fn broken(error: &io::Error) -> Failure {
 
 /// `-` for standard input or output, or a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum PathOrStdio {
     Standard,
     File(PathBuf),
 }
 
-impl From<&OsStr> for Place {
+impl From<&OsStr> for PathOrStdio {
     fn from(text: &OsStr) -> Self {
         match text == "-" {
             true => Self::Standard,
@@ -123,8 +123,8 @@ impl From<&OsStr> for Place {
     }
 }
 
-impl Place {
-    /// Opens it to be read, with its size where it has one.
+impl PathOrStdio {
+    /// Opens it for reading, and returns its size if it has one.
     pub(crate) fn open(&self) -> Result<(Box<dyn BufRead + Send>, Option<u64>), Failure> {
         match self {
             Self::Standard => Ok((Box::new(BufReader::new(io::stdin())), None)),
@@ -137,7 +137,7 @@ impl Place {
         }
     }
 
-    /// What to call it in a message.
+    /// Its name in messages.
     pub(crate) fn name(&self) -> String {
         match self {
             Self::Standard => "standard input".to_owned(),
@@ -306,7 +306,7 @@ pub(crate) fn columns() -> Option<usize> {
     terminal_size::terminal_size_of(io::stdout()).map(|(width, _)| usize::from(width.0))
 }
 
-/// As in RFC 3339, with all three digits of the milliseconds: one column.
+/// As in RFC 3339, with all three digits of the milliseconds: a fixed width.
 const TIME: &Iso8601<MILLISECONDS> = &Iso8601;
 const MILLISECONDS: EncodedConfig =
     Config::DEFAULT.set_time_precision(TimePrecision::Second { decimal_digits: NonZero::new(3) }).encode();
@@ -361,7 +361,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_escaped_can_be_told_from_what_is_not() {
+    fn escaping_is_unambiguous() {
         assert_eq!(escaped("grün\t\\n\n".as_bytes()), "grün\\t\\\\n\\n");
         assert_eq!(escaped(b"a\xffb\x1b[31m"), "a\\xffb\\u{1b}[31m");
         assert_eq!(escaped("a\u{202e}b".as_bytes()), "a\\u{202e}b", "the b would stand before the a");
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_escaped_is_read_back() {
+    fn escaped_text_is_read_back() {
         for bytes in ["gr\u{fc}n\t\\n\r\n\0\u{202e}\u{e007f}\\".as_bytes(), b"a\xffb\x1b[31m\xe2\x82", b""] {
             assert_eq!(unescaped(escaped(bytes).as_bytes()).as_deref(), Some(bytes));
         }
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shortened_says_so_and_is_never_longer() {
+    fn shortened_text_has_an_ellipsis_and_is_never_longer() {
         assert_eq!(shortened("größer".to_owned(), 6), "größer");
         assert_eq!(shortened("größer".to_owned(), 5), "größ…");
     }

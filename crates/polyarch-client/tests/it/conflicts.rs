@@ -1,4 +1,4 @@
-//! The ledger of conflicts is gone through page by page, and a value that lost comes back from it.
+//! Tests of paging through the conflict ledger, and of restoring a value that lost.
 
 use bytes::Bytes;
 use polyarch_client::{
@@ -9,7 +9,7 @@ use polyarch_protocol::client::{Request, Response};
 
 use crate::support::{Cluster, Node, Stream, dot, in_time, record, seen, token, written};
 
-/// A conflict of two values, `v` and the number of the write, the second of which is left out.
+/// A conflict of two values, `v` and the number of the write, of which the second is omitted.
 fn conflict(first: u64) -> ConflictView {
     let value = Some((Hlc::new(first, 0), Bytes::from(format!("v{first}"))));
     let values =
@@ -33,8 +33,8 @@ fn page(first: u64, next: Option<&'static str>) -> Result<Response, Refusal> {
     Ok(Response::Conflicts(Box::new(page)))
 }
 
-/// Answers the question for one value.
-async fn tell_value(stream: &mut Stream, dot: Dot, value: Option<&'static str>) {
+/// Responds to the request for one value.
+async fn respond_with_value(stream: &mut Stream, dot: Dot, value: Option<&'static str>) {
     let request = stream.next().await;
     let Request::ConflictValue(query) = &request.request else { panic!("{request:?}") };
     assert_eq!((query.keyspace.as_str(), &query.key[..], query.dot), ("k", &b"a"[..], dot));
@@ -42,8 +42,8 @@ async fn tell_value(stream: &mut Stream, dot: Dot, value: Option<&'static str>) 
     stream.answer(&request, Ok(Response::ConflictValue { known, token: token(&[]) })).await;
 }
 
-/// Answers the question who else there is.
-async fn tell_members(stream: &mut Stream, others: &[Node]) {
+/// Responds to the request for the list of members.
+async fn respond_with_members(stream: &mut Stream, others: &[Node]) {
     let request = stream.next().await;
     assert_eq!(request.request, Request::Status);
     let peer = |(node, server_id): (&Node, u32)| PeerView {
@@ -78,8 +78,8 @@ async fn tell_members(stream: &mut Stream, others: &[Node]) {
     stream.answer(&request, Ok(Response::Status(Box::new(status)))).await;
 }
 
-/// Lets the key be read, and then this be put in the place of what was shown.
-async fn take_restored(stream: &mut Stream, value: &'static str) {
+/// Serves a read of the key, and expects a put of this value that replaces the read's values.
+async fn expect_restore(stream: &mut Stream, value: &'static str) {
     let request = stream.next().await;
     stream.answer(&request, record(&["now"], &[])).await;
     let request = stream.next().await;
@@ -90,7 +90,7 @@ async fn take_restored(stream: &mut Stream, value: &'static str) {
 }
 
 #[tokio::test]
-async fn a_value_of_any_page_is_written_anew_in_place_of_what_is_shown() {
+async fn a_value_of_any_page_is_rewritten_and_replaces_the_current_values() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
     let calls = async {
@@ -110,15 +110,15 @@ async fn a_value_of_any_page_is_written_anew_in_place_of_what_is_shown() {
             assert_eq!((query.order, &query.after), (ConflictOrder::Ledger, &after.map(Bytes::from)));
             stream.answer(&request, page).await;
         }
-        take_restored(&mut stream, "v6").await;
-        // What a page leaves out is asked for, and nothing else of it.
+        expect_restore(&mut stream, "v6").await;
+        // Only the values that a page omits are requested.
         for value in [Some("left out"), None] {
             let request = stream.next().await;
             stream.answer(&request, page(5, None)).await;
-            tell_value(&mut stream, dot(2, 5), value).await;
+            respond_with_value(&mut stream, dot(2, 5), value).await;
             match value {
-                Some(value) => take_restored(&mut stream, value).await,
-                None => tell_members(&mut stream, &[]).await,
+                Some(value) => expect_restore(&mut stream, value).await,
+                None => respond_with_members(&mut stream, &[]).await,
             }
         }
         let request = stream.next().await;
@@ -128,7 +128,7 @@ async fn a_value_of_any_page_is_written_anew_in_place_of_what_is_shown() {
 }
 
 #[tokio::test]
-async fn a_value_is_missing_only_if_nobody_has_it() {
+async fn a_value_is_missing_only_if_no_member_has_it() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
     let query = |states| ConflictQuery {
@@ -140,7 +140,7 @@ async fn a_value_is_missing_only_if_nobody_has_it() {
         order: ConflictOrder::Newest,
         after: None,
     };
-    // What was taken for settled may turn out to be benign.
+    // A conflict that appeared to be resolved can turn out to be benign.
     let expected = [
         (Some("v6"), vec![], None),
         (Some("v6"), vec![ConflictState::Benign], Some(ConflictState::Benign)),
@@ -161,9 +161,9 @@ async fn a_value_is_missing_only_if_nobody_has_it() {
         for (value, ..) in expected.clone() {
             let request = stream.next().await;
             stream.answer(&request, page(6, None)).await;
-            tell_value(&mut stream, dot(2, 6), value).await;
+            respond_with_value(&mut stream, dot(2, 6), value).await;
             if value.is_none() {
-                tell_members(&mut stream, &[]).await;
+                respond_with_members(&mut stream, &[]).await;
             }
         }
     };
@@ -171,7 +171,7 @@ async fn a_value_is_missing_only_if_nobody_has_it() {
 }
 
 #[tokio::test]
-async fn what_a_node_lacks_is_asked_of_the_other_members_once_and_no_more_of_one_that_fails() {
+async fn a_missing_value_is_requested_from_the_other_members_once_and_a_failed_member_is_skipped() {
     let cluster = Cluster::of(3);
     let session = cluster.client().only(&cluster.nodes[0].address()).session();
     let calls = async {
@@ -186,14 +186,14 @@ async fn what_a_node_lacks_is_asked_of_the_other_members_once_and_no_more_of_one
             let request = asked.next().await;
             asked.answer(&request, page).await;
         }
-        tell_value(&mut asked, dot(2, 5), None).await;
-        tell_members(&mut asked, &cluster.nodes[1..]).await;
+        respond_with_value(&mut asked, dot(2, 5), None).await;
+        respond_with_members(&mut asked, &cluster.nodes[1..]).await;
         let (mut old, mut other) = tokio::join!(cluster.nodes[1].accept(), cluster.nodes[2].accept());
         let request = old.next().await;
         old.answer(&request, Err(Refusal::Malformed("it is of an earlier version".to_owned()))).await;
-        tell_value(&mut other, dot(2, 5), None).await;
+        respond_with_value(&mut other, dot(2, 5), None).await;
 
-        tell_value(&mut asked, dot(2, 6), None).await;
+        respond_with_value(&mut asked, dot(2, 6), None).await;
         let (request, known) = (other.next().await, Some((Hlc::new(1, 0), Bytes::from("from afar"))));
         other.answer(&request, Ok(Response::ConflictValue { known, token: token(&[dot(3, 9)]) })).await;
         assert!(old.ends().await);
@@ -205,7 +205,7 @@ async fn what_a_node_lacks_is_asked_of_the_other_members_once_and_no_more_of_one
 async fn the_newest_are_those_of_the_whole_ledger_without_gaps() {
     let cluster = Cluster::of(1);
     let client = cluster.client();
-    // By the limit: what is told, and whether there are more.
+    // For each limit: the returned conflicts, and whether there are more.
     let expected = [(2, vec![9, 8], true), (4, vec![9, 8, 7], true)];
     let calls = async {
         for (limit, times, has_more) in expected.clone() {
@@ -218,7 +218,7 @@ async fn the_newest_are_those_of_the_whole_ledger_without_gaps() {
     };
     let node = async {
         let mut stream = cluster.nodes[0].accept().await;
-        // The first page had no room for one that is older than 7, and may be newer than 6.
+        // The first page omitted a conflict that is older than 7 and may be newer than 6.
         let pages = [(None, [9, 7], true, Some("on")), (Some("on"), [8, 6], false, None)];
         for (after, times, has_more, next) in [pages, pages].concat() {
             let request = stream.next().await;

@@ -1,4 +1,4 @@
-//! Bases, and sets expressed by them: every operation gives what it gives on sets that are spelled out.
+//! Tests of bases. Every operation on a set with a base gives the same result as on the full set.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use crate::support::{cases, dot};
 
-/// What is closed, in a chain of bases, each over the one before.
+/// The closed epochs of a chain of bases, each of which extends the previous one.
 type Closed = Vec<Vec<(u32, u64)>>;
 
 fn epoch(dot: Dot) -> ClosedEpoch {
@@ -17,12 +17,12 @@ fn epoch(dot: Dot) -> ClosedEpoch {
     ClosedEpoch { last: dot, chain }
 }
 
-/// The write set that publishes a chain's `n`-th base: of a server with an epoch of its own.
+/// The write set that publishes a chain's `n`-th base. Each chain has its own origin.
 fn name(chain: u32, n: usize) -> Dot {
     Dot::new(Origin::new(9, chain), n as u64 + 1)
 }
 
-/// The bases of a chain, oldest first; those that would hold nothing are left out.
+/// The bases of a chain, oldest first. Empty bases are skipped.
 fn bases(chain: u32, closed: &Closed) -> Vec<Arc<Base>> {
     let mut bases: Vec<Arc<Base>> = Vec::new();
     for (n, added) in closed.iter().enumerate() {
@@ -53,14 +53,14 @@ fn join(one: &AppliedSet, two: &AppliedSet) -> AppliedSet {
     joined
 }
 
-/// A set in several forms, spelled out first: over bases of two chains, in whatever way it came to be.
+/// Several representations of a set: first without a base, then over bases of two chains, built in different ways.
 fn forms(rest: &[Dot], chains: &[Vec<Arc<Base>>]) -> Vec<(AppliedSet, AppliedSet)> {
     let plain: AppliedSet = rest.iter().copied().collect();
     let mut forms = vec![(plain.clone(), plain.clone())];
     for base in chains.iter().flatten() {
         let spelled = join(&plain, &contents(base));
         forms.push((spelled.clone(), AppliedSet::over(Arc::clone(base), &plain)));
-        // The write set that published the base is among what was applied, in a set that is rebased.
+        // A rebased set must include the write set that published the base.
         let applied = join(&spelled, &[base.name()].into_iter().collect());
         let rebased = applied.rebased(base).expect("it includes the base and what published it");
         forms.push((applied, rebased));
@@ -106,7 +106,7 @@ proptest! {
     }
 
     #[test]
-    fn a_set_answers_alike_by_whatever_base_it_is_expressed(
+    fn queries_of_a_set_do_not_depend_on_its_base(
         rest in dots(), one in closed(), two in closed(), server_id in 1..10_u32, seq in 0..8_u64,
     ) {
         for (plain, set) in forms(&rest, &[bases(1, &one), bases(2, &two)]) {
@@ -130,7 +130,7 @@ proptest! {
     }
 
     #[test]
-    fn two_sets_relate_alike_by_whatever_bases_they_are_expressed(
+    fn relations_of_two_sets_do_not_depend_on_their_bases(
         rest_of_one in dots(), rest_of_two in dots(), closed_one in closed(), closed_two in closed(),
     ) {
         // The same chains for both: they share bases in some forms, and not in others.
@@ -147,7 +147,7 @@ proptest! {
     }
 
     #[test]
-    fn what_a_set_gains_goes_beyond_its_base(rest in dots(), closed in closed(), more in 1..9_u32) {
+    fn additions_to_a_set_are_stored_beyond_its_base(rest in dots(), closed in closed(), more in 1..9_u32) {
         for (mut plain, mut set) in forms(&rest, &[bases(1, &closed)]) {
             let origin = dot(more, 1).origin;
             let next = Dot::new(origin, plain.seq(origin) + 1);
@@ -179,7 +179,7 @@ proptest! {
 }
 
 #[test]
-fn bases_are_equal_that_have_one_name_and_hold_the_same() {
+fn bases_with_the_same_name_and_epochs_are_equal() {
     let base = |n, parent: Option<&Base>, closed: &[Dot]| {
         Base::new(name(1, n), parent, closed.iter().copied().map(epoch)).expect("it is sound")
     };
@@ -192,7 +192,7 @@ fn bases_are_equal_that_have_one_name_and_hold_the_same() {
 }
 
 #[test]
-fn what_no_base_can_be_is_refused() {
+fn an_invalid_base_is_rejected() {
     let of = |closed: &[Dot]| Base::new(name(1, 4), None, closed.iter().copied().map(epoch)).unwrap_err();
     assert_eq!(of(&[]), BaseError::Empty);
     assert_eq!(of(&[dot(1, 0)]), BaseError::NothingOf(dot(1, 0).origin));

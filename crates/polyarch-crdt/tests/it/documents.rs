@@ -1,4 +1,4 @@
-//! Two people edit one document, each in every way, and what comes out is what both meant.
+//! Two clients edit one document in every possible way, and the result matches both intentions.
 
 use polyarch_crdt::document::{
     DocumentError, FieldEdit, checked, difference, field_writes, latest, leaves, parse, patching, replacing_held,
@@ -22,7 +22,7 @@ enum Intent {
 const INTENTS: [Intent; 4] = [Intent::Set, Intent::Delete, Intent::Keep, Intent::Reshape];
 const FIELDS: [&str; 3] = ["a", "b", "c"];
 
-/// What a field shows after the first and the second writer, who wrote later, and how many values of it stay.
+/// The expected value of a field after the first writer and the second, later one, and its number of siblings.
 fn intended(first: Intent, second: Intent) -> (Option<Value>, usize) {
     match (first, second) {
         (Intent::Keep, Intent::Keep) => (Some(json!(0)), 1),
@@ -32,7 +32,7 @@ fn intended(first: Intent, second: Intent) -> (Option<Value>, usize) {
         (Intent::Reshape, Intent::Keep | Intent::Delete) => (Some(json!({"x": 1})), 1),
         (Intent::Keep | Intent::Delete, Intent::Set) => (Some(json!(2)), 1),
         (Intent::Keep | Intent::Delete, Intent::Reshape) => (Some(json!({"x": 2})), 1),
-        // Both stay, and the later one is shown, whatever their shapes.
+        // Both stay, and the later one is returned, whatever their shapes.
         (Intent::Set | Intent::Reshape, Intent::Set) => (Some(json!(2)), 2),
         (Intent::Set | Intent::Reshape, Intent::Reshape) => (Some(json!({"x": 2})), 2),
     }
@@ -60,7 +60,7 @@ fn two_writers_of_three_fields_get_what_both_meant() {
             siblings += count;
             expected.extend(value.map(|value| ((*field).to_owned(), value)));
         }
-        // Who removes the last field leaves an empty document, which gives way to any field.
+        // Removing the last field leaves an empty document, which yields to any field.
         siblings += [&one, &two].iter().filter(|document| **document == &json!({})).count();
         let actual = merged.fields().iter().map(|field| field.siblings().len()).sum::<usize>();
         assert_eq!(actual, siblings, "{first:?} {second:?}");
@@ -70,7 +70,7 @@ fn two_writers_of_three_fields_get_what_both_meant() {
 }
 
 #[test]
-fn a_whole_document_without_a_context_settles_what_is_contested() {
+fn a_whole_document_without_a_context_resolves_all_conflicts() {
     let base = written(&Record::default(), 1, &difference(&Value::Null, &json!({"a": 0, "b": 0})).unwrap());
     let edit = |value| vec![FieldEdit { path: "/a".into(), put: Some(json!(value).to_string().into()) }];
     let contested = concurrent(&base, &context_of(&base), &[(2, edit(1)), (3, edit(2))]);
@@ -84,7 +84,7 @@ fn a_whole_document_without_a_context_settles_what_is_contested() {
 }
 
 #[test]
-fn an_object_in_the_place_of_a_leaf_brings_nothing_back_that_the_leaf_had_hidden() {
+fn an_object_that_replaces_a_leaf_does_not_revive_fields_that_the_leaf_hid() {
     let base = written(&Record::default(), 1, &difference(&Value::Null, &json!({"a": 0})).unwrap());
     let context = context_of(&base);
     let below = replacing_shown(&context, &json!({"a": {"b": 1}})).unwrap();
@@ -98,7 +98,7 @@ fn an_object_in_the_place_of_a_leaf_brings_nothing_back_that_the_leaf_had_hidden
 }
 
 #[test]
-fn to_put_what_is_shown_again_keeps_it() {
+fn putting_the_returned_document_again_keeps_it() {
     for (one, two, put) in [
         (json!({}), json!({"b": 1}), json!({})),
         (json!({"a": {}}), json!({"a": {"b": 1}}), json!({"a": {}})),
@@ -112,7 +112,7 @@ fn to_put_what_is_shown_again_keeps_it() {
 }
 
 #[test]
-fn a_patch_that_says_only_that_there_is_an_object_removes_nothing() {
+fn a_patch_with_an_empty_object_removes_nothing() {
     let base = written(&Record::default(), 1, &difference(&Value::Null, &json!({"a": {"x": 0}})).unwrap());
     let context = context_of(&base);
     let emptied = || replacing_shown(&context, &json!({"a": {}})).unwrap();
@@ -123,7 +123,7 @@ fn a_patch_that_says_only_that_there_is_an_object_removes_nothing() {
 }
 
 #[test]
-fn what_goes_beyond_a_limit_is_refused_before_it_is_built() {
+fn a_document_beyond_a_limit_is_rejected_before_it_is_built() {
     let members: serde_json::Map<_, _> = (0..60_000).map(|at| (at.to_string(), json!(1))).collect();
     assert_eq!(leaves(&json!({ "x".repeat(4_000): members })), Err(DocumentError::TooManyFields));
     let long = "/".repeat(8 << 20);
@@ -141,7 +141,7 @@ fn document_text(text: &str) -> String {
 
 /// The cases of RFC 7396, appendix A.
 #[test]
-fn a_merge_patch_does_what_its_standard_says() {
+fn a_merge_patch_follows_rfc_7396() {
     for (before, patch, after) in [
         (json!({"a": "b"}), json!({"a": "c"}), json!({"a": "c"})),
         (json!({"a": "b"}), json!({"b": "c"}), json!({"a": "b", "b": "c"})),
@@ -165,7 +165,7 @@ fn a_merge_patch_does_what_its_standard_says() {
     }
 }
 
-/// Fuzzing found it: the other shape went, and what was to stay went with it.
+/// Removing the other shape must not also remove the value that should stay.
 #[test]
 fn a_document_that_is_put_stays_where_another_shape_was_hidden() {
     let document = json!({"a": {"b": 1}, "c": 2});
@@ -179,7 +179,7 @@ fn a_document_that_is_put_stays_where_another_shape_was_hidden() {
 }
 
 #[test]
-fn whoever_removes_a_member_removes_its_hidden_shapes_too() {
+fn removing_a_member_also_removes_its_hidden_shapes() {
     let document = json!({"a": {"b": 1}, "c": 2});
     let base = written(&Record::default(), 1, &difference(&json!(0), &json!({"a": []})).unwrap());
     let later = difference(&json!(0), &document).unwrap();
@@ -221,7 +221,7 @@ proptest! {
     }
 
     #[test]
-    fn hostile_fields_are_shown_somehow(paths in prop::collection::vec("[/~01a]{0,12}", 1..6), deep in 0..4_096_usize) {
+    fn a_record_with_hostile_fields_can_be_read(paths in prop::collection::vec("[/~01a]{0,12}", 1..6), deep in 0..4_096_usize) {
         let mut paths: Vec<FieldPath> = paths.iter().map(|path| path.as_str().into()).collect();
         paths.push("/a".repeat(deep / 2).as_str().into());
         let edits: Vec<_> = paths.into_iter().map(|path| FieldEdit { path, put: Some("[".into()) }).collect();

@@ -1,6 +1,5 @@
-//! What clients, peers and disks may hand in: contexts, tokens, GTIDs and records, sound, altered
-//! or made up. Nothing panics, nothing is believed that was not issued, and no claim of a length
-//! makes the reader allocate for it.
+//! Tests with valid, altered and invented contexts, tokens, GTIDs and records, as clients, peers and disks can supply
+//! them. Nothing panics, nothing is accepted that was not issued, and no announced length causes an allocation.
 
 use polyarch_crdt::{
     AppliedSet, CausalContext, ClusterKey, ClusterKeys, ContextError, Dot, FieldPath, Origin, Record, SealedContext,
@@ -37,7 +36,7 @@ fn opened(bytes: &[u8], scope: &[&[u8]]) -> Result<CausalContext, ContextError> 
     SealedContext::from_bytes(bytes.to_vec()).open(&keys(&[key(1, 1)]), scope, DOTS_MAX)
 }
 
-/// A context as some reader of some history was given it.
+/// A context that a read returned in some history.
 fn context() -> impl Strategy<Value = CausalContext> {
     record().prop_map(|record| CausalContext::of(&record))
 }
@@ -62,7 +61,7 @@ fn scope() -> impl Strategy<Value = Vec<Vec<u8>>> {
     prop::collection::vec(prop::collection::vec(0..3_u8, 0..3), 0..4)
 }
 
-/// Bytes of no shape, and bytes that begin like something.
+/// Random bytes, and bytes with a valid prefix.
 fn bytes() -> impl Strategy<Value = Vec<u8>> {
     let any_bytes = prop::collection::vec(any::<u8>(), 0..120);
     let begun = (0..3_u8, prop::collection::vec(0..5_u8, 0..60)).prop_map(|(first, rest)| [vec![first], rest].concat());
@@ -87,7 +86,7 @@ proptest! {
     }
 
     #[test]
-    fn a_context_with_any_bit_flipped_is_refused(context in context()) {
+    fn a_context_with_any_bit_flipped_is_rejected(context in context()) {
         let sealed = context.seal(&key(1, 1), &SCOPE);
         for bit in 0..sealed.as_bytes().len() * 8 {
             let mut altered = sealed.as_bytes().to_vec();
@@ -97,7 +96,7 @@ proptest! {
     }
 
     #[test]
-    fn a_context_cut_short_or_with_more_behind_it_is_refused(context in context(), more in prop::collection::vec(any::<u8>(), 1..20)) {
+    fn a_context_that_is_truncated_or_has_trailing_bytes_is_rejected(context in context(), more in prop::collection::vec(any::<u8>(), 1..20)) {
         let sealed = context.seal(&key(1, 1), &SCOPE);
         for len in 0..sealed.as_bytes().len() {
             prop_assert!(opened(&sealed.as_bytes()[..len], &SCOPE).is_err(), "{} bytes", len);
@@ -106,7 +105,7 @@ proptest! {
     }
 
     #[test]
-    fn bytes_that_nobody_sealed_are_no_context(bytes in bytes()) {
+    fn unsealed_bytes_are_not_a_context(bytes in bytes()) {
         prop_assert!(opened(&bytes, &SCOPE).is_err());
     }
 
@@ -128,13 +127,13 @@ proptest! {
     }
 
     #[test]
-    fn a_token_comes_back_as_itself(seen in applied_set()) {
+    fn a_token_survives_a_round_trip(seen in applied_set()) {
         let token = SessionToken { seen };
         prop_assert_eq!(SessionToken::from_bytes(&token.to_bytes()), Ok(token));
     }
 
     #[test]
-    fn a_token_cut_short_or_with_more_behind_it_is_refused(seen in applied_set(), more in prop::collection::vec(any::<u8>(), 1..20)) {
+    fn a_token_that_is_truncated_or_has_trailing_bytes_is_rejected(seen in applied_set(), more in prop::collection::vec(any::<u8>(), 1..20)) {
         let bytes = SessionToken { seen }.to_bytes();
         for len in 0..bytes.len() {
             prop_assert_eq!(SessionToken::from_bytes(&bytes[..len]), Err(TokenError), "{} bytes", len);
@@ -143,14 +142,14 @@ proptest! {
     }
 
     #[test]
-    fn a_token_of_another_version_is_refused(seen in applied_set(), version in (0..=u8::MAX).prop_filter("another", |v| *v != 1)) {
+    fn a_token_of_another_version_is_rejected(seen in applied_set(), version in (0..=u8::MAX).prop_filter("another", |v| *v != 1)) {
         let mut bytes = SessionToken { seen }.to_bytes();
         bytes[0] = version;
         prop_assert_eq!(SessionToken::from_bytes(&bytes), Err(TokenError));
     }
 
     #[test]
-    fn a_token_with_any_bit_flipped_is_refused_or_another_token(seen in applied_set()) {
+    fn a_token_with_any_bit_flipped_is_rejected_or_is_another_token(seen in applied_set()) {
         let token = SessionToken { seen };
         let bytes = token.to_bytes();
         for bit in 0..bytes.len() * 8 {
@@ -161,25 +160,25 @@ proptest! {
     }
 
     #[test]
-    fn what_is_read_as_a_token_is_written_and_read_again(bytes in bytes()) {
+    fn any_decoded_token_survives_a_round_trip(bytes in bytes()) {
         if let Ok(token) = SessionToken::from_bytes(&bytes) {
             prop_assert_eq!(SessionToken::from_bytes(&token.to_bytes()), Ok(token));
         }
     }
 
     #[test]
-    fn a_record_comes_back_as_itself(record in record()) {
+    fn a_record_survives_a_round_trip(record in record()) {
         prop_assert_eq!(record.validate(), Ok(()));
         prop_assert_eq!(postcard::from_bytes::<Record>(&written(&record)), Ok(record));
     }
 
     #[test]
-    fn a_record_of_any_bytes_is_refused_or_can_be_judged(bytes in bytes()) {
+    fn a_record_of_any_bytes_is_rejected_or_can_be_validated(bytes in bytes()) {
         check_hostile_record(&bytes)?;
     }
 
     #[test]
-    fn a_record_with_any_bit_flipped_is_refused_or_can_be_judged(record in record()) {
+    fn a_record_with_any_bit_flipped_is_rejected_or_can_be_validated(record in record()) {
         let bytes = written(&record);
         for bit in 0..bytes.len() * 8 {
             let mut altered = bytes.clone();
@@ -196,7 +195,7 @@ proptest! {
     #![proptest_config(cases(3_000))]
 
     #[test]
-    fn any_text_is_a_gtid_or_refused(text in any::<String>()) {
+    fn any_text_is_a_gtid_or_is_rejected(text in any::<String>()) {
         check_gtid(&text)?;
     }
 
@@ -221,7 +220,7 @@ fn check_gtid(text: &str) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-/// Whatever can be read can be judged, looked at and joined; what passes the judgement is canonical.
+/// Any decodable record can be validated, inspected and joined, and a valid one is canonical.
 fn check_hostile_record(bytes: &[u8]) -> Result<(), TestCaseError> {
     let Ok((record, rest)) = postcard::take_from_bytes::<Record>(bytes) else {
         return Ok(());
@@ -240,7 +239,7 @@ fn check_hostile_record(bytes: &[u8]) -> Result<(), TestCaseError> {
 }
 
 #[test]
-fn a_context_of_another_key_keyspace_or_cluster_is_refused() {
+fn a_context_of_another_key_keyspace_or_cluster_is_rejected() {
     let sealed = CausalContext::empty().seal(&key(1, 1), &SCOPE);
     let others: [&[&[u8]]; 7] = [
         &[b"cluster", b"keyspace", b"other"],
@@ -257,7 +256,7 @@ fn a_context_of_another_key_keyspace_or_cluster_is_refused() {
 }
 
 #[test]
-fn a_context_of_another_cluster_key_is_refused() {
+fn a_context_of_another_cluster_key_is_rejected() {
     let context = CausalContext::empty();
     let sealed = context.seal(&key(1, 1), &SCOPE);
     let open_with = |of: &[ClusterKey]| sealed.open(&keys(of), &SCOPE, DOTS_MAX);
@@ -275,7 +274,7 @@ fn the_key_with_the_greatest_id_seals_and_one_may_be_replaced() {
 }
 
 #[test]
-fn a_context_of_another_version_says_so() {
+fn a_context_of_another_version_gives_a_version_error() {
     let mut bytes = CausalContext::empty().seal(&key(1, 1), &SCOPE).as_bytes().to_vec();
     bytes[0] = 4;
     assert_eq!(opened(&bytes, &SCOPE), Err(ContextError::UnknownVersion { version: 4 }));
@@ -292,7 +291,7 @@ fn debug_output_shows_neither_a_secret_nor_a_sealed_context() {
 
 #[test]
 fn a_record_out_of_order_with_duplicates_or_empty_fields_is_not_valid() {
-    // Field: path, siblings (dot, stamp, value), absorb.
+    // Field: path, siblings (dot, timestamp, value), absorb.
     type Sibling = (Dot, u64, &'static [u8]);
     type Field = (&'static str, Vec<Sibling>, Vec<Dot>);
     let sibling = |server_id| (dot(server_id, 1), 0, b"v".as_slice());
@@ -307,7 +306,7 @@ fn a_record_out_of_order_with_duplicates_or_empty_fields_is_not_valid() {
         vec![("x", vec![], vec![dot(1, 1), dot(1, 1)])],
     ];
     for fields in &hostile {
-        // An empty field is refused while it is read already.
+        // An empty field is already rejected during decoding.
         let record = postcard::from_bytes::<Record>(&written(fields));
         assert!(record.is_err() || record.is_ok_and(|record| record.validate().is_err()), "{fields:?}");
     }
@@ -324,7 +323,7 @@ fn a_sibling_that_its_own_field_absorbs_is_not_valid() {
 }
 
 #[test]
-fn a_length_that_claims_more_than_there_is_is_refused() {
+fn a_length_beyond_the_input_is_rejected() {
     for claimed in [1, 1 << 20, 1 << 32, 1 << 60, u64::MAX] {
         let bytes = length(claimed);
         assert!(postcard::from_bytes::<AppliedSet>(&bytes).is_err());

@@ -16,18 +16,18 @@ use crate::state::{Checkpoint, DiskState, MemoryState, ScanBudget, ScanRange, St
 
 const KEYSPACE: KeyspaceId = KeyspaceId { dot: Dot::new(Origin::new(1, 1), 9), index: 0 };
 
-/// A store as far as settled entries ask, and all parts that it was given.
+/// The parts of a store that resolved entries need, and all parts that were published.
 struct Ledger<S> {
     published: Published<S>,
     is_frozen: bool,
-    /// Runs with fewer bytes make no SSTable.
+    /// The minimum total size of the runs that form an SSTable.
     sstable_bytes_min: usize,
     parts: BTreeMap<RecordKey, Vec<Record>>,
 }
 
-/// What a write set settled at one field. Of its three values those are known whose bits are set.
+/// The conflict that a write set resolved in one field. A bit mask selects which of its three values are known.
 #[derive(Debug, Clone, Copy)]
-struct Drawn {
+struct Generated {
     record: u8,
     hlc: Hlc,
     server_id: u32,
@@ -35,8 +35,8 @@ struct Drawn {
     known: u8,
 }
 
-impl Drawn {
-    /// Of keys that begin alike.
+impl Generated {
+    /// The keys share a prefix.
     fn of(&self) -> RecordKey {
         RecordKey::new(KEYSPACE, &vec![0; self.record.into()])
     }
@@ -49,7 +49,7 @@ impl Drawn {
         Settled::key(&self.of(), self.hlc, self.dot())
     }
 
-    /// So long that a few parts fill a run; the next write set names two of them again.
+    /// The values are so long that a few parts fill a run. The next write set repeats two of them.
     fn values(&self) -> Vec<Sibling> {
         let value = |at: u16| {
             let seq = self.hlc.counter().wrapping_add(at);
@@ -73,7 +73,7 @@ impl<S: StateStore> Ledger<S> {
         }
     }
 
-    fn publish(&mut self, parts: impl IntoIterator<Item = Drawn>) {
+    fn publish(&mut self, parts: impl IntoIterator<Item = Generated>) {
         let mut settled = SettledFields::default();
         for drawn in parts {
             let (path, values) = (&FieldPath::from(["/a", "/b"][drawn.field]), drawn.values());
@@ -86,7 +86,8 @@ impl<S: StateStore> Ledger<S> {
         self.published.memtable.publish(&mut settled, []);
     }
 
-    /// Begins a checkpoint and writes it, or ends it: in between, memtable and state have the same.
+    /// Begins and writes a checkpoint, or finishes it. In between, the memtable and the state store have the same
+    /// entries.
     fn step_checkpoint(&mut self) {
         let memtable = &self.published.memtable;
         self.is_frozen = !self.is_frozen;
@@ -99,7 +100,7 @@ impl<S: StateStore> Ledger<S> {
     }
 
     fn check(&self, range: &ScanRange, limit: usize) {
-        let within = self.parts.iter().filter(|(key, _)| !range.starts_behind(key) && range.reaches(key.as_bytes()));
+        let within = self.parts.iter().filter(|(key, _)| !range.starts_after(key) && range.reaches(key.as_bytes()));
         let wanted: Vec<_> =
             within.take(limit).map(|(key, parts)| (key.clone(), Arc::new(Settled::united(parts)))).collect();
         assert_eq!(self.published.scan(range, ScanBudget::records(limit)).unwrap().records, wanted);
@@ -120,19 +121,19 @@ impl<S: StateStore> Ledger<S> {
 
 #[derive(Debug, Clone)]
 enum Step {
-    Publish(Vec<Drawn>),
-    /// With so many bytes it makes an SSTable.
+    Publish(Vec<Generated>),
+    /// With this minimum size of an SSTable.
     Checkpoint(usize),
-    /// Behind an entry, so many; of all records, or of its own.
-    Scan(Drawn, usize, bool),
+    /// A number of entries after an entry, of all records or only of that entry's record.
+    Scan(Generated, usize, bool),
 }
 
-/// In three windows, and at their borders; and at that of an hour, which lies within a window.
-fn drawn() -> impl Strategy<Value = Drawn> {
+/// Times in three windows, at their borders, and at the border of an hour, which is within a window.
+fn drawn() -> impl Strategy<Value = Generated> {
     let hlc =
         (prop::sample::select(&[1_000, 1_023, 1_024, 1_025, 1_026, 2_047, 2_048, 3_599_999, 3_600_000][..]), 0..6u16);
     (prop::sample::select(&[0, 1, 9, 10, 40][..]), hlc, 1..3u32, 0..2usize, 0..8u8).prop_map(
-        |(record, (ms, counter), server_id, field, known)| Drawn {
+        |(record, (ms, counter), server_id, field, known)| Generated {
             record,
             hlc: Hlc::new(ms, counter),
             server_id,
@@ -154,7 +155,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn an_entry_is_all_its_parts_wherever_they_lie_and_in_whatever_order_they_came(steps in vec(step(), 1..25)) {
+    fn an_entry_has_all_its_parts_regardless_of_their_location_and_arrival_order(steps in vec(step(), 1..25)) {
         let mut ledger = Ledger::over(MemoryState::new());
         for step in steps {
             match step {
@@ -169,7 +170,7 @@ proptest! {
                         false => ScanRange::with_ledger(),
                     };
                     ledger.check(&range, limit);
-                    // Whoever asks may name any place to go on from.
+                    // A client can continue from any key.
                     let cut = RecordKey::from_bytes(&after.key().as_bytes()[..after.key().as_bytes().len() - limit % 28]);
                     ledger.check(&range.clone().after(cut.unwrap()), limit);
                     ledger.check(&range.after(after.key()), limit);
@@ -184,16 +185,16 @@ proptest! {
     }
 }
 
-/// As behind a clock that was ahead: all stamps have one millisecond.
+/// As after a clock was ahead, all timestamps have the same millisecond.
 #[test]
 fn stamps_that_stand_still_make_no_long_run_and_the_newest_page_reads_no_old_one() {
     let mut ledger = Ledger::over(MemoryState::new());
-    let drawn = |counter| Drawn { record: 1, hlc: Hlc::new(5_000, counter), server_id: 1, field: 0, known: 7 };
+    let drawn = |counter| Generated { record: 1, hlc: Hlc::new(5_000, counter), server_id: 1, field: 0, known: 7 };
     ledger.publish((0..4_000).map(drawn));
     (0..2).for_each(|_| ledger.step_checkpoint());
     let state = ledger.published.memtable.state();
     let runs = state.scan(&ScanRange::settled(), ScanBudget::UNLIMITED).unwrap().records;
-    // Each part has one value that the one before had not.
+    // Each part has one value that the previous part does not have.
     assert!(runs.len() == 250 && runs.iter().all(|(_, run)| run.encoded_bytes() < 6_000));
     assert!(read_all_runs(&*state).is_ok());
     let emptied = runs[4..].iter().map(|(key, _)| (key.clone(), Some(Arc::<Record>::default().into())));
@@ -206,17 +207,17 @@ fn stamps_that_stand_still_make_no_long_run_and_the_newest_page_reads_no_old_one
 }
 
 #[test]
-fn entries_are_read_page_by_page_out_of_runs_that_overlap_on_a_disk() {
+fn entries_are_read_page_by_page_from_overlapping_runs_on_disk() {
     let backends = [StateBackend::Sled, StateBackend::Fjall];
     for (backend, sstable_bytes_min) in backends.into_iter().flat_map(|backend| [(backend, 0), (backend, usize::MAX)]) {
         let dir = tempfile::tempdir().unwrap();
         let config = StateConfig { backend: Some(backend), ..StateConfig::default() };
         let mut ledger = Ledger { sstable_bytes_min, ..Ledger::over(DiskState::open(dir.path(), &config).unwrap()) };
-        // Each origin's come after all of the one before; the last stay in memory.
+        // Each origin's parts arrive after all parts of the previous origin. The last ones stay in memory.
         for server_id in 1..=3 {
             (0..2).for_each(|_| ledger.step_checkpoint());
             let hlc = |number: u16| Hlc::new(u64::from(number) * 20, number);
-            ledger.publish((0..200).map(|number| Drawn {
+            ledger.publish((0..200).map(|number| Generated {
                 record: number as u8 % 2,
                 hlc: hlc(number),
                 server_id,
@@ -231,11 +232,11 @@ fn entries_are_read_page_by_page_out_of_runs_that_overlap_on_a_disk() {
     }
 }
 
-/// Else one of two runs might be forgotten, and half an entry be told.
+/// Otherwise one of two runs could be pruned, and half an entry would be returned.
 #[test]
 fn the_fields_that_one_write_set_settled_lie_in_one_run() {
     let mut ledger = Ledger::over(MemoryState::new());
-    let drawn = |counter, field| Drawn { record: 1, hlc: Hlc::new(5, counter), server_id: 1, field, known: 7 };
+    let drawn = |counter, field| Generated { record: 1, hlc: Hlc::new(5, counter), server_id: 1, field, known: 7 };
     ledger.publish(
         [drawn(0, 0)].into_iter().chain((1..100).flat_map(|counter| [0, 1].map(|field| drawn(counter, field)))),
     );
@@ -249,7 +250,7 @@ fn the_fields_that_one_write_set_settled_lie_in_one_run() {
 fn in_two_sstables() -> (Ledger<MemoryState>, Vec<RecordKey>) {
     let mut ledger = Ledger { sstable_bytes_min: 0, ..Ledger::over(MemoryState::new()) };
     let drawn =
-        |record, ms| Drawn { record, hlc: Hlc::new(ms + u64::from(record), 0), server_id: 1, field: 0, known: 7 };
+        |record, ms| Generated { record, hlc: Hlc::new(ms + u64::from(record), 0), server_id: 1, field: 0, known: 7 };
     ledger.publish((0..250).flat_map(|record| [0, 3_600_000].map(|ms| drawn(record, ms))));
     (0..2).for_each(|_| ledger.step_checkpoint());
     let blocks = ledger.published.memtable.state().scan(&all_blocks(), ScanBudget::UNLIMITED).unwrap().records;
@@ -257,7 +258,7 @@ fn in_two_sstables() -> (Ledger<MemoryState>, Vec<RecordKey>) {
 }
 
 #[test]
-fn a_block_is_as_old_as_its_newest_run_and_has_none_of_another_hour() {
+fn a_block_has_the_age_of_its_newest_run_and_only_runs_of_one_hour() {
     let (ledger, blocks) = in_two_sstables();
     let state = ledger.published.memtable.state();
     assert!(
@@ -274,12 +275,12 @@ fn a_block_is_as_old_as_its_newest_run_and_has_none_of_another_hour() {
 }
 
 #[test]
-fn a_block_that_is_damaged_is_an_error_for_those_who_need_it_and_for_no_others() {
+fn a_damaged_block_fails_only_the_reads_that_need_it() {
     let (ledger, blocks) = in_two_sstables();
     let state = ledger.published.memtable.state();
     assert!(read_all_runs(&*state).is_ok() && SsTable::of(&blocks[0]).is_some());
     let whole = super::run::bytes_in(&state.get(&blocks[0]).unwrap().unwrap()).unwrap().clone();
-    let of = |record| Drawn { record, hlc: Hlc::default(), server_id: 1, field: 0, known: 0 }.of();
+    let of = |record| Generated { record, hlc: Hlc::default(), server_id: 1, field: 0, known: 0 }.of();
     let range = |record| ScanRange::prefix(KeyspaceId::SETTLED, &LedgerScope::Key(of(record)).settled_prefix());
     for damaged in [whole.slice(..whole.len() - 1), [1, 7, 0, 0, 0].as_slice().into()] {
         let batch = vec![(blocks[0].clone(), Some(super::run::as_record(damaged)))];
@@ -290,9 +291,9 @@ fn a_block_that_is_damaged_is_an_error_for_those_who_need_it_and_for_no_others()
 }
 
 #[test]
-fn what_a_reader_has_of_the_journal_stays_as_it_was() {
+fn a_readers_clone_of_the_journal_does_not_change() {
     let mut ledger = Ledger::over(MemoryState::new());
-    let drawn = |counter| Drawn { record: 1, hlc: Hlc::new(5, counter), server_id: 1, field: 0, known: 7 };
+    let drawn = |counter| Generated { record: 1, hlc: Hlc::new(5, counter), server_id: 1, field: 0, known: 7 };
     ledger.publish([drawn(1)]);
     let page = ledger.published.memtable.page(&ScanRange::settled(), ScanBudget::records(9));
     ledger.publish([drawn(2)]);

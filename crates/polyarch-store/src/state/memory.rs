@@ -12,40 +12,39 @@ use super::{
     Succession, footprint,
 };
 
-/// How many flushed images are kept to roll back to.
+/// The number of flushed images that are kept for rollbacks.
 const FLUSHED_MAX: usize = 4;
 
-/// A state in memory that forgets like a disk: for tests and for the simulator.
+/// An in-memory state store that loses data like a disk, for tests and the simulator.
 ///
-/// Clones are handles of one place; what is in it lives on when all but one are dropped, as files do.
-/// What is not flushed is lost in a [`MemoryState::crash`]. A new one is a handle of whatever state is
-/// current there; one that was opened stays with the state it was opened on when a joined one takes
-/// its place.
+/// Clones are handles to the same storage, whose contents persist like files as long as one handle exists.
+/// [`MemoryState::crash`] loses unflushed data. A new handle refers to whichever state is current. An opened handle
+/// stays with its state when a merged one replaces it.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryState {
-    place: Arc<RwLock<Place>>,
+    slots: Arc<RwLock<Slots>>,
     opened: Option<Arc<RwLock<Images>>>,
 }
 
-/// The current state, and the one that may take its place.
+/// The current state and its possible successor.
 #[derive(Debug, Default)]
-struct Place {
+struct Slots {
     current: Arc<RwLock<Images>>,
     next: Option<Arc<RwLock<Images>>>,
-    // How many more batches, flushes and adoptions succeed.
+    // How many more batches, flushes and installations succeed.
     writes_left: Option<usize>,
 }
 
 /// What a crash does to a [`MemoryState`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rollback {
-    /// All that was flushed stays, and what was applied since is gone.
+    /// Flushed data stays, and later changes are lost.
     Unflushed,
-    /// The state is back at the `n`-th flush before the newest, or as far back as it remembers:
-    /// what sled does when its metadata log is cut.
+    /// The state rolls back to the `n`-th flush before the newest, or to the oldest that is kept. sled does this when
+    /// its metadata log is truncated.
     Flushes(usize),
-    /// Of the records applied since the flush some stay, chosen by the seed, and the metadata is
-    /// that of the flush: a backend whose batch is not atomic.
+    /// The seed selects which unflushed records stay, and the metadata is that of the last flush. This simulates a
+    /// backend whose batches are not atomic.
     Torn(u64),
 }
 
@@ -70,31 +69,30 @@ impl MemoryState {
         Self::default()
     }
 
-    /// Another place that holds the same, as a copied disk does.
+    /// An independent copy, like a copied disk.
     pub fn copy(&self) -> Self {
         let copied = |images: &Arc<RwLock<Images>>| Arc::new(RwLock::new(images.read().clone()));
-        let place = self.place.read();
-        let (current, next) = (copied(&place.current), place.next.as_ref().map(copied));
-        Self { place: Arc::new(RwLock::new(Place { current, next, writes_left: None })), opened: None }
+        let slots = self.slots.read();
+        let (current, next) = (copied(&slots.current), slots.next.as_ref().map(copied));
+        Self { slots: Arc::new(RwLock::new(Slots { current, next, writes_left: None })), opened: None }
     }
 
-    /// Loses what a crash would lose: also a next state that was not adopted.
+    /// Simulates a crash. A successor that was not installed is lost too.
     pub fn crash(&self, keep: Rollback) {
-        let place = &mut *self.place.write();
-        place.next = None;
-        place.writes_left = None;
-        place.current.write().crash(keep);
+        let slots = &mut *self.slots.write();
+        slots.next = None;
+        slots.writes_left = None;
+        slots.current.write().crash(keep);
     }
 
     /// Makes every open fail until the state is set aside.
     pub fn damage(&self) {
-        self.place.read().current.write().damaged = true;
+        self.slots.read().current.write().damaged = true;
     }
 
-    /// Makes every batch, flush and adoption after the next `writes` of them fail, until the next
-    /// crash.
+    /// Makes every batch, flush and installation after the next `writes` of them fail, until the next crash.
     pub fn fail_after(&self, writes: usize) {
-        self.place.write().writes_left = Some(writes);
+        self.slots.write().writes_left = Some(writes);
     }
 
     /// How many records the state holds.
@@ -107,28 +105,28 @@ impl MemoryState {
         self.len() == 0
     }
 
-    /// Whether there is a next state that was not adopted.
+    /// Whether there is a successor that was not installed.
     pub fn has_next(&self) -> bool {
-        self.place.read().next.is_some()
+        self.slots.read().next.is_some()
     }
 
     fn images(&self) -> Arc<RwLock<Images>> {
         match &self.opened {
             Some(images) => Arc::clone(images),
-            None => Arc::clone(&self.place.read().current),
+            None => Arc::clone(&self.slots.read().current),
         }
     }
 
     fn opened(&self, images: &Arc<RwLock<Images>>) -> Self {
-        Self { place: Arc::clone(&self.place), opened: Some(Arc::clone(images)) }
+        Self { slots: Arc::clone(&self.slots), opened: Some(Arc::clone(images)) }
     }
 
     fn count_write(&self) -> Result<(), StateError> {
-        self.place.write().count_write()
+        self.slots.write().count_write()
     }
 }
 
-impl Place {
+impl Slots {
     fn count_write(&mut self) -> Result<(), StateError> {
         match &mut self.writes_left {
             Some(0) => return Err(StateError::Stopped("injected failure".into())),
@@ -158,20 +156,20 @@ impl Images {
 impl Succession<MemoryState> for MemoryState {
     fn begin(&self) -> Result<MemoryState, StateError> {
         let images = Arc::default();
-        self.place.write().next = Some(Arc::clone(&images));
+        self.slots.write().next = Some(Arc::clone(&images));
         Ok(self.opened(&images))
     }
 
     fn adopt(&self) -> Result<(), StateError> {
-        let place = &mut *self.place.write();
-        place.count_write()?;
-        let next = place.next.take();
-        place.current = next.ok_or_else(|| StateError::Damaged("there is no next state".into()))?;
+        let slots = &mut *self.slots.write();
+        slots.count_write()?;
+        let next = slots.next.take();
+        slots.current = next.ok_or_else(|| StateError::Damaged("there is no next state".into()))?;
         Ok(())
     }
 
     fn abandon(&self) -> Result<(), StateError> {
-        self.place.write().next = None;
+        self.slots.write().next = None;
         Ok(())
     }
 
@@ -249,7 +247,7 @@ impl StateStore for MemoryState {
     }
 }
 
-/// Opens one [`MemoryState`] again and again.
+/// Opens one [`MemoryState`] repeatedly.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryOpener {
     state: MemoryState,
@@ -267,8 +265,8 @@ impl StateOpener for MemoryOpener {
     type State = MemoryState;
 
     fn open(&mut self) -> Result<MemoryState, StateError> {
-        let images = Arc::clone(&self.state.place.read().current);
-        self.state.place.write().next = None;
+        let images = Arc::clone(&self.state.slots.read().current);
+        self.state.slots.write().next = None;
         match images.read().damaged {
             true => Err(StateError::Damaged("injected damage".into())),
             false => Ok(self.state.opened(&images)),
@@ -276,7 +274,7 @@ impl StateOpener for MemoryOpener {
     }
 
     fn set_aside(&mut self) -> Result<String, StateError> {
-        self.state.place.write().current = Arc::default();
+        self.state.slots.write().current = Arc::default();
         self.set_aside += 1;
         Ok(format!("memory, forgotten {} times", self.set_aside))
     }

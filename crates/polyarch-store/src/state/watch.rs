@@ -9,22 +9,21 @@ use parking_lot::Mutex;
 use super::directory::suspect;
 use crate::host::CpuClock;
 
-/// Watches steps that take no time as long as a state is whole, and never end in one that is damaged so
-/// that its pages lead round in a circle.
+/// A watchdog for steps that are fast in an intact state store, but never end if damaged pages form a cycle.
 ///
-/// A thread counts ticks. Whoever begins a step notes at which tick, and that it has ended; one that has
-/// lasted for some ticks is stuck. Nothing can end it, but others are kept from going the same way. The
-/// state is marked as damaged only if the step also keeps using the CPU: a step that waits has met a stalled disk.
+/// A thread counts ticks. Each step records the tick at which it began, and its end. A step that lasts several ticks is
+/// stuck. It cannot be cancelled, but later operations are rejected. The state store is marked as damaged only if the
+/// step also keeps using the CPU: a step that waits has met a stalled disk.
 pub(super) struct Watch {
     dir: PathBuf,
-    patience: Duration,
+    timeout: Duration,
     /// At least 1.
     tick: AtomicU64,
     beats: Mutex<Vec<Weak<Step>>>,
     is_stuck: AtomicBool,
 }
 
-/// What one user of the state is at.
+/// The heartbeat of one user of the state store.
 #[derive(Debug, Default)]
 pub(super) struct Beat(Arc<Step>);
 
@@ -51,21 +50,21 @@ impl Step {
 
 /// The CPU time that a step may use however short the timeout is.
 const STEP_CPU_MIN: Duration = Duration::from_secs(1);
-/// Ticks that a step may take, about.
+/// The approximate number of ticks that a step may take.
 const TICKS_MAX: u64 = 8;
 
 impl Watch {
-    /// Watches the state in `dir` until it is dropped. Where there is no thread to be had, nobody watches.
-    pub(super) fn begin(dir: PathBuf, patience: Duration) -> Arc<Self> {
+    /// Watches the state store in `dir` until the watchdog is dropped. If no thread can be started, nothing is watched.
+    pub(super) fn begin(dir: PathBuf, timeout: Duration) -> Arc<Self> {
         let (tick, beats, is_stuck) = (AtomicU64::new(1), Mutex::default(), AtomicBool::new(false));
-        let watch = Arc::new(Self { dir, patience, tick, beats, is_stuck });
+        let watch = Arc::new(Self { dir, timeout, tick, beats, is_stuck });
         let watched = Arc::downgrade(&watch);
         let spawned = thread::Builder::new().name("state-watch".into()).spawn(move || {
-            let pause = patience / TICKS_MAX as u32;
+            let pause = timeout / TICKS_MAX as u32;
             loop {
                 thread::sleep(pause);
                 match watched.upgrade() {
-                    Some(watch) if watch.look() => {}
+                    Some(watch) if watch.count_tick() => {}
                     _ => return,
                 }
             }
@@ -81,27 +80,27 @@ impl Watch {
     }
 
     /// How long a step may take.
-    pub(super) fn patience(&self) -> Duration {
-        self.patience
+    pub(super) fn timeout(&self) -> Duration {
+        self.timeout
     }
 
-    /// A new user.
+    /// Registers a new user.
     pub(super) fn beat(&self) -> Beat {
         let beat = Beat::default();
         self.beats.lock().push(Arc::downgrade(&beat.0));
         beat
     }
 
-    /// A step begins, and the one before has ended.
+    /// Ends the previous step and begins a new one.
     pub(super) fn step(&self, beat: &Beat) {
         beat.0.began.store(self.tick.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
-    /// Counts a tick. Returns false once the state is marked as damaged.
-    fn look(&self) -> bool {
+    /// Counts a tick. Returns false once the state store is marked as damaged.
+    fn count_tick(&self) -> bool {
         let now = self.tick.fetch_add(1, Ordering::Relaxed) + 1;
         let Some(cpu_time) = self.overdue_cpu_time(now) else { return true };
-        let is_looping = cpu_time >= STEP_CPU_MIN.max(self.patience / 4);
+        let is_looping = cpu_time >= STEP_CPU_MIN.max(self.timeout / 4);
         if is_looping {
             suspect(&self.dir, "reading it loops endlessly");
             tracing::error!(
@@ -114,7 +113,7 @@ impl Watch {
             tracing::error!(
                 directory = %self.dir.display(),
                 "the state store did not respond within {} s and is no longer read. Check the disk and restart the node",
-                self.patience.as_secs_f32()
+                self.timeout.as_secs_f32()
             );
         }
         !is_looping
@@ -139,8 +138,8 @@ impl Beat {
         *self.0.clock.lock() = CpuClock::of_this_thread();
     }
 
-    /// What comes now may take its time.
-    pub(super) fn rest(&self) {
+    /// Ends the current step. The following work has no timeout.
+    pub(super) fn leave(&self) {
         self.0.began.store(0, Ordering::Relaxed);
     }
 }
@@ -153,16 +152,16 @@ mod tests {
     fn a_step_that_waits_is_stuck_but_no_damage() {
         let dir = tempfile::tempdir().unwrap();
         let watch = Watch::begin(dir.path().into(), Duration::from_secs(3_600));
-        let (resting, stepping) = (watch.beat(), watch.beat());
-        watch.step(&resting);
-        resting.rest();
+        let (idle, stepping) = (watch.beat(), watch.beat());
+        watch.step(&idle);
+        idle.leave();
         stepping.enter();
         for _ in 0..20 * TICKS_MAX {
             watch.step(&stepping);
-            watch.look();
+            watch.count_tick();
         }
         assert!(!watch.is_stuck());
-        assert!((0..=TICKS_MAX).all(|_| watch.look()));
+        assert!((0..=TICKS_MAX).all(|_| watch.count_tick()));
         assert!(watch.is_stuck() && !dir.path().join("DAMAGED").exists());
     }
 

@@ -1,4 +1,4 @@
-//! A store on a simulated disk is stopped at any point, and comes back as what was synced.
+//! A store on a simulated disk is stopped at any point, and recovers all synced data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,14 +24,14 @@ enum Op {
         now: bool,
     },
     RemoveLog,
-    /// The state takes that many more batches and flushes.
+    /// The state store accepts this many more batches and flushes.
     StateFailsAfter(usize),
-    /// The power goes after that many more changes to the disk.
+    /// The power fails after this many more changes to the disk.
     PowerFailsAfter(u64),
-    /// The disk has room for so much more, or for all.
+    /// The disk has this much free space, or no limit.
     Room(Option<u64>),
     Crash(Rollback),
-    /// The process is killed, and the system goes on.
+    /// The process is killed, but the system keeps running.
     Kill,
 }
 
@@ -68,14 +68,14 @@ fn config() -> StoreConfig {
     }
 }
 
-/// Most of what it writes to the state is a spill of the ledger.
+/// A configuration in which most writes to the state store are spills of the ledger.
 fn spilling_config() -> StoreConfig {
     let mut config = config();
     (config.checkpoint.journal_bytes_max, config.checkpoint.memtable_bytes_max) = (1, 20_000);
     config
 }
 
-/// The values of each conflict, by the key that the ledger has them under.
+/// The values of each conflict, by its key in the ledger.
 type Conflicts = BTreeMap<RecordKey, Vec<Sibling>>;
 
 struct World {
@@ -83,15 +83,16 @@ struct World {
     state: MemoryState,
     config: StoreConfig,
     node: Node<SimulatedDisk, MemoryState>,
-    /// What the node was after each write set, the first being none.
+    /// The node's model after each write set, starting with the empty model.
     history: Vec<Model>,
-    /// What each write set settled.
+    /// The conflicts that each write set resolved.
     settled: Vec<Conflicts>,
     /// How many write sets are known to be durable.
     synced: usize,
-    /// Whether the state flushed since it rolled back: it is not expected to do so twice.
+    /// Whether the state store has flushed since it rolled back. It is not expected to roll back twice in a row.
     may_roll_back: bool,
-    /// Whether a crash has left half a batch, as no backend on a disk does: replay may then not know the values it settles.
+    /// Whether a crash has left half a batch, which no on-disk backend does. Replay may then not know the values that
+    /// it resolves.
     was_torn: bool,
 }
 
@@ -160,7 +161,7 @@ impl World {
 
     fn note(&mut self, write_set: &WriteSet, bytes: &Bytes) {
         let mut model = self.history.last().unwrap().clone();
-        // Whoever supersedes several has seen all.
+        // A write that supersedes several values has seen all of them.
         let settling = write_set.changes.iter().filter(|change| change.supersedes.len() > 1);
         let settled = settling.map(|change| {
             let key = change.record_key();
@@ -214,7 +215,7 @@ impl World {
         self.check()
     }
 
-    /// With nothing staged the node is what the model is.
+    /// With nothing staged, the node matches the model.
     fn check(&self) -> Result<(), TestCaseError> {
         let model = self.history.last().unwrap();
         prop_assert_eq!(&self.node.frontier, &model.frontier);
@@ -254,7 +255,7 @@ proptest! {
         for op in ops {
             world.step(op)?;
         }
-        // Only where there is room a state that rolled back is brought up again.
+        // Recovering a state store that rolled back needs disk space.
         for op in [Op::Room(None), Op::Crash(Rollback::Unflushed), Op::Checkpoint { now: true }, Op::Kill] {
             world.step(op)?;
         }
@@ -266,7 +267,7 @@ proptest! {
 }
 
 #[test]
-fn a_conflict_is_spilled_where_that_is_wanted_and_one_behind_it_is_noted_again() {
+fn a_conflict_is_spilled_when_due_and_a_later_one_is_recorded_again_by_replay() {
     let mut world = World::new(1, spilling_config());
     let settle = |world: &mut World| {
         for (origin, sees) in [(0, Sees::All), (1, Sees::Nothing), (2, Sees::All)] {
@@ -282,9 +283,9 @@ fn a_conflict_is_spilled_where_that_is_wanted_and_one_behind_it_is_noted_again()
     assert_eq!(world.conflicts_in_ledger().len(), 2);
 }
 
-/// The header of the last segment says less than the frames before it add up to, and a write set comes again.
+/// The last segment's header has lower chain heads than the preceding frames, and a write set is repeated.
 #[test]
-fn a_segment_that_does_not_fit_is_told_and_ends_the_comparison() {
+fn an_inconsistent_segment_is_reported_and_ends_the_comparison() {
     let disk = SimulatedDisk::new(1, 512);
     let config = LogConfig { segment_bytes: 64, ..LogConfig::default() };
     let (mut log, _) = Log::open(disk.clone(), config, None).unwrap();
@@ -312,14 +313,14 @@ fn put(number: u32, origin: u32, sees: Sees) -> Write {
     Write { origin, changes: vec![(number, sees, true)] }
 }
 
-/// A value that was superseded before it came is not shown after a crash that goes back to before
-/// it came, over records that are from after that. Returns what key 1 shows then.
+/// A value that was superseded before it arrived must stay hidden after a crash that replays from before its arrival
+/// over newer records. Returns the values of key 1 afterwards.
 fn absorbed_across_a_torn_checkpoint(config: StoreConfig, seed: u64) -> (String, String) {
     let mut world = World::new(1, config);
     world.write(&put(1, 0, Sees::Ahead(1, 1)));
     world.checkpoint(true).unwrap();
     world.write(&put(1, 1, Sees::Nothing));
-    // The seeded bug strikes at the next append.
+    // The seeded bug takes effect at the next append.
     world.write(&put(2, 2, Sees::Nothing));
     world.sync().unwrap();
     world.state.fail_after(1);
@@ -335,7 +336,7 @@ fn absorbed_across_a_torn_checkpoint(config: StoreConfig, seed: u64) -> (String,
 }
 
 #[test]
-fn what_is_to_be_absorbed_is_known_after_a_crash() {
+fn absorb_entries_survive_a_crash() {
     for seed in 0..2 {
         let (before, after) = absorbed_across_a_torn_checkpoint(config(), seed);
         assert_eq!(before, after);
@@ -354,7 +355,7 @@ fn absorb_removed_at_once_brings_a_superseded_value_back() {
 }
 
 #[test]
-fn absorb_entries_go_when_a_checkpoint_has_their_dot_even_if_nobody_writes_the_record() {
+fn absorb_entries_are_removed_once_a_checkpoint_has_their_dot_even_without_a_write() {
     let mut world = World::new(2, config());
     world.write(&put(1, 0, Sees::Ahead(1, 1)));
     world.checkpoint(true).unwrap();
@@ -369,7 +370,7 @@ fn absorb_entries_go_when_a_checkpoint_has_their_dot_even_if_nobody_writes_the_r
 }
 
 #[test]
-fn an_entry_is_kept_for_as_long_as_its_dot_has_not_come() {
+fn an_absorb_entry_is_kept_until_its_dot_arrives() {
     let mut world = World::new(3, config());
     world.write(&put(1, 0, Sees::Ahead(1, 2)));
     for round in 0..5 {
@@ -384,7 +385,7 @@ fn an_entry_is_kept_for_as_long_as_its_dot_has_not_come() {
 }
 
 #[test]
-fn reads_of_what_is_published_lose_what_is_staged() {
+fn reading_published_records_instead_of_staged_ones_misses_staged_writes() {
     let siblings = |config: StoreConfig| {
         let mut world = World::new(4, config);
         (0..64).for_each(|_| world.write(&put(1, 0, Sees::All)));
@@ -429,7 +430,7 @@ fn with_an_interval_reads_run_ahead_of_the_disk_and_checkpoints_do_not() {
 }
 
 #[test]
-fn a_failed_checkpoint_is_tried_again_and_nothing_is_missing_meanwhile() {
+fn a_failed_checkpoint_is_retried_and_nothing_is_missing_meanwhile() {
     let mut world = World::new(7, config());
     (0..80).for_each(|n| world.write(&put(n % 12, 0, Sees::All)));
     world.state.fail_after(1);
@@ -464,7 +465,7 @@ fn a_log_larger_than_memory_is_replayed_in_parts() {
 }
 
 #[test]
-fn the_log_goes_up_to_the_checkpoint_before_last_and_no_further() {
+fn the_log_is_removed_only_up_to_the_second_to_last_checkpoint() {
     let mut world = World::new(9, config());
     let round = |world: &mut World| {
         (0..60).for_each(|n| world.write(&put(n % 12, 0, Sees::All)));
@@ -476,12 +477,12 @@ fn the_log_goes_up_to_the_checkpoint_before_last_and_no_further() {
     let second = world.node.store.durable_end();
     assert!(!round(&mut world).is_empty());
     assert!(world.node.store.remove_log_before(LogPosition { segment: 1, offset: 0 }).unwrap().is_empty());
-    // One flush may be lost even so.
+    // One flush can still be lost.
     world.disk.crash();
     world.state.crash(Rollback::Flushes(1));
     world.reopen().unwrap();
     assert!(matches!(world.node.report.state, StateReport::Behind { held, .. } if held == second));
-    // But not two, for the log has gone.
+    // Two cannot, because that part of the log was removed.
     world.state.crash(Rollback::Flushes(9));
     let (disk, opener) = (world.disk.clone(), MemoryOpener::new(world.state.clone()));
     drop(world);
@@ -495,7 +496,7 @@ fn refused(disk: &SimulatedDisk, state: &MemoryState) -> OpenError {
     Node::open(disk.clone(), opener, &config()).err().expect("it does not open")
 }
 
-/// Everything on a disk.
+/// The entire contents of a disk.
 fn contents(disk: &SimulatedDisk) -> Vec<(String, Option<Vec<u8>>)> {
     disk.list().unwrap().into_iter().map(|name| (name.clone(), disk.contents(&name))).collect()
 }
@@ -505,7 +506,7 @@ fn a_state_ahead_of_the_log_stops_the_node_and_nothing_is_changed() {
     let mut ahead = World::new(10, config());
     (0..50).for_each(|n| ahead.write(&put(n % 12, 0, Sees::All)));
     ahead.checkpoint(true).unwrap();
-    // Another disk, whose log ends earlier, and which does not know of the checkpoint; and an empty one.
+    // Uses an empty disk, and one whose log ends earlier and that has no checkpoint marker.
     let mut world = World::new(11, config());
     (0..20).for_each(|n| world.write(&put(n % 12, 0, Sees::All)));
     let end = world.node.store.sync().unwrap();
@@ -524,7 +525,7 @@ fn a_state_ahead_of_the_log_stops_the_node_and_nothing_is_changed() {
     }
 }
 
-/// A world whose log has lost its first segments by right, and no other.
+/// A world whose log has removed its first segments regularly, and lost no others.
 fn shortened() -> World {
     let mut world = World::new(15, config());
     for _ in 0..3 {
@@ -541,7 +542,7 @@ fn first_segment(disk: &SimulatedDisk) -> String {
 }
 
 #[test]
-fn a_first_segment_that_nobody_removed_is_missed() {
+fn a_lost_first_segment_is_detected() {
     let mut whole = World::new(16, config());
     (0..80).for_each(|n| whole.write(&put(n % 12, 0, Sees::All)));
     whole.checkpoint(true).unwrap();
@@ -558,7 +559,7 @@ fn a_first_segment_that_nobody_removed_is_missed() {
 }
 
 #[test]
-fn a_removal_that_was_cut_short_anywhere_is_no_loss() {
+fn a_removal_that_is_interrupted_at_any_step_loses_nothing() {
     for changes in 0..20 {
         let mut world = World::new(17, config());
         for _ in 0..3 {
@@ -595,14 +596,14 @@ fn a_damaged_state_is_set_aside_and_rebuilt() {
 }
 
 #[test]
-fn a_state_that_rolled_back_and_is_not_what_it_says_is_rebuilt() {
+fn a_state_that_rolled_back_and_does_not_match_its_digest_is_rebuilt() {
     let mut world = World::new(14, config());
     (0..20).for_each(|n| world.write(&put(n % 12, 0, Sees::All)));
     world.checkpoint(true).unwrap();
     let early = world.state.checkpoint().unwrap().unwrap();
     (0..20).for_each(|n| world.write(&put(n % 12, 0, Sees::All)));
     world.checkpoint(true).unwrap();
-    // The records of today under the metadata of before.
+    // Current records with older metadata.
     world.state.apply_sorted(Vec::new(), &early).unwrap();
     world.state.flush().unwrap();
     world.disk.restart();
@@ -611,7 +612,7 @@ fn a_state_that_rolled_back_and_is_not_what_it_says_is_rebuilt() {
 }
 
 #[test]
-fn a_log_with_something_else_in_it_is_an_error() {
+fn a_log_with_an_invalid_write_set_is_an_error() {
     let mut world = World::new(13, config());
     world.write(&put(1, 0, Sees::All));
     let heads = world.node.frontier.heads.clone();

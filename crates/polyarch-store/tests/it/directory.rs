@@ -1,5 +1,4 @@
-//! What a store does with a directory of a real file system, and what becomes of those who may not
-//! write it.
+//! Tests of a store in a real directory, including a read-only one.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -28,7 +27,7 @@ fn open(path: &Path) -> DiskNode {
     Node { store, frontier, report }
 }
 
-/// A data directory with a few segments and a checkpoint, which is closed.
+/// A closed data directory with a few segments and a checkpoint.
 fn data() -> (TempDir, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("data");
@@ -46,7 +45,7 @@ fn verified(dir: &TempDir, path: &Path) -> Result<VerifyReport, VerifyError> {
     verify(path, &VerifyConfig { scratch: dir.path().into(), ..VerifyConfig::default() })
 }
 
-/// Everything below a directory, with what it may be used for.
+/// Everything below a directory, with its permissions.
 fn all_below(dir: &Path) -> BTreeMap<PathBuf, (u32, std::time::SystemTime)> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
@@ -60,12 +59,12 @@ fn all_below(dir: &Path) -> BTreeMap<PathBuf, (u32, std::time::SystemTime)> {
 }
 
 #[test]
-fn what_the_store_creates_is_for_its_owner_only() {
+fn the_stores_files_are_accessible_only_to_their_owner() {
     let (_dir, path) = data();
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
     let sled = path.join("state/0001");
     for (path, (mode, _)) in all_below(&path) {
-        // What sled creates lies within a directory that nobody else may enter.
+        // sled's files are in a directory that only the owner can enter.
         match path.is_dir() {
             _ if path.starts_with(&sled) && path != sled => {}
             true => assert_eq!(mode, 0o700, "{}", path.display()),
@@ -102,7 +101,7 @@ fn a_file_that_is_opened_to_read_cannot_be_written() {
 }
 
 #[test]
-fn what_cannot_be_read_is_not_called_damaged() {
+fn an_unreadable_file_is_not_reported_as_damaged() {
     let (dir, path) = data();
     fs::rename(path.join("log"), dir.path().join("log")).unwrap();
     fs::write(path.join("log"), "no directory").unwrap();
@@ -118,7 +117,7 @@ fn what_cannot_be_read_is_not_called_damaged() {
 }
 
 #[test]
-fn a_directory_of_something_else_is_no_data_directory() {
+fn an_unrelated_directory_is_not_a_data_directory() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("file"), "").unwrap();
     for path in [dir.path().to_owned(), dir.path().join("none"), dir.path().join("file")] {
@@ -130,7 +129,7 @@ fn a_directory_of_something_else_is_no_data_directory() {
 }
 
 #[test]
-fn a_missing_segment_is_called_missing() {
+fn a_missing_segment_is_reported_as_missing() {
     let (dir, path) = data();
     fs::remove_file(path.join("log/0000000001.log")).unwrap();
     let report = verified(&dir, &path).unwrap();
@@ -141,7 +140,7 @@ fn a_missing_segment_is_called_missing() {
 }
 
 #[test]
-fn damage_before_the_checkpoint_is_told_soon_after_the_start() {
+fn damage_before_the_checkpoint_is_reported_soon_after_the_start() {
     let (_dir, path) = data();
     let segment = path.join("log/0000000002.log");
     let mut bytes = fs::read(&segment).unwrap();
@@ -168,7 +167,7 @@ fn the_check_of_the_log_ends_with_the_store() {
     let (tell, told) = mpsc::channel();
     node.store.begin_log_check(move |finding| tell.send(finding).unwrap()).unwrap();
     drop(node);
-    // Through or not, nobody holds the other end any more.
+    // Whether or not the check has finished, its sender has been dropped.
     assert!(told.iter().all(|finding| matches!(finding, LogFinding::Done(_))));
     drop(open(&path));
 }

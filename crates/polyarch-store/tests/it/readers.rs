@@ -1,4 +1,4 @@
-//! Readers beside a writer and its checkpoints.
+//! Tests of readers that run concurrently with a writer and its checkpoints.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -20,17 +20,17 @@ use crate::support::{Node, Sees, Write, key, keyspace};
 const PAIRS: u32 = 300;
 const WRITES: u32 = 6_000;
 
-/// The seq of the write that a key shows.
+/// The seq of the write that is visible under a key.
 fn shown(record: &Record) -> u64 {
     record.siblings(&FieldPath::opaque()).first().map_or(0, |sibling| sibling.dot.seq)
 }
 
-/// Every write set changes two keys that lie far from each other, or deletes both.
+/// Every write set changes two keys that are far apart, or deletes both.
 fn pair(number: u32) -> [u32; 2] {
     [number % PAIRS, number % PAIRS + PAIRS]
 }
 
-/// What one reader saw: it may only see more from then on.
+/// The newest writes that one reader has seen. Its later reads must not be older.
 #[derive(Default)]
 struct Witness {
     seen: BTreeMap<RecordKey, u64>,
@@ -42,7 +42,7 @@ impl Witness {
         assert!(seq >= before, "{key:?} went from {before} back to {seq}");
     }
 
-    /// Looks at single keys and at all of them.
+    /// Reads single keys, and scans all of them.
     fn look<S: StateStore>(&mut self, reader: &StateReader<S>, round: u32) {
         for number in [round % PAIRS, (round * 7) % PAIRS + PAIRS] {
             self.see(&key(number), shown(&reader.get(&key(number)).unwrap()));
@@ -73,7 +73,7 @@ impl Witness {
     }
 }
 
-/// Ends the readers, also when the writer fails.
+/// Stops the readers, even if the writer fails.
 struct StopAtEnd<'a>(&'a AtomicBool);
 
 impl Drop for StopAtEnd<'_> {
@@ -82,7 +82,7 @@ impl Drop for StopAtEnd<'_> {
     }
 }
 
-fn readers_see_no_value_go_back<F: Files, O: StateOpener>(files: impl Into<StoreFiles<F>>, opener: O) {
+fn check_monotonic_reads<F: Files, O: StateOpener>(files: impl Into<StoreFiles<F>>, opener: O) {
     let config = StoreConfig {
         checkpoint: CheckpointConfig { memtable_bytes_max: 60_000, ..CheckpointConfig::default() },
         ..StoreConfig::default()
@@ -129,25 +129,25 @@ fn readers_see_no_value_go_back<F: Files, O: StateOpener>(files: impl Into<Store
 }
 
 #[test]
-fn beside_checkpoints_in_memory_no_value_goes_back() {
-    readers_see_no_value_go_back(SimulatedDisk::new(1, 4_096), MemoryOpener::new(MemoryState::new()));
+fn reads_are_monotonic_during_checkpoints_in_memory() {
+    check_monotonic_reads(SimulatedDisk::new(1, 4_096), MemoryOpener::new(MemoryState::new()));
 }
 
-fn readers_on_a_disk_see_no_value_go_back(backend: StateBackend) {
+fn check_monotonic_reads_on_disk(backend: StateBackend) {
     let dir = tempfile::tempdir().unwrap();
     let files = Directory::open(dir.path()).unwrap();
     let config = StateConfig { backend: Some(backend), ..StateConfig::default() };
-    readers_see_no_value_go_back(files, StateDirectory::on_disk(dir.path(), config));
+    check_monotonic_reads(files, StateDirectory::on_disk(dir.path(), config));
 }
 
 #[test]
-fn beside_checkpoints_in_sled_no_value_goes_back() {
-    readers_on_a_disk_see_no_value_go_back(StateBackend::Sled);
+fn reads_are_monotonic_during_checkpoints_in_sled() {
+    check_monotonic_reads_on_disk(StateBackend::Sled);
 }
 
 #[test]
-fn beside_checkpoints_in_fjall_no_value_goes_back() {
-    readers_on_a_disk_see_no_value_go_back(StateBackend::Fjall);
+fn reads_are_monotonic_during_checkpoints_in_fjall() {
+    check_monotonic_reads_on_disk(StateBackend::Fjall);
 }
 
 #[test]

@@ -1,5 +1,4 @@
-//! Repairing data directories that are damaged in every way we could think of: whatever is whole comes
-//! back, and nothing else.
+//! Repairs of data directories with many kinds of damage. All intact data is recovered, and nothing else.
 
 use std::fs;
 use std::io;
@@ -21,7 +20,7 @@ use crate::support::{Node, Sees, Write, origin};
 type DiskNode = Node<Directory, DiskState>;
 
 const WRITES: u64 = 200;
-/// How many of them are in the state.
+/// How many of them are in the state store.
 const CHECKPOINTED: u64 = 120;
 
 fn config() -> StoreConfig {
@@ -38,7 +37,7 @@ fn open_with(path: &Path, config: &StoreConfig) -> Result<DiskNode, OpenError> {
     Ok(Node { store, frontier, report })
 }
 
-/// A closed data directory with some segments and a checkpoint in their middle, and what it shows.
+/// A closed data directory with several segments and a checkpoint in the middle, and its live values.
 struct Data {
     _dir: TempDir,
     path: PathBuf,
@@ -65,7 +64,7 @@ impl Data {
         Self { live: live(&node), _dir: dir, path }
     }
 
-    /// The log's segments but for the file that is made ahead.
+    /// The log's segments, except the preallocated file.
     fn segments(&self) -> Vec<PathBuf> {
         let entries = fs::read_dir(self.path.join("log")).unwrap().map(Result::unwrap);
         let mut found: Vec<PathBuf> =
@@ -90,7 +89,7 @@ impl Data {
     }
 }
 
-/// Takes what is left out.
+/// Collects the discarded write sets.
 #[derive(Debug, Default, PartialEq)]
 struct Listed {
     dots: Vec<Dot>,
@@ -109,10 +108,10 @@ impl LeftOut for Listed {
     }
 }
 
-/// Takes nothing.
-struct Refusing;
+/// Rejects every write set.
+struct Rejecting;
 
-impl LeftOut for Refusing {
+impl LeftOut for Rejecting {
     fn take(&mut self, _: &WriteSet) -> io::Result<()> {
         Err(io::Error::other("no"))
     }
@@ -126,8 +125,8 @@ fn live(node: &DiskNode) -> Vec<String> {
     node.live().into_values().collect()
 }
 
-/// Applies what waits and is due; says how much is left.
-fn pour(node: &mut DiskNode, path: &Path) -> u64 {
+/// Applies the salvaged write sets whose dependencies are applied, and returns how many remain.
+fn apply_salvage(node: &mut DiskNode, path: &Path) -> u64 {
     let Some(salvage) = Salvage::open(path).unwrap() else { return 0 };
     let (mut from, mut left) = (LogPosition::default(), 0);
     loop {
@@ -165,12 +164,12 @@ fn damage_before_the_checkpoint_loses_nothing(backend: StateBackend) {
     assert_eq!(report.log.frames, WRITES - 1);
     assert_eq!(report.log.damaged_places, 1);
     let mut node = try_open(&data.path).unwrap();
-    assert_eq!(pour(&mut node, &data.path), 0);
+    assert_eq!(apply_salvage(&mut node, &data.path), 0);
     assert_eq!(live(&node), data.live);
     drop(node);
     assert_eq!(data.verified(), Vec::<String>::new());
     assert!(data.path.join("log.damaged-1").exists());
-    // A new life: it can be written, closed and opened.
+    // The repaired store can be written, closed and reopened.
     let mut node = try_open(&data.path).unwrap();
     node.put(7);
     node.checkpoint();
@@ -189,30 +188,30 @@ fn damage_before_the_checkpoint_loses_nothing_in_fjall() {
 }
 
 #[test]
-fn what_lies_behind_the_damage_waits() {
+fn write_sets_after_the_damage_wait_in_the_salvage() {
     let data = Data::new();
-    // Behind the checkpoint, and not at the end.
+    // The damage is after the checkpoint, but not at the end.
     let segments = data.segments();
     data.damage(segments.last().unwrap(), |bytes| bytes[1_000] ^= 1);
     assert!(try_open(&data.path).is_err());
     let report = data.repair();
     assert_eq!((report.state_lost, report.log.frames), (None, WRITES - 1));
     let mut node = try_open(&data.path).unwrap();
-    let left = pour(&mut node, &data.path);
+    let left = apply_salvage(&mut node, &data.path);
     let applied = node.frontier.heads.applied().seq(origin(0));
     assert!(left > 0 && applied > CHECKPOINTED);
     assert_eq!(applied + 1 + left, WRITES);
 }
 
 #[test]
-fn a_lost_state_comes_again_out_of_the_log() {
+fn a_lost_state_is_recovered_from_the_log() {
     let data = Data::new();
     fs::remove_dir_all(data.path.join("state")).unwrap();
     let report = data.repair();
     assert_eq!((report.waiting, report.log.frames), (WRITES, WRITES));
     assert!(report.state_lost.is_some());
     let mut node = try_open(&data.path).unwrap();
-    assert_eq!(pour(&mut node, &data.path), 0);
+    assert_eq!(apply_salvage(&mut node, &data.path), 0);
     assert_eq!(live(&node), data.live);
     drop(node);
     assert_eq!(data.verified(), Vec::<String>::new());
@@ -228,16 +227,16 @@ fn frames_are_found_without_any_header() {
     let report = data.repair();
     assert_eq!(report.log.frames, WRITES);
     let mut node = try_open(&data.path).unwrap();
-    assert_eq!(pour(&mut node, &data.path), 0);
+    assert_eq!(apply_salvage(&mut node, &data.path), 0);
     assert_eq!(live(&node), data.live);
 }
 
 #[test]
-fn segments_that_are_gone_or_swapped_give_what_is_left() {
+fn with_missing_or_swapped_segments_the_rest_is_recovered() {
     let data = Data::new();
     let segments = data.segments();
     fs::remove_file(&segments[1]).unwrap();
-    // Two pages of one segment in each other's place.
+    // Swaps two pages of one segment.
     data.damage(&segments[2], |bytes| {
         let (one, other) = bytes.split_at_mut(1_024);
         one.swap_with_slice(&mut other[..1_024]);
@@ -246,18 +245,18 @@ fn segments_that_are_gone_or_swapped_give_what_is_left() {
     assert_eq!(report.state_lost, None);
     assert!(report.log.frames < WRITES && report.log.frames > WRITES / 2, "{report:?}");
     let mut node = try_open(&data.path).unwrap();
-    pour(&mut node, &data.path);
+    apply_salvage(&mut node, &data.path);
     assert!(node.frontier.heads.applied().seq(origin(0)) >= CHECKPOINTED);
 }
 
 #[test]
-fn a_second_repair_keeps_what_waits_since_the_first() {
+fn a_second_repair_keeps_the_salvage_of_the_first() {
     let data = Data::new();
     let segments = data.segments();
     data.damage(segments.last().unwrap(), |bytes| bytes[1_000] ^= 1);
     let first = data.repair();
     let mut node = try_open(&data.path).unwrap();
-    let left = pour(&mut node, &data.path);
+    let left = apply_salvage(&mut node, &data.path);
     let applied = node.frontier.heads.applied().clone();
     node.checkpoint();
     drop(node);
@@ -265,25 +264,25 @@ fn a_second_repair_keeps_what_waits_since_the_first() {
     assert!(first.waiting > second.waiting);
     let mut node = try_open(&data.path).unwrap();
     assert_eq!(node.frontier.heads.applied(), &applied);
-    assert_eq!(pour(&mut node, &data.path), left);
+    assert_eq!(apply_salvage(&mut node, &data.path), left);
     assert!(data.path.join("log.damaged-2").exists() && data.path.join("salvage.damaged-1").exists());
 }
 
 #[test]
-fn a_repair_that_was_cut_short_is_ended_or_done_anew() {
+fn an_interrupted_repair_is_completed_or_repeated() {
     let data = Data::new();
     data.damage(&data.segments()[0], |bytes| bytes[2_000] ^= 1);
     assert!(matches!(repair(&data.path, &config(), None, |_| false), Ok(_) | Err(RepairError::Stopped)));
     let data = Data::new();
     data.damage(&data.segments()[0], |bytes| bytes[2_000] ^= 1);
-    // Cut short before all was made.
+    // Interrupted before the new files were ready.
     fs::create_dir(data.path.join("repair")).unwrap();
     fs::create_dir(data.path.join("repair/log")).unwrap();
     fs::write(data.path.join("repair/log/0000000009.log"), "half").unwrap();
     drop(try_open(&data.path).unwrap());
     data.repair();
     assert!(!data.path.join("repair").exists());
-    // Cut short behind each step of the end of it.
+    // Interrupted after each step of the installation.
     for steps in 0..4 {
         let data = Data::new();
         data.damage(&data.segments()[0], |bytes| bytes[2_000] ^= 1);
@@ -305,7 +304,7 @@ fn a_repair_that_was_cut_short_is_ended_or_done_anew() {
         assert_eq!(data.verified()[0].split(':').next(), Some("repair"));
         assert!(data.repair().is_resumed);
         let mut node = try_open(&data.path).unwrap();
-        assert_eq!(pour(&mut node, &data.path), 0, "{steps}");
+        assert_eq!(apply_salvage(&mut node, &data.path), 0, "{steps}");
         assert_eq!(live(&node), data.live);
         drop(node);
         assert_eq!(data.verified(), Vec::<String>::new(), "{steps}");
@@ -313,7 +312,7 @@ fn a_repair_that_was_cut_short_is_ended_or_done_anew() {
 }
 
 #[test]
-fn one_side_of_a_fork_is_left_out_with_all_that_builds_on_it() {
+fn one_branch_of_a_fork_is_discarded_with_all_its_dependents() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("data");
     let mut node = try_open(&path).unwrap();
@@ -338,14 +337,15 @@ fn one_side_of_a_fork_is_left_out_with_all_that_builds_on_it() {
     left_out.dots.sort_unstable();
     assert_eq!((left_out, report.left_out), (Listed { dots: expected, is_synced: true }, 12));
     let mut node = try_open(&path).unwrap();
-    assert_eq!(pour(&mut node, &path), 0);
+    assert_eq!(apply_salvage(&mut node, &path), 0);
     let applied = node.frontier.heads.applied();
     assert_eq!([0, 1, 2].map(|number| applied.seq(origin(number))), [10, 0, 20]);
 }
 
-/// Its conflicts would be listed under the GTIDs of the other side, and theirs not be noted by a replay.
+/// Otherwise its conflicts would be listed under the other branch's GTIDs, and replay would not record that branch's
+/// conflicts.
 #[test]
-fn a_state_is_not_kept_whose_ledger_was_spilled_behind_a_fork() {
+fn a_state_whose_ledger_was_spilled_after_the_fork_is_not_kept() {
     for (spilled_seq, is_kept) in [(10, true), (11, false)] {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("data");
@@ -368,13 +368,13 @@ fn a_state_is_not_kept_whose_ledger_was_spilled_behind_a_fork() {
 }
 
 #[test]
-fn a_side_is_not_given_up_while_only_its_records_have_what_is_to_be_kept() {
+fn a_branch_is_not_discarded_while_only_its_records_have_data_to_keep() {
     let data = Data::new();
     let mut node = try_open(&data.path).unwrap();
     (0..9).for_each(|number| drop(node.write(&Write { origin: 2, changes: vec![(number, Sees::Nothing, true)] })));
     node.checkpoint();
     drop(node);
-    // Behind this the log begins with the records.
+    // After this, the log begins at the state store's position.
     data.repair();
     let give_up = |kept: &[Dot]| {
         let (kept, mut left_out) = (kept.iter().copied().collect(), Listed::default());
@@ -391,9 +391,9 @@ fn a_side_is_not_given_up_while_only_its_records_have_what_is_to_be_kept() {
 }
 
 #[test]
-fn a_write_set_of_no_number_does_not_stand_for_those_that_only_the_records_have() {
+fn a_write_set_with_seq_0_does_not_hide_those_that_only_the_records_have() {
     let data = Data::new();
-    // Behind this the log begins with the records.
+    // After this, the log begins at the state store's position.
     data.repair();
     let mut node = try_open(&data.path).unwrap();
     let (write_set, ..) = node.write(&Write { origin: 0, changes: vec![(1, Sees::Nothing, true)] });
@@ -408,18 +408,18 @@ fn a_write_set_of_no_number_does_not_stand_for_those_that_only_the_records_have(
 }
 
 #[test]
-fn a_state_that_is_marked_as_damaged_and_is_whole_is_kept() {
+fn an_intact_state_that_is_marked_as_damaged_is_kept() {
     let data = Data::new();
     data.damage(&data.segments()[0], |bytes| bytes[2_000] ^= 1);
     fs::write(data.path.join("state/0001/DAMAGED"), "the disk stood still").unwrap();
     assert_eq!(data.repair().state_lost, None);
     let mut node = try_open(&data.path).unwrap();
-    assert_eq!(pour(&mut node, &data.path), 0);
+    assert_eq!(apply_salvage(&mut node, &data.path), 0);
     assert_eq!(live(&node), data.live);
 }
 
 #[test]
-fn damage_to_what_waits_is_found_and_the_rest_taken_by_another_repair() {
+fn damage_to_the_salvage_is_found_and_another_repair_keeps_the_rest() {
     let data = Data::new();
     fs::remove_dir_all(data.path.join("state")).unwrap();
     assert_eq!(data.repair().waiting, WRITES);
@@ -436,7 +436,7 @@ fn damage_to_what_waits_is_found_and_the_rest_taken_by_another_repair() {
     assert!(data.verified().iter().any(|problem| problem.starts_with("salvage: ")));
     assert_eq!(data.repair().waiting, WRITES - 1);
     let mut node = try_open(&data.path).unwrap();
-    let left = pour(&mut node, &data.path);
+    let left = apply_salvage(&mut node, &data.path);
     assert_eq!(node.frontier.heads.applied().seq(origin(0)) + 1 + left, WRITES);
 }
 
@@ -444,7 +444,7 @@ fn damage_to_what_waits_is_found_and_the_rest_taken_by_another_repair() {
 fn segments_of_two_logs_are_not_mixed() {
     let data = Data::new();
     let segments = data.segments();
-    // Of another node, with another salt.
+    // A segment of another node, with another salt.
     let dir = tempfile::tempdir().unwrap();
     let log = LogConfig { salt: 7, ..config().log };
     let (mut store, frontier, _) =
@@ -457,10 +457,10 @@ fn segments_of_two_logs_are_not_mixed() {
 }
 
 #[test]
-fn what_cannot_be_left_out_stops_the_repair() {
+fn a_failure_to_save_discarded_write_sets_stops_the_repair() {
     let data = Data::new();
     let kept = AppliedSet::new();
-    let parting = Parting { origin: origin(0), common: 10, kept: &kept, left_out: &mut Refusing };
+    let parting = Parting { origin: origin(0), common: 10, kept: &kept, left_out: &mut Rejecting };
     assert!(matches!(repair(&data.path, &config(), Some(parting), |_| true), Err(RepairError::LeftOut(_))));
     assert!(!data.path.join("repair").exists());
     assert_eq!(live(&try_open(&data.path).unwrap()), data.live);

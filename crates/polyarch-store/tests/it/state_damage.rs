@@ -1,4 +1,4 @@
-//! A state directory is destroyed in every way, on a real disk, and comes back from the log.
+//! A state store on a real disk is damaged in many ways, and is recovered from the log.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -39,12 +39,12 @@ fn config_in(backend: StateBackend) -> StoreConfig {
     }
 }
 
-/// A data directory with two checkpoints and some log behind them, and what is in it.
+/// A data directory with two checkpoints followed by some log, and its live values.
 struct Data {
     dir: TempDir,
     frontier: Frontier,
     live: Live,
-    /// The state as the first checkpoint left it.
+    /// The state store as the first checkpoint left it.
     early_state: PathBuf,
 }
 
@@ -81,7 +81,7 @@ impl Data {
     }
 
     fn verify(&self) -> polyarch_store::VerifyReport {
-        // Whatever it is in.
+        // With any backend.
         let state = StateConfig { backend: None, ..config().state };
         let config = VerifyConfig { scratch: self.dir.path().into(), state, ..VerifyConfig::default() };
         verify(&self.path(), &config).unwrap()
@@ -92,8 +92,8 @@ impl Data {
         assert_eq!(node.live(), self.live);
     }
 
-    /// It comes back as it was, and with the next checkpoint all is well again.
-    fn comes_back(&self, config: &StoreConfig) -> StateReport {
+    /// Checks that the store recovers its contents, and is consistent after the next checkpoint.
+    fn assert_recovers(&self, config: &StoreConfig) -> StateReport {
         let mut node = open(&self.path(), config).unwrap();
         self.check(&node);
         let report = node.report.state.clone();
@@ -105,11 +105,11 @@ impl Data {
         report
     }
 
-    /// The same; before, `verify` finds that something is wrong.
-    fn is_found_and_comes_back(&self, config: &StoreConfig) -> StateReport {
+    /// The same, and checks first that `verify` finds a problem.
+    fn assert_detected_and_recovers(&self, config: &StoreConfig) -> StateReport {
         let before = self.verify();
         assert!(!before.is_clean());
-        self.comes_back(config)
+        self.assert_recovers(config)
     }
 }
 
@@ -118,7 +118,7 @@ fn open(path: &Path, config: &StoreConfig) -> Result<DiskNode, OpenError> {
     Ok(Node { store, frontier, report })
 }
 
-/// Opens with another way to open the state.
+/// Opens the store with a custom function for opening the state store.
 fn open_with(path: &Path, state: StateDirectory<DiskState>) -> Result<(DiskStore, Frontier, OpenReport), OpenError> {
     let log = Directory::open(path.join("log")).unwrap();
     let snapshot = Directory::open(path.join("snapshot")).unwrap();
@@ -171,7 +171,7 @@ fn records(data: &Data, backend: StateBackend) -> Vec<PathBuf> {
     files.into_iter().filter(|path| fs::metadata(path).unwrap().len() > 0).collect()
 }
 
-/// The files in which sled says where each leaf is.
+/// The files in which sled records where each leaf is.
 fn metadata(data: &Data) -> Vec<PathBuf> {
     let files = files_below(&data.state().join("metadata"));
     files
@@ -187,7 +187,7 @@ fn change(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
 }
 
 #[test]
-fn a_sound_state_is_kept_and_verifies() {
+fn an_intact_state_is_kept_and_verifies() {
     for backend in BACKENDS {
         let data = Data::new_in(backend);
         let before = contents(&data.path());
@@ -196,7 +196,7 @@ fn a_sound_state_is_kept_and_verifies() {
         assert!(report.from_the_beginning && report.segments > 1 && report.state_records > 2_000);
         assert_eq!(report.frontier.as_ref(), Some(&data.frontier));
         assert!(contents(&data.path()) == before, "nothing was changed");
-        assert_eq!(data.comes_back(&config_in(backend)), StateReport::Intact);
+        assert_eq!(data.assert_recovers(&config_in(backend)), StateReport::Intact);
     }
 }
 
@@ -205,7 +205,7 @@ fn a_state_whose_directory_is_gone_is_rebuilt() {
     for backend in BACKENDS {
         let data = Data::new_in(backend);
         fs::remove_dir_all(data.path().join("state")).unwrap();
-        assert!(matches!(data.is_found_and_comes_back(&config_in(backend)), StateReport::Behind { .. }));
+        assert!(matches!(data.assert_detected_and_recovers(&config_in(backend)), StateReport::Behind { .. }));
     }
 }
 
@@ -213,14 +213,14 @@ fn a_state_whose_directory_is_gone_is_rebuilt() {
 fn a_state_whose_leaves_are_gone_is_rebuilt() {
     let data = Data::new();
     records(&data, StateBackend::Sled).iter().for_each(|path| fs::remove_file(path).unwrap());
-    assert!(matches!(data.is_found_and_comes_back(&config()), StateReport::Rebuilt { .. }));
+    assert!(matches!(data.assert_detected_and_recovers(&config()), StateReport::Rebuilt { .. }));
 }
 
 #[test]
 fn a_state_whose_index_is_gone_is_rebuilt() {
     let data = Data::new();
     metadata(&data).iter().for_each(|path| fs::remove_file(path).unwrap());
-    assert!(!matches!(data.is_found_and_comes_back(&config()), StateReport::Intact));
+    assert!(!matches!(data.assert_detected_and_recovers(&config()), StateReport::Intact));
 }
 
 #[test]
@@ -234,12 +234,12 @@ fn a_flipped_byte_in_the_records_is_found_when_the_state_is_checked() {
             });
         }
         let config = StoreConfig { check_state_at_open: true, ..config_in(backend) };
-        assert!(matches!(data.is_found_and_comes_back(&config), StateReport::Rebuilt { .. }));
+        assert!(matches!(data.assert_detected_and_recovers(&config), StateReport::Rebuilt { .. }));
     }
 }
 
 #[test]
-fn a_flipped_byte_that_a_reader_meets_is_mended_at_the_next_open() {
+fn a_flipped_byte_that_a_reader_finds_is_repaired_at_the_next_open() {
     BACKENDS.into_iter().for_each(a_reader_meets_a_flipped_byte);
 }
 
@@ -247,7 +247,7 @@ fn a_reader_meets_a_flipped_byte(backend: StateBackend) {
     let data = Data::new_in(backend);
     for path in records(&data, backend) {
         change(&path, |bytes| {
-            // Not sled's leaf of the metadata, which every open reads: it is larger than the others.
+            // Skip sled's leaf with the metadata, which every open reads. It is larger than the others.
             let half = bytes.len() / 2;
             if !path.to_str().is_some_and(|path| bytes.len() > 60_000 && path.contains("slabs")) {
                 bytes[half] ^= 1;
@@ -256,7 +256,7 @@ fn a_reader_meets_a_flipped_byte(backend: StateBackend) {
     }
     let config = config_in(backend);
     let met = match open(&data.path(), &config) {
-        // Where leaves lie differs from run to run, and the log may go on with a key of this one.
+        // The leaves' locations differ between runs, and the log may continue with a key of this leaf.
         Err(OpenError::Replay(_)) => true,
         Err(error) => panic!("{error}"),
         Ok(node) if matches!(node.report.state, StateReport::Rebuilt { .. }) => true,
@@ -271,11 +271,11 @@ fn a_reader_meets_a_flipped_byte(backend: StateBackend) {
         }
     };
     assert!(met, "some reader meets it");
-    data.comes_back(&config);
+    data.assert_recovers(&config);
 }
 
 #[test]
-fn an_index_with_flipped_bytes_is_rebuilt_or_brought_up() {
+fn an_index_with_flipped_bytes_is_rebuilt_or_recovered_by_replay() {
     for place in 0..4 {
         let data = Data::new();
         for path in metadata(&data) {
@@ -284,55 +284,55 @@ fn an_index_with_flipped_bytes_is_rebuilt_or_brought_up() {
                 bytes[at] ^= 0x10;
             });
         }
-        assert_ne!(data.comes_back(&config()), StateReport::Intact, "a flip at {place}/4");
+        assert_ne!(data.assert_recovers(&config()), StateReport::Intact, "a flip at {place}/4");
     }
 }
 
 #[test]
-fn an_index_cut_short_is_rebuilt_or_brought_up() {
+fn a_truncated_index_is_rebuilt_or_recovered_by_replay() {
     for cut in [1, 64, 4_096] {
         let data = Data::new();
         for path in metadata(&data) {
             change(&path, |bytes| bytes.truncate(bytes.len().saturating_sub(cut)));
         }
-        assert_ne!(data.comes_back(&config()), StateReport::Intact, "cut by {cut}");
+        assert_ne!(data.assert_recovers(&config()), StateReport::Intact, "cut by {cut}");
     }
 }
 
 #[test]
-fn leaves_cut_short_are_rebuilt() {
+fn truncated_leaves_are_rebuilt() {
     let data = Data::new();
     for path in records(&data, StateBackend::Sled) {
         change(&path, |bytes| bytes.truncate(bytes.len() / 2));
     }
     let config = StoreConfig { check_state_at_open: true, ..config() };
-    assert!(matches!(data.is_found_and_comes_back(&config), StateReport::Rebuilt { .. }));
+    assert!(matches!(data.assert_detected_and_recovers(&config), StateReport::Rebuilt { .. }));
 }
 
 #[test]
-fn rubbish_in_the_place_of_a_state_is_set_aside() {
+fn garbage_instead_of_a_state_is_set_aside() {
     for backend in BACKENDS {
         let data = Data::new_in(backend);
         for path in files_below(&data.state()) {
             fs::write(path, b"rubbish").unwrap();
         }
-        assert!(matches!(data.is_found_and_comes_back(&config_in(backend)), StateReport::Rebuilt { .. }));
+        assert!(matches!(data.assert_detected_and_recovers(&config_in(backend)), StateReport::Rebuilt { .. }));
         assert!(data.path().join("state.damaged-1/0001").is_dir());
         assert!(data.path().join("state/0002").is_dir());
     }
 }
 
 #[test]
-fn a_state_that_rolled_back_is_brought_up_by_the_log() {
+fn a_state_that_rolled_back_is_recovered_by_replay() {
     for backend in BACKENDS {
         let data = Data::new_in(backend);
         fs::remove_dir_all(data.path().join("state")).unwrap();
         copy_tree(&data.early_state, &data.path().join("state"));
-        assert!(matches!(data.is_found_and_comes_back(&config_in(backend)), StateReport::Behind { .. }));
+        assert!(matches!(data.assert_detected_and_recovers(&config_in(backend)), StateReport::Behind { .. }));
     }
 }
 
-/// What fjall itself does not look at, though the order of values hangs on it, or takes for a reason to begin anew.
+/// fjall does not check these files, although the order of values depends on them, or it starts empty without them.
 #[test]
 fn files_that_fjall_takes_on_trust_are_checked_at_the_open() {
     let is_manifest = |path: &PathBuf| path.file_name().unwrap().to_str().unwrap().starts_with('v');
@@ -357,12 +357,12 @@ fn files_that_fjall_takes_on_trust_are_checked_at_the_open() {
     for damage in damages {
         let data = Data::new_in(StateBackend::Fjall);
         damage(&data.state());
-        let report = data.is_found_and_comes_back(&config_in(StateBackend::Fjall));
+        let report = data.assert_detected_and_recovers(&config_in(StateBackend::Fjall));
         assert!(matches!(report, StateReport::Rebuilt { .. }), "{report:?}");
     }
 }
 
-/// As a process leaves it that was killed while it made it.
+/// Simulates a process that was killed while it created the state store.
 #[test]
 fn a_state_that_fjall_began_and_did_not_finish_is_begun_anew() {
     let dir = tempfile::tempdir().unwrap();
@@ -376,7 +376,7 @@ fn a_state_that_fjall_began_and_did_not_finish_is_begun_anew() {
 }
 
 #[test]
-fn a_state_stays_in_the_backend_that_it_was_made_in() {
+fn a_state_keeps_the_backend_that_it_was_created_with() {
     for (backend, other) in [(StateBackend::Sled, StateBackend::Fjall), (StateBackend::Fjall, StateBackend::Sled)] {
         let data = Data::new_in(backend);
         let before = contents(&data.path().join("state"));
@@ -384,9 +384,9 @@ fn a_state_stays_in_the_backend_that_it_was_made_in() {
         assert!(matches!(refused, OpenError::State(StateError::OtherBackend { .. })), "{refused}");
         assert!(refused.to_string().contains(&format!("`storage.state_backend = \"{backend}\"`")), "{refused}");
         assert!(contents(&data.path().join("state")) == before, "nothing was changed");
-        assert_eq!(data.comes_back(&config_in(backend)), StateReport::Intact);
+        assert_eq!(data.assert_recovers(&config_in(backend)), StateReport::Intact);
 
-        // So does what takes its place, also where no backend is named.
+        // Its replacement keeps the backend too, even if none is configured.
         let mut unnamed = StateDirectory::on_disk(data.path(), StateConfig::default());
         let states = (unnamed.open().unwrap(), unnamed.succession().begin().unwrap());
         drop(states);
@@ -401,7 +401,7 @@ fn a_rebuilt_state_keeps_its_backend_if_none_is_configured() {
     let data = Data::new_in(StateBackend::Fjall);
     fs::write(data.state().join("DAMAGED"), "a reader found damage").unwrap();
     let config = StoreConfig { state: StateConfig::default(), ..config() };
-    assert!(matches!(data.comes_back(&config), StateReport::Rebuilt { .. }));
+    assert!(matches!(data.assert_recovers(&config), StateReport::Rebuilt { .. }));
     assert!(data.path().join("state/0002/keyspaces").is_dir());
 }
 
@@ -440,10 +440,10 @@ fn a_compaction_keeps_concurrent_writes_and_yields_to_a_checkpoint() {
 #[test]
 fn a_state_that_rolled_back_in_part_is_rebuilt() {
     let data = Data::new();
-    // The index of before, over leaves of today: sled takes their checksums for good.
+    // An older index over current leaves, whose checksums sled accepts.
     fs::remove_dir_all(data.state().join("metadata")).unwrap();
     copy_tree(&data.early_state.join("0001/metadata"), &data.state().join("metadata"));
-    assert_ne!(data.is_found_and_comes_back(&config()), StateReport::Intact);
+    assert_ne!(data.assert_detected_and_recovers(&config()), StateReport::Intact);
 }
 
 #[test]
@@ -456,11 +456,11 @@ fn an_open_that_times_out_sets_nothing_aside() {
         Err(StateError::Damaged("the test has ended".into()))
     });
     assert!(matches!(open_with(&data.path(), state), Err(OpenError::State(StateError::Hung(_)))));
-    assert_eq!(data.comes_back(&config()), StateReport::Intact);
+    assert_eq!(data.assert_recovers(&config()), StateReport::Intact);
 }
 
 #[test]
-fn an_open_that_panics_is_given_up_and_the_state_rebuilt() {
+fn an_open_that_panics_is_abandoned_and_the_state_rebuilt() {
     let data = Data::new();
     let calls = AtomicU32::new(0);
     let state = StateDirectory::new(data.path(), Duration::from_secs(20), move |dir| {
@@ -473,7 +473,7 @@ fn an_open_that_panics_is_given_up_and_the_state_rebuilt() {
 }
 
 #[test]
-fn an_open_that_is_refused_by_the_system_sets_nothing_aside() {
+fn an_open_that_the_system_denies_sets_nothing_aside() {
     let data = Data::new();
     for code in [libc::EACCES, libc::EMFILE, libc::ENOMEM, libc::EAGAIN, libc::EROFS, libc::EIO] {
         for panics in [false, true] {
@@ -486,7 +486,7 @@ fn an_open_that_is_refused_by_the_system_sets_nothing_aside() {
             assert!(matches!(open_with(&data.path(), state), Err(OpenError::State(_))), "{code}");
         }
     }
-    assert_eq!(data.comes_back(&config()), StateReport::Intact);
+    assert_eq!(data.assert_recovers(&config()), StateReport::Intact);
 }
 
 #[test]
@@ -503,7 +503,7 @@ fn a_lost_state_whose_log_was_cut_is_an_error_that_changes_nothing() {
     drop(node);
     fs::write(data.state().join("metadata/log_0000000000000001"), b"rubbish").unwrap();
     files_below(&data.state()).iter().for_each(|path| fs::write(path, b"rubbish").unwrap());
-    // A damaged end looks like one that was never synced, and would be cut off.
+    // A damaged end looks like one that was never synced, and would be truncated.
     let last = files_below(&data.path().join("log")).into_iter().max().unwrap();
     let mut bytes = fs::read(&last).unwrap();
     let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
@@ -519,7 +519,7 @@ fn a_lost_state_whose_log_was_cut_is_an_error_that_changes_nothing() {
 }
 
 #[test]
-fn a_directory_in_use_is_refused_by_name() {
+fn a_directory_in_use_is_rejected_and_named_in_the_error() {
     let data = Data::new();
     let _node = open(&data.path(), &config()).unwrap();
     let refused = open(&data.path(), &config()).err().expect("it is in use");

@@ -1,4 +1,4 @@
-//! Who gets in, and who does not: every refusal over a real loopback connection.
+//! Tests of authentication: every kind of rejection, over a real loopback connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -35,7 +35,7 @@ async fn nodes_and_clients_are_known_by_their_certificates_on_both_services() {
 }
 
 #[tokio::test]
-async fn a_caller_without_certificate_is_refused_and_the_next_one_is_served() {
+async fn a_caller_without_a_certificate_is_rejected_and_the_next_one_is_served() {
     let cluster = Cluster::new("c");
     let server = cluster.serve(1);
     for name in [PEER_1, CLIENT_1] {
@@ -47,7 +47,7 @@ async fn a_caller_without_certificate_is_refused_and_the_next_one_is_served() {
 }
 
 #[tokio::test]
-async fn another_authority_of_the_same_cluster_name_is_refused_by_both_sides() {
+async fn another_ca_with_the_same_cluster_name_is_rejected_by_both_sides() {
     let (ours, theirs) = (Cluster::new("c"), Cluster::new("c"));
     let server = ours.serve(1);
     let stranger = theirs.serve(2);
@@ -59,7 +59,7 @@ async fn another_authority_of_the_same_cluster_name_is_refused_by_both_sides() {
     assert_eq!(server.stats().accepted, 0);
 }
 
-/// Certificates that our own authority signed and that must count for nothing.
+/// Certificates that our own CA signed and that must be rejected.
 fn wrong_names() -> Vec<(Vec<SanType>, PeerRefusal)> {
     use CertificateNameError as E;
     let ours = || uri("polyarch://c/node/2");
@@ -83,7 +83,7 @@ fn wrong_names() -> Vec<(Vec<SanType>, PeerRefusal)> {
 }
 
 #[tokio::test]
-async fn a_server_refuses_callers_whose_certificate_has_the_wrong_names() {
+async fn a_server_rejects_callers_whose_certificate_has_the_wrong_names() {
     let cluster = Cluster::new("c");
     let server = cluster.serve(1);
     for (names, _) in wrong_names() {
@@ -94,7 +94,7 @@ async fn a_server_refuses_callers_whose_certificate_has_the_wrong_names() {
 }
 
 #[tokio::test]
-async fn a_dialler_refuses_servers_whose_certificate_has_the_wrong_names() {
+async fn a_dialler_rejects_servers_whose_certificate_has_the_wrong_names() {
     let cluster = Cluster::new("c");
     let dialler = cluster.serve(1);
     for (names, expected) in wrong_names() {
@@ -124,11 +124,11 @@ async fn dial_raw_server(dialler: &Endpoint, identity: &RawIdentity, alpn: &str)
 async fn a_client_certificate_is_never_a_peer() {
     let cluster = Cluster::new("c");
     let server = cluster.serve(1);
-    // Neither of its own accord,
+    // A client does not dial as a peer by itself,
     let ada = Endpoint::client(cluster.client("ada"), TransportConfig::default()).unwrap();
     let refused = soon(ada.connect(server.local_address().unwrap(), Expect::AnyNode, Alpn::Peer)).await;
     assert!(matches!(refused, Err(ConnectError::NotANode { .. })), "{refused:?}");
-    // nor if it does not care,
+    // is rejected if it skips that check,
     let client = cluster.forge(&[uri("polyarch://c/client/ada")], &[ExtendedKeyUsagePurpose::ClientAuth], 0);
     let error = raw_connect_error(&server, Some(&client), PEER_1).await;
     match &error {
@@ -137,7 +137,7 @@ async fn a_client_certificate_is_never_a_peer() {
         }
         _ => panic!("{error}"),
     }
-    // nor as a server.
+    // and is rejected as a server.
     let refused = dial_raw_server(&cluster.serve(2), &client, PEER_1).await;
     assert!(matches!(&refused, ConnectError::Peer { refusal: PeerRefusal::WrongPurpose, .. }), "{refused}");
     let refused = Endpoint::bind(cluster.client("ada"), loopback(), TransportConfig::default());
@@ -165,7 +165,7 @@ async fn a_dialler_that_expects_another_node_names_both() {
 }
 
 #[tokio::test]
-async fn certificates_out_of_their_time_are_refused_by_both_sides() {
+async fn certificates_outside_their_validity_period_are_rejected_by_both_sides() {
     let cluster = Cluster::new("c");
     let server = cluster.serve(1);
     for (age_days, expected) in [(3, PeerRefusal::Expired), (-3, PeerRefusal::NotYetValid)] {
@@ -180,7 +180,7 @@ async fn certificates_out_of_their_time_are_refused_by_both_sides() {
 }
 
 #[tokio::test]
-async fn a_service_of_another_version_is_refused_by_both_sides() {
+async fn a_service_of_another_version_is_rejected_by_both_sides() {
     let cluster = Cluster::new("c");
     let server = cluster.serve(1);
     let valid = cluster.forge_names(&[uri("polyarch://c/node/2")]);
@@ -197,7 +197,7 @@ async fn a_service_of_another_version_is_refused_by_both_sides() {
 }
 
 #[tokio::test]
-async fn the_newest_version_that_both_sides_know_is_agreed() {
+async fn the_newest_version_that_both_sides_support_is_negotiated() {
     let cluster = Cluster::new("c");
     let (one, two) = (cluster.serve(1), cluster.serve(2));
     for (alpn, newest) in [(Alpn::Peer, 4), (Alpn::Client, 2)] {
@@ -229,7 +229,7 @@ async fn the_newest_version_that_both_sides_know_is_agreed() {
 }
 
 #[tokio::test]
-async fn a_peer_that_shakes_hands_and_does_not_admit_is_no_peer() {
+async fn a_handshake_without_an_admission_opens_no_connection() {
     let cluster = Cluster::new("c");
     let valid = cluster.forge_names(&[uri("polyarch://c/node/2")]);
     for says in [&b"\x02"[..], b"", b"\x01\x01"] {
@@ -262,7 +262,7 @@ async fn no_ticket_is_given_and_the_second_handshake_is_a_full_one() {
         let connecting = client.connect(server.local_address().unwrap(), "whoever").unwrap();
         let connecting = connecting.into_0rtt().map(|_| ()).expect_err("early data was possible");
         let connection = soon(connecting).await.unwrap();
-        // A ticket would come before or with the admission, and everything on the way has come by its end.
+        // A ticket would arrive before or with the admission, and all data in flight has arrived by its end.
         let mut admission = soon(connection.accept_uni()).await.unwrap();
         assert_eq!(soon(admission.read_to_end(8)).await.unwrap(), [1]);
         soon(server.accept()).await.unwrap().close(CloseCode::NONE, "");
@@ -291,7 +291,7 @@ async fn a_dialler_never_resumes_even_where_tickets_are_given() {
         assert_eq!(anyone.asked.load(Ordering::SeqCst), full_handshakes);
         connection.close(CloseCode::NONE, "");
     }
-    // The server can be resumed: whoever wants to does so, and is not asked for a certificate again.
+    // The server supports resumption: a client that resumes is not asked for a certificate again.
     let valid = cluster.forge_names(&[uri("polyarch://c/node/3")]);
     let client = raw_client(raw_client_config(Some(&valid), PEER_1));
     for _ in 0..3 {

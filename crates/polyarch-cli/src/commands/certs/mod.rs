@@ -109,7 +109,7 @@ impl Certs {
     }
 }
 
-/// The cluster that the authority in a directory belongs to.
+/// The cluster that the CA in a directory belongs to.
 fn cluster_of(directory: &Path) -> Result<ClusterName, Failure> {
     let file = CertificateFiles::of_authority(directory).certificate;
     if !file.exists() {
@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_is_shown_as_others_show_it() {
+    fn a_time_is_formatted_as_in_rfc_3339() {
         for (seconds, expected) in [
             (0, "1970-01-01T00:00:00Z"),
             (951_782_400, "2000-02-29T00:00:00Z"),

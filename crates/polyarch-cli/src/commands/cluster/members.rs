@@ -14,10 +14,10 @@ use crate::failure::Failure;
 use crate::json::{MemberObject, WrittenObject};
 use crate::terminal::Output;
 
-/// How often a drain looks where it stands.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// How often it says so.
-const SAY_EVERY: u32 = 25;
+/// How often a drain polls the member's status.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The number of polls between progress messages.
+const POLLS_PER_MESSAGE: u32 = 25;
 
 /// List, drain, remove and readmit members.
 #[derive(Debug, Subcommand)]
@@ -115,7 +115,7 @@ impl Which {
     fn change(self, connection: ConnectionArguments, change: MemberChange, waits: bool) -> Result<(), Failure> {
         connection.run(async |connection| {
             let client = match change {
-                MemberChange::Rejoin => told_of_rejoin(connection, self.server_id).await?,
+                MemberChange::Rejoin => rejoin_client(connection, self.server_id).await?,
                 _ => connection.client.clone(),
             };
             let written = client.change_member(self.server_id, change).await.map_err(not_changed)?;
@@ -131,9 +131,9 @@ impl Which {
     }
 }
 
-/// Whom to tell that a member rejoins: another one, if the one that answers is the member itself and was removed. It has
-/// no links, so nobody would hear of it from there.
-async fn told_of_rejoin(connection: &Connection, server_id: u32) -> Result<Client, Failure> {
+/// The client for a rejoin request. If the responding node is the removed member itself, this selects another node. A
+/// removed member has no links, so the change would not replicate from it.
+async fn rejoin_client(connection: &Connection, server_id: u32) -> Result<Client, Failure> {
     let (asked, status) = connection.client.status_with_node().await?;
     if status.server_id == server_id && status.status == Some(MemberStatus::Removed) {
         for node in connection.nodes.iter().filter(|node| **node != asked) {
@@ -154,33 +154,33 @@ fn not_changed(error: Error) -> Failure {
     }
 }
 
-/// Waits until another member has all that this one has. It says that it is down when it knows that,
-/// and whoever answers must have heard it.
+/// Waits until another member has all write sets of this one. The member then reports itself as down, and the
+/// responding node must have received that status.
 async fn until_down(client: &Client, server_id: u32) -> Result<(), Failure> {
-    for looked in 0_u32.. {
+    for polls in 0_u32.. {
         let status = client.status().await?;
         match status_of(&status, server_id) {
             Some(MemberStatus::Down | MemberStatus::Removed) if is_known_elsewhere(&status, server_id) => break,
-            Some(MemberStatus::Active | MemberStatus::Joining) if looked > 0 => {
+            Some(MemberStatus::Active | MemberStatus::Joining) if polls > 0 => {
                 return Err(Failure::refused(format_args!("member {server_id} was readmitted during the drain")));
             }
-            _ if looked % SAY_EVERY == SAY_EVERY - 1 => {
+            _ if polls % POLLS_PER_MESSAGE == POLLS_PER_MESSAGE - 1 => {
                 let _ = writeln!(io::stderr(), "{}", waited_for(&status, server_id));
             }
             _ => {}
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
-/// Whether more than the member itself knows where it stands; it may be the one that answers.
+/// Whether another node than the member itself knows its status. The member may be the responding node.
 fn is_known_elsewhere(status: &StatusView, server_id: u32) -> bool {
     status.server_id != server_id
-        || status.peers.iter().any(|peer| peer.linked && peer.ahead == 0 && takes_writes(peer.status))
+        || status.peers.iter().any(|peer| peer.linked && peer.ahead == 0 && accepts_writes(peer.status))
 }
 
-fn takes_writes(status: MemberStatus) -> bool {
+fn accepts_writes(status: MemberStatus) -> bool {
     matches!(status, MemberStatus::Active | MemberStatus::Joining)
 }
 
@@ -199,7 +199,7 @@ fn waited_for(status: &StatusView, server_id: u32) -> String {
     }
 }
 
-/// Where a member stands, as the node that answered knows it.
+/// A member's status, as the responding node knows it.
 fn status_of(status: &StatusView, server_id: u32) -> Option<MemberStatus> {
     let peer = status.peers.iter().find(|peer| peer.server_id == server_id).map(|peer| peer.status);
     peer.or(status.status.filter(|_| status.server_id == server_id))

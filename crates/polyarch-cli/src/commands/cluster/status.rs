@@ -231,7 +231,7 @@ impl Status {
                 "  {head} {minute} of keyspace {keyspace} in the last minute; `polyarch doctor` shows the cause"
             ))?;
         }
-        if status.peers.iter().any(is_out_of_knowledge) {
+        if status.peers.iter().any(is_progress_unknown) {
             output.line(
                 "  note   this node does not know the progress of unlinked members; `polyarch status --all` queries them",
             )?;
@@ -453,7 +453,7 @@ fn described(peer: &PeerView) -> String {
 }
 
 /// Whether a member is reachable only through others, so that its progress is unknown here.
-fn is_out_of_knowledge(peer: &PeerView) -> bool {
+fn is_progress_unknown(peer: &PeerView) -> bool {
     peer.reachable && !peer.linked
 }
 
@@ -537,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_said_who_is_equal_to_whom() {
+    fn the_verdict_lists_the_nodes_that_have_converged() {
         let of = |server_id: u32, seq: u64, digest: &str| StatusView {
             server_id,
             applied: vec![Dot::new(Origin::new(1, 1), seq)],
@@ -558,7 +558,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_whose_storage_failed_is_an_alarm_that_says_what_to_do() {
+    fn a_node_whose_storage_failed_is_an_alarm_with_a_remedy() {
         let node: NodeAddress = "127.0.0.1:7401".parse().unwrap();
         let alarm = |refusal| storage_alarm(&node, &status(refusal));
         let failed = alarm(Some(Refusal::WritesStopped("disk full".to_owned()))).unwrap();

@@ -60,7 +60,7 @@ impl Repair {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let config = NodeConfig::load(&self.config)?;
         match &self.abandon {
-            Some(file) => self.give_up_waiting(&config, file),
+            Some(file) => self.discard_salvage(&config, file),
             None => self.repair(config),
         }
     }
@@ -115,7 +115,7 @@ impl Repair {
         output.flush()
     }
 
-    fn give_up_waiting(&self, config: &NodeConfig, file: &Path) -> Result<(), Failure> {
+    fn discard_salvage(&self, config: &NodeConfig, file: &Path) -> Result<(), Failure> {
         let mut left_out = DroppedWritesFile::create(file)?;
         let given = abandon_salvage(config, &mut left_out);
         match given {
@@ -140,7 +140,8 @@ impl Repair {
     }
 }
 
-/// Repairs until it is done or a signal says to stop; then it is waited for, and leaves an order.
+/// Runs the repair until it is done or a signal stops it. After a signal it waits for the repair, which leaves the
+/// directory consistent.
 async fn repaired(config: NodeConfig) -> Result<RepairReport, Failure> {
     let progress = progress_bar();
     let shown = progress.clone();

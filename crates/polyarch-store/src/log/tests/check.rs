@@ -1,4 +1,4 @@
-//! The check of what an opening did not read.
+//! Tests of the check of segments that opening the log did not read.
 
 use polyarch_protocol::LogPosition;
 
@@ -7,7 +7,7 @@ use crate::files::simulated::SimulatedDisk;
 use crate::log::format::segment_name;
 use crate::log::{LogChecked, LogError};
 
-/// A log of several segments that was opened behind all but the last.
+/// A log of several segments that was opened without reading any but the last.
 fn reopened() -> (SimulatedDisk, Life<SimulatedDisk>) {
     let disk = SimulatedDisk::new(5, 512);
     let mut life = Life::open(&disk, small_config(), None).unwrap();
@@ -45,14 +45,14 @@ fn every_segment_that_was_not_read_is_checked_once() {
 }
 
 #[test]
-fn an_opening_that_reads_all_leaves_nothing_to_check() {
+fn an_open_that_reads_all_segments_leaves_nothing_to_check() {
     let (_, life) = reopened();
     let mut life = life.reopen(None).unwrap();
     assert!(life.log.check().is_empty());
 }
 
 #[test]
-fn damage_in_an_older_segment_is_found_and_the_next_ones_are_checked_all_the_same() {
+fn damage_in_an_older_segment_is_found_and_later_segments_are_still_checked() {
     let (disk, mut life) = reopened();
     let segments = life.log.segments();
     let (two, four) = (segments[1].start, segments[3].start);
@@ -73,13 +73,13 @@ fn segments_that_are_removed_meanwhile_are_no_problem() {
 }
 
 #[test]
-fn a_check_that_is_told_to_stop_stops() {
+fn a_check_stops_on_request() {
     let (_, mut life) = reopened();
     let mut asked = 0;
-    let goes_on = || {
+    let may_continue = || {
         asked += 1;
         asked < 2
     };
-    let found = life.log.check().run(goes_on, |problem| panic!("{problem}"));
+    let found = life.log.check().run(may_continue, |problem| panic!("{problem}"));
     assert!(found.stopped && found.segments == 2, "{found:?}");
 }

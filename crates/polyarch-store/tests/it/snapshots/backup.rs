@@ -1,4 +1,4 @@
-//! A snapshot that is kept: a directory with a manifest.
+//! Tests of backups: stored snapshots in a directory with a manifest.
 
 use std::fs;
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::support::{Model, Node, Sees, Write};
 
 type MemoryNode = Node<SimulatedDisk, MemoryState>;
 
-/// A donor, its walk with some write sets behind V, and what both add up to.
+/// A donor, its scan with some write sets after V, and the resulting model.
 fn donor() -> (MemoryNode, Walk<SimulatedDisk, MemoryState>, Model) {
     let config = StoreConfig::default();
     let (mut donor, mut both) = (
@@ -29,7 +29,7 @@ fn donor() -> (MemoryNode, Walk<SimulatedDisk, MemoryState>, Model) {
         both.apply(&write_set, &bytes);
     };
     (0..600).for_each(|number| write(&mut donor, 0, number, Sees::All));
-    // The ledger has an entry of either kind, which nobody would call a record.
+    // The ledger has an open and a resolved entry, which do not count as records.
     (0..2).for_each(|number| write(&mut donor, 1, number, Sees::Nothing));
     write(&mut donor, 1, 0, Sees::All);
     donor.checkpoint();
@@ -44,7 +44,7 @@ fn origin() -> BackupOrigin {
     BackupOrigin { cluster, authority, version, time }
 }
 
-/// Takes `parts` parts, and gives the directory back.
+/// Receives `parts` parts, and returns the directory.
 fn take(walk: &mut Walk<SimulatedDisk, MemoryState>, path: &Path, parts: usize) -> BackupDirectory {
     let directory = BackupDirectory::open(path).unwrap();
     let mut receiver = match directory.begun().unwrap() {
@@ -62,7 +62,7 @@ fn take(walk: &mut Walk<SimulatedDisk, MemoryState>, path: &Path, parts: usize) 
 }
 
 #[test]
-fn a_backup_that_broke_off_goes_on_and_says_what_it_holds() {
+fn an_interrupted_backup_resumes_and_its_manifest_matches_its_contents() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("backup");
     let (donor, mut walk, _) = donor();
@@ -83,7 +83,7 @@ fn a_backup_that_broke_off_goes_on_and_says_what_it_holds() {
 }
 
 #[test]
-fn a_manifest_that_names_neither_log_nor_authority_is_one_of_before() {
+fn an_older_manifest_without_log_end_and_ca_is_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let (_donor, mut walk, _) = donor();
     let manifest = take(&mut walk, dir.path(), usize::MAX).complete(origin()).unwrap();
@@ -108,7 +108,7 @@ fn an_altered_byte_is_found_wherever_it_is() {
     for file in ["backup.snapshot", "manifest.toml"] {
         let path = dir.path().join(file);
         let sound = fs::read(&path).unwrap();
-        // The manifest's comment and the words of its maker say nothing that could be compared.
+        // The manifest's comment and the creator's own fields cannot be compared with anything.
         let said = String::from_utf8_lossy(&sound).find("\nrecords").filter(|_| file == "manifest.toml");
         for at in (said.unwrap_or(0)..sound.len()).step_by(97) {
             let mut bytes = sound.clone();
@@ -122,7 +122,7 @@ fn an_altered_byte_is_found_wherever_it_is() {
 }
 
 #[test]
-fn an_empty_store_becomes_what_the_backup_is_and_leaves_it_there() {
+fn an_empty_store_becomes_a_copy_of_the_backup_and_does_not_remove_it() {
     let dir = tempfile::tempdir().unwrap();
     let [backup, data] = ["backup", "data"].map(|name| dir.path().join(name));
     let (_donor, mut walk, both) = donor();

@@ -1,4 +1,4 @@
-//! The power goes at any point of a join and of its adoption.
+//! Power failures at every point of a snapshot merge and its installation.
 
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::state::{DiskState, MemoryOpener, MemoryState, Rollback};
@@ -10,8 +10,8 @@ use crate::support::{Model, Node, Sees, Write};
 
 type MemoryNode = Node<SimulatedDisk, MemoryState>;
 
-/// A receiver that was fetched a whole snapshot, and what it is to be when that is joined.
-struct Scene {
+/// A receiver that has fetched a complete snapshot, and its expected contents after the merge.
+struct Scenario {
     disk: SimulatedDisk,
     state: MemoryState,
     node: MemoryNode,
@@ -22,7 +22,7 @@ fn open(disk: &SimulatedDisk, state: &MemoryState) -> Result<MemoryNode, OpenErr
     Node::open(disk.clone(), MemoryOpener::new(state.clone()), &StoreConfig::default())
 }
 
-impl Scene {
+impl Scenario {
     fn new(seed: u64) -> Self {
         let (disk, state) = (SimulatedDisk::new(seed, 512), MemoryState::new());
         let mut donor = open(&SimulatedDisk::new(seed + 1_000, 512), &MemoryState::new()).unwrap();
@@ -46,7 +46,7 @@ impl Scene {
         self.both.apply(&write_set, &bytes);
     }
 
-    /// Joins the snapshot that is there.
+    /// Merges the stored snapshot.
     fn joined(&mut self) -> Option<Joined<SimulatedDisk, MemoryState>> {
         let pending = self.node.store.pending_snapshot(&self.node.frontier).unwrap().expect("it is whole");
         let job = self.node.store.begin_join(pending, &self.node.frontier).ok().expect("all is quiet");
@@ -69,7 +69,7 @@ impl Scene {
         self.state.crash(Rollback::Unflushed);
     }
 
-    /// Opens as often as it takes; the power goes once more after so many changes.
+    /// Reopens until it succeeds. The power fails once more after this many changes.
     fn reopen(&mut self, changes: u64) {
         self.disk.stop_after(changes);
         if let Ok(node) = open(&self.disk, &self.state) {
@@ -80,8 +80,8 @@ impl Scene {
         assert!(!self.state.has_next(), "what was not adopted is removed");
     }
 
-    /// Whatever the crash left, the join can be brought to its end, and the store goes on.
-    fn ends_well(mut self) -> bool {
+    /// Checks that, whatever the crash left, the merge can be completed and the store continues.
+    fn assert_completes(mut self) -> bool {
         let was_adopted = self.node.frontier.heads == self.both.frontier.heads;
         if !was_adopted {
             let joined = self.joined().expect("nothing fails any more");
@@ -109,10 +109,10 @@ fn put(number: u32, origin: u32) -> Write {
 }
 
 #[test]
-fn a_power_cut_within_an_adoption_leaves_the_old_state_or_the_new_one() {
+fn a_power_failure_during_an_installation_leaves_the_old_state_or_the_new_one() {
     let (mut cut_off, mut whole) = (0, 0);
     for changes in 0..24 {
-        let mut scene = Scene::new(changes);
+        let mut scene = Scenario::new(changes);
         let joined = scene.joined().unwrap();
         scene.write(7);
         scene.node.store.sync().unwrap();
@@ -120,8 +120,8 @@ fn a_power_cut_within_an_adoption_leaves_the_old_state_or_the_new_one() {
         let adopted = scene.adopt(joined);
         scene.power_cut();
         scene.reopen(changes % 7);
-        // What is cut off behind the removal of the marker is made good by the open.
-        assert!(scene.ends_well() || !adopted);
+        // The open completes the steps that were interrupted after the removal of the marker.
+        assert!(scene.assert_completes() || !adopted);
         match adopted {
             true => whole += 1,
             false => cut_off += 1,
@@ -131,10 +131,10 @@ fn a_power_cut_within_an_adoption_leaves_the_old_state_or_the_new_one() {
 }
 
 #[test]
-fn a_state_that_fails_within_a_join_or_its_adoption_leaves_the_old_one() {
+fn a_state_that_fails_during_a_merge_or_its_installation_leaves_the_old_one() {
     let (mut failed_joins, mut failed_adoptions) = (0, 0);
     for writes in 0..12 {
-        let mut scene = Scene::new(writes);
+        let mut scene = Scenario::new(writes);
         scene.state.fail_after(writes as usize);
         match scene.joined() {
             None => failed_joins += 1,
@@ -142,38 +142,38 @@ fn a_state_that_fails_within_a_join_or_its_adoption_leaves_the_old_one() {
         }
         scene.power_cut();
         scene.reopen(writes);
-        scene.ends_well();
+        scene.assert_completes();
     }
     assert!(failed_joins > 2 && failed_adoptions > 2, "{failed_joins} {failed_adoptions}");
 }
 
 #[test]
-fn a_join_that_is_stopped_can_be_begun_again() {
-    let mut scene = Scene::new(1);
+fn a_stopped_merge_can_be_restarted() {
+    let mut scene = Scenario::new(1);
     let pending = scene.node.store.pending_snapshot(&scene.node.frontier).unwrap().unwrap();
     let job = scene.node.store.begin_join(pending, &scene.node.frontier).ok().unwrap();
     let pending = scene.node.store.pending_snapshot(&scene.node.frontier).unwrap().unwrap();
     assert!(scene.node.store.begin_join(pending, &scene.node.frontier).is_err(), "one at a time");
     assert!(job.run(|_| false).is_err());
     assert!(!scene.state.has_next());
-    assert!(!scene.ends_well());
+    assert!(!scene.assert_completes());
 }
 
 #[test]
-fn a_log_with_a_boundary_rebuilds_nothing_and_says_what_to_do() {
+fn a_log_with_a_snapshot_gap_rebuilds_nothing_and_the_error_has_a_remedy() {
     let refused = |state: &MemoryState, disk: &SimulatedDisk| {
         let error = open(disk, state).err().expect("it does not open");
         assert!(matches!(error, OpenError::StateLostBehindSnapshot { .. }), "{error}");
         assert!(error.to_string().contains("polyarch repair"));
     };
-    let mut scene = Scene::new(1);
+    let mut scene = Scenario::new(1);
     let joined = scene.joined().unwrap();
     assert!(scene.adopt(joined));
     scene.write(9);
     scene.node.checkpoint();
-    let Scene { disk, state, node, .. } = scene;
+    let Scenario { disk, state, node, .. } = scene;
     drop(node);
-    // A new state, one that is damaged, one that went back into the join.
+    // A new state store, a damaged one, and one that rolled back into the merge.
     disk.restart();
     refused(&MemoryState::new(), &disk);
     let report = verify_parts(&disk.clone().into(), &mut MemoryOpener::default(), 10).unwrap();
@@ -181,13 +181,13 @@ fn a_log_with_a_boundary_rebuilds_nothing_and_says_what_to_do() {
     state.damage();
     refused(&state, &disk);
 
-    let mut scene = Scene::new(2);
+    let mut scene = Scenario::new(2);
     let joined = scene.joined().unwrap();
     assert!(scene.adopt(joined));
-    let Scene { disk, state, node, .. } = scene;
+    let Scenario { disk, state, node, .. } = scene;
     drop(node);
     disk.restart();
-    // By one flush it may go back, as any state.
+    // Like any state store, it may roll back by one flush.
     state.crash(Rollback::Flushes(1));
     drop(open(&disk, &state).unwrap());
     disk.restart();
@@ -197,7 +197,7 @@ fn a_log_with_a_boundary_rebuilds_nothing_and_says_what_to_do() {
     }
 }
 
-/// The real state's directories at each step.
+/// Checks the directories of a real state store at each step.
 #[test]
 fn kills_between_the_steps_on_a_real_disk() {
     let dir = tempfile::tempdir().unwrap();
@@ -219,7 +219,7 @@ fn kills_between_the_steps_on_a_real_disk() {
     two.checkpoint();
     drop(Walk::begin(&mut one, 1).fetch(two.store.snapshot_files().clone()));
 
-    // As a kill leaves it within the join: copied while the new state is open.
+    // Simulates a kill during the merge, by copying the directory while the new state store is open.
     let pending = two.store.pending_snapshot(&two.frontier).unwrap().unwrap();
     let joined = two.store.begin_join(pending, &two.frontier).ok().unwrap().run(|_| true).unwrap();
     let state = path.join("state");
@@ -231,7 +231,7 @@ fn kills_between_the_steps_on_a_real_disk() {
     assert!(!state.join("0002").exists() && !state.join("0002.joining").exists());
     assert_eq!(two.frontier, before);
 
-    // Within the adoption: the marker is gone, and the log does not say so yet.
+    // During the installation: the marker is removed, but the log has no snapshot gap yet.
     let pending = two.store.pending_snapshot(&two.frontier).unwrap().unwrap();
     let joined = two.store.begin_join(pending, &two.frontier).ok().unwrap().run(|_| true).unwrap();
     let mark_before = std::fs::read(path.join("checkpoint.toml")).unwrap();
@@ -239,7 +239,7 @@ fn kills_between_the_steps_on_a_real_disk() {
     two.store.adopt(joined, &two.frontier).unwrap();
     two.store.publish_staged();
     drop(two);
-    // The spare segment was begun before, and that with the joined heads behind it.
+    // The spare segment was begun earlier, and the segment with the merged heads follows it.
     std::fs::remove_file(path.join("log/0000000003.log")).unwrap();
     restore(&path.join("snapshot"), &snapshot_before);
     std::fs::write(path.join("checkpoint.toml"), mark_before).unwrap();

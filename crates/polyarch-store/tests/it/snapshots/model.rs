@@ -1,7 +1,6 @@
-//! Seeded histories of a few stores that write with current, stale and foreign contexts, are fed,
-//! take checkpoints, remove their logs, crash, walk for each other and join what they fetched, all
-//! of it interleaved. At every moment every store shows what the one-sentence oracle says of what it
-//! has applied: the writes that no applied write superseded.
+//! Seeded, interleaved histories of a few stores. They write with current, stale and foreign contexts, replicate, take
+//! checkpoints, remove their logs, crash, and send and merge snapshots. At every moment, every store must match the
+//! oracle: the live values are the applied writes that no applied write superseded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,26 +32,26 @@ struct Member {
     disk: SimulatedDisk,
     state: MemoryState,
     node: Node<SimulatedDisk, MemoryState>,
-    /// Numbers its origins: every start has another.
+    /// Distinguishes the member's origins. Every start has a new one.
     boots: u32,
     fetch: Option<Fetch>,
 }
 
-/// A snapshot on its way from another member.
+/// A snapshot that is being fetched from another member.
 struct Fetch {
     donor: usize,
     walk: Walk,
     receiver: SnapshotReceiver<SimulatedDisk>,
 }
 
-/// A walk that reads one record at a time, so that writes come between any two.
+/// A scan that reads one record at a time, so that writes can occur between any two.
 struct Walk {
     pin: Pin,
     begin: SnapshotBegin,
-    place: Place,
+    place: NodeFiles,
 }
 
-enum Place {
+enum NodeFiles {
     Beginning(KeysHeld),
     Behind(Option<RecordKey>),
     Pieces(RecordKey, Vec<polyarch_crdt::Record>),
@@ -67,7 +66,7 @@ struct World {
     written: BTreeMap<Dot, Written>,
     contexts: Vec<(u32, Vec<Dot>)>,
     walks: u128,
-    /// How often what may happen did.
+    /// How often each event occurred.
     joins: u32,
     joined_anew: u32,
 }
@@ -76,7 +75,7 @@ fn config() -> StoreConfig {
     StoreConfig {
         log: LogConfig { segment_bytes: 600, allocate_bytes: 600, ..LogConfig::default() },
         checkpoint: CheckpointConfig { retry_log_bytes: 0, ..CheckpointConfig::default() },
-        // Writes come between any two records of a join.
+        // Writes can occur between any two records of a merge.
         join: JoinConfig { page_bytes: 1, batch_bytes: 1, flush_bytes: 500 },
         ..StoreConfig::default()
     }
@@ -107,7 +106,7 @@ impl World {
         (at + 1 + self.random.below(self.members.len() as u64 - 1) as usize) % self.members.len()
     }
 
-    /// What happens beside all else: writes, feeds, checkpoints.
+    /// Background activity: writes, feeds and checkpoints.
     fn small_step(&mut self) -> Result<(), Failed> {
         let at = self.any();
         match self.random.below(100) {
@@ -150,7 +149,7 @@ impl World {
                 self.fetch_step(at)?;
             }
         }
-        self.judge()
+        self.check_oracle()
     }
 
     fn put(&mut self, at: usize) {
@@ -160,7 +159,7 @@ impl World {
             if !self.chance(30) {
                 continue;
             }
-            // Mostly new ones: what another member showed and is not here yet.
+            // Mostly new dots, which another member returned and this one has not applied yet.
             let seen = self.contexts.iter().rev().filter(|(of, _)| *of == number).take(4);
             let seen: Vec<_> = seen.cloned().collect();
             let supersedes = match self.random.below(100) {
@@ -223,7 +222,7 @@ impl World {
         }
     }
 
-    /// Back to what is durable, at times with some records of a checkpoint that was cut short.
+    /// Rolls back to the durable data, sometimes keeping some records of an interrupted checkpoint.
     fn crash(&mut self, at: usize) -> Result<(), Failed> {
         self.members.iter_mut().for_each(|member| drop(member.fetch.take_if(|fetch| fetch.donor == at)));
         let torn = self.random.below(4);
@@ -238,14 +237,14 @@ impl World {
         let opened = Node::open(member.disk.clone(), MemoryOpener::new(member.state.clone()), &self.config);
         member.node = opened.map_err(|error| format!("{at} does not open: {error}"))?;
         member.boots += 1;
-        // A fetch goes on where its file ends, if the donor still holds what it had pinned.
+        // A fetch resumes at the end of its file, if the donor's pin is still valid.
         let pending = member.node.store.pending_snapshot(&member.node.frontier).map_err(|error| error.to_string())?;
         if let (Some(receiver), Some(fetch)) = (pending, member.fetch.take())
             && receiver.id() == fetch.walk.begin.id
         {
             let place = match receiver.is_whole() {
-                true => Place::Done,
-                false => Place::Beginning(receiver.resume().keys),
+                true => NodeFiles::Done,
+                false => NodeFiles::Beginning(receiver.resume().keys),
             };
             let walk = Walk { place, ..fetch.walk };
             self.members[at].fetch = Some(Fetch { donor: fetch.donor, walk, receiver });
@@ -266,7 +265,7 @@ impl World {
         let first = SnapshotPart::Begin(begin.clone()).encode();
         let files = self.members[at].node.store.snapshot_files().clone();
         let receiver = SnapshotReceiver::begin(files, &first).unwrap();
-        let walk = Walk { pin, begin, place: Place::Behind(None) };
+        let walk = Walk { pin, begin, place: NodeFiles::Behind(None) };
         self.members[at].fetch = Some(Fetch { donor, walk, receiver });
     }
 
@@ -296,7 +295,7 @@ impl World {
         let mut failed = None;
         let joined = job.run(|_| {
             let stepped = if self.chance(50) { self.small_step() } else { Ok(()) };
-            failed = stepped.and_then(|()| self.judge()).err();
+            failed = stepped.and_then(|()| self.check_oracle()).err();
             failed.is_none()
         });
         if let Some(failed) = failed {
@@ -307,7 +306,7 @@ impl World {
             self.small_step()?;
         }
         match self.random.below(10) {
-            // The power goes, or somebody changes their mind: the file is still there.
+            // The power fails, or the merge is cancelled. The file remains.
             0 => {
                 drop(joined);
                 let node = &self.members[at].node;
@@ -329,8 +328,8 @@ impl World {
         }
     }
 
-    /// Every store shows what the oracle says, and its digest is that of what it shows.
-    fn judge(&mut self) -> Result<(), Failed> {
+    /// Checks that every store matches the oracle, and that its digest matches its values.
+    fn check_oracle(&mut self) -> Result<(), Failed> {
         for (number, member) in self.members.iter_mut().enumerate() {
             member.node.store.sync().unwrap();
             let expected = oracle(&self.written, member.node.frontier.heads.applied());
@@ -353,7 +352,7 @@ impl World {
         Ok(())
     }
 
-    /// Feeds and snapshots go on until all have all.
+    /// Runs feeds and snapshots until all members have all writes.
     fn converge(&mut self) -> Result<(), Failed> {
         for _ in 0..5_000 {
             let first = self.members[0].node.frontier.heads.clone();
@@ -361,7 +360,7 @@ impl World {
             if self.members.iter().all(is_equal) {
                 let digest = &self.members[0].node.frontier.digest;
                 assert!(self.members.iter().all(|member| member.node.frontier.digest == *digest));
-                return self.judge();
+                return self.check_oracle();
             }
             let at = self.any();
             let donor = self.other(at);
@@ -380,16 +379,16 @@ impl Walk {
         donor: &Node<SimulatedDisk, MemoryState>,
         in_pieces: bool,
     ) -> Result<Option<SnapshotPart>, Failed> {
-        let (part, place) = match std::mem::replace(&mut self.place, Place::Done) {
-            Place::Beginning(KeysHeld::Through(after)) => {
+        let (part, place) = match std::mem::replace(&mut self.place, NodeFiles::Done) {
+            NodeFiles::Beginning(KeysHeld::Through(after)) => {
                 let after = after.and_then(RecordKey::from_bytes);
-                (SnapshotPart::Resumed(self.begin.id), Place::Behind(after))
+                (SnapshotPart::Resumed(self.begin.id), NodeFiles::Behind(after))
             }
-            Place::Beginning(KeysHeld::All) => {
+            NodeFiles::Beginning(KeysHeld::All) => {
                 let end = donor.store.durable_end();
-                (SnapshotPart::Resumed(self.begin.id), Place::Log(self.pin.position(), end, self.heads()))
+                (SnapshotPart::Resumed(self.begin.id), NodeFiles::Log(self.pin.position(), end, self.heads()))
             }
-            Place::Behind(after) => {
+            NodeFiles::Behind(after) => {
                 let all = ScanRange::everything();
                 let rest = after.map_or(all.clone(), |after| all.after(after));
                 match donor.store.reader().scan(&rest, ScanBudget::records(1)).unwrap().records.pop() {
@@ -402,28 +401,28 @@ impl Walk {
                     Some((key, record)) => {
                         let record = polyarch_crdt::Record::clone(&record);
                         let records = vec![SnapshotRecord { key: key.clone(), record }];
-                        (SnapshotPart::Records { records, cut: false }, Place::Behind(Some(key)))
+                        (SnapshotPart::Records { records, cut: false }, NodeFiles::Behind(Some(key)))
                     }
                     None => {
                         let end = donor.store.durable_end();
-                        self.place = Place::Log(self.pin.position(), end, self.heads());
+                        self.place = NodeFiles::Log(self.pin.position(), end, self.heads());
                         return self.next(donor, in_pieces);
                     }
                 }
             }
-            Place::Pieces(key, mut pieces) => {
+            NodeFiles::Pieces(key, mut pieces) => {
                 let piece = pieces.pop().unwrap();
                 self.piece(key, piece, pieces)
             }
-            Place::Log(next, end, heads) if next >= end => (SnapshotPart::End(heads), Place::Done),
-            Place::Log(next, end, mut heads) => {
+            NodeFiles::Log(next, end, heads) if next >= end => (SnapshotPart::End(heads), NodeFiles::Done),
+            NodeFiles::Log(next, end, mut heads) => {
                 let read = donor.store.log_reader().read(next, 1).map_err(|error| error.to_string())?;
                 for bytes in &read.write_sets {
                     heads.extend(WriteSet::peek_dot(bytes).unwrap(), bytes);
                 }
-                (SnapshotPart::Log(read.write_sets), Place::Log(read.next, end, heads))
+                (SnapshotPart::Log(read.write_sets), NodeFiles::Log(read.next, end, heads))
             }
-            Place::Done => return Ok(None),
+            NodeFiles::Done => return Ok(None),
         };
         self.place = place;
         Ok(Some(part))
@@ -438,16 +437,16 @@ impl Walk {
         key: RecordKey,
         record: polyarch_crdt::Record,
         rest: Vec<polyarch_crdt::Record>,
-    ) -> (SnapshotPart, Place) {
+    ) -> (SnapshotPart, NodeFiles) {
         let records = vec![SnapshotRecord { key: key.clone(), record }];
         match rest.is_empty() {
-            true => (SnapshotPart::Records { records, cut: false }, Place::Behind(Some(key))),
-            false => (SnapshotPart::Records { records, cut: true }, Place::Pieces(key, rest)),
+            true => (SnapshotPart::Records { records, cut: false }, NodeFiles::Behind(Some(key))),
+            false => (SnapshotPart::Records { records, cut: true }, NodeFiles::Pieces(key, rest)),
         }
     }
 }
 
-/// The register shows the writes that no applied write superseded.
+/// The register's values are the writes that no applied write superseded.
 fn oracle(written: &BTreeMap<Dot, Written>, applied: &AppliedSet) -> BTreeMap<RecordKey, String> {
     let applied: Vec<&WriteSet> =
         written.iter().filter(|(dot, _)| applied.includes(**dot)).map(|(_, written)| &written.write_set).collect();
@@ -465,7 +464,7 @@ fn oracle(written: &BTreeMap<Dot, Written>, applied: &AppliedSet) -> BTreeMap<Re
     shown.into_iter().map(|(key, values)| (key, values.join(" "))).collect()
 }
 
-/// One history; says how many joins it had, and how many that were begun again.
+/// Runs one history, and returns the number of merges and of restarted merges.
 fn run(seed: u64, config: &StoreConfig) -> Result<(u32, u32), Failed> {
     let mut world = World::new(seed, config.clone());
     for _ in 0..[80, 150, 250][world.random.below(3) as usize] {
@@ -476,7 +475,7 @@ fn run(seed: u64, config: &StoreConfig) -> Result<(u32, u32), Failed> {
         world.checkpoint(at);
         world.crash(at)?;
     }
-    world.judge()?;
+    world.check_oracle()?;
     Ok((world.joins, world.joined_anew))
 }
 
@@ -486,7 +485,7 @@ fn seeds() -> u64 {
 }
 
 #[test]
-fn every_store_shows_the_writes_that_no_applied_write_superseded() {
+fn every_store_contains_the_writes_that_no_applied_write_superseded() {
     let (mut joins, mut anew) = (0, 0);
     for seed in 0..seeds() {
         let (joined, joined_anew) = run(seed, &config()).unwrap_or_else(|failed| panic!("seed {seed}: {failed}"));
@@ -496,18 +495,18 @@ fn every_store_shows_the_writes_that_no_applied_write_superseded() {
     assert!(joins > 100 && anew > 5, "{joins} joins, {anew} begun again");
 }
 
-fn is_seen(bug: impl Fn(&mut StoreConfig)) -> bool {
+fn is_detected(bug: impl Fn(&mut StoreConfig)) -> bool {
     let mut config = config();
     bug(&mut config);
     (0..seeds()).any(|seed| run(seed, &config).is_err())
 }
 
 #[test]
-fn a_log_that_no_pin_holds_is_missed() {
-    assert!(is_seen(|config| config.bugs.log_not_pinned = true));
+fn removing_the_log_under_a_pin_is_detected() {
+    assert!(is_detected(|config| config.bugs.log_not_pinned = true));
 }
 
 #[test]
-fn without_its_log_a_snapshot_shows_what_was_not_applied() {
-    assert!(is_seen(|config| config.bugs.join_without_log = true));
+fn without_its_log_a_snapshot_exposes_writes_that_were_not_applied() {
+    assert!(is_detected(|config| config.bugs.join_without_log = true));
 }
