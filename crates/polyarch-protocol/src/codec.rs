@@ -1,10 +1,9 @@
 //! The envelope of every message: a kind byte, a version byte, and the message in postcard.
 //!
-//! postcard decodes an appended field wrongly and drops trailing bytes in silence, so each layout
-//! has a version of its own, and the rest behind a message must be empty. Enums only ever gain
-//! variants at their end. Lengths are checked by the frame reader before anything is read. A length
-//! inside a message allocates nothing by itself: memory grows with the bytes that were sent, items
-//! being wider there than in postcard, and lists of wide items have a bound of their own.
+//! postcard misreads an appended field and silently ignores trailing bytes, so each layout has its own version, and no
+//! bytes may follow a message. Enum variants are appended only. The frame reader checks lengths before it reads
+//! anything. A length inside a message allocates nothing by itself: memory grows with the bytes that were sent. Items
+//! are larger in memory than in postcard, so lists of large items have their own limits.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -15,7 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::limits::wire;
 
-/// What the bytes of a frame are.
+/// The kind of message in a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -43,23 +42,23 @@ pub enum Kind {
     Calls = b'C',
 }
 
-/// Why a frame's bytes are not the message they should be.
+/// Why a frame cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CodecError {
-    /// Another kind of message than is due here.
+    /// The message is not of the expected kind.
     #[error("unexpected message (kind byte {0:#04x})")]
     Kind(u8),
     /// A layout of another version of polyarch.
     #[error("message has format version {0}, which this version of polyarch does not support")]
     Version(u8),
-    /// Cut short, altered, or of a variant unknown here.
+    /// The message is truncated or corrupt, or has an unknown variant.
     #[error("malformed message")]
     Malformed,
 }
 
 const VERSION: u8 = 1;
-/// Room for most messages.
+/// An initial capacity that fits most messages.
 const MESSAGE_BYTES: usize = 256;
 
 /// The bytes of `message` in its envelope.
@@ -81,76 +80,75 @@ pub fn decode<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> Result<T, CodecE
     }
 }
 
-/// Reads the changes of a write: no more than [`wire::CHANGES_MAX`], refused before they are read.
+/// Reads the changes of a write. More than [`wire::CHANGES_MAX`] are rejected before they are read.
 pub(crate) fn changes<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::CHANGES_MAX, items: PhantomData })
 }
 
-/// Reads the addresses of a member: no more than [`wire::ADDRESSES_MAX`], refused before they are read.
+/// Reads the addresses of a member. More than [`wire::ADDRESSES_MAX`] are rejected before they are read.
 pub(crate) fn addresses<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::ADDRESSES_MAX, items: PhantomData })
 }
 
-/// Reads link states: no more than [`wire::LINK_STATES_MAX`], refused before they are read.
+/// Reads link states. More than [`wire::LINK_STATES_MAX`] are rejected before they are read.
 pub(crate) fn link_states<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::LINK_STATES_MAX, items: PhantomData })
 }
 
-/// Reads the progress of members: no more than [`wire::PROGRESS_MAX`], refused before it is read.
+/// Reads progress entries. More than [`wire::PROGRESS_MAX`] are rejected before they are read.
 pub(crate) fn progress<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::PROGRESS_MAX, items: PhantomData })
 }
 
-/// Reads the hubs or links of a topology: no more than [`wire::TOPOLOGY_NAMES_MAX`], refused before
-/// they are read.
+/// Reads the hubs or links of a topology. More than [`wire::TOPOLOGY_NAMES_MAX`] are rejected before they are read.
 pub(crate) fn topology<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::TOPOLOGY_NAMES_MAX, items: PhantomData })
 }
 
-/// Reads the epochs of a base: no more than [`wire::BASE_EPOCHS_MAX`], refused before they are read.
+/// Reads the epochs of a base. More than [`wire::BASE_EPOCHS_MAX`] are rejected before they are read.
 pub(crate) fn closed_epochs<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::BASE_EPOCHS_MAX, items: PhantomData })
 }
 
-/// Reads the records of a snapshot's part: no more than a donor sends, refused before they are read.
+/// Reads the records of a snapshot part. More than a donor sends are rejected before they are read.
 pub(crate) fn snapshot_records<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::PART_RECORDS_MAX, items: PhantomData })
 }
 
-/// Reads the buckets whose keys are compared: no more than are compared at a time.
+/// Reads the buckets whose keys are compared, up to the limit of one comparison.
 pub(crate) fn compared_buckets<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u16>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::BUCKETS_COMPARED_MAX, items: PhantomData })
 }
 
-/// Reads the buckets that a client asks for: no more than there are.
+/// Reads the buckets that a client requests, up to the total number of buckets.
 pub(crate) fn buckets<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u16>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::DIGEST_BUCKETS, items: PhantomData })
 }
 
-/// Reads the records of a page of [`crate::api::Response::Buckets`]: no more than one has.
+/// Reads the records of [`crate::api::Response::Buckets`], up to the limit of one page.
 pub(crate) fn outlines<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::OUTLINES_MAX, items: PhantomData })
 }
 
-/// Reads the states that a client asks the conflict ledger for: no more than there are.
+/// Reads the states in a conflict query, up to the total number of states.
 pub(crate) fn conflict_states<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::CONFLICT_STATES_MAX, items: PhantomData })
 }
 
-/// Reads how often writes conflict: no more keyspaces than are counted.
+/// Reads conflict rates, up to the number of keyspaces that a node counts.
 pub(crate) fn conflict_rates<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::CONFLICT_RATES_MAX, items: PhantomData })
 }
 
-/// Reads the keys with the most conflicts: no more than are counted.
+/// Reads hot keys, up to the number of keys that a node counts.
 pub(crate) fn hot_keys<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::HOT_KEYS_MAX, items: PhantomData })
 }
@@ -168,7 +166,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for AtMost<T> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Vec<T>, A::Error> {
-        // Most have one, and a first push would make room for four.
+        // Most lists have one item, and the first push would allocate space for four.
         let mut items = Vec::with_capacity(usize::from(seq.size_hint() == Some(1)));
         if seq.size_hint().is_some_and(|len| len > self.max) {
             return Err(A::Error::custom("too many items"));

@@ -1,11 +1,11 @@
-//! What lies on a disk or goes to a peer compressed: its length (4 bytes, little-endian), then one LZ4 block.
+//! The compressed format on disk and on links: the uncompressed length (4 bytes, little-endian), then one LZ4 block.
 
-/// A byte of an LZ4 block becomes at most so many: a claim of more is refused before memory is taken.
+/// The maximum expansion of an LZ4 block. A greater declared length is rejected before memory is allocated.
 const RATIO_MAX: usize = 255;
 const LENGTH_BYTES: usize = 4;
 
-/// Writes `header` and `plain`, compressed, into `buffer`, over what that had, and gives it back. `None` unless it is an
-/// eighth shorter at least.
+/// Overwrites `buffer` with `header` and the compressed `plain`, and returns the result. Returns `None` unless
+/// compression saves at least an eighth.
 pub fn compress<'a>(header: &[u8], plain: &[u8], buffer: &'a mut Vec<u8>) -> Option<&'a [u8]> {
     let len = u32::try_from(plain.len()).ok()?;
     let start = header.len() + LENGTH_BYTES;
@@ -19,12 +19,12 @@ pub fn compress<'a>(header: &[u8], plain: &[u8], buffer: &'a mut Vec<u8>) -> Opt
     (end <= plain.len() - plain.len() / 8).then(|| &buffer[..end])
 }
 
-/// How long it says that it is, of what lies behind the header.
+/// The declared uncompressed length. `compressed` starts after the header.
 fn decompressed_len(compressed: &[u8]) -> Option<usize> {
     compressed.first_chunk::<LENGTH_BYTES>().map(|len| u32::from_le_bytes(*len) as usize)
 }
 
-/// Reads what lies behind the header; `None` when it is damaged, or longer than `bytes_max`.
+/// Decompresses the bytes after the header; `None` if they are corrupt or expand beyond `bytes_max`.
 pub fn decompress(compressed: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
     let (len, block) = (decompressed_len(compressed)?, &compressed[LENGTH_BYTES..]);
     if len > bytes_max || len / RATIO_MAX > block.len() {

@@ -12,25 +12,24 @@ use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, Dependencies, WriteSet};
 use crate::storage::{Records, StorageError};
 
-/// How far a node's state is: everything about it that is not records.
+/// The metadata of a node's state: everything except the records.
 ///
-/// Kept together because it changes together: with each applied write set, whether it was written
-/// here, came from a peer, or is replayed from the log.
+/// The fields change together with each applied write set, whether it is local, from a peer, or replayed from the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Frontier {
     /// Which write sets were applied, and each origin's chain hash.
     pub heads: ChainHeads,
     /// The fingerprint of all live siblings.
     pub digest: Digest,
-    /// The greatest stamp among the applied write sets.
+    /// The greatest HLC timestamp among the applied write sets.
     pub hlc: Hlc,
-    /// The newest epoch of each server, as far as applied.
+    /// The newest applied epoch of each server.
     pub(crate) epochs: BTreeMap<u32, Origin>,
-    /// The greatest stamp of each server, as far as applied.
+    /// The greatest applied HLC timestamp of each server.
     pub(crate) stamps: BTreeMap<u32, Hlc>,
 }
 
-/// A [`Frontier`] as checkpoints of version 1 hold it: without the stamps of each server.
+/// A [`Frontier`] in a checkpoint of version 1, which has no per-server timestamps.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FrontierV1 {
     heads: ChainHeads,
@@ -40,45 +39,46 @@ pub struct FrontierV1 {
 }
 
 impl From<FrontierV1> for Frontier {
-    /// What it does not hold is learned as write sets come: until then a server's own stamps are
-    /// only known to be no greater than the greatest of all.
+    /// The per-server timestamps are learned from later write sets. Until then, only the overall greatest timestamp
+    /// bounds those of a server.
     fn from(FrontierV1 { heads, digest, hlc, epochs }: FrontierV1) -> Self {
         Self { heads, digest, hlc, epochs, stamps: BTreeMap::new() }
     }
 }
 
-/// What applying a write set did, for whoever counts or listens.
+/// The effects of applying a write set, for counters and events.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[must_use]
 pub struct ApplySummary {
     /// Fields that now hold values written concurrently.
     pub conflicts: usize,
-    /// Those of them that are in keyspaces of clients: none for most write sets, which then takes no memory.
+    /// Those fields that are in client keyspaces. It is empty for most write sets, and then allocates nothing.
     pub contested: Vec<ContestedField>,
-    /// Values that a write which saw them had superseded before they came.
+    /// Values that were superseded before they arrived.
     pub absorbed: usize,
     /// Whether a record of the system keyspace changed.
     pub system_changed: bool,
-    /// A record of which a field has just got as many siblings as somebody should know of ([`SIBLINGS_TOLD`]).
+    /// A record in which a field has just reached the sibling warning threshold ([`SIBLINGS_TOLD`]).
     pub crowded: Option<RecordKey>,
 }
 
-/// A field that a write set gave a value beside others, which it did not replace.
+/// A field to which a write set added a value without superseding all other values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContestedField {
     /// The record.
     pub key: RecordKey,
-    /// The field of it.
+    /// The field.
     pub field: FieldPath,
-    /// Whether the write set replaced anything there.
+    /// Whether the write set superseded any value of the field.
     pub replaces: bool,
-    /// The others that differ from it, each by its write set, with that one's stamp. None where all are the same: that
-    /// is benign.
+    /// The HLC timestamp and dot of each sibling that differs from the new value. Empty if all are equal, which is
+    /// benign.
     pub others: Vec<(Hlc, Dot)>,
 }
 
 impl ContestedField {
-    /// `siblings`: what the field has now. `None` of a set's elements, which have no values, and of parts of a counter.
+    /// `siblings` are the field's current values. Returns `None` for set elements, which have no values, and for parts
+    /// of a counter.
     fn of(key: &RecordKey, change: &Change, siblings: &[Sibling]) -> Option<Self> {
         let value = change.effect.value().filter(|_| can_differ(change))?;
         let others = siblings.iter().filter(|sibling| sibling.value != *value);
@@ -93,12 +93,12 @@ impl ContestedField {
 }
 
 impl Frontier {
-    /// Applies a write set to `records` and takes it into the frontier. Every path ends here:
-    /// local writes, feeds, replay after a crash, and offline verification.
+    /// Applies a write set to `records` and adds it to the frontier. All paths use this: local writes, feeds, replay
+    /// after a crash, and offline verification.
     ///
     /// # Errors
-    /// When a record cannot be read. Some changes may then be made and others not: the caller
-    /// stops using both `records` and this frontier.
+    /// When a record cannot be read. The write set may then be partly applied, so the caller must stop using both
+    /// `records` and this frontier.
     ///
     /// # Panics
     /// When the write set is not the next of its origin.
@@ -111,7 +111,8 @@ impl Frontier {
         self.apply_sparing(records, write_set, bytes, || true)
     }
 
-    /// The same, by one who is asked whether the ledger shall keep a value that is replaced alone while it has siblings.
+    /// Like [`Frontier::apply`], but `keeps_lone_value` decides whether the ledger keeps each singly superseded
+    /// sibling.
     pub(crate) fn apply_sparing(
         &mut self,
         records: &mut impl Records,
@@ -167,7 +168,7 @@ impl Frontier {
                 in_conflict.push(key);
             }
         }
-        // Not for each change: a document may have thousands of fields, and all of them changed.
+        // Once per record, not per change: a write may change thousands of fields of one document.
         for key in &in_conflict {
             records.note_contested(key)?;
         }
@@ -181,22 +182,23 @@ impl Frontier {
         Ok(summary)
     }
 
-    /// The epoch that a server opened last, as far as applied here.
+    /// The newest applied epoch of a server.
     pub fn newest_epoch(&self, server_id: u32) -> Option<Origin> {
         self.epochs.get(&server_id).copied()
     }
 
-    /// The greatest stamp of a server's write sets, as far as applied here; zero for none.
+    /// The greatest HLC timestamp of a server's applied write sets; zero if there are none.
     pub fn greatest_stamp(&self, server_id: u32) -> Hlc {
         self.stamps.get(&server_id).copied().unwrap_or_default()
     }
 
-    /// Whether it is as version 1 held it, and nothing was applied since. Records that go with it have no conflict ledger.
+    /// Whether the frontier was read from version 1, and nothing was applied since. Its records have no conflict
+    /// ledger.
     pub fn is_of_version_1(&self) -> bool {
         self.stamps.is_empty() && !self.heads.applied().is_empty()
     }
 
-    /// The greatest stamp of each server.
+    /// The greatest HLC timestamp of each server.
     pub fn stamps(&self) -> impl Iterator<Item = Hlc> + '_ {
         self.stamps.values().copied()
     }

@@ -1,9 +1,8 @@
 //! The replication protocol of Polyarch, free of clocks, disks, sockets and threads.
 //!
-//! [`Replica`] is the state machine of one node, [`Feed`] the sending side of a feed. Both take
-//! time, randomness and storage as arguments, so that a simulator runs the very code that a server
-//! runs. The rest of the crate is what they exchange and keep: write sets, peer and client
-//! messages, the system keyspace, and the traits of storage.
+//! [`Replica`] is the state machine of one node, and [`Feed`] the sending side of a feed. Both take time, randomness
+//! and storage as arguments, so that a simulator runs the same code as a server. The rest of the crate defines the data
+//! that they exchange and store: write sets, peer and client messages, the system keyspace, and the storage traits.
 //!
 //! **Architecture Invariant:** nothing in this crate reads a clock, a disk, a socket, a random
 //! source or a `HashMap` in iteration order.

@@ -57,18 +57,18 @@ impl Limits {
     }
 }
 
-/// Siblings of one field that somebody is told of: its writers do not settle what they see.
+/// The number of siblings of one field that raises an alarm: its writers do not resolve the conflicts that they read.
 pub const SIBLINGS_TOLD: usize = 32;
 
-/// The wire format's own bounds: what any member may ever send, whatever its configuration.
+/// The wire format's fixed limits, which apply to every member regardless of its configuration.
 pub mod wire {
     /// Longest encoded write set.
     pub const WRITE_SET_BYTES_MAX: usize = 16 << 20;
-    /// Longest frame, with room for a write set behind an almost full feed group, and the envelope.
+    /// Longest frame: an almost full feed group, one more write set, and the envelope.
     pub const FRAME_BYTES_MAX: usize = WRITE_SET_BYTES_MAX + (1 << 20);
     /// Longest frame of a control stream: heartbeats and subscriptions of some ten thousand origins.
     pub const CONTROL_BYTES_MAX: usize = 4 << 20;
-    /// Most bytes of write sets that a feed message gathers; the last may go beyond.
+    /// Most bytes of write sets that a feed message collects; its last write set may exceed the limit.
     pub const FEED_GROUP_BYTES_MAX: usize = 512 << 10;
     /// Longest session token in a request.
     pub const TOKEN_BYTES_MAX: usize = 1 << 20;
@@ -82,15 +82,15 @@ pub mod wire {
     pub const LINK_STATES_MAX: usize = 4_096;
     /// Most members whose progress is in one message.
     pub const PROGRESS_MAX: usize = 4_096;
-    /// Most hubs, or links, that a topology names.
+    /// Most hubs or links in a topology.
     pub const TOPOLOGY_NAMES_MAX: usize = u16::MAX as usize;
-    /// Most records that a node looks at for one page of the records of some buckets.
+    /// Most records that a node examines for one page of a bucket scan.
     pub const OUTLINES_MAX: usize = 4_096;
     /// Most closed epochs that one base adds to its parent's.
     pub const BASE_EPOCHS_MAX: usize = 4_096;
     /// Most keyspaces whose conflicts a node counts.
     pub const CONFLICT_RATES_MAX: usize = 256;
-    /// Most keys that a node names of those with the most conflicts, for each keyspace.
+    /// Most hot keys that a node reports for each keyspace.
     pub const HOT_KEYS_MAX: usize = 8;
     /// Most changes in a write set.
     pub const CHANGES_MAX: usize = u16::MAX as usize;

@@ -33,7 +33,7 @@ impl ScanBudget {
         Self::new(records, usize::MAX)
     }
 
-    /// This budget with room for `records` more records.
+    /// This budget, increased by `records` records.
     #[must_use]
     pub const fn plus_records(self, records: usize) -> Self {
         Self { records: self.records.saturating_add(records), ..self }

@@ -1,8 +1,8 @@
-//! What the replica and its feeds ask of a disk.
+//! The storage interface of the replica and its feeds.
 //!
-//! A [`Storage`] knows two states. *Staged* is what has been appended and applied, with the sync
-//! still to come; the coordinator computes on it. *Durable* is what a power cut leaves; clients,
-//! peers and gossip see only that. The driver calls the sync; the replica never waits for one.
+//! A [`Storage`] has two states. *Staged* data is appended and applied but not yet synced; the coordinator computes on
+//! it. *Durable* data survives a power cut; clients, peers and gossip see only that. The driver calls the sync, and the
+//! replica never waits for one.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use crate::model::chain::ChainHeads;
 use crate::model::keyspace::RecordKey;
 use crate::scan::{ScanBudget, ScanPage};
 
-/// A place between two frames of a node's log. Segment numbers rise and are never used again.
-/// Displayed as `SEGMENT:OFFSET`.
+/// A position between two frames of a node's log. Segment numbers increase and are never reused. Displayed as
+/// `SEGMENT:OFFSET`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogPosition {
     /// The segment's number; the first is 1.
@@ -34,19 +34,19 @@ impl fmt::Display for LogPosition {
     }
 }
 
-/// A storage does not do what it was asked.
+/// An error of a storage operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
-    /// It failed. What was staged may not become durable; the node stops writing for good.
+    /// The storage failed. Staged data may never become durable, and the node stops writing permanently.
     #[error("storage failed: {0}")]
     Failed(String),
-    /// It has no room for more. Nothing was changed, and what was staged before is as it was.
+    /// The disk is full. Nothing was changed, and previously staged data is intact.
     #[error("storage is full: {0}")]
     Full(String),
 }
 
 impl StorageError {
-    /// What it was, without what became of the storage.
+    /// The cause, without the effect on the storage.
     pub fn into_reason(self) -> String {
         match self {
             Self::Failed(reason) | Self::Full(reason) => reason,
@@ -62,7 +62,7 @@ pub trait Records {
     /// When it cannot be read; nothing was changed.
     fn record_mut(&mut self, key: &RecordKey) -> Result<&mut Record, StorageError>;
 
-    /// Puts a record in the place of whatever there is, which need not be read for that.
+    /// Replaces a record without having to read it.
     ///
     /// # Errors
     /// As [`Records::record_mut`].
@@ -71,8 +71,8 @@ pub trait Records {
         Ok(())
     }
 
-    /// Notes that a record, which the write set that is being applied has changed, may have come into a conflict or out of
-    /// one: its [`open_entry`] is written anew before anybody reads the ledger. Default: at once.
+    /// Marks a record that the current write set changed, and that may have entered or left a conflict. Its
+    /// [`open_entry`] is rewritten before the ledger is next read. The default rewrites it immediately.
     ///
     /// # Errors
     /// As [`Records::record_mut`].
@@ -81,14 +81,14 @@ pub trait Records {
         self.set_record(&open_key(key), entry.unwrap_or_default())
     }
 
-    /// Where conflicts are noted ([`crate::Settled`]). What is settled there belongs to the changes that are staged, and is
-    /// to be published with them. Default: no ledger is kept.
+    /// The pending ledger entries ([`crate::Settled`]). They belong to the staged changes, and must be published with
+    /// them. The default keeps no ledger.
     fn ledger(&mut self) -> Option<&mut LedgerNotes> {
         None
     }
 }
 
-/// The log and the records of one node, seen from its replica: all of it staged.
+/// The log and the records of one node as its replica sees them, including staged data.
 pub trait Storage: Records {
     /// The record as staged, empty when there is none.
     ///
@@ -96,19 +96,19 @@ pub trait Storage: Records {
     /// When it cannot be read.
     fn record(&mut self, key: &RecordKey) -> Result<Record, StorageError>;
 
-    /// Stages one write set behind all others and says where it ends: it is durable once the log
-    /// is synced to there. `before` is what the log held until now.
+    /// Stages a write set at the end of the log and returns its end position. The write set is durable once the log is
+    /// synced to that position. `before` is the state of the log before the write set.
     ///
     /// # Errors
-    /// [`StorageError::Full`] when there is no room for it: it may be tried again. Any other: the log takes
-    /// no more, for good.
+    /// [`StorageError::Full`] if the disk is full; the append may be retried. After any other error, the log
+    /// permanently rejects appends.
     fn append(&mut self, write_set: &Bytes, before: &ChainHeads) -> Result<LogPosition, StorageError>;
 
-    /// Whether there is room again for a write set of so many bytes, after [`StorageError::Full`].
-    /// `before` is what the log holds.
+    /// After [`StorageError::Full`], whether there is space again for a write set of this size. `before` is the current
+    /// state of the log.
     ///
     /// # Errors
-    /// When it failed, for good.
+    /// When the storage has failed permanently.
     fn has_room(&mut self, write_set_bytes: usize, before: &ChainHeads) -> Result<bool, StorageError>;
 
     /// The end of what is staged.
@@ -122,7 +122,7 @@ pub trait Storage: Records {
         self.records(keyspace, b"", usize::MAX)
     }
 
-    /// Staged records of one keyspace whose keys begin with `prefix`, in order of keys, at most so many.
+    /// A limited number of staged records of one keyspace whose keys begin with `prefix`, in key order.
     ///
     /// # Errors
     /// When they cannot be read.
@@ -149,20 +149,19 @@ pub trait Storage: Records {
         Ok(ScanPage::of(records.map(|(key, record)| (key, Arc::new(record))), budget))
     }
 
-    /// Says which bases there are, once what was recovered is known: what chain heads the storage
-    /// keeps in memory may be expressed by them from now on, to take less room. Does nothing unless
-    /// a storage keeps many.
+    /// Passes the known bases after recovery. The storage may then express the chain heads that it keeps in memory
+    /// relative to them, to save memory. The default does nothing, which suits a storage that keeps few heads.
     fn share_bases(&mut self, bases: &Bases) {
         let _ = bases;
     }
 }
 
-/// A point in the log from which it can be read, and all that lies before it.
+/// A seek point: a position from which the log can be read, and the state of the log before it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogMark {
-    /// Where.
+    /// The position.
     pub position: LogPosition,
-    /// The chain heads, and by them the applied-set, of all that lies before.
+    /// The chain heads, and thereby the applied-set, of everything before the position.
     pub heads: ChainHeads,
 }
 
@@ -173,8 +172,8 @@ pub struct LogBatch {
     pub write_sets: Vec<Bytes>,
     /// Where the next batch begins.
     pub next: LogPosition,
-    /// Where a snapshot was joined between the batch's beginning and `next`, or the log's end: what
-    /// was applied behind that place. What the snapshot brought of it is not in the log.
+    /// If a snapshot was merged between the start of the batch and `next`, or at the end of the log: the chain heads
+    /// after that merge. The write sets that the snapshot brought are not in the log.
     pub joined: Option<Arc<ChainHeads>>,
 }
 
@@ -182,26 +181,26 @@ pub struct LogBatch {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LogReadError {
-    /// The segment is gone: begin again from a newer [`LogMark`].
+    /// The segment was removed: restart from a newer [`LogMark`].
     #[error("log segment {0} was removed")]
     Removed(u64),
-    /// The disk does not give back what was written.
+    /// The data on disk is corrupt.
     #[error("log is damaged at {position}: {what}")]
     Damaged {
-        /// Where.
+        /// The position.
         position: LogPosition,
-        /// What was found.
+        /// A description of the damage.
         what: String,
     },
-    /// The disk does not answer.
+    /// The disk returned an I/O error.
     #[error("cannot read the log: {0}")]
     Io(String),
 }
 
 /// A log as feeds read it: its durable part only.
 pub trait LogSource {
-    /// The last mark whose heads satisfy `reached`, which holds for all marks up to some point;
-    /// `None` when the log no longer reaches back that far.
+    /// The last seek point whose heads satisfy `reached`, which must hold for all seek points up to some position and
+    /// for none after it. `None` if the log no longer reaches back that far.
     fn last_mark(&self, reached: &dyn Fn(&ChainHeads) -> bool) -> Option<LogMark>;
 
     /// Write sets from `from` on: at least one unless `from` is the durable end, and no more than

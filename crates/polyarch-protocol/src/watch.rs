@@ -73,7 +73,7 @@ impl Watcher {
         Ok(Self { cluster, keyspace, prefix: request.prefix.clone(), passed, next: None })
     }
 
-    /// Whether `request` continues where this watcher stands, so that it needs no new seek.
+    /// Whether `request` continues at this watcher's position, so that it needs no new seek.
     pub fn continues(&self, request: &WatchRequest) -> bool {
         request.prefix == self.prefix && request.after.as_ref() == Some(&self.cursor())
     }

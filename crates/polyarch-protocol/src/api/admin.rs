@@ -75,7 +75,7 @@ pub enum Command {
         /// How its sequence ids are divided among servers.
         sequence: Sequence,
     },
-    /// Gives each range to a server, and all other keys to nobody.
+    /// Assigns each range to a server, and leaves all other keys without an owner.
     SetRanges {
         /// The keyspace.
         keyspace: String,

@@ -95,7 +95,7 @@ impl ConflictState {
             (Some((_, one)), Some((_, other))) => one == other,
             _ => false,
         };
-        // One alone stood against another shape of its document.
+        // A single value was in conflict with another shape of its document.
         match values.len() > 1 && values.windows(2).all(is_same) {
             true => Self::Benign,
             false => Self::Settled,

@@ -119,7 +119,7 @@ impl Cursor {
     }
 }
 
-/// People copy cursors by hand, and an altered one would skip or repeat changes.
+/// Users copy cursors by hand, and an altered cursor would skip or repeat changes.
 fn checksum(bytes: &[u8]) -> [u8; 4] {
     (xxhash_rust::xxh3::xxh3_64(bytes) as u32).to_le_bytes()
 }

@@ -1,15 +1,13 @@
 //! Bases: compacted sets of closed epochs, which keep applied-sets short.
 //!
-//! Each process that writes opens an epoch, so a node restarted ten thousand times leaves ten
-//! thousand origins behind. A [`Base`] is a record of the system keyspace that adds closed epochs to
-//! those of another, its parent. It is named by the write set that published it, which no two share;
-//! numbers would clash where two masters take the next one at once.
+//! Each process that writes opens an epoch, so ten thousand restarts leave ten thousand origins. A [`Base`] is a record
+//! of the system keyspace that adds closed epochs to those of its parent base. Its name is the GTID of the write set
+//! that published it, which is unique. Numbers would clash when two masters publish concurrently.
 //!
-//! What makes bases simple is causal delivery. Who published a base had applied all that it holds,
-//! so whoever has applied the base's write set has applied that too, and a set that names the write
-//! set *implies* all of the base. A write set that breaks this is not taken. Nothing has to be agreed on, and nobody has to be waited for: a
-//! member that was away gets the epochs, then the base, and until then is told sets that are spelled
-//! out.
+//! Causal delivery keeps bases simple. The publisher had applied everything in the base, so a node that has applied the
+//! base's write set has too, and a set that contains the write set *implies* the entire base. A write set that breaks
+//! this rule is rejected. Bases need no agreement and no waiting: a member that was offline receives the epochs, then
+//! the base, and until then is sent sets in full.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::catalog::{BaseDefinition, SystemRecord};
 use crate::model::keyspace::RecordKey;
 
-/// The bases that a node knows of.
+/// The bases known to a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Bases {
     by_name: BTreeMap<Dot, Arc<Base>>,
@@ -34,25 +32,25 @@ impl Bases {
         self.by_name.get(&name)
     }
 
-    /// The base that all nodes use once they know the same: of those with the longest chain the one
-    /// with the greatest name. What another one of two made at once holds, the next takes in.
+    /// The base that all nodes use once they know the same bases: the longest chain wins, then the greatest name. If
+    /// two bases were published concurrently, the next base includes the epochs of the loser.
     pub fn newest(&self) -> Option<&Arc<Base>> {
         self.newest.as_ref()
     }
 
-    /// All of them, those with the longest chain first.
+    /// All bases, longest chain first.
     pub fn newest_first(&self) -> Vec<&Arc<Base>> {
         let mut bases: Vec<_> = self.by_name.values().collect();
         bases.sort_by_key(|base| std::cmp::Reverse((base.length(), base.name())));
         bases
     }
 
-    /// How many there are.
+    /// The number of bases.
     pub fn len(&self) -> usize {
         self.by_name.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no bases.
     pub fn is_empty(&self) -> bool {
         self.by_name.is_empty()
     }
@@ -66,19 +64,19 @@ impl Bases {
     }
 }
 
-/// An applied-set as it travels where it has to be small: the name of a base, and what goes beyond it.
+/// The compact form of an applied-set: the name of a base, and the write sets beyond it.
 ///
-/// Only for one who knows the base. To anybody else `rest` alone is a lower bound of the set.
+/// Only a node that knows the base can resolve it. For any other node, `rest` is a lower bound of the set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BasedSet {
-    /// The write set that published the base; `None` where the set is spelled out.
+    /// The write set that published the base; `None` if the set is given in full.
     pub base: Option<Dot>,
-    /// What goes beyond the base.
+    /// The write sets beyond the base.
     pub rest: AppliedSet,
 }
 
 impl BasedSet {
-    /// A set, for one who knows `base`. Spelled out where it does not include that.
+    /// Expresses a set for a receiver that knows `base`. A set that does not include the base is given in full.
     pub fn new(applied: &AppliedSet, base: Option<&Arc<Base>>) -> Self {
         match base.and_then(|base| applied.rebased(base)) {
             Some(set) => Self::from(&set),
@@ -86,7 +84,7 @@ impl BasedSet {
         }
     }
 
-    /// Whether it says `applied`, by the base that this is expressed by.
+    /// Whether this is `applied`, relative to the base that `applied` uses.
     pub(crate) fn is_of(&self, applied: &AppliedSet) -> bool {
         self.base == applied.base().map(|base| base.name()) && self.rest.is_rest_of(applied)
     }
@@ -99,14 +97,15 @@ impl BasedSet {
         }
     }
 
-    /// What is certain of the set: all of it, or what goes beyond a base that is not known here.
+    /// A lower bound of the set: the entire set if its base is known here, and otherwise the write sets beyond the
+    /// base.
     pub fn known_by(&self, bases: &Bases) -> AppliedSet {
         self.resolve(bases).unwrap_or_else(|| self.rest.clone())
     }
 }
 
 impl From<&AppliedSet> for BasedSet {
-    /// By the base that the set is expressed by, for whoever may know it.
+    /// Uses the set's own base, which the receiver may not know.
     fn from(applied: &AppliedSet) -> Self {
         Self { base: applied.base().map(|base| base.name()), rest: applied.beyond_base() }
     }
@@ -116,18 +115,18 @@ impl From<&AppliedSet> for BasedSet {
 pub(crate) struct BasesReader<'a> {
     known: &'a Bases,
     read: Bases,
-    /// Those that are to be put on their parents yet.
+    /// The definitions that are not yet linked to their parents.
     defined: BTreeMap<Dot, BaseDefinition>,
     unreadable: Vec<Bytes>,
 }
 
 impl<'a> BasesReader<'a> {
-    /// A base that is among `known` is not read again: none is ever changed.
+    /// A base in `known` is not read again, because bases never change.
     pub(crate) fn new(known: &'a Bases) -> Self {
         Self { known, read: Bases::default(), defined: BTreeMap::new(), unreadable: Vec::new() }
     }
 
-    /// Reads the record that should hold base `name`. Only the write set of that name can say it.
+    /// Reads the record of base `name`. Only the value that the write set `name` wrote counts.
     pub(crate) fn take(&mut self, name: Dot, key: &RecordKey, record: &Record) {
         if let Some(base) = self.known.get(name) {
             return self.read.insert(Arc::clone(base));
@@ -140,7 +139,7 @@ impl<'a> BasesReader<'a> {
         }
     }
 
-    /// The bases, and the keys of those that make no sense.
+    /// The bases, and the keys of the invalid records.
     pub(crate) fn finish(mut self) -> (Bases, Vec<Bytes>) {
         while let Some(name) = self.defined.keys().next().copied() {
             self.put(name);
@@ -148,11 +147,11 @@ impl<'a> BasesReader<'a> {
         (self.read, self.unreadable)
     }
 
-    /// Puts a base on its parent, which is put on its own before. A chain may be long.
+    /// Links a base to its parent, after linking its ancestors. It does not recurse, because a chain may be long.
     fn put(&mut self, name: Dot) {
         let mut chain = Vec::new();
         let mut next = Some(name);
-        // What was taken out is not met again, so that a circle ends.
+        // Each definition is removed when it is visited, so a cycle terminates.
         while let Some((name, definition)) = next.and_then(|name| self.defined.remove_entry(&name)) {
             next = definition.parent;
             chain.push((name, definition));

@@ -1,104 +1,104 @@
 //! Cluster-wide flooding of per-server entries, of which each node keeps the newest.
 //!
-//! [`LinkStates`](crate::LinkStates) and [`Progress`](crate::Progress) are made of this.
+//! [`LinkStates`](crate::LinkStates) and [`Progress`](crate::Progress) are built on this module.
 //!
-//! A server that starts anew begins at version 1, while its old entry, of a higher version, is still
-//! about. The rule for this is that of OSPF (RFC 2328, section 13.4): whoever is shown an entry of
-//! its own that is not older than what it issued last goes one beyond it and floods that.
+//! A restarted server begins at version 1, while other nodes still have its old entry with a higher version. The rule
+//! is that of OSPF (RFC 2328, section 13.4): when a server receives its own entry, and that entry is not older than the
+//! last one it issued, it floods its entry with the next higher version.
 //!
-//! Flooding is reliable when two things are done by whoever sends: what [`Flooded::take`] calls
-//! [`Found::Newer`] goes to all other links at once, and a link that comes up is sent all
-//! [`Flooded::entries`], both ways. Without the second, what changed while two parts were apart
-//! would never cross over, and a node started anew would never hear of its old entry.
+//! Flooding is reliable if the caller does two things. It immediately forwards an entry that [`Flooded::take`] reports
+//! as [`Found::Newer`] on all other links. It also sends all [`Flooded::entries`] on each new link, in both directions.
+//! Without the second step, changes during a partition would never reach the other side, and a restarted node would
+//! never learn of its old entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Entries of servers that are not known as members here, at most: those that join are linked
-/// before everybody has their record. Beyond that they are forgotten.
+/// The most entries of servers that are not known as members; further entries are dropped. A joining server is linked
+/// before all members have its record.
 pub(crate) const STRANGERS_MAX: usize = 64;
 
-/// The highest version that is accepted. One at the end of the numbers could never be gone beyond;
-/// nobody who counts gets anywhere near this.
+/// The highest version that is accepted. The maximum integer could never be superseded, and counting never approaches
+/// this limit.
 pub(crate) const VERSION_MAX: u64 = u64::MAX / 2;
 
-/// What a server says of itself.
+/// The state that a server publishes about itself.
 pub(crate) trait Entry: Clone + PartialEq {
     /// The server.
     fn server_id(&self) -> u32;
     /// Its process.
     fn boot_id(&self) -> u128;
-    /// Rises with each change, from 1.
+    /// Increases with each change, from 1.
     fn version(&self) -> u64;
-    /// Says which version it is.
+    /// Sets the version.
     fn set_version(&mut self, version: u64);
-    /// Whether it is within its bounds and says what an entry can say, apart from its version.
+    /// Whether the entry is within its limits and well-formed. The version is not checked.
     fn is_sound(&self) -> bool;
 
-    /// Of two entries of one server the newer. Two processes may have used one version: then the
-    /// boot id decides, so that all nodes settle on the same.
+    /// Compares two entries of one server. If two processes used the same version, the boot id decides, so that all
+    /// nodes keep the same entry.
     fn is_newer_than(&self, other: &Self) -> bool {
         (self.version(), self.boot_id()) > (other.version(), other.boot_id())
     }
 }
 
-/// What became of an entry that came in.
+/// The result of receiving an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
 pub(crate) enum Found {
-    /// It is newer than what was known and was kept: send it on to all other links.
+    /// The entry is newer than the known one and was stored. Forward it on all other links.
     Newer,
-    /// It says nothing new.
+    /// The entry contains nothing new.
     Stale,
-    /// It is one's own, not older than the last that this process issued: go beyond it.
+    /// The entry is this server's, and not older than the last that this process issued. Supersede it.
     OwnOutdated,
-    /// It breaks the bounds or rules of an entry and was left alone.
+    /// The entry is invalid and was ignored.
     Unsound,
 }
 
-/// The newest entry of each server, one's own among them.
+/// The newest entry of each server, including this server.
 #[derive(Debug, Clone)]
 pub(crate) struct Flooded<E> {
     own: E,
     others: BTreeMap<u32, E>,
     members: BTreeSet<u32>,
-    /// Of servers that were members and are none now: nothing to go by, until they are taken back. One that was
-    /// heard before the news of its removal, and the news of its return after that, is not sent again.
+    /// The entries of removed members, which count again after readmission. They are kept because a readmitted member's
+    /// entry can arrive before the records of its removal and readmission, and is not sent again.
     gone: BTreeMap<u32, E>,
 }
 
 impl<E: Entry> Flooded<E> {
-    /// What a process knows when it starts: what it says of itself, as version 1.
+    /// The initial state of a process: its own entry, as version 1.
     pub(crate) fn new(mut own: E) -> Self {
         own.set_version(1);
         Self { own, others: BTreeMap::new(), members: BTreeSet::new(), gone: BTreeMap::new() }
     }
 
-    /// One's own.
+    /// This server's entry.
     pub(crate) fn own(&self) -> &E {
         &self.own
     }
 
-    /// That of another server.
+    /// The entry of another server.
     pub(crate) fn other(&self, server_id: u32) -> Option<&E> {
         self.others.get(&server_id)
     }
 
-    /// Those of all other servers.
+    /// The entries of all other servers.
     pub(crate) fn others(&self) -> impl Iterator<Item = &E> {
         self.others.values()
     }
 
-    /// All, one's own first: what a link that comes up is sent.
+    /// All entries, starting with this server's. They are sent on each new link.
     pub(crate) fn entries(&self) -> impl Iterator<Item = &E> {
         [&self.own].into_iter().chain(self.others.values())
     }
 
-    /// Changes one's own entry.
+    /// Changes this server's entry.
     pub(crate) fn revise(&mut self, change: impl FnOnce(&mut E)) {
         self.go_beyond(self.own.version(), change);
     }
 
-    /// Takes an entry that a peer sent, its own or one that it sends on.
+    /// Handles an entry that a peer issued or forwarded.
     pub(crate) fn take(&mut self, entry: &E) -> Found {
         if !entry.is_sound() || !(1..=VERSION_MAX).contains(&entry.version()) {
             return Found::Unsound;
@@ -116,16 +116,16 @@ impl<E: Entry> Flooded<E> {
         Found::Newer
     }
 
-    /// Lets one's own entry go one beyond a version. At the very end it stays: only a forged entry
-    /// brings one there, and against forgeries by its own members a cluster has no defence here.
+    /// Sets this server's entry to the version after `version`, up to the maximum. Only a forged entry reaches the
+    /// maximum, and flooding has no defence against forgeries by members.
     pub(crate) fn go_beyond(&mut self, version: u64, change: impl FnOnce(&mut E)) {
         change(&mut self.own);
         self.own.set_version(version.saturating_add(1).min(VERSION_MAX));
     }
 
-    /// Says who the members are now. Entries of those that were members and no longer are do not count
-    /// until they are members again; of servers that were never known as members some are kept, for they may
-    /// be about to be. Says whether any went or came.
+    /// Sets the current members. Entries of removed members do not count until their readmission. Some entries of
+    /// unknown servers are kept, because those servers may be joining. Returns whether an entry was removed or
+    /// restored.
     pub(crate) fn retain(&mut self, members: &BTreeSet<u32>) -> bool {
         if self.members == *members {
             return false;

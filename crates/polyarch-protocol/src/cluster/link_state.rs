@@ -1,15 +1,15 @@
 //! Link-state routing: the cluster-wide graph of links that are up.
 //!
-//! Every node floods one entry, the list of members that it has links to ([`LinkState`]), and
-//! keeps the newest entry of every other ([`LinkStates`]). A link counts when both ends name each
-//! other, so a dead node's last entry does no harm and nothing has to time out.
+//! Every node floods one entry, the list of members that it has links to ([`LinkState`]), and keeps the newest entry of
+//! every other node ([`LinkStates`]). A link counts when both ends list each other, so a dead node's last entry does no
+//! harm and needs no timeout.
 //!
-//! How entries are flooded, and how a node that starts anew goes beyond its old one, is in
-//! `flood.rs`: what [`LinkStates::take`] calls [`Taken::Newer`] goes to all other links at once, and
-//! a link that comes up is sent all [`LinkStates::entries`], both ways.
+//! `flood.rs` describes flooding, and how a restarted node supersedes its old entry. An entry that [`LinkStates::take`]
+//! reports as [`Taken::Newer`] is immediately forwarded on all other links. All [`LinkStates::entries`] are sent on
+//! each new link, in both directions.
 //!
-//! Who is not known as a member here and is forgotten, since too many such are, costs a detour: who
-//! is not seen is dialled, and says again who it is.
+//! If there are too many entries of unknown servers, further ones are dropped. That only costs a detour: a member that
+//! appears unreachable is dialled, and sends its entry again.
 
 use std::collections::BTreeSet;
 
@@ -18,24 +18,23 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::flood::{self, Entry, Flooded, Found};
 use crate::cluster::topology::{self, Edge};
 
-/// The members that one server has links to, as it said itself.
+/// The members that one server reports links to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkState {
     /// The server.
     pub server_id: u32,
     /// Its process.
     pub boot_id: u128,
-    /// Rises with each change, from 1.
+    /// Increases with each change, from 1.
     pub version: u64,
-    /// The process of the same server id whose entry this process had to go beyond last.
+    /// The other process of this server id whose entry this process last had to supersede.
     ///
-    /// It is what tells a second process that runs under one server id from a process that is
-    /// gone: an entry that goes beyond *this* process was issued by one that was alive after this
-    /// one had begun. (To count how often a foreign entry outran one's own is no proof: a process
-    /// that is gone may have left several, each newer than the one before, in parts of the cluster
-    /// that are heard one after the other.)
+    /// It distinguishes a second running process from a terminated one: an entry that supersedes *this* process was
+    /// issued by a process that was alive after this one started. Counting how often another process's entry was newer
+    /// proves nothing. A terminated process may have left several entries, each newer than the last, in parts of the
+    /// cluster that become reachable one after the other.
     pub outdates: Option<u128>,
-    /// The members it has an established link to, in order, each once.
+    /// The members to which it has an established link, sorted and without duplicates.
     pub linked: Vec<u32>,
 }
 
@@ -43,11 +42,11 @@ impl LinkState {
     /// Most links of one server.
     pub const LINKED_MAX: usize = 4_096;
 
-    /// The highest version that is accepted. One at the end of the numbers could never be gone
-    /// beyond; nobody who counts gets anywhere near this.
+    /// The highest version that is accepted. The maximum integer could never be superseded, and counting never
+    /// approaches this limit.
     pub const VERSION_MAX: u64 = flood::VERSION_MAX;
 
-    /// Whether it says that it has a link to that server.
+    /// Whether the entry lists a link to the server.
     pub fn names(&self, server_id: u32) -> bool {
         self.linked.binary_search(&server_id).is_ok()
     }
@@ -76,30 +75,29 @@ impl Entry for LinkState {
     }
 }
 
-/// What became of an entry that came in.
+/// The result of receiving an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub enum Taken {
-    /// It is newer than what was known: send it on to all other links.
+    /// The entry is newer than the known one. Forward it on all other links.
     Newer,
-    /// It says nothing new.
+    /// The entry contains nothing new.
     Stale,
-    /// It is an entry of this very server, not older than the last that this process issued.
+    /// The entry is this server's, and not older than the last that this process issued.
     OwnOutdated {
-        /// This process's entry, which now goes beyond it: send it to all links. Two live
-        /// processes of one server id outrun each other without end, so it must not be sent more
-        /// often than other changes.
+        /// This process's entry, which now supersedes the received one. Send it on all links, but no more often than
+        /// other changes: two running processes of one server id supersede each other endlessly.
         own: LinkState,
-        /// The process that issued the entry was alive when it read one of this process: two
-        /// processes ran under one server id at one time. While both live, each hears this again
-        /// each time that the other has gone beyond it.
+        /// Whether the issuing process had read an entry of this process, which proves that two processes ran
+        /// concurrently under one server id. While both run, each detects this again whenever the other supersedes its
+        /// entry.
         twin: bool,
     },
-    /// It breaks the bounds or rules of an entry and was left alone: a bug of its sender, or worse.
+    /// The entry is invalid and was ignored. Its sender has a bug or is malicious.
     Unsound,
 }
 
-/// The newest entry of each server, one's own among them.
+/// The newest entry of each server, including this server.
 #[derive(Debug, Clone)]
 pub struct LinkStates {
     entries: Flooded<LinkState>,
@@ -107,30 +105,30 @@ pub struct LinkStates {
 }
 
 impl LinkStates {
-    /// What a process knows when it starts: that it has no link.
+    /// The initial state of a process, which has no links.
     pub fn new(server_id: u32, boot_id: u128) -> Self {
         let own = LinkState { server_id, boot_id, version: 1, outdates: None, linked: Vec::new() };
         Self { entries: Flooded::new(own), changes: 0 }
     }
 
-    /// One's own entry.
+    /// This server's entry.
     pub fn own(&self) -> &LinkState {
         self.entries.own()
     }
 
-    /// All entries, one's own first: what a link that comes up is sent.
+    /// All entries, starting with this server's. They are sent on each new link.
     pub fn entries(&self) -> impl Iterator<Item = &LinkState> {
         self.entries.entries()
     }
 
-    /// Rises whenever an edge may have changed: what was computed from these entries, such as
-    /// [`Distances`], holds as long as this stands.
+    /// Increases whenever an edge may have changed. Derived values, such as [`Distances`], are valid while it stays the
+    /// same.
     pub fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Says whom this process has established links to. Gives the entry to send to all links when
-    /// that has changed.
+    /// Sets the members to which this process has established links. If they changed, returns the entry to send on all
+    /// links.
     pub fn set_own(&mut self, linked: &BTreeSet<u32>) -> Option<LinkState> {
         let own = self.own();
         let others = linked.iter().copied().filter(|id| *id != own.server_id);
@@ -143,7 +141,7 @@ impl LinkStates {
         Some(self.own().clone())
     }
 
-    /// Takes an entry that a peer sent, its own or one that it sends on.
+    /// Handles an entry that a peer issued or forwarded.
     pub fn take(&mut self, entry: &LinkState) -> Taken {
         match self.entries.take(entry) {
             Found::Newer => {
@@ -156,8 +154,8 @@ impl LinkStates {
         }
     }
 
-    /// Goes beyond an entry of one's own. (One that is forged to the very end cannot be gone beyond;
-    /// feeds then fall back on their stall rule.)
+    /// Supersedes an entry of this server. An entry that was forged with the maximum version cannot be superseded;
+    /// feeds then fall back on their stall rule.
     fn outdate(&mut self, entry: &LinkState) -> Taken {
         let boot_id = self.own().boot_id;
         let foreign = entry.boot_id != boot_id;
@@ -170,16 +168,16 @@ impl LinkStates {
         Taken::OwnOutdated { own: self.own().clone(), twin: foreign && entry.outdates == Some(boot_id) }
     }
 
-    /// Says who the members are now. Entries of those that were members and no longer are do not count; of
-    /// servers that were never known as members some are kept, for they may be about to be.
+    /// Sets the current members. Entries of removed members do not count. Some entries of unknown servers are kept,
+    /// because those servers may be joining.
     pub fn retain(&mut self, members: &BTreeSet<u32>) {
         if self.entries.retain(members) {
             self.changes += 1;
         }
     }
 
-    /// The links that are up. Of others', those that both ends name. One's own count as they are,
-    /// for the entry of the other end may still be on its way.
+    /// The links that are up. A link between other servers counts if both ends list it. This server's links always
+    /// count, because the other end's entry may still be in flight.
     pub fn edges(&self) -> BTreeSet<Edge> {
         let me = self.own().server_id;
         let own = self.own().linked.iter().map(|id| Edge::new(me, *id));
@@ -191,28 +189,27 @@ impl LinkStates {
         own.chain(others).collect()
     }
 
-    /// Who can be reached from `of`, itself included.
+    /// The servers that are reachable from `of`, including `of`.
     pub fn component(&self, of: u32) -> BTreeSet<u32> {
         topology::component(of, &self.edges())
     }
 }
 
-/// How many links lie between any two servers.
+/// The number of hops between any two servers.
 ///
-/// Computed when link states change and kept by whoever asks: feeds are planned anew with every
-/// heartbeat.
+/// The caller computes it when link states change and caches it, because feeds are planned with every heartbeat.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Distances {
-    /// In order.
+    /// The server ids, sorted.
     ids: Vec<u32>,
-    /// A row of links for each id, to each id; [`UNREACHED`] where none leads.
+    /// One row of hop counts for each id, with one column for each id; [`UNREACHED`] if there is no path.
     hops: Vec<u32>,
 }
 
 const UNREACHED: u32 = u32::MAX;
 
 impl Distances {
-    /// Over the links that are up.
+    /// Computes the distances over the links that are up.
     pub fn of(states: &LinkStates) -> Self {
         let edges = states.edges();
         let ids: BTreeSet<u32> = edges.iter().flat_map(|edge| edge.ends()).collect();
@@ -227,8 +224,8 @@ impl Distances {
         Self { ids, hops }
     }
 
-    /// The links between two servers on the shortest way; none lies between a server and itself.
-    /// `None` when no way is known.
+    /// The number of links on the shortest path between two servers: 0 from a server to itself, and `None` if no path
+    /// is known.
     pub fn hops(&self, from: u32, to: u32) -> Option<u32> {
         if from == to {
             return Some(0);
@@ -238,7 +235,7 @@ impl Distances {
         (hops != UNREACHED).then_some(hops)
     }
 
-    /// Who can be reached from a server, itself included.
+    /// The servers that are reachable from a server, including that server.
     pub fn reached(&self, from: u32) -> BTreeSet<u32> {
         self.ids.iter().copied().filter(|to| self.hops(from, *to).is_some()).chain([from]).collect()
     }
@@ -348,8 +345,8 @@ mod tests {
         assert_eq!(states.take(&entry(1_999, 1, 1, &[])), Taken::Newer, "a member has its place");
     }
 
-    /// The news that a member was removed may come behind what it said since it was taken back, which nobody
-    /// says again.
+    /// The record of a member's removal may arrive after the entry that it issued since its readmission, and that entry
+    /// is not sent again.
     #[test]
     fn what_a_member_said_counts_again_when_it_is_taken_back() {
         let mut states = states(&[2], &[(2, &[1, 4]), (4, &[2])]);
@@ -362,7 +359,7 @@ mod tests {
         assert!(states.changes() > before + 1, "plans are made anew");
     }
 
-    /// What a process left behind, even in several parts of the cluster, is not a twin.
+    /// Entries of a terminated process do not indicate a duplicate server id, even in several parts of the cluster.
     #[test]
     fn a_process_started_anew_goes_beyond_its_old_entries_without_an_alarm() {
         let mut states = LinkStates::new(1, 100);
@@ -379,7 +376,7 @@ mod tests {
         assert_eq!(states.own().outdates, Some(77));
         let echo = states.own().clone();
         assert_eq!(states.take(&echo), Taken::Stale);
-        // This machine was set back with its memory: it is the same process.
+        // This machine was reverted together with its memory, so it is the same process.
         let before = entry(1, 100, 40, &[3]);
         assert!(matches!(states.take(&before), Taken::OwnOutdated { own, twin: false } if own.version == 41));
     }
@@ -400,7 +397,7 @@ mod tests {
             }
         }
         assert_eq!(told, [5, 4], "each time but the first, when it might be a process that is gone");
-        // One is stopped; what the other starts anew as is no twin of anybody.
+        // One process is stopped. The restart of the other is not a duplicate.
         let mut anew = LinkStates::new(1, 300);
         for old in &twins {
             let taken = anew.take(old.own());

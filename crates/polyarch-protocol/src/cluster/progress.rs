@@ -1,15 +1,14 @@
 //! The replication progress of each member, flooded through the cluster.
 //!
-//! A heartbeat says how far the peer on a link is. In a ring or a star most members have no link
-//! here, and yet what leaves the log must be what *every* member has. So each member floods what it
-//! has durably applied ([`MemberProgress`]), and keeps the newest that it heard of every other
-//! ([`Progress`]). It is not in a hurry: an entry goes out every so often, and only when it says
-//! something new, so an idle cluster is silent.
+//! A heartbeat reports only the progress of the peer on one link. In a ring or a star most members have no link to this
+//! node, but the log may only drop what *every* member has. Each member therefore floods what it has durably applied
+//! ([`MemberProgress`]), and keeps the newest entry of every other member ([`Progress`]). This is not urgent: an entry
+//! is sent periodically, and only if it has changed, so an idle cluster sends none.
 //!
-//! What an entry says was true when it was issued, and an applied-set only ever grows, as long as a
-//! disk is not set back. So an entry that is old makes others keep more, never less. A member whose
-//! disk *was* set back says so with its next entry; what went in between comes to it as to a member
-//! that was away for too long.
+//! An entry was true when it was issued, and an applied-set only grows unless a disk is reverted. An old entry
+//! therefore makes other members keep more log, never less. A member whose disk *was* reverted reports that with its
+//! next entry. It recovers log that was removed in the meantime in the same way as a member that was offline for too
+//! long.
 
 use std::collections::BTreeSet;
 
@@ -20,23 +19,23 @@ use crate::cluster::bases::{BasedSet, Bases};
 use crate::cluster::flood::{self, Entry, Flooded, Found};
 use crate::limits::wire;
 
-/// What one server has durably applied, as it said itself.
+/// What one server reports that it has durably applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberProgress {
     /// The server.
     pub server_id: u32,
     /// Its process.
     pub boot_id: u128,
-    /// Rises with each change, from 1.
+    /// Increases with each change, from 1.
     pub version: u64,
-    /// What it has durably applied. Whoever does not know the base keeps the entry and sends it on
-    /// all the same; until then it counts for what goes beyond the base, which is less.
+    /// The durable applied-set. A node that does not know the base still stores and forwards the entry. Until it knows
+    /// the base, it counts only the write sets beyond the base, which is a lower bound.
     pub applied: BasedSet,
 }
 
 impl MemberProgress {
-    /// Most origins that an entry names beyond the base. A server that has more does not say how far it is, and
-    /// then nothing is taken for what it has.
+    /// The most origins that an entry lists beyond the base. A server with more does not report its progress, and other
+    /// members make no assumption about it.
     pub const ORIGINS_MAX: usize = 32_768;
 
     /// The highest version that is accepted.
@@ -65,34 +64,34 @@ impl Entry for MemberProgress {
     }
 }
 
-/// What became of an entry that came in.
+/// The result of receiving an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
 pub enum ProgressTaken {
-    /// It is newer than what was known: send it on to all other links.
+    /// The entry is newer than the known one. Forward it on all other links.
     Newer,
-    /// It says nothing new, or is one's own of an earlier process, which one's own now goes beyond.
+    /// The entry contains nothing new, or is from an earlier process of this server and was superseded.
     Nothing,
-    /// It breaks the bounds of an entry and was left alone: a bug of its sender, or worse.
+    /// The entry exceeds the limits and was ignored. Its sender has a bug or is malicious.
     Unsound,
 }
 
-/// The newest entry of each server, one's own among them.
+/// The newest entry of each server, including this server.
 #[derive(Debug, Clone)]
 pub struct Progress {
     entries: Flooded<MemberProgress>,
-    /// One's own was changed since it was last told.
+    /// Whether this server's entry has changed since it was last sent.
     is_untold: bool,
 }
 
 impl Progress {
-    /// What a process knows when it starts: what its own disk has.
+    /// The initial state of a process: what its own disk has.
     pub fn new(server_id: u32, boot_id: u128, applied: &AppliedSet) -> Self {
         let own = MemberProgress { server_id, boot_id, version: 1, applied: bounded(applied) };
         Self { entries: Flooded::new(own), is_untold: true }
     }
 
-    /// All entries, one's own first, in messages that fit a frame: what a link that comes up is sent.
+    /// All entries, starting with this server's, in messages that each fit a frame. They are sent on each new link.
     pub fn messages(&self) -> Vec<Vec<MemberProgress>> {
         let mut messages = vec![Vec::new()];
         let mut origins = 0;
@@ -111,8 +110,7 @@ impl Progress {
         messages
     }
 
-    /// Says what this process has durably applied now. Gives the entry to send to all links when
-    /// that is news to them.
+    /// Sets what this process has durably applied. Returns the entry to send on all links, unless it was already sent.
     pub fn tell(&mut self, applied: &AppliedSet) -> Option<MemberProgress> {
         let own = &self.entries.own().applied;
         if applied.len_beyond_base() <= MemberProgress::ORIGINS_MAX && !own.is_of(applied) {
@@ -122,7 +120,7 @@ impl Progress {
         std::mem::take(&mut self.is_untold).then(|| self.entries.own().clone())
     }
 
-    /// Takes an entry that a peer sent, its own or one that it sends on.
+    /// Handles an entry that a peer issued or forwarded.
     pub fn take(&mut self, entry: &MemberProgress) -> ProgressTaken {
         match self.entries.take(entry) {
             Found::Newer => ProgressTaken::Newer,
@@ -136,20 +134,20 @@ impl Progress {
         }
     }
 
-    /// What another server is known to have durably applied: all that it said, once its base is among
+    /// What another server is known to have durably applied. This is its entire report once the report's base is in
     /// `bases`.
     pub fn of(&self, server_id: u32, bases: &Bases) -> Option<AppliedSet> {
         self.entries.other(server_id).map(|entry| entry.applied.known_by(bases))
     }
 
-    /// Says who the members are now. Entries of those that were members and no longer are do not count; of
-    /// servers that were never known as members a few are kept, for they may be about to be.
+    /// Sets the current members. Entries of removed members do not count. Some entries of unknown servers are kept,
+    /// because those servers may be joining.
     pub fn retain(&mut self, members: &BTreeSet<u32>) {
         let _ = self.entries.retain(members);
     }
 }
 
-/// What can be said of an applied-set: all of it, or nothing.
+/// The applied-set as an entry reports it: complete if it fits, and otherwise empty.
 fn bounded(applied: &AppliedSet) -> BasedSet {
     match applied.len_beyond_base() <= MemberProgress::ORIGINS_MAX {
         true => applied.into(),

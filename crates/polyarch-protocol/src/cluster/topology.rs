@@ -1,9 +1,8 @@
 //! Topologies: the configured links between members.
 //!
-//! A topology is a pure function from the members that can be reached to the links between them.
-//! It says nothing about data: which link feeds which origin follows from the links that are up
-//! ([`crate::Distances`]), whoever planned them. So every topology, and every transition between
-//! two of them, runs the same feeds.
+//! A topology is a pure function from the reachable members to the links between them. It does not route data: the link
+//! that feeds each origin follows from the links that are up ([`crate::Distances`]), whichever topology planned them.
+//! Every topology, and every transition between two topologies, therefore uses the same feed logic.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -29,8 +28,8 @@ pub enum Topology {
     Ring,
     /// Links one hub to all other members.
     Star {
-        /// Who may be the hub, best first: the first of them that can be reached is. Beyond them,
-        /// or with none given, it is the smallest server id that can be reached.
+        /// The candidates for the hub, in order of preference. The first reachable candidate is the hub. If there is
+        /// none, the hub is the reachable member with the smallest server id.
         #[serde(deserialize_with = "codec::topology")]
         hubs: Vec<u32>,
     },
@@ -46,11 +45,11 @@ pub enum Topology {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Edge(u32, u32);
 
-/// Why a topology is not fit for these members. Nothing was changed.
+/// Why a topology is invalid for these members. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TopologyError {
-    /// It names somebody who is no member.
+    /// The topology lists a server that is not a member.
     #[error("{0} is not a member of this cluster")]
     UnknownMember(u32),
     /// A hub is given twice.
@@ -59,26 +58,26 @@ pub enum TopologyError {
     /// A link from a member to itself.
     #[error("member {0} cannot be linked to itself")]
     SelfEdge(u32),
-    /// A link is given twice, perhaps the other way round.
+    /// A link is given twice, possibly with its ends swapped.
     #[error("link {0}-{1} is given twice")]
     DuplicateEdge(u32, u32),
-    /// More hubs or links than the format has room for.
+    /// More hubs or links than the format allows.
     #[error("the topology lists {len} hubs or links, the limit is {max}; a mesh, ring or star needs no list")]
     TooLong {
-        /// How many it names.
+        /// The number of hubs or links.
         len: usize,
-        /// How many it may.
+        /// The limit.
         max: usize,
     },
     /// A custom topology without links.
     #[error("a custom topology needs at least one link")]
     NoEdges,
-    /// Some members would never hear of each other.
+    /// There is no path between some members.
     #[error("there is no path from member {from} to member {to}; add a link that connects the two parts")]
     Disconnected {
         /// The smallest server id.
         from: u32,
-        /// The smallest that cannot be reached from there.
+        /// The smallest server id that is unreachable from `from`.
         to: u32,
     },
 }
@@ -137,7 +136,7 @@ impl Topology {
         }
     }
 
-    /// How many hubs or links it names.
+    /// The number of hubs or links that it lists.
     fn names(&self) -> usize {
         match self {
             Self::Mesh | Self::Ring => 0,
@@ -146,8 +145,8 @@ impl Topology {
         }
     }
 
-    /// In which order `me` tries to reach members that it lost sight of: those first that the plan
-    /// would sooner make its neighbours, so that fewer links have to be dropped again later.
+    /// The order in which `me` dials unreachable members. Members that are more likely to become its planned neighbours
+    /// come first, so that fewer links have to be dropped later.
     pub(crate) fn preference(&self, me: u32, members: &BTreeSet<u32>) -> Vec<u32> {
         let others = || members.iter().copied().filter(|id| *id != me);
         match self {
@@ -266,7 +265,7 @@ fn validate_edges(edges: &[(u32, u32)], members: &BTreeSet<u32>) -> Result<(), T
     }
 }
 
-/// Who can be reached from `from` over these links, itself included.
+/// The servers that are reachable from `from` over these links, including `from`.
 pub(crate) fn component(from: u32, edges: &BTreeSet<Edge>) -> BTreeSet<u32> {
     let mut parts = Parts::default();
     edges.iter().for_each(|edge| _ = parts.join(*edge));
@@ -275,14 +274,14 @@ pub(crate) fn component(from: u32, edges: &BTreeSet<Edge>) -> BTreeSet<u32> {
     ends.into_iter().filter(|id| parts.part_of(*id) == part).collect()
 }
 
-/// The connected parts of a graph that grows by links (a union-find forest).
+/// The connected components of a graph to which links are added (a union-find forest).
 #[derive(Debug, Default)]
 pub(crate) struct Parts {
     parents: std::collections::BTreeMap<u32, u32>,
 }
 
 impl Parts {
-    /// Adds a link. Says whether it joined two parts.
+    /// Adds a link. Returns whether it joined two components.
     pub(crate) fn join(&mut self, edge: Edge) -> bool {
         let [one, two] = edge.ends().map(|id| self.part_of(id));
         if one != two {
@@ -291,7 +290,7 @@ impl Parts {
         one != two
     }
 
-    /// A part's name: one of its ids.
+    /// The representative of the component that contains `id`.
     pub(crate) fn part_of(&mut self, id: u32) -> u32 {
         let mut root = id;
         while let Some(parent) = self.parents.get(&root) {

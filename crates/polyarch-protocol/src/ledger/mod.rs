@@ -1,28 +1,30 @@
 //! The conflict ledger: concurrently written values and their resolution.
 //!
 //! A *conflict* is two different values of one field, neither of whose writers had seen the other's. It is *open* while
-//! both are live, and then the record itself says all there is to say: the ledger notes only where to look. It is
-//! *settled* by the write that supersedes both: then they are gone from the record, and the ledger keeps them.
+//! both are live. The record then has all the details, and the ledger only indexes it. The write that supersedes both
+//! values *resolves* (settles) the conflict: the values leave the record, and the ledger keeps them.
 //!
-//! So which conflicts there are follows from the applied write sets alone, in whatever order they came, and **nodes with
-//! equal applied-sets list the same ones**. (Rejected: to note which values met where. Of a hundred writes that one side
-//! made while it was cut off, the other side sees each meet its own value, and a third sees one.)
+//! The conflicts therefore follow from the applied write sets alone, in any order of arrival, and **nodes with equal
+//! applied-sets list the same conflicts**. (Rejected: recording which values met on each node. If one side of a
+//! partition made a hundred writes, the other side sees each of them meet its own value, and a third node sees only
+//! one.)
 //!
-//! Its entries are read as records in keyspaces of their own, behind all others. They are noted by
-//! [`crate::Frontier::apply`], in the same step as the change that makes them, and published with it: so they come and go with
-//! the other records in checkpoints, snapshots and recovery. They are not replicated, since each node comes to the same, and
-//! no digest counts them.
+//! Ledger entries are read as records in dedicated keyspaces, which sort after all others. [`crate::Frontier::apply`]
+//! records them in the same step as the change that causes them, and they are published with that change. Checkpoints,
+//! snapshots and recovery therefore treat them like other records. They are not replicated, because each node derives
+//! the same entries, and no digest includes them.
 //!
 //! ```text
 //! OPEN     the record's key                                    the latest value in conflict, without the value
 //! SETTLED  the record's key, as a set's; time falling; GTID    by fields, the values that this write superseded together
 //! ```
 //!
-//! Two kinds of values are noted under their own GTIDs, where they tell of no conflict and are there for entries that name
-//! them: one that comes after the write which settled its conflict, and one that is replaced or left alone of its siblings.
-//! So **a node that has shown siblings keeps their values**, within a quota (`replica/conflicts/quota.rs`). What a third write had
-//! replaced before a conflict is settled is looked for among the last values that were (`recent_values.rs`), and is otherwise named
-//! by its GTID only. Whoever reads the ledger finds it in another entry of the record, in the log, or at another member.
+//! Two kinds of values are recorded under their own GTIDs: a value that arrives after the write that resolved its
+//! conflict, and a sibling that is superseded singly or remains as the only one. Such an entry is not a conflict; it
+//! supplies the value to entries that refer to it. So **a node that has returned siblings keeps their values**, within
+//! a quota (`replica/conflicts/quota.rs`). A value that a third write superseded before the resolution is looked up
+//! among the recently overwritten values (`recent_values.rs`), and is otherwise recorded by its GTID only. A reader of
+//! the ledger then finds the value in another entry of the record, in the log, or on another member.
 
 pub(crate) mod pending;
 pub(crate) mod recent_values;
@@ -42,12 +44,12 @@ use crate::model::keyspace::{
 };
 use crate::model::write_set::{Change, WriteSet};
 
-/// The field of an entry under which the name stands of who settled it by a review. No document has it.
+/// The field of an entry that holds the name of the reviewer who resolved it. No document has this field.
 const REVIEWER: &str = "reviewer";
-/// The stamp of a value that is known by its GTID alone.
+/// The HLC timestamp of a value of which only the GTID is known.
 const UNKNOWN: Hlc = Hlc::new(0, 0);
-/// With so many bytes of notes that are not published, values that were replaced before are only named. Any number of short
-/// write sets may name the same long ones.
+/// Above this size of unpublished entries, previously superseded values are recorded by GTID only. Any number of short
+/// write sets may refer to the same long values.
 const NOTED_BYTES_MAX: usize = 16 << 20;
 
 /// An entry: the values of one record that one write superseded together.
@@ -55,16 +57,16 @@ const NOTED_BYTES_MAX: usize = 16 << 20;
 pub struct Settled {
     /// The record.
     pub key: RecordKey,
-    /// The write set that settled them.
+    /// The resolving write set.
     pub dot: Dot,
-    /// Its stamp.
+    /// Its HLC timestamp.
     pub hlc: Hlc,
-    /// By fields, the values; those that are not known here have the stamp 0 and are empty.
+    /// The values of each field. A value that is unknown here is empty and has the timestamp 0.
     pub values: Record,
 }
 
 impl Settled {
-    /// Reads an entry; `None` for what is none.
+    /// Reads an entry; `None` if the key is not that of an entry.
     pub fn read(ledger_key: &RecordKey, values: Record) -> Option<Self> {
         let (key, hlc, gtid) = Self::split_key(ledger_key)?;
         let ([origin, seq], []) = gtid.as_chunks() else { return None };
@@ -73,8 +75,8 @@ impl Settled {
         Some(Self { key, dot, hlc, values })
     }
 
-    /// The entry that keeps a value for others that name it, under the value's own GTID. It is forgotten with what was
-    /// settled at `hlc`. `None` where there is no conflict to tell of.
+    /// The entry that keeps a value under its own GTID, for other entries that refer to it. It is pruned with the
+    /// conflicts that were resolved at `hlc`. `None` if the value cannot be part of a conflict.
     pub fn of_value(key: &RecordKey, path: &FieldPath, value: &Sibling, hlc: Hlc) -> Option<Self> {
         let is_told = key.keyspace().is_of_clients() && path.is_of_the_application() && !is_element(key, &value.value);
         is_told.then(|| {
@@ -84,7 +86,7 @@ impl Settled {
         })
     }
 
-    /// The fields that it settled, each with the values that it superseded there.
+    /// The resolved fields, each with its superseded values.
     pub fn fields(&self) -> impl Iterator<Item = (&FieldPath, Vec<&Sibling>)> {
         let fields = self.values.fields().iter().map(|field| {
             let settled: Vec<&Sibling> = field.siblings().iter().filter(|sibling| sibling.dot != self.dot).collect();
@@ -93,18 +95,18 @@ impl Settled {
         fields.filter(|(_, settled)| !settled.is_empty())
     }
 
-    /// Whether a value that an entry names is known here.
+    /// Whether a value that an entry refers to is known here.
     pub fn knows(value: &Sibling) -> bool {
         value.hlc != UNKNOWN
     }
 
-    /// The client who settled them by a review.
+    /// The client that resolved the conflict in a review.
     pub fn reviewer(&self) -> Option<String> {
         let name = self.values.siblings(&REVIEWER.into()).first()?;
         Some(String::from_utf8_lossy(&name.value).into_owned())
     }
 
-    /// The entry of which these are parts, or which several nodes have so: each value that one of them knows is known.
+    /// Merges the parts of an entry, or the copies of several nodes. A value is known if any of them knows it.
     pub fn united<'a>(parts: impl IntoIterator<Item = &'a Record>) -> Record {
         let mut fields: Vec<&Field> = parts.into_iter().flat_map(Record::fields).collect();
         fields.sort_by_key(|field| field.path());
@@ -112,19 +114,19 @@ impl Settled {
         for alike in fields.chunk_by(|one, next| one.path() == next.path()) {
             let values = alike.iter().flat_map(|field| field.siblings());
             let known = values.clone().filter(|value| Self::knows(value));
-            // Of two with one dot the first stays.
+            // Of two values with the same dot, the first is kept.
             united.add_siblings(alike[0].path(), known.chain(values.filter(|value| !Self::knows(value))).cloned());
         }
         united
     }
 
-    /// The key in the ledger of what the write set with this stamp and GTID settled of a record.
+    /// The ledger key of a record's conflicts that the write set with this HLC timestamp and GTID resolved.
     pub fn key(of: &RecordKey, hlc: Hlc, dot: Dot) -> RecordKey {
         let origin = u64::from(dot.origin.server_id) << 32 | u64::from(dot.origin.epoch);
         Self::key_with_rest(of, hlc, [origin, dot.seq].map(u64::to_be_bytes).as_flattened())
     }
 
-    /// As [`Settled::key`], with other bytes in the place of the GTID.
+    /// Like [`Settled::key`], with other bytes instead of the GTID.
     pub fn key_with_rest(of: &RecordKey, hlc: Hlc, rest: &[u8]) -> RecordKey {
         let stamp = Self::falling(hlc);
         let mut bytes = Vec::with_capacity(2 * (of.as_bytes().len() + 1) + stamp.len() + rest.len());
@@ -134,19 +136,19 @@ impl Settled {
         RecordKey::new(KeyspaceId::SETTLED, &bytes)
     }
 
-    /// What [`Settled::key_with_rest`] made a key of; `None` for any other.
+    /// The inverse of [`Settled::key_with_rest`]; `None` for any other key.
     pub fn split_key(ledger_key: &RecordKey) -> Option<(RecordKey, Hlc, &[u8])> {
         let (of, behind) = split_element(ledger_key.key()).filter(|_| ledger_key.keyspace() == KeyspaceId::SETTLED)?;
         let (stamp, rest) = behind.split_first_chunk()?;
         Some((RecordKey::from_bytes(of)?, Self::read_falling(*stamp), rest))
     }
 
-    /// A stamp as keys have it: the newest comes first.
+    /// Encodes an HLC timestamp for a key, so that the newest sorts first.
     pub fn falling(hlc: Hlc) -> [u8; 8] {
         (!(hlc.millis() << 16 | u64::from(hlc.counter()))).to_be_bytes()
     }
 
-    /// The stamp that is [falling](Settled::falling) so.
+    /// The inverse of [`Settled::falling`].
     pub fn read_falling(bytes: [u8; 8]) -> Hlc {
         let stamp = !u64::from_be_bytes(bytes);
         Hlc::new(stamp >> 16, stamp as u16)
@@ -156,18 +158,18 @@ impl Settled {
 /// A part of the ledger.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LedgerScope {
-    /// All of it.
+    /// The entire ledger.
     Everything,
-    /// Of one keyspace.
+    /// One keyspace.
     Keyspace(KeyspaceId),
-    /// Of one record: what is settled comes the newest first.
+    /// One record. Its resolved conflicts are ordered newest first.
     Key(RecordKey),
-    /// Of the records whose keys start with this one, such as the fields of a Redis hash.
+    /// The records whose keys start with this key, such as the fields of a Redis hash.
     Prefix(RecordKey),
 }
 
 impl LedgerScope {
-    /// Whether a record is of this part.
+    /// Whether a record is in this scope.
     pub fn includes(&self, key: &RecordKey) -> bool {
         match self {
             Self::Everything => true,
@@ -177,7 +179,8 @@ impl LedgerScope {
         }
     }
 
-    /// What entries of [`KeyspaceId::OPEN`] begin with; the first is the one that is looked for, if there is one.
+    /// The key prefix of the scope's entries in [`KeyspaceId::OPEN`]. A single record's entry, if any, is the first
+    /// match.
     pub fn open_prefix(&self) -> Vec<u8> {
         match self {
             Self::Everything => Vec::new(),
@@ -186,7 +189,7 @@ impl LedgerScope {
         }
     }
 
-    /// What entries of [`KeyspaceId::SETTLED`] begin with.
+    /// The key prefix of the scope's entries in [`KeyspaceId::SETTLED`].
     pub fn settled_prefix(&self) -> Vec<u8> {
         match self {
             Self::Everything => Vec::new(),
@@ -197,28 +200,27 @@ impl LedgerScope {
     }
 }
 
-/// Whether the bytes of a [`RecordKey`] are of the ledger, which lies behind all else.
+/// Whether the bytes of a [`RecordKey`] belong to the ledger, which sorts after all other keys.
 pub fn is_of_the_ledger(key: &[u8]) -> bool {
     key >= KeyspaceId::OPEN.to_bytes().as_slice()
 }
 
-/// Whether this is an [`open_entry`], which a node that joined records makes anew.
+/// Whether this is the key of an [`open_entry`]. A node rebuilds those entries when it merges a snapshot.
 pub fn is_open_entry(key: &RecordKey) -> bool {
     key.keyspace() == KeyspaceId::OPEN
 }
 
-/// Where the ledger says whether a record is in a conflict.
+/// The ledger key that shows whether a record has an open conflict.
 pub fn open_key(key: &RecordKey) -> RecordKey {
     RecordKey::new(KeyspaceId::OPEN, key.as_bytes())
 }
 
-/// What the ledger has there: of the values that are in conflict the latest, without the value itself. `None` when there
-/// are none.
+/// The entry at [`open_key`]: the dot and HLC timestamp of the latest conflicting value. `None` without a conflict.
 pub fn open_entry(key: &RecordKey, record: &Record) -> Option<Record> {
     key.keyspace().is_of_clients().then(|| OpenEntry::of(record))?.map(OpenEntry::to_record)
 }
 
-/// An [`open_entry`], before it is a record.
+/// An [`open_entry`] before its conversion to a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenEntry {
     dot: Dot,
@@ -226,14 +228,14 @@ pub struct OpenEntry {
 }
 
 impl OpenEntry {
-    /// Of a record in a keyspace of clients.
+    /// The entry for a record in a client keyspace.
     pub fn of(record: &Record) -> Option<Self> {
         let record = with_hidden_increments(record);
         let latest = record.contested().flat_map(Field::siblings).max_by_key(|sibling| (sibling.hlc, sibling.dot))?;
         Some(Self { dot: latest.dot, hlc: latest.hlc })
     }
 
-    /// As it is read and stored.
+    /// The form in which the entry is read and stored.
     pub fn to_record(self) -> Record {
         let mut entry = Record::default();
         entry.add_siblings(&FieldPath::opaque(), [Sibling { dot: self.dot, hlc: self.hlc, value: Bytes::new() }]);
@@ -241,8 +243,8 @@ impl OpenEntry {
     }
 }
 
-/// Elements of sets have no values, and are in no conflict. They are known by their form: a change is applied also where the
-/// definition of its keyspace has not come.
+/// Set elements have no values and never conflict. They are recognized by their form, because a change is applied even
+/// if the definition of its keyspace has not arrived.
 pub(crate) fn is_element(key: &RecordKey, value: &[u8]) -> bool {
     let has_the_form = || match key.keyspace().is_redis() {
         true => Place::is_member(key.key()),
@@ -259,26 +261,26 @@ pub(crate) fn can_differ(change: &Change) -> bool {
     }
 }
 
-/// What a change did to a record, as far as the ledger asks.
+/// The effect of a change on a record, as far as it concerns the ledger.
 pub(crate) struct Noted<'a> {
     pub(crate) key: &'a RecordKey,
     pub(crate) write_set: &'a WriteSet,
     pub(crate) change: &'a Change,
     pub(crate) outcome: &'a Outcome,
-    /// Whether the record has another shape there, above or below the field.
+    /// Whether the record has another shape: a value above or below the field.
     pub(crate) meets_shape: bool,
-    /// Whether that is not the write set's own.
+    /// Whether that shape is from another write set.
     pub(crate) meets_shape_of_others: bool,
-    /// The value that it has left of several. Whatever replaces that will not know that it had siblings.
+    /// The only sibling that the change left. The write that supersedes it will not know that it had siblings.
     pub(crate) left_alone: Option<Sibling>,
-    /// Whether another change of the write set takes the place of such a shape ([`settled_shapes`]).
+    /// Whether another change of the write set supersedes such a shape ([`settled_shapes`]).
     pub(crate) settles_shape: bool,
     /// The Redis increments that the record had, if the change may have superseded them together with a string.
     pub(crate) increments: &'a [Sibling],
 }
 
 impl Noted<'_> {
-    /// Notes what the ledger has of it. Says whether the record may have come into a conflict or out of one.
+    /// Records the change's ledger entries. Returns whether the record may have entered or left a conflict.
     pub(crate) fn write(&self, notes: &mut LedgerNotes, keeps_lone_value: impl FnMut() -> bool) -> bool {
         if self.change.keyspace == KeyspaceId::REVIEWS {
             self.note_reviewer(notes);
@@ -296,7 +298,7 @@ impl Noted<'_> {
         is_of_a_conflict
     }
 
-    /// Whether there is, or was, more than one value. Asked of each change, so it looks at lengths only.
+    /// Whether there is, or was, more than one value. It runs for each change, so it only compares lengths.
     fn is_of_a_conflict(&self) -> bool {
         let settles_several = self.change.supersedes.len() > 1 && !seeded_bug("early-settlement-unnoted");
         let has_several = settles_several || self.outcome.siblings > 1 || self.siblings_before() > 1;
@@ -336,8 +338,9 @@ impl Noted<'_> {
         });
     }
 
-    /// Keeps values that leave a conflict without its being settled, replaced alone or left alone: whoever was shown it may
-    /// settle it yet. They have the stamp of this write, since the ledger forgets the oldest first.
+    /// Keeps values that leave a conflict without a resolution, because they are superseded singly or remain alone. A
+    /// client that read the conflict may still resolve it. The entries have this write's HLC timestamp, because the
+    /// ledger prunes the oldest first.
     fn note_lone_values(&self, notes: &mut LedgerNotes, mut keeps: impl FnMut() -> bool) {
         let Self { key, write_set, change, .. } = *self;
         let was_contested = self.siblings_before() > 1 || self.meets_shape_of_others;
@@ -350,7 +353,7 @@ impl Noted<'_> {
         }
     }
 
-    /// Notes who settled conflicts, where the change says so.
+    /// Records the reviewer who resolved conflicts, if the change identifies one.
     fn note_reviewer(&self, notes: &mut LedgerNotes) {
         let Some((key, reviewer)) = Review::settled(self.change) else { return };
         let WriteSet { dot, hlc, .. } = *self.write_set;
@@ -358,7 +361,7 @@ impl Noted<'_> {
         notes.settled.push(SettledField { key: &key, dot, hlc, path: &REVIEWER.into(), values });
     }
 
-    /// Adds what it superseded, in order of dots; known is what was live here or is among the `replaced`.
+    /// Adds the superseded values, ordered by dot. A value is known if it was live here or is in `replaced`.
     fn add_settled<'a>(&'a self, replaced: Option<&'a RecentValues>, settled: &mut Values<'a>) {
         let dropped = &self.outcome.dropped;
         let value = |dot: &Dot| match dropped.binary_search_by_key(dot, |sibling| sibling.dot) {
@@ -370,7 +373,7 @@ impl Noted<'_> {
             }
         };
         self.change.supersedes.iter().for_each(|dot| settled.push(value(dot)));
-        // Nodes name them in order, and each once. The format does not ask for it.
+        // Nodes list the dots in order and without duplicates, but the format does not require that.
         if !settled.is_sorted_by(|one, next| one.dot < next.dot) {
             settled.sort_unstable_by_key(|sibling| sibling.dot);
             settled.dedup_by_key(|sibling| sibling.dot);
@@ -378,8 +381,8 @@ impl Noted<'_> {
     }
 }
 
-/// The changes that together take the place of different shapes of a document: of values above and below each other, which
-/// nobody can have written who had seen both.
+/// The changes that together supersede different shapes of a document. Those are values above and below each other,
+/// which only concurrent writes can produce.
 pub(crate) fn settled_shapes(changes: &[Change]) -> BTreeSet<usize> {
     let mut shapes = BTreeSet::new();
     // Most write sets change no documents, or one field.

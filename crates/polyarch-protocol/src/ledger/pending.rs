@@ -11,30 +11,29 @@ use crate::ledger::Settled;
 use crate::ledger::recent_values::RecentValues;
 use crate::model::keyspace::RecordKey;
 
-/// Room that stays at most when what was settled has been taken.
+/// The most capacity that is retained after the entries are removed.
 const ROOM_KEPT_BYTES: usize = 1 << 20;
-/// What a processor's cache takes at once, and how much of a field's values is worth fetching ahead.
+/// The size of a CPU cache line, and how much of a field's values is worth prefetching.
 const CACHE_LINE_BYTES: usize = 64;
 const PREFETCHED_BYTES_MAX: usize = 512;
 
-/// What a storage that keeps a ledger lends to [`Frontier::apply`](crate::Frontier::apply).
+/// The ledger state that a storage lends to [`Frontier::apply`](crate::Frontier::apply).
 #[derive(Debug, Default)]
 pub struct LedgerNotes {
-    /// What was settled since the storage emptied this.
+    /// The fields that were resolved since the storage last emptied this list.
     pub settled: SettledFields,
     pub(crate) replaced: RecentValues,
 }
 
-/// The part of an [entry](crate::Settled) that is of one field. An entry is all that was noted of its record and write
-/// set, [united](crate::Settled::united): so nobody has to look for one before adding to it, and to add the same twice does
-/// no harm.
+/// The part of an [entry](crate::Settled) that concerns one field. An entry is the [union](crate::Settled::united) of
+/// all parts with its record and write set. Adding a part therefore needs no read, and is idempotent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SettledField<'a> {
     /// The record.
     pub key: &'a RecordKey,
-    /// The write set that settled it.
+    /// The resolving write set.
     pub dot: Dot,
-    /// Its stamp.
+    /// Its HLC timestamp.
     pub hlc: Hlc,
     /// The field.
     pub path: &'a FieldPath,
@@ -42,22 +41,24 @@ pub struct SettledField<'a> {
     pub values: &'a [SiblingRef<'a>],
 }
 
-/// Those of one field.
+/// The values of one field.
 pub(crate) type Values<'a> = SmallVec<[SiblingRef<'a>; 6]>;
 
-/// Copies of [`SettledField`]s, one behind the other: where many write the same keys at once nearly each write makes one.
+/// Contiguous copies of [`SettledField`]s. When many clients write the same keys concurrently, nearly every write adds
+/// one.
 ///
-/// What orders them lies apart from the rest, for whoever sorts them or looks for a record. All is plain bytes and numbers,
-/// so many are copied at one go, and freed without a look at any.
+/// The sort keys are stored apart from the values, for sorting and for lookups by record. Everything is plain bytes and
+/// numbers, so the list is copied in bulk and freed without visiting its items.
 #[derive(Debug, Clone, Default)]
 pub struct SettledFields {
     places: Vec<Place>,
     keys: Vec<u8>,
-    /// Of each its write set with the path for a value, and then its values; each behind a [`Header`].
+    /// For each field: its write set with the path as the value, then its values. Each of those starts with a
+    /// [`Header`].
     bodies: Vec<u8>,
 }
 
-/// A field's stamp, and where its key and its body end.
+/// A field's HLC timestamp, and the end offsets of its key and body.
 #[derive(Debug, Clone, Copy, Default)]
 struct Place {
     hlc: Hlc,
@@ -65,15 +66,15 @@ struct Place {
     body_end: usize,
 }
 
-/// A value's origin, seq, stamp and length.
+/// A value's origin, seq, HLC timestamp and length.
 type Header = [[u8; 8]; 4];
 
-/// A [`SettledField`] as [`SettledFields`] lend it.
+/// A [`SettledField`] that is borrowed from [`SettledFields`].
 #[derive(Debug, Clone, Copy)]
 pub struct SettledCopy<'a> {
-    /// The record, as [`RecordKey::as_bytes`] has it.
+    /// The record's key, in the form of [`RecordKey::as_bytes`].
     pub key: &'a [u8],
-    /// The stamp of the write set that settled it.
+    /// The HLC timestamp of the resolving write set.
     pub hlc: Hlc,
     body: &'a [u8],
 }
@@ -87,7 +88,7 @@ impl SettledFields {
         self.places.push(Place { hlc, key_end: self.keys.len(), body_end: self.bodies.len() });
     }
 
-    /// Moves all of `others` behind its own.
+    /// Moves all fields of `others` to the end of this list.
     pub fn append(&mut self, others: &mut Self) {
         let (key_start, body_start) = (self.keys.len(), self.bodies.len());
         self.places.extend(others.places.iter().map(|&Place { hlc, key_end, body_end }| Place {
@@ -100,10 +101,10 @@ impl SettledFields {
         others.truncate(0);
     }
 
-    /// Takes all, in no more memory than they fill.
+    /// Removes all fields, and returns them without spare capacity.
     ///
-    /// Unless they are many they are copied, so that the next are written where these were. (Rejected: to give their memory
-    /// away. Whoever adds one then waits for memory that is far from the processor, several times.)
+    /// A short list is copied, so that the next fields reuse its memory. (Rejected: handing over the memory. Each later
+    /// push then has several cache misses.)
     #[must_use]
     pub fn take(&mut self) -> Self {
         if self.memory_bytes() > ROOM_KEPT_BYTES {
@@ -118,7 +119,7 @@ impl SettledFields {
         taken
     }
 
-    /// Forgets all but the first `len`. With the last it gives back its memory, if that is much.
+    /// Keeps only the first `len` fields. If none remain, a large allocation is freed.
     pub fn truncate(&mut self, len: usize) {
         if len == 0 && self.memory_bytes() > ROOM_KEPT_BYTES {
             *self = Self::default();
@@ -129,15 +130,15 @@ impl SettledFields {
         self.bodies.truncate(last.body_end);
     }
 
-    /// All, in the order in which they came.
+    /// All fields, in insertion order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = SettledCopy<'_>> {
         (0..self.len()).map(|at| self.at(at))
     }
 
-    /// The one that came after so many others.
+    /// The field at this index.
     ///
     /// # Panics
-    /// When there are not so many.
+    /// When the index is out of bounds.
     #[inline]
     pub fn at(&self, at: usize) -> SettledCopy<'_> {
         let before = at.checked_sub(1).map(|before| self.places[before]).unwrap_or_default();
@@ -145,22 +146,22 @@ impl SettledFields {
         SettledCopy { key: &self.keys[before.key_end..key_end], hlc, body: &self.bodies[before.body_end..body_end] }
     }
 
-    /// The bytes of memory that they fill.
+    /// The bytes of memory in use.
     pub fn filled_bytes(&self) -> usize {
         self.places.len() * size_of::<Place>() + self.keys.len() + self.bodies.len()
     }
 
-    /// The same, and the room for more.
+    /// The bytes of memory allocated, including spare capacity.
     pub fn memory_bytes(&self) -> usize {
         self.places.capacity() * size_of::<Place>() + self.keys.capacity() + self.bodies.capacity()
     }
 
-    /// How many there are.
+    /// The number of fields.
     pub fn len(&self) -> usize {
         self.places.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no fields.
     pub fn is_empty(&self) -> bool {
         self.places.is_empty()
     }
@@ -171,7 +172,7 @@ impl SettledFields {
         let [origin, seq, len] = [origin, seq, value.len() as u64].map(u64::to_ne_bytes);
         let header: Header = [origin, seq, Settled::falling(hlc), len];
         self.bodies.extend_from_slice(header.as_flattened());
-        // Most paths are empty, and many values unknown: a call to copy nothing is dear.
+        // Most paths are empty, and many values are unknown. A call that copies nothing is still expensive.
         if !value.is_empty() {
             self.bodies.extend_from_slice(value);
         }
@@ -184,7 +185,7 @@ impl<'a> SettledCopy<'a> {
         RecordKey::from_bytes(self.key).expect("they are those of a key")
     }
 
-    /// The write set that settled it.
+    /// The resolving write set.
     #[inline]
     pub fn dot(self) -> Dot {
         self.head().dot
@@ -204,16 +205,16 @@ impl<'a> SettledCopy<'a> {
         iter::from_fn(move || take_value(&mut left))
     }
 
-    /// Brings its key and values into the processor's cache. In a loop that does nothing else the processor waits for many at once,
-    /// and not for one after the other (group prefetching, Chen et al. 2004).
+    /// Loads the key and values into the CPU cache. In a loop that does nothing else, the cache misses overlap (group
+    /// prefetching, Chen et al. 2004).
     pub fn prefetch(self) {
         let last = self.body.len().saturating_sub(1);
-        // As many steps for each: a jump that was guessed wrong would end that.
+        // The number of steps is constant, because a mispredicted branch would end the overlap.
         let lines = (0..PREFETCHED_BYTES_MAX).step_by(CACHE_LINE_BYTES).map(|at| self.body[at.min(last)]);
         black_box(lines.fold(self.key[0], |all, byte| all ^ byte));
     }
 
-    /// Its write set, with the path for a value.
+    /// The write set, with the path as the value.
     #[inline]
     fn head(mut self) -> SiblingRef<'a> {
         take_value(&mut self.body).expect("a body begins with it")
@@ -236,7 +237,7 @@ mod tests {
     use super::*;
     use crate::model::keyspace::KeyspaceId;
 
-    /// Adds one that is told from others by all it has.
+    /// Adds a field that differs from the others in all of its parts.
     fn push(fields: &mut SettledFields, number: u8, value_len: usize) {
         let (key, path, dot, hlc, value) = numbered(number, value_len);
         let values = &[SiblingRef { dot, hlc, value: &value }, SiblingRef { dot, hlc: Hlc::default(), value: &[] }];

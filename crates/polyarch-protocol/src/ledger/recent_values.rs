@@ -8,32 +8,32 @@ use polyarch_crdt::{Dot, FieldPath, Hlc, Sibling, SiblingRef};
 
 use crate::model::keyspace::RecordKey;
 
-/// Values that are remembered at least, unless they have so many bytes; at most it is twice as much. Few, so that their
-/// memory is still close to the processor when it is used again. What is older is in the log.
+/// The cache holds at least this many values, unless they reach the byte limit, and at most twice as much. It is small
+/// so that its memory is still in the CPU cache when it is reused. Older values are in the log.
 const VALUES_MIN: usize = 128;
 const BYTES_MIN: usize = 1 << 20;
-/// Chains of values that a half has, so that most are empty.
+/// The number of hash chains in each half, chosen so that most are empty.
 const CHAINS: usize = 8 * VALUES_MIN;
 const _: () = assert!(VALUES_MIN <= u8::MAX as usize, "a place in a chain is a byte");
 /// A longer value is not copied.
 const COPIED_BYTES_MAX: usize = 512;
-/// So many values that are replaced without a conflict within so long a time begin a rest, or let it go on.
+/// The cache turns off, or stays off, when this many values are overwritten without a conflict within this time.
 const CALM_VALUES: usize = 4_096;
 const CALM_MS: u64 = 1_000;
 
-/// The last values that were replaced, in memory: a write that settles one of them may be on its way.
+/// The most recently overwritten values, in memory. A write that resolves a conflict with one of them may be in flight.
 ///
-/// Each write pays for this, also where nothing conflicts. So short values are copied, one behind the other, and are
-/// forgotten many at once. (Rejected: a queue of the values themselves. Their memory is freed late, and is then cold for
-/// whoever gets it next.)
+/// Every write pays for the cache, even without conflicts. Short values are therefore copied into one buffer and
+/// evicted in bulk. (Rejected: a queue of the values themselves. Their memory is freed late, and is cold when it is
+/// allocated again.)
 ///
-/// Where thousands of values a second are replaced and none in a conflict, it rests: a value would be forgotten within 60 ms,
-/// and is in the log. The first conflict ends that.
+/// The cache turns itself off while thousands of values per second are overwritten without a conflict: at that rate an
+/// entry is evicted within 60 ms, and the log still has the value. The next conflict turns it back on.
 #[derive(Debug, Default)]
 pub(crate) struct RecentValues {
     newer: Half,
     older: Half,
-    /// Values that were replaced without a conflict since a time, by their stamps.
+    /// The number of values overwritten without a conflict, and the HLC time at which that count began.
     calm_values: usize,
     calm_since_ms: u64,
     rests: bool,
@@ -42,10 +42,10 @@ pub(crate) struct RecentValues {
 /// Values in the order in which they were replaced.
 #[derive(Debug)]
 struct Half {
-    /// By [`chain_of`] a dot, the last place with such a one.
+    /// For each result of [`chain_of`], the index of the chain's last entry.
     chains: [Option<u8>; CHAINS],
     places: Vec<Place>,
-    /// Of each its key, its field, and the value if that is short.
+    /// Each entry's key, field and, if it is short, value.
     copied: Vec<u8>,
     long: Vec<Bytes>,
     long_bytes: usize,
@@ -57,20 +57,20 @@ impl Default for Half {
     }
 }
 
-/// A value's dot and stamp, and where the rest of it is in its [`Half`].
+/// A value's dot and HLC timestamp, and the location of its bytes in its [`Half`].
 #[derive(Debug)]
 struct Place {
     dot: Dot,
     hlc: Hlc,
-    /// The place before it in its chain.
+    /// The previous entry in the chain.
     before: Option<u8>,
-    /// Where key, field and value begin in what was copied, and where that ends.
+    /// The start offsets of the key, the field and the value in the copied bytes, and the end offset.
     borders: [u32; 4],
     long: Option<u32>,
 }
 
 impl RecentValues {
-    /// Counts a change with this stamp that replaced so many values, which may begin a rest or end it.
+    /// Counts a change with this HLC timestamp that overwrote `values` values. This may turn the cache off or on.
     pub(crate) fn count(&mut self, hlc: Hlc, values: usize, is_of_a_conflict: bool) {
         let is_busy = hlc.millis().abs_diff(self.calm_since_ms) < CALM_MS;
         self.calm_values += values;
@@ -80,7 +80,7 @@ impl RecentValues {
         }
     }
 
-    /// Remembers a value that a change superseded, unless it rests.
+    /// Stores a value that a change superseded, unless the cache is off.
     pub(crate) fn remember(&mut self, key: &RecordKey, field: &FieldPath, value: &Sibling) {
         if self.rests {
             return;
@@ -92,7 +92,7 @@ impl RecentValues {
         self.newer.push(key, field, value);
     }
 
-    /// What the write set `dot` had put at a field, if that is remembered.
+    /// The value that the write set `dot` put in a field, if it is cached.
     pub(crate) fn find(&self, dot: Dot, key: &RecordKey, field: &FieldPath) -> Option<SiblingRef<'_>> {
         self.newer.find(dot, key, field).or_else(|| self.older.find(dot, key, field))
     }
@@ -142,7 +142,7 @@ impl Half {
     }
 }
 
-/// Dots that follow each other get different ones, and epochs are random.
+/// Consecutive dots get different chains, and epochs are random.
 fn chain_of(dot: Dot) -> usize {
     dot.seq.wrapping_add(dot.origin.epoch.into()) as usize % CHAINS
 }

@@ -1,10 +1,10 @@
 //! Review records: claims on a key's conflicts, and the client that resolved them.
 //!
-//! It is replicated, in a keyspace of its own that no client reaches by name, under the record's key. What is said
-//! concurrently is all heard.
+//! Reviews are replicated under the record's key, in a dedicated keyspace that clients cannot access by name.
+//! Concurrent reviews are all kept.
 //!
-//! Who settled them is said by the write set that does it, for the ledger of each node, and leaves nothing else behind: a
-//! change that deletes a field which never was, with the client's name for its path.
+//! The resolving write set identifies the reviewer for each node's ledger, and leaves no record. It contains a change
+//! that deletes a nonexistent field whose path is the client's name.
 
 use bytes::Bytes;
 use polyarch_crdt::{FieldPath, Record};
@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, Effect};
 
-/// One thing that was said, as long as it stands. Version (1), then this in postcard. Variants are appended only.
+/// A review that is in force. Layout: version (1), then this in postcard. Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Review {
-    /// Somebody is about to.
+    /// A reviewer intends to resolve the conflicts.
     Claimed(Claim),
 }
 
@@ -32,7 +32,7 @@ pub struct Claim {
 const VERSION: u8 = 1;
 
 impl Review {
-    /// Where it is written what is said of a record.
+    /// The key of a record's reviews.
     pub fn key(of: &RecordKey) -> RecordKey {
         RecordKey::new(KeyspaceId::REVIEWS, of.as_bytes())
     }
@@ -43,13 +43,13 @@ impl Review {
         said.map(|Self::Claimed(claim)| claim).filter(|claim| claim.until_ms > now_ms).collect()
     }
 
-    /// Says that a client settles the conflicts of a record; `key`: [`Review::key`] of it.
+    /// The change that identifies the client that resolves a record's conflicts. `key` is the record's [`Review::key`].
     pub(crate) fn settled_by(reviewer: &str, key: &RecordKey) -> Change {
         let (keyspace, key, field) = (key.keyspace(), key.key_bytes(), reviewer.into());
         Change { keyspace, key, field, supersedes: Vec::new(), effect: Effect::Delete }
     }
 
-    /// The record and the client of which a change of reviews says that.
+    /// The record and the client in a change that [`Review::settled_by`] created.
     pub(crate) fn settled(change: &Change) -> Option<(RecordKey, &str)> {
         let reviewer = Some(change.field.as_str()).filter(|name| !name.is_empty())?;
         Some((RecordKey::from_bytes(change.key.clone())?, reviewer))
@@ -60,7 +60,7 @@ impl Review {
         postcard::to_extend(self, vec![VERSION]).expect("a Vec takes all that is written").into()
     }
 
-    /// Reads them; `None` for what another version wrote.
+    /// Decodes a review; `None` if another version wrote it.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         match bytes {
             [VERSION, body @ ..] => postcard::from_bytes(body).ok(),

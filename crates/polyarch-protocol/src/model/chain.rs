@@ -41,20 +41,20 @@ pub struct ChainHead {
 }
 
 impl ChainHead {
-    /// Nothing applied: where every chain begins.
+    /// The start of every chain, before any write set is applied.
     pub const NONE: Self = Self { seq: 0, hash: ChainHash([0; 32]) };
 }
 
 /// An applied-set together with the chain hash of each of its origins.
 ///
-/// Expressed by the [`Base`] that its applied-set is expressed by, which has the hashes too. Two are
-/// equal that hold the same, by whatever base.
+/// The heads are stored relative to the [`Base`] of the applied-set, which also has the hashes. Equality depends on the
+/// heads, not on the base.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(from = "BTreeMap<Origin, ChainHead>", into = "BTreeMap<Origin, ChainHead>")]
 pub struct ChainHeads {
-    /// Those that the base does not hold, or not so.
+    /// The heads that are not in the base, or differ from it.
     heads: BTreeMap<Origin, ChainHead>,
-    // The seqs of all heads, kept beside them since they are asked on every write set.
+    // The seqs of all heads, stored separately because every write set needs them.
     applied: AppliedSet,
 }
 
@@ -94,13 +94,13 @@ impl ChainHeads {
         &self.applied
     }
 
-    /// The head of one origin: its hash is all zero when nothing of it was applied.
+    /// The head of one origin. Its hash is all zero if no write set of the origin was applied.
     pub fn head(&self, origin: Origin) -> ChainHead {
         let closed = || self.applied.base()?.epoch(origin).map(ChainHead::from);
         self.heads.get(&origin).copied().or_else(closed).unwrap_or(ChainHead::NONE)
     }
 
-    /// Takes the next write set of its origin.
+    /// Adds the next write set of its origin.
     ///
     /// # Panics
     /// When `dot` is not the next of its origin.
@@ -115,8 +115,8 @@ impl ChainHeads {
         self.applied.iter().map(|last| (last.origin, self.head(last.origin)))
     }
 
-    /// The same heads, expressed by another base. `None` when they do not reach as far as that, or
-    /// the write set that published it was not applied.
+    /// The same heads, relative to another base. `None` if they do not include that base, or the write set that
+    /// published it was not applied.
     pub fn rebased(&self, base: &Arc<Base>) -> Option<Self> {
         let applied = self.applied.rebased(base)?;
         let differs = |(origin, head): &(Origin, ChainHead)| base.epoch(*origin).map(ChainHead::from) != Some(*head);

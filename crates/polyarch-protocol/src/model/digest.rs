@@ -94,7 +94,7 @@ pub(crate) mod packed {
     const BUCKET_BYTES: usize = size_of::<u128>();
 
     pub(crate) fn serialize<S: Serializer>(digest: &Digest, serializer: S) -> Result<S::Ok, S::Error> {
-        // Not byte by byte: a client may ask for many at once, and others wait for the thread that encodes them.
+        // Not byte by byte: a client may request many digests together, and other clients wait for the encoding thread.
         let buckets: Vec<[u8; BUCKET_BYTES]> = digest.buckets.iter().map(|bucket| bucket.to_le_bytes()).collect();
         serializer.serialize_bytes(buckets.as_flattened())
     }
@@ -117,7 +117,7 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// Up to so many bytes are gathered and hashed at one go: to set up a hasher takes longer than that.
+/// Up to this many bytes are gathered and hashed in one call, which is faster than setting up a hasher.
 const GATHERED_BYTES_MAX: usize = 256;
 
 fn hash(key: &RecordKey, field: &FieldPath, sibling: &Sibling) -> u128 {
@@ -137,7 +137,7 @@ fn hash_in_parts(key: &RecordKey, field: &FieldPath, sibling: &Sibling) -> u128 
     hasher.digest128()
 }
 
-/// What is hashed of a sibling.
+/// Visits the parts of a sibling that are hashed.
 fn for_each_part(key: &RecordKey, field: &FieldPath, sibling: &Sibling, mut take: impl FnMut(&[u8])) {
     let origin = sibling.dot.origin;
     for part in [key.as_bytes(), field.as_str().as_bytes(), &sibling.value] {

@@ -118,7 +118,7 @@ impl FromStr for KeyspaceId {
             None => dot.parse().map_err(|_| ())?,
         };
         let id = Self { dot, index: index.parse().map_err(|_| ())? };
-        // Only the canonical form is an id, or one keyspace had many.
+        // Only the canonical form is an id; otherwise one keyspace would have many ids.
         if id.is_of_clients() && id.to_string() == text { Ok(id) } else { Err(()) }
     }
 }
@@ -232,50 +232,49 @@ impl RecordKey {
     }
 }
 
-/// Where an element of a set lies within its keyspace: a record of its own, so that a set of any size takes an element at
-/// the cost of one. The set's key with each byte 0 as `00 FF`, then `00 01`, then the element; so the elements of a set
-/// lie together, and sets in the order of their keys.
+/// The key of a set element within its keyspace. Each element is a separate record, so the cost of adding one does not
+/// depend on the size of the set. Layout: the set's key with each zero byte as `00 FF`, then `00 01`, then the element.
+/// The elements of a set are therefore adjacent, and sets are in the order of their keys.
 pub fn element_key(set: &[u8], element: &[u8]) -> Bytes {
     let mut key = elements_prefix(set);
     key.extend_from_slice(element);
     key.into()
 }
 
-/// What the keys of all elements of a set begin with.
+/// The common key prefix of all elements of a set.
 pub fn elements_prefix(set: &[u8]) -> Vec<u8> {
     let mut prefix = Vec::new();
     append_elements_prefix(set, &mut prefix);
     prefix
 }
 
-/// Appends an [`elements_prefix`], which is two bytes longer than twice the set's key at most.
+/// Appends an [`elements_prefix`]. Its length is at most twice that of the set's key, plus two bytes.
 pub(crate) fn append_elements_prefix(set: &[u8], bytes: &mut Vec<u8>) {
     append_escaped(set, bytes);
     bytes.extend_from_slice(&SET_END);
 }
 
-/// What the elements of all sets begin with whose keys begin with `prefix`.
+/// The common key prefix of the elements of all sets whose keys begin with `prefix`.
 pub fn sets_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut escaped = Vec::new();
     append_escaped(prefix, &mut escaped);
     escaped
 }
 
-/// The set and the element that lie under a key; `None` when none does.
+/// Splits an element's key into the set and the element; `None` for any other key.
 pub fn split_element(key: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let (prefix, element) = key.split_at(elements_prefix_len(key)?);
     let mut runs = prefix[..prefix.len() - 2].split(|byte| *byte == 0);
     let mut set = runs.next()?.to_vec();
     for run in runs {
         set.push(0);
-        // Without what sets this 0 apart from the end.
+        // Without the escape byte that distinguishes this 0 from the terminator.
         set.extend_from_slice(&run[1..]);
     }
     Some((set, element))
 }
 
-/// How many bytes of an element's key all elements of its set begin with ([`elements_prefix`]); `None` when it is no
-/// element's.
+/// The length of the [`elements_prefix`] in an element's key; `None` for any other key.
 pub(crate) fn elements_prefix_len(key: &[u8]) -> Option<usize> {
     let mut end = 0;
     loop {

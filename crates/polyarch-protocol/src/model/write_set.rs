@@ -13,25 +13,24 @@ use crate::model::keyspace::{KeyspaceId, RecordKey};
 const KIND: u8 = b'W';
 /// The second byte: the layout that follows.
 const VERSION: u8 = 1;
-/// Bytes that most write sets need at most beside their changes, and most changes beside key and value.
+/// Size estimates that cover most write sets without their changes, and most changes without their key and value.
 const HEAD_BYTES: usize = 64;
 const CHANGE_BYTES: usize = 64;
 
-/// What one transaction changed, atomically, and what its origin had applied before.
+/// The atomic changes of one transaction, and their dependencies.
 ///
-/// The bytes that its origin encoded are the write set: they go to the log, to peers and into the
-/// hash chain as they are, and are never encoded anew. Layout: kind (1), version (1), then this
-/// struct in postcard, the dot first. The dot comes first in later versions too: a node that does
-/// not know one stops that origin's feed, and no other.
+/// The bytes that the origin encoded are authoritative: they enter the log, the feeds and the hash chain unchanged, and
+/// are never encoded again. Layout: kind (1), version (1), then this struct in postcard, starting with the dot. The dot
+/// also comes first in later versions, so a node that does not know a version quarantines only that origin's feed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteSet {
     /// Its identity.
     pub dot: Dot,
-    /// When, by its origin's hybrid clock.
+    /// The timestamp from its origin's hybrid logical clock.
     pub hlc: Hlc,
-    /// What must be applied before it.
+    /// The write sets that must be applied first.
     pub dependencies: Dependencies,
-    /// Each names another `(keyspace, key, field)`.
+    /// Each change has a different `(keyspace, key, field)`.
     #[serde(deserialize_with = "codec::changes")]
     pub changes: Vec<Change>,
 }
@@ -39,15 +38,15 @@ pub struct WriteSet {
 /// What a write set's origin had applied when it wrote it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Dependencies {
-    /// All of it: an epoch's first write set. Names the last write set of the server's previous
-    /// epoch, as far as the server had it.
+    /// The complete applied-set, in an epoch's first write set. It identifies the last write set that the server had of
+    /// its previous epoch.
     Whole {
-        /// The last write set of the server's epoch before, if there was one.
+        /// The last write set of the server's previous epoch, if there was one.
         predecessor: Option<Dot>,
         /// The whole applied-set.
         applied: AppliedSet,
     },
-    /// What changed of it since the origin's previous write set; often nothing.
+    /// The changes of the applied-set since the origin's previous write set; often empty.
     Changed(AppliedSet),
 }
 
@@ -71,11 +70,11 @@ pub struct Change {
     pub field: FieldPath,
     /// The exact dots this replaces.
     pub supersedes: Vec<Dot>,
-    /// What comes in their place. Variants are appended only.
+    /// What replaces them. Variants are appended only.
     pub effect: Effect,
 }
 
-/// What a change leaves behind.
+/// The result of a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Effect {
     /// Nothing: a delete.
@@ -127,13 +126,13 @@ pub enum WriteSetError {
         /// The limit.
         max: usize,
     },
-    /// Cut short, altered, or not canonical.
+    /// Truncated, corrupt, or not canonical.
     #[error("malformed write set: {0}")]
     Malformed(&'static str),
 }
 
 impl WriteSet {
-    /// The bytes that travel and are kept.
+    /// The bytes that are sent and stored.
     pub fn encode(&self) -> Bytes {
         let values = self.changes.iter().map(|change| change.key.len() + change.effect.value().map_or(0, Bytes::len));
         let mut bytes = Vec::with_capacity(HEAD_BYTES + values.map(|value| value + CHANGE_BYTES).sum::<usize>());
@@ -145,7 +144,7 @@ impl WriteSet {
     /// Reads and checks bytes from a peer or a disk.
     ///
     /// # Errors
-    /// When they are no write set of a version known here, or break a rule of the format.
+    /// When the bytes are not a write set of a known version, or break a rule of the format.
     pub fn decode(bytes: &[u8]) -> Result<Self, WriteSetError> {
         let write_set = match postcard::take_from_bytes::<Self>(body(bytes)?) {
             Ok((write_set, [])) => write_set,
@@ -156,7 +155,7 @@ impl WriteSet {
         Ok(write_set)
     }
 
-    /// Reads only the dot, without checking the rest; of later versions too.
+    /// Reads only the dot, without checking the rest. It also works for later versions.
     ///
     /// # Errors
     /// When the bytes do not begin as a write set does.

@@ -1,9 +1,8 @@
-//! What is wrong now, as far as a replica knows: each alarm as the event that tells of it.
+//! The replica's active alarms, each as the event that reports it.
 //!
-//! An event is told once, when something begins, and says nothing of whether it lasts. That is read
-//! off the state which it is about, when somebody asks. (Rejected: to keep a list of what was told,
-//! from which other events strike it off. Not every cause ends in an event, and after a restart such
-//! a list and the state are two things.)
+//! An event is logged once, when a condition begins, and does not show whether the condition persists. Active alarms
+//! are therefore derived from the current state on request. (Rejected: a list of logged alarms from which other events
+//! remove entries. Not every cause ends with an event, and after a restart the list and the state can disagree.)
 
 use super::{Now, Replica};
 use crate::api::event::{Event, LostEpoch};
@@ -12,8 +11,8 @@ use crate::cluster::catalog::MemberStatus;
 use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
-    /// The alarms whose cause is there now. Those that tell of a moment, as of one absurd stamp, are
-    /// not among them: nothing is left to see of it.
+    /// The alarms whose cause is present. One-time alarms, such as that for one absurd timestamp, leave no state and
+    /// are not included.
     pub fn alarms(&self, now: Now) -> Vec<Event> {
         let own = [
             self.faults.alarm(),
@@ -42,7 +41,7 @@ impl<S: Storage> Replica<S> {
         Some(Event::Twin { server_id: self.config.server_id, addresses })
     }
 
-    /// One that knows of its removal needs nobody who says so.
+    /// A report of removal is no alarm if the node's own record already shows the removal.
     fn removal_alarm(&self) -> Option<Event> {
         let by = self.membership.removal_reported_by().filter(|_| !self.own_record_is(MemberStatus::Removed))?;
         Some(Event::ToldRemoved { by })
@@ -56,7 +55,7 @@ impl<S: Storage> Replica<S> {
         Some(Event::OwnWritesLost { from, epochs: missing.into_iter().map(epoch).collect() })
     }
 
-    /// Of members whose clock is off, and of those that send what is not known here.
+    /// The alarms of members whose clock is off, and of members that send unknown messages.
     fn member_alarms(&self, now: Now) -> Vec<Event> {
         let max = self.config.timings.clock_offset_max_ms;
         let clocks = self.peers.established().filter_map(|(_, session)| {
@@ -66,8 +65,8 @@ impl<S: Storage> Replica<S> {
         clocks.chain(self.peers.unreadable_alarms(now)).collect()
     }
 
-    /// Of settings that lost against others, until somebody sets them again, and of merge rules that
-    /// not all members have.
+    /// The alarms of settings that lost against concurrent ones, until they are set again, and of merge rules that some
+    /// members do not have.
     fn setting_alarms(&self) -> Vec<Event> {
         let catalog = &self.catalog;
         let topologies = catalog.topology_losers().iter();

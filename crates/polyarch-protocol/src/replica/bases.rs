@@ -1,4 +1,4 @@
-//! Closed epochs go into bases: when, by whom, and what this node does about a new one.
+//! Compaction of closed epochs into bases: when a base is published, which node publishes it, and how nodes adopt it.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -15,12 +15,12 @@ use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::WriteSet;
 use crate::storage::Storage;
 
-/// The most that an epoch takes in the record of a base.
+/// The maximum size of an epoch in the record of a base.
 const CLOSED_EPOCH_BYTES: usize = 5 + 5 + 10 + 32;
 
 impl<S: Storage> Replica<S> {
-    /// Expresses what is applied by the newest base, as soon as that is durable here: what goes out
-    /// names it, and may speak only of what is.
+    /// Expresses the applied-sets relative to the newest base once that base is durable here. Outgoing messages name
+    /// the base, and may refer only to durable state.
     pub(super) fn follow_bases(&mut self) {
         let Some(base) = self.catalog.bases().newest().cloned() else { return };
         let is_tried = self.is_own_base(&base) || self.unfit_base == Some(base.name());
@@ -30,8 +30,8 @@ impl<S: Storage> Replica<S> {
         let heads = self.frontier.heads.rebased(&base);
         let durable = self.durable.applied.rebased(&base);
         let (Some(heads), Some(durable)) = (heads, durable) else {
-            // It came in a snapshot: what is fed is looked at before (`unfit_base_of`). This node goes on
-            // without it, and publishes none on top.
+            // The base came in a snapshot, because `unfit_base_of` checks those from feeds. This node continues without
+            // it, and publishes no base on top of it.
             self.unfit_base = Some(base.name());
             return;
         };
@@ -42,9 +42,9 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Why a write set that is next must not be applied, if it publishes a base: that whoever has
-    /// applied it has applied all that it holds is what sets and tokens that name it rely on. Its server
-    /// had applied that, or it would break this rule.
+    /// Why a due write set that publishes a base must not be applied. Sets and tokens that name a base rely on this
+    /// rule: a node that has applied the base's write set has applied everything in the base. A correct publisher had
+    /// applied all of that, so it is also applied here.
     pub(super) fn unfit_base_of(&self, write_set: &WriteSet) -> Option<String> {
         let changes = write_set.changes.iter().filter(|change| change.keyspace == KeyspaceId::SYSTEM);
         let records = changes.filter_map(|change| SystemRecord::decode(change.effect.value()?).ok());
@@ -62,22 +62,22 @@ impl<S: Storage> Replica<S> {
             .map(|dot| format!("the peer published a base that contains {dot}, which its server had not applied"))
     }
 
-    /// Whether what is applied here is expressed by this base.
+    /// Whether this node's applied-set is relative to this base.
     fn is_own_base(&self, base: &Arc<Base>) -> bool {
         self.durable.applied.base().is_some_and(|own| Arc::ptr_eq(own, base))
     }
 
-    /// Expresses what a peer says it has as what is applied here is: the two are compared often.
+    /// Expresses a peer's applied-set relative to this node's base, because the two sets are compared often.
     pub(super) fn express_by_own_base(&self, applied: &mut AppliedSet) {
         if let Some(base) = self.durable.applied.base() {
             express_by(base, applied);
         }
     }
 
-    /// Publishes a base once there are enough closed epochs for it and it is for this node to do so.
+    /// Publishes a base if there are enough closed epochs and this node is responsible.
     pub(super) fn publish_base_when_due(&mut self, now: Now) {
         let Some(definition) = self.base_due() else { return };
-        // A failure of the storage has been told, and nobody waits for an answer.
+        // A storage failure is already logged, and no client waits for a response.
         let _ = self.write_changes(now, |name, _| {
             vec![system_change(catalog::base_key(name), Vec::new(), &SystemRecord::Base(definition))]
         });
@@ -89,7 +89,7 @@ impl<S: Storage> Replica<S> {
             return None;
         }
         let beyond = self.durable.applied.beyond_base();
-        // Once for all epochs: of a member without a link it is put together anew.
+        // Computed once for all epochs, because the set of an unlinked member is rebuilt on each call.
         let known: Vec<Cow<'_, AppliedSet>> = reachable.iter().filter_map(|id| self.applied_of(*id)).collect();
         let mut closed: Vec<(Origin, ChainHead)> = beyond
             .iter()
@@ -112,7 +112,7 @@ impl<S: Storage> Replica<S> {
         self.is_to_publish(&self.reachable())
     }
 
-    /// The members that can be reached now, over whatever links, this one included.
+    /// The members that are reachable over any links, including this node.
     fn reachable(&self) -> BTreeSet<u32> {
         let mut reachable = self.in_sight();
         let present = self.catalog.present();
@@ -120,10 +120,9 @@ impl<S: Storage> Replica<S> {
         reachable
     }
 
-    /// Whether the next base is for this node to publish: of those that can be reached and take
-    /// writes the one with the smallest server id does, having what the others have, and one base at
-    /// a time. Two that cannot reach each other may both publish one; the next takes in what the
-    /// other of them holds.
+    /// Whether this node publishes the next base. The publisher is the reachable, writable member with the smallest
+    /// server id. It must have caught up with its peers, and publishes one base at a time. Both sides of a partition
+    /// may publish a base; the next base then includes the epochs of the loser.
     fn is_to_publish(&self, reachable: &BTreeSet<u32>) -> bool {
         let takes_writes = |member: &&Member| member.status.takes_writes() && reachable.contains(&member.server_id);
         let first = self.catalog.members().find(takes_writes).map(|member| member.server_id);
@@ -142,18 +141,17 @@ impl<S: Storage> Replica<S> {
         self.durable.applied.includes_all(applied)
     }
 
-    /// Whether the last base has come to all members of which it is known what they have.
+    /// Whether the newest base has reached all reachable members whose progress is known.
     fn newest_base_is_known(&self, reachable: &BTreeSet<u32>) -> bool {
         let Some(newest) = self.catalog.bases().newest() else { return true };
         let knows = |id: &u32| self.applied_of(*id).is_none_or(|applied| applied.includes(newest.name()));
         self.is_own_base(newest) && reachable.iter().all(knows)
     }
 
-    /// Whether an epoch has come to its end here, at `last`, and as far as known everywhere else.
+    /// Whether an epoch has ended at `last`, on this node and, as far as known, on all others.
     ///
-    /// That its server has opened another proves only that it takes no more of its own. Somewhere
-    /// there may be more of it, on a disk that nobody has seen since. Then it goes on beyond the base.
-    /// So the base need not wait for members that are away.
+    /// A newer epoch of the same server proves only that the server adds no more writes. An offline disk may still have
+    /// more of the epoch, which then continues beyond the base. A base therefore need not wait for offline members.
     fn is_closed(&self, last: Dot, known: &[Cow<'_, AppliedSet>]) -> bool {
         let is_newest = self.frontier.newest_epoch(last.origin.server_id) == Some(last.origin);
         let is_open = self.writes.open_origin() == Some(last.origin);

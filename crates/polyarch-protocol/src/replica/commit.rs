@@ -14,19 +14,19 @@ use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::WriteSet;
 use crate::storage::{LogPosition, Storage, StorageError};
 
-/// What a power cut would leave.
+/// The state that survives a power cut.
 #[derive(Debug, Default)]
 pub(super) struct Durable {
     pub(super) position: LogPosition,
     pub(super) applied: AppliedSet,
     /// The digest of `applied`; unknown while more is staged.
     pub(super) digest: Option<u128>,
-    /// What is staged beyond it, in order.
+    /// The staged write sets after this state, in order.
     pub(super) staged: VecDeque<(LogPosition, Dot)>,
 }
 
 impl<S: Storage> Replica<S> {
-    /// Appends a write set to the log and applies it: the one way in.
+    /// Appends a write set to the log and applies it. This is the only way into the log.
     pub(super) fn commit(
         &mut self,
         write_set: &WriteSet,

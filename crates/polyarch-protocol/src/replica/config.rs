@@ -1,4 +1,4 @@
-//! What a replica is told once.
+//! The configuration of a replica.
 
 use crate::limits::Limits;
 use crate::replication::peer::ClusterId;
@@ -10,34 +10,33 @@ pub enum Durability {
     /// Once it is synced: an acknowledged write survives a power cut.
     #[default]
     Sync,
-    /// At once, with a sync every so often: the writes since the last one can be lost.
+    /// Immediately, with periodic syncs: the writes since the last sync can be lost.
     Interval,
 }
 
-/// What a replica is told once.
+/// The fixed configuration of a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaConfig {
     /// This server, at least 1.
     pub server_id: u32,
-    /// Random, drawn anew at each process start; epochs are derived from it.
+    /// A random number for each process, from which epochs are derived.
     pub boot_id: u128,
     /// The cluster.
     pub cluster_id: ClusterId,
-    /// What people call it.
+    /// The display name.
     pub name: String,
     /// `HOST:PORT` where other members reach this one.
     pub addresses: Vec<String>,
     /// When a write is acknowledged.
     pub durability: Durability,
-    /// What is accepted at most.
+    /// Size limits.
     pub limits: Limits,
-    /// Intervals and time-outs.
+    /// Intervals and timeouts.
     pub timings: Timings,
-    /// More writes in conflict than this, of a million that a keyspace gets in a minute, are an alarm; 0 for none. Default
-    /// 1,000, which is 0.1 %.
+    /// The number of conflicts per million writes to a keyspace in one minute above which an alarm is raised; 0
+    /// disables the alarm. Default 1,000, which is 0.1 %.
     pub conflicts_per_million_max: u64,
-    /// The merge rules that this program has beside those that every node knows, each with its version, in order of
-    /// names.
+    /// This binary's merge rules other than the built-in ones, each with its version, in order of names.
     pub merge_rules: Vec<(String, u32)>,
     /// Settings of confirmation and the sweeper.
     pub coordination: CoordinationConfig,
@@ -53,7 +52,7 @@ pub struct CoordinationConfig {
     /// With `is_confirmed`: what [`Replica::confirmed_tenures`](crate::Replica::confirmed_tenures) returned in that process.
     pub confirmed_tenures: Vec<u8>,
     /// Whether the process confirms itself as soon as all members are reachable, instead of when a request needs it. A
-    /// node that is cut off later can then go on. Default false.
+    /// node that is cut off later can then continue. Default false.
     pub confirms_early: bool,
     /// How long an expired value is kept while a member does not respond. Default 24 hours.
     pub expiry_grace_ms: u64,
@@ -74,23 +73,23 @@ impl Default for CoordinationConfig {
     }
 }
 
-/// Intervals and time-outs, in milliseconds.
+/// Intervals and timeouts, in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timings {
-    /// A heartbeat goes out at least so often. Default 1,000.
+    /// The maximum time between heartbeats. Default 1,000.
     pub gossip_interval_ms: u64,
     /// Changes within this time share a heartbeat. Default 100.
     pub gossip_coalesce_ms: u64,
-    /// What this member has durably applied is told to all others at most so often, and only when it has changed; a
-    /// twelfth as often while all who can be reached have links to it. Default 5,000.
+    /// The minimum time between floods of this member's progress, which is sent only when it has changed. The time is
+    /// 12 times as long while all reachable members are linked to this one. Default 5,000.
     pub progress_interval_ms: u64,
     /// When feeds change.
     pub feeds: FeedTimings,
     /// When links are opened and closed.
     pub links: LinkTimings,
-    /// A greater difference of two wall clocks is an alarm. Default 500.
+    /// A greater offset between two wall clocks raises an alarm. Default 500.
     pub clock_offset_max_ms: u64,
-    /// A stamp further ahead than this is not merged into one's own clock. Default 3,600,000.
+    /// An HLC timestamp further ahead than this is not merged into this node's clock. Default 3,600,000.
     pub hlc_ahead_max_ms: u64,
 }
 

@@ -5,12 +5,12 @@ use crate::api::event::Event;
 use crate::replication::LinkId;
 use crate::storage::{Storage, StorageError};
 
-/// The storage had no room.
+/// The disk is full.
 #[derive(Debug)]
 struct Full {
-    /// What it said.
+    /// The storage's error message.
     reason: String,
-    /// The length of the write set that it had no room for.
+    /// The length of the write set that did not fit.
     write_set_bytes: usize,
 }
 
@@ -48,13 +48,13 @@ impl<S: Storage> Replica<S> {
         self.faults.failed.is_some()
     }
 
-    /// Whether nothing can be written for lack of room on the disk, until a tick finds some.
+    /// Whether writes are stopped because the disk is full, until a tick finds free space.
     pub fn is_full(&self) -> bool {
         self.faults.full.is_some()
     }
 
-    /// Follows up on a peer's write set of so many bytes: a failed storage ends all writing, one that is full
-    /// all feeds until there is room. Says whether it was not taken.
+    /// Handles the result of committing a peer's write set of `len` bytes. A storage failure ends all writing, and a
+    /// full disk stops all feeds until there is space. Returns whether the commit failed.
     pub(super) fn is_stopped_by(&mut self, result: Result<(), StorageError>, len: usize, now: Now) -> bool {
         match result {
             Ok(()) => return false,
@@ -64,8 +64,8 @@ impl<S: Storage> Replica<S> {
         true
     }
 
-    /// Stops writing for good. Whether what was staged survives is unknown, and whoever waits for
-    /// it is told so; nothing of it may leave.
+    /// Stops writing permanently. It is unknown whether the staged writes survive, so their clients receive that error,
+    /// and none of the writes may leave the node.
     pub(super) fn fail(&mut self, reason: String) {
         if self.faults.failed.is_some() {
             return;
@@ -73,13 +73,14 @@ impl<S: Storage> Replica<S> {
         self.outputs.fail(&reason, self.durable.position, self.position_needed());
         self.faults.failed = Some(reason.clone());
         self.event(Event::StorageFailed { reason });
-        // Without sessions nothing that peers still say is heard, and nothing is said to them.
+        // Without sessions, further messages from peers are ignored, and none are sent to them.
         for link in self.peers.shut_down() {
             self.close_for_good(link);
         }
     }
 
-    /// Writes nothing until there is room. All else goes on: what is staged was promised its room.
+    /// Stops writing until there is disk space. Everything else continues, because the space for staged writes is
+    /// reserved.
     pub(super) fn fill(&mut self, reason: String, write_set_bytes: usize, now: Now) {
         self.event(Event::DiskFull { reason: reason.clone() });
         self.faults.full = Some(Full { reason, write_set_bytes });

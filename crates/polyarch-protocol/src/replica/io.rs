@@ -22,12 +22,12 @@ use crate::replication::feed::Feed;
 use crate::replication::peer::{PeerMessage, PeerVersion};
 use crate::storage::LogPosition;
 
-/// Names a request to whoever made it; the replica only gives it back.
+/// Identifies a request for the caller; the replica only returns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestTag {
     /// The client's connection, as the driver numbers it. Numbers from 2^62 to 2^63 are reserved.
     pub connection: u64,
-    /// The request on it.
+    /// The request's number on that connection.
     pub request: u64,
 }
 
@@ -36,14 +36,14 @@ pub struct RequestTag {
 pub struct Now {
     /// Wall clock, Unix milliseconds; may jump.
     pub wall_ms: u64,
-    /// A clock that only rises, in milliseconds from any start.
+    /// A monotonic clock, in milliseconds from an arbitrary start.
     pub mono_ms: u64,
 }
 
-/// What can happen to a replica.
+/// An input to a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// Founds the cluster on an empty node: its key is the first record.
+    /// Initializes the cluster on an empty node. The cluster key is the first record.
     Found(ClusterKey),
     /// A client's write.
     Write(RequestTag, WriteRequest),
@@ -67,53 +67,52 @@ pub enum Input {
     Voter(Dot, FromVoter),
     /// The node stops: requests that wait for other members get their response now.
     Stop,
-    /// What the client of this name does about conflicts.
+    /// A review action of the client with this name.
     Review(RequestTag, String, ReviewRequest),
-    /// An administrator's merge rules for a keyspace, which were checked.
+    /// An administrator's merge rules for a keyspace, already validated.
     SetFieldRules(RequestTag, String, FieldRules),
-    /// A merge rule of this program's own does not end.
+    /// One of this binary's custom merge rules does not terminate.
     WithdrawRule(String),
     /// An administrator's new keyspace.
     CreateKeyspace(RequestTag, String, KeyspaceKind),
-    /// A question about this node.
+    /// A request for the node's status.
     Status(RequestTag),
-    /// A question about what is out of the ordinary on it.
+    /// A request for the node's abnormal conditions.
     Condition(RequestTag),
-    /// A question about how often writes conflict, and why.
+    /// A request for conflict rates and their causes.
     ConflictRates(RequestTag),
-    /// An operator lets the stopped feed of an origin go on, or of all.
+    /// An operator resumes the quarantined feed of one origin, or of all origins.
     RetryOrigin(RequestTag, Option<Origin>),
-    /// A question for the digest, bucket by bucket.
+    /// A request for the digest of each bucket.
     Digest(RequestTag),
     /// An operator takes the link to a member down.
     CutLink(RequestTag, u32),
-    /// An operator lets it up again.
+    /// An operator allows the link again.
     HealLink(RequestTag, u32),
     /// An administrator's topology.
     SetTopology(RequestTag, Topology),
-    /// An administrator drains, removes or takes back a member.
+    /// An administrator drains, removes or readmits a member.
     ChangeMember(RequestTag, u32, MemberChange),
-    /// A link to a member is connected, its certificate checked.
+    /// A link to a member is connected, and its certificate is verified.
     LinkUp {
         /// The link.
         link: LinkId,
-        /// Whom the certificate names.
+        /// The server id in the certificate.
         server_id: u32,
         /// Whether this node dialled.
         dialed: bool,
-        /// What is spoken on it.
+        /// The negotiated protocol version.
         version: PeerVersion,
-        /// Where the other end was seen, to be told to people.
+        /// The remote address, for messages to operators.
         address: String,
     },
-    /// A link is gone.
+    /// A link was closed.
     LinkDown(LinkId),
     /// A message on a link's control stream.
     Message(LinkId, PeerMessage),
-    /// A link brought a frame, on its control stream or a feed, that is no message known here.
+    /// A frame on a link's control stream or feed cannot be decoded.
     Unreadable(LinkId, CodecError),
-    /// A group of a feed. The driver reads the next but few of that link only after
-    /// [`Output::GroupTaken`].
+    /// A group of a feed. The driver reads only a few groups of a link ahead of [`Output::GroupTaken`].
     FeedGroup {
         /// The link.
         link: LinkId,
@@ -125,25 +124,24 @@ pub enum Input {
     /// More bytes of an incomplete group have arrived on the link's feed. The driver reports this several times per
     /// [`FeedTimings::feed_stall_ms`](crate::FeedTimings::feed_stall_ms) while a group takes that long.
     FeedProgress(LinkId),
-    /// This node begins to send a snapshot on a link, or has ended to: until then the link is kept, planned
-    /// or not.
+    /// This node begins or finishes sending a snapshot on a link. The link is kept meanwhile, even if it is not
+    /// planned.
     SnapshotSent {
         /// The link.
         link: LinkId,
-        /// Whether it begins.
+        /// Whether the transfer begins.
         begins: bool,
     },
-    /// A snapshot of this member, fetched by an earlier process, is whole and about to be joined.
+    /// A snapshot from this member, which an earlier process fetched, is complete and about to be merged.
     SnapshotHeld(u32),
-    /// What [`Output::FetchSnapshot`] asked for, or the join of it, came to nothing.
+    /// The fetch that [`Output::FetchSnapshot`] requested, or its merge, failed.
     SnapshotFailed(String),
     /// The transfer that [`Output::FetchSnapshot`] requested stored more of the snapshot, and was then interrupted.
     SnapshotInterrupted(String),
-    /// Write sets that a repair found in this node's damaged log. Those that are next are applied; the
-    /// others do nothing, and are to come again.
+    /// Write sets that a repair recovered from this node's damaged log. Those that are due are applied. The others are
+    /// ignored, and must be passed again.
     Salvaged(Vec<Bytes>),
-    /// What [`Output::ScanBuckets`] asked for; `None` when more was applied meanwhile or a record
-    /// could not be read.
+    /// The result of [`Output::ScanBuckets`]; `None` if more was applied meanwhile or a record could not be read.
     BucketsScanned(Option<BucketKeys>),
     /// The log is synced up to here.
     Durable(LogPosition),
@@ -154,8 +152,8 @@ pub enum Input {
 }
 
 impl Input {
-    /// Whether something may come of it that a tick has to see to soon. Not of questions, and of a
-    /// heartbeat only if it brings news.
+    /// Whether the input may cause work that a tick must handle soon. Queries do not, and a heartbeat does only if it
+    /// has changed.
     pub(super) fn is_activity(&self) -> bool {
         match self {
             Self::Tick | Self::Status(_) | Self::Condition(_) | Self::ConflictRates(_) | Self::Digest(_) => false,
@@ -166,37 +164,38 @@ impl Input {
     }
 }
 
-/// What a replica wants done.
+/// An action that the replica requests from the driver.
 #[derive(Debug)]
 pub enum Output {
-    /// Answer a request.
+    /// Respond to a request.
     Answer(RequestTag, Result<Response, Refusal>),
     /// Send on a link's control stream.
     Send(LinkId, PeerMessage),
-    /// From now on serve this feed on the link, in place of any other.
+    /// Serve this feed on the link from now on, instead of any other.
     Serve(LinkId, Feed),
-    /// More of what the link's feed serves is durable: read on. Nothing is missed between two of these.
+    /// More write sets for the link's feed are durable: continue reading. No write set is missed between two of these
+    /// outputs.
     FeedMore(LinkId),
-    /// One group of the link's feed was taken in.
+    /// One group of the link's feed was processed.
     GroupTaken(LinkId),
-    /// Fetch a snapshot from the member on this link, and join it. The replica hears of it again by
+    /// Fetch a snapshot from the member on this link, and merge it. Report the result with
     /// [`Replica::adopt`](crate::Replica::adopt) or [`Input::SnapshotFailed`].
     FetchSnapshot(LinkId),
-    /// Read the keys of these buckets, in the background; answered by [`Input::BucketsScanned`]. There
-    /// is one of these at a time.
+    /// Read the keys of these buckets in the background, and pass them to [`Input::BucketsScanned`]. Only one scan runs
+    /// at a time.
     ScanBuckets(BucketsWanted),
     /// Run this scan in the background, and pass its result to [`Input::Scanned`].
     Scan(BackgroundScan),
     /// Close the link.
     CloseLink(LinkId, String),
-    /// Tell the operator.
+    /// Log an event for the operator.
     Event(Event),
     /// Pass this to the node's voter. There is none of these until the cluster has a Raft group.
     Voter(ToVoter),
 }
 
 impl Output {
-    /// As [`Input::is_activity`], of what a replica does by itself.
+    /// Like [`Input::is_activity`], for the replica's own actions.
     pub(super) fn is_activity(&self) -> bool {
         match self {
             Self::Answer(..) | Self::Voter(_) => false,

@@ -1,7 +1,7 @@
-//! The cluster's own matters: who is a member and where it stands, and which topology is set.
+//! Membership and the topology setting.
 //!
-//! Both are records of the system keyspace, written by whichever node is asked. What a member says
-//! of itself, its name and addresses and the steps it takes by itself, it writes too.
+//! Both are records of the system keyspace, written by the node that receives the request. Each member also writes its
+//! own name, its addresses and its automatic status changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,30 +27,30 @@ pub const REMOVED_DIAL_INTERVAL_MS: u64 = 60_000;
 /// How long a node rejects writes after a member last reported its removal. It outlasts a few failed dials.
 const REMOVED_HOLD_MS: u64 = 5 * REMOVED_DIAL_INTERVAL_MS;
 
-/// What a member said of this one's removal.
+/// Another member's report that this member was removed.
 #[derive(Debug)]
 struct ToldRemoved {
-    /// Who said it last.
+    /// The member that reported it last.
     by: u32,
-    /// The write sets that say so.
+    /// The write sets that recorded the removal.
     because: AppliedSet,
-    /// Until when it holds, unless it is said again.
+    /// When the report expires, unless it is repeated.
     until_ms: u64,
 }
 
 impl ToldRemoved {
-    /// Whether all that it goes by is applied here.
+    /// Whether all write sets that the report is based on are applied here.
     fn is_known(&self, applied: &AppliedSet) -> bool {
         !self.because.is_empty() && applied.includes_all(&self.because)
     }
 }
 
-/// A drain of this member that is under way.
+/// A drain of this member that is in progress.
 #[derive(Debug)]
 struct Drain {
-    /// What it had applied when it heard of it.
+    /// This member's applied-set when it learned of the drain.
     had: AppliedSet,
-    /// Members that said they have all of that, with what they had applied when they first did.
+    /// The members that reported all of those write sets, each with its applied-set in the first such report.
     heirs: BTreeMap<u32, AppliedSet>,
 }
 
@@ -59,16 +59,16 @@ struct Drain {
 pub(super) struct Membership {
     /// The catalog before the write sets of this event, if they changed it.
     catalog_before: Option<Arc<Catalog>>,
-    /// A member said that this server was removed: until when that holds, unless it is said again.
+    /// A member's report that this server was removed.
     told_removed: Option<ToldRemoved>,
-    /// Members that hold this one for removed and have not heard that it was taken back, each with the
-    /// write sets that it goes by.
+    /// Members that consider this member removed and have not learned of its readmission, each with the write sets of
+    /// the removal.
     unaware: BTreeMap<u32, AppliedSet>,
-    /// While this member is draining: what it had when it heard of that.
+    /// The state of the drain, while this member is draining.
     drain: Option<Drain>,
     /// While this member is joining: the members that have its record.
     pub(super) witnesses: Witnesses,
-    /// Write sets of a repair wait beside the replica.
+    /// Whether write sets that a repair recovered are waiting outside the replica.
     salvage_waits: bool,
 }
 
@@ -92,7 +92,8 @@ impl Membership {
         self.unaware.get(&server_id)
     }
 
-    /// Drops reports of removal that are no longer valid. `is_removed`: whether this node's own record says so.
+    /// Drops reports of removal that are no longer valid. `is_removed`: whether this node's own record shows its
+    /// removal.
     pub(super) fn expire(&mut self, catalog: &Catalog, applied: &AppliedSet, is_removed: bool, now: Now) {
         self.told_removed.take_if(|told| told.until_ms <= now.mono_ms || (!is_removed && told.is_known(applied)));
         self.unaware.retain(|server_id, _| catalog.member(*server_id).is_some());
@@ -142,8 +143,8 @@ impl<S: Storage> Replica<S> {
         self.catalog.ownerships().any(|(_, held)| held.tenures().any(|(_, owner)| owner == Owner::Server(server_id)))
     }
 
-    /// Writes this member's record where it is missing or no longer true. `caught_up`: whether this
-    /// node has what the others had when it met them; until then what it says of itself may be old.
+    /// Writes this member's record if it is missing or outdated. `caught_up`: whether this node has what its peers had
+    /// when their links came up. Until then, its copy of its own record may be stale.
     pub(super) fn announce_member(&mut self, caught_up: bool, now: Now) {
         if self.check_administrable().is_err() {
             return;
@@ -160,12 +161,12 @@ impl<S: Storage> Replica<S> {
         };
         let wanted = self.own_member(status);
         if status != MemberStatus::Removed && held != Some(&wanted) {
-            // A failure of the storage has been told, and nobody waits for an answer.
+            // A storage failure is already logged, and no client waits for a response.
             let _ = self.write_system(&SystemRecord::Member(wanted), now);
         }
     }
 
-    /// What this node says of itself.
+    /// This node's member record with the given status.
     pub(super) fn own_member(&self, status: MemberStatus) -> Member {
         Member {
             server_id: self.config.server_id,
@@ -175,12 +176,12 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Whether another member, one that is not about to go too, has all that this one had when it
-    /// heard that it is drained: of others' write sets too it may have the only copy. What comes
-    /// later than that comes from members that still have it.
+    /// Whether another member, which is not leaving too, has everything that this member had when it learned of its
+    /// drain. That includes the write sets of other origins, of which this member may have the only copy. Write sets
+    /// that arrive later come from members that still have them.
     ///
-    /// The other may have heard that it goes too, and this one not yet. So what it had applied when
-    /// it said that it has all is awaited here: if it knew, then this one knows.
+    /// The other member may have learned of its own drain before this member has. This member therefore waits until it
+    /// has applied everything in the other's report: if the other knew of its drain, this member then knows too.
     fn is_handed_over(&mut self) -> bool {
         let Some(drain) = &mut self.membership.drain else { return false };
         if self.membership.salvage_waits {
@@ -198,7 +199,7 @@ impl<S: Storage> Replica<S> {
         })
     }
 
-    /// Puts a record of the system keyspace in place of all that is held under its key.
+    /// Writes a record of the system keyspace, superseding all values under its key.
     pub(super) fn write_system(&mut self, record: &SystemRecord, now: Now) -> Result<Written, Refusal> {
         let key = match record {
             SystemRecord::Member(member) => catalog::member_key(member.server_id),
@@ -210,7 +211,7 @@ impl<S: Storage> Replica<S> {
         self.write_system_at(key, record, now)
     }
 
-    /// The same, under a key that the record does not name.
+    /// Like `write_system`, for a record that does not contain its key.
     pub(super) fn write_system_at(&mut self, key: Bytes, record: &SystemRecord, now: Now) -> Result<Written, Refusal> {
         let held = self.held(&key).map_err(|error| Refusal::StorageFailed(error.into_reason()))?;
         let changes = vec![system_change(key, held, record)];
@@ -218,14 +219,14 @@ impl<S: Storage> Replica<S> {
         self.write_changes(now, |_, _| changes)
     }
 
-    /// What is held under a key of the system keyspace. A storage that cannot say fails for good.
+    /// The dots under a key of the system keyspace. A read error fails the storage permanently.
     pub(super) fn held(&mut self, key: &[u8]) -> Result<Vec<Dot>, StorageError> {
         let record = self.storage.record(&RecordKey::new(KeyspaceId::SYSTEM, key));
         let record = record.inspect_err(|error| self.fail(error.clone().into_reason()))?;
         Ok(record.siblings(&FieldPath::opaque()).iter().map(|sibling| sibling.dot).collect())
     }
 
-    /// Does what a new catalog asks for.
+    /// Reacts to a change of the catalog.
     pub(super) fn follow_catalog(&mut self) {
         let Some(before) = self.membership.catalog_before.take() else { return };
         let after = self.catalog.clone();
@@ -249,16 +250,17 @@ impl<S: Storage> Replica<S> {
         self.note_drain();
         self.membership.witnesses = Witnesses::default();
         if after == Some(MemberStatus::Removed) {
-            // Who holds it for removed is right again.
+            // Members that consider this member removed are correct again.
             self.membership.unaware.clear();
         }
-        // Nothing but a rejoin leads there from anywhere. Who said that it was removed had not heard of it.
+        // Only a rejoin changes an existing record to this status. The member that reported the removal had not learned
+        // of the rejoin.
         if before.is_some() && after == Some(MemberStatus::Joining) {
             self.membership.told_removed = None;
         }
     }
 
-    /// Notes what there is to be handed over, if this member is drained.
+    /// Records what must be handed over, if this member is draining.
     pub(super) fn note_drain(&mut self) {
         let status = self.catalog.member(self.config.server_id).map(|member| member.status);
         let had = || self.frontier.heads.applied().clone();
@@ -266,9 +268,9 @@ impl<S: Storage> Replica<S> {
             (status == Some(MemberStatus::Draining)).then(|| Drain { had: had(), heirs: BTreeMap::new() });
     }
 
-    /// Tells a server that is no member any more, and closes its link; says whether it has. One that
-    /// knows all that says so, and that it was taken back since, is heard: it may be the only one from
-    /// whom this node can hear of that.
+    /// If the server on a link was removed, notifies it and closes the link. Returns whether the link was rejected. A
+    /// server that knows all write sets of its removal and was readmitted since is accepted, because it may be this
+    /// node's only source for the readmission.
     pub(super) fn refuse_removed(&mut self, link: LinkId) -> bool {
         let Some(server_id) = self.peers.session(link).map(|session| session.server_id) else { return false };
         if !self.catalog.member(server_id).is_some_and(is_refused) {
@@ -306,7 +308,7 @@ impl<S: Storage> Replica<S> {
         self.own_status() == Some(MemberStatus::Removed)
     }
 
-    /// Where this member stands, as far as it was told; `None` while it has not said that it is one.
+    /// This member's status, including a reported removal; `None` until it has announced its membership.
     pub(super) fn own_status(&self) -> Option<MemberStatus> {
         match &self.membership.told_removed {
             Some(_) => Some(MemberStatus::Removed),
@@ -318,12 +320,12 @@ impl<S: Storage> Replica<S> {
         self.catalog.member(self.config.server_id).is_some_and(|member| member.status == status)
     }
 
-    /// A member says that this server was removed. It may know more than the catalog here.
+    /// Handles a member's report that this server was removed. That member may know more than this node's catalog.
     pub(super) fn hold_as_removed(&mut self, by: u32, because: &AppliedSet, now: Now) {
         let until_ms = now.mono_ms.saturating_add(REMOVED_HOLD_MS);
         let told = ToldRemoved { by, because: because.clone(), until_ms };
         if !self.own_record_is(MemberStatus::Removed) && told.is_known(self.frontier.heads.applied()) {
-            // It was taken back since, and that member has not heard of it. It is told on the next link.
+            // This node was readmitted since, which that member has not learned. The next link informs it.
             self.membership.unaware.insert(by, because.clone());
             return;
         }
@@ -334,14 +336,14 @@ impl<S: Storage> Replica<S> {
         self.lose_confirmation();
     }
 
-    /// Says whether salvaged write sets still wait. Until none does a drained member does not hand over: nobody else may have
-    /// them.
+    /// Sets whether recovered write sets are still waiting. A draining member does not hand over while any are, because
+    /// no other member may have them.
     pub fn set_salvage_waits(&mut self, waits: bool) {
         self.membership.salvage_waits = waits;
     }
 }
 
-/// Whether nobody has a link to this member.
+/// Whether links to this member are rejected.
 fn is_refused(member: &Member) -> bool {
     member.status == MemberStatus::Removed && !seeded_bug("removed-is-heard")
 }

@@ -16,7 +16,7 @@ use crate::storage::{LogPosition, Storage};
 pub(super) struct OutputQueue {
     /// Outputs in order, each with the log position that must be durable first.
     waiting: VecDeque<(LogPosition, Output)>,
-    /// Answers that wait for no sync, nor behind what does.
+    /// Outputs that wait neither for a sync nor for earlier outputs.
     at_once: VecDeque<Output>,
     /// Whether a client or a member waits for the next sync, also with `durability = "interval"`.
     pub(super) is_sync_requested: bool,
@@ -43,7 +43,7 @@ impl OutputQueue {
     /// Handles a storage failure. Of the outputs that need more than `durable`, responses become errors, events stay, and
     /// the others are dropped.
     pub(super) fn fail(&mut self, reason: &str, durable: LogPosition, staged_end: LogPosition) {
-        // With "interval", what was answered of this group is not published any more either.
+        // With "interval", the writes of this group that already have a response are not published either.
         let unpublished = std::mem::take(&mut self.at_once).into_iter().map(|output| (staged_end, output));
         let waiting: Vec<_> = unpublished.chain(std::mem::take(&mut self.waiting)).collect();
         for (needs, output) in waiting {
@@ -61,7 +61,7 @@ impl OutputQueue {
 }
 
 impl<S: Storage> Replica<S> {
-    /// The next thing to do, of those that need no more of the log than `durable` to be synced.
+    /// The next output that needs the log to be synced no further than `durable`.
     pub fn poll_output(&mut self, durable: LogPosition) -> Option<Output> {
         self.outputs.pop(durable)
     }
@@ -111,16 +111,15 @@ impl<S: Storage> Replica<S> {
         self.outputs.is_sync_requested
     }
 
-    /// Says something on a link, if what is spoken there has such a message: the one place that
-    /// decides that. Whoever asks for it to be said need not know; what a link of an older version
-    /// is not told, its end has to do without.
+    /// Sends a message if the link's protocol version has it. This is the only place that checks the version, so
+    /// callers need not. A peer with an older version has to work without the message.
     pub(super) fn send(&mut self, link: LinkId, message: PeerMessage) {
         if self.can_carry(link, &message) {
             self.output(Output::Send(link, message));
         }
     }
 
-    /// Says something on all links but the one that it came by.
+    /// Sends a message on all links except the one that it arrived on.
     pub(super) fn flood(&mut self, message: &PeerMessage, from: Option<LinkId>) {
         let links: Vec<LinkId> =
             self.peers.established().map(|(link, _)| link).filter(|link| Some(*link) != from).collect();
@@ -145,8 +144,8 @@ impl<S: Storage> Replica<S> {
         }
         let speaks_of_staged =
             matches!(output, Output::Answer(..) | Output::Send(_, PeerMessage::Subscribe(_) | PeerMessage::Refuse(_)));
-        // With "interval" the disk may be behind for long, and links must not stand still meanwhile.
-        // What speaks only of what is durable, or of nothing, need not wait for it.
+        // With "interval" the disk may lag for a long time, and links must not stall meanwhile. An output that refers
+        // only to durable state, or to no state, need not wait for the sync.
         let needs = match self.config.durability {
             Durability::Interval if !speaks_of_staged => LogPosition::default(),
             _ => self.position_needed(),
@@ -157,7 +156,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Whatever leaves now may speak of all that is staged.
+    /// An output that is queued now may refer to everything that is staged.
     pub(super) fn position_needed(&self) -> LogPosition {
         match self.faults.failure() {
             None => self.storage.staged_end(),

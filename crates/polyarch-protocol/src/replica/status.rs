@@ -38,7 +38,7 @@ impl<S: Storage> Replica<S> {
             linked: session.is_some(),
             planned: planned.contains(&server_id),
             reachable,
-            // What it said last is of no use once it is gone.
+            // The last entry of an unreachable member is stale.
             links: entry.filter(|_| reachable).map(|entry| entry.linked.clone()).unwrap_or_default(),
             cut: self.cut().contains(&server_id),
             behind: theirs.map_or(0, |theirs| missing(ours, theirs)),
@@ -51,7 +51,7 @@ impl<S: Storage> Replica<S> {
     pub(super) fn feed_views(&self, now: Now) -> Vec<FeedView> {
         let (known, held) = (self.peers.known_of_others(), self.frontier.heads.applied());
         let current = self.writes.open_origin();
-        // Of the epochs of the base nobody is known to have more.
+        // No member is known to have more of the epochs in the base.
         let lacking = known.beyond(held.base());
         let origins: BTreeSet<Origin> =
             lacking.iter().map(|dot| dot.origin).chain(self.peers.paused_origins()).collect();
@@ -91,10 +91,10 @@ impl<S: Storage> Replica<S> {
             paused: self.paused_views(),
             regained: self.regained_views(),
             regained_write_sets: self.regained_write_sets(),
-            // How far that is, the driver knows.
+            // The driver adds the snapshot's progress.
             snapshot: None,
             different: self.different_views(),
-            // And this.
+            // The driver adds this too.
             salvage: None,
             merge_rules: self.doubtful_rules(),
         }

@@ -3,16 +3,16 @@
 use super::{Now, Replica};
 use crate::storage::Storage;
 
-/// A process to which nothing happened for so long, not even a tick, stood still.
+/// A process that handled no input for this long, not even a tick, was paused.
 const PAUSE_MS: u64 = 500;
-/// Time between two ticks while something happens, and until nothing has for [`IDLE_AFTER_MS`].
+/// The time between ticks during activity, and for [`IDLE_AFTER_MS`] after it.
 const TICK_MS: u64 = 100;
-/// The same when idle, where to wake is most of what a node costs.
+/// The time between ticks when idle. Wakeups are most of an idle node's cost.
 const TICK_IDLE_MS: u64 = 400;
-/// Longer than the defaults of what must be punctual: `feed_stall_ms`, `gossip_coalesce_ms`. What waits for longer may be
-/// seen to [`TICK_IDLE_MS`] late.
+/// Longer than the defaults of the timers that must be punctual: `feed_stall_ms` and `gossip_coalesce_ms`. Longer
+/// timers may fire up to [`TICK_IDLE_MS`] late.
 const IDLE_AFTER_MS: u64 = 2_000;
-// Or an idle process would be taken for one that stood still.
+// Otherwise an idle process would be mistaken for a paused one.
 const _: () = assert!(TICK_IDLE_MS < PAUSE_MS);
 
 /// The times, in [`Now::mono_ms`], that decide when the next tick is due.
@@ -22,9 +22,9 @@ pub(super) struct Ticks {
     handled_ms: u64,
     /// When the last tick was handled.
     ticked_ms: u64,
-    /// When something happened last that a tick may have to see to.
+    /// The time of the last activity that a tick may have to handle.
     active_ms: u64,
-    /// This process stood still: until then clocks are not compared.
+    /// After a pause of this process, clocks are not compared until this time.
     paused_until_ms: u64,
 }
 
@@ -33,7 +33,7 @@ impl Ticks {
         Self { handled_ms: now.mono_ms, ticked_ms: now.mono_ms, active_ms: now.mono_ms, paused_until_ms: 0 }
     }
 
-    /// A process that stood still reads old heartbeats next, which say nothing of anybody's clock.
+    /// After a pause, a process reads old heartbeats, which show nothing about their senders' clocks.
     pub(super) fn note_pause(&mut self, now: Now) {
         if now.mono_ms.saturating_sub(self.handled_ms) > PAUSE_MS {
             self.paused_until_ms = now.mono_ms.saturating_add(2 * PAUSE_MS);
@@ -57,7 +57,7 @@ impl Ticks {
 }
 
 impl<S: Storage> Replica<S> {
-    /// When the next [`Input::Tick`](crate::Input::Tick) is due, in [`Now::mono_ms`]; to be asked again after each event.
+    /// When the next [`Input::Tick`](crate::Input::Tick) is due, in [`Now::mono_ms`]; call it again after each input.
     pub fn tick_due_ms(&self) -> u64 {
         let soon = self.ticks.ticked_ms + TICK_MS;
         if self.is_full() || self.ticks.ticked_ms < self.ticks.active_ms + IDLE_AFTER_MS {

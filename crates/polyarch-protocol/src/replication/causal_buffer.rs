@@ -7,10 +7,10 @@ use polyarch_crdt::{AppliedSet, Dot, Origin};
 
 use crate::model::write_set::{Change, WriteSet};
 
-/// Write sets of one link that came before something they depend on.
+/// The write sets of one link that arrived before one of their dependencies.
 ///
-/// One queue per origin, so that an origin which has to wait holds up no other: two streams whose
-/// heads wait for what lies further back in the other stream both go on.
+/// Each origin has its own queue, so that a waiting origin blocks no other. Two streams both make progress even if the
+/// head of each waits for a later write set of the other.
 #[derive(Debug, Default)]
 pub(crate) struct CausalBuffer {
     queues: BTreeMap<Origin, VecDeque<WaitingWriteSet>>,
@@ -25,12 +25,12 @@ pub(crate) struct WaitingWriteSet {
 }
 
 impl CausalBuffer {
-    /// The last seq that waits for this origin.
+    /// The last buffered seq of this origin.
     pub(crate) fn last_seq(&self, origin: Origin) -> Option<u64> {
         self.queues.get(&origin)?.back().map(|last| last.write_set.dot.seq)
     }
 
-    /// How many bytes of memory wait, or a little more.
+    /// The memory of the buffered write sets in bytes, slightly overestimated.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -46,7 +46,7 @@ impl CausalBuffer {
         self.queues.entry(waiting.write_set.dot.origin).or_default().push_back(waiting);
     }
 
-    /// Takes out a write set that can be applied over `applied`, dropping those that already are.
+    /// Removes and returns a write set whose dependencies are in `applied`. Drops write sets that are already applied.
     pub(crate) fn pop_due(&mut self, applied: &AppliedSet) -> Option<WaitingWriteSet> {
         let origins: Vec<Origin> = self.queues.keys().copied().collect();
         for origin in origins {
@@ -69,7 +69,7 @@ impl CausalBuffer {
             .map(|dot| dot.origin)
     }
 
-    /// Origins whose next write set depends on a stopped one that is not applied, each with that one.
+    /// The origins whose next write set has an unapplied dependency in a quarantined origin, each with that origin.
     pub(crate) fn behind(&self, is_stopped: impl Fn(Origin) -> bool, applied: &AppliedSet) -> Vec<(Origin, Origin)> {
         let missing = |w: &WaitingWriteSet| {
             let mut needs = w.write_set.dependencies.applied().iter();
@@ -95,7 +95,7 @@ impl CausalBuffer {
 }
 
 impl WaitingWriteSet {
-    /// Its bytes, and what they were decoded to.
+    /// The size of its bytes and of their decoded form.
     fn memory_bytes(&self) -> usize {
         let dots: usize = self.write_set.changes.iter().map(|change| change.supersedes.len()).sum();
         let dots = dots + self.write_set.dependencies.applied().len();
@@ -130,7 +130,7 @@ mod tests {
         last.iter().map(|(origin, seq)| Dot::new(*origin, *seq)).collect()
     }
 
-    /// A write set that depends on these, with so many changes that each supersede as many dots.
+    /// A write set with these dependencies and `changes` changes, each of which supersedes `changes` dots.
     fn sent(origin: Origin, seq: u64, after: &[(Origin, u64)], changes: usize) -> WaitingWriteSet {
         let change = Change {
             keyspace: KeyspaceId::SYSTEM,
@@ -180,7 +180,7 @@ mod tests {
     fn memory_is_counted_while_a_write_set_waits_and_no_longer() {
         let after: Vec<_> = (10..70).map(|server_id| (Origin::new(server_id, 1), 1)).collect();
         let long = sent(A, 1, &after, 30);
-        // The bytes and the values cut out of them, and what the rest was decoded to.
+        // The bytes, the values copied from them, and the decoded form of the rest.
         let taken = 2 * long.bytes.len() + 30 * size_of::<Change>() + (30 * 30 + 60) * size_of::<Dot>();
         let mut waiting = waiting(vec![long]);
         assert!((taken..taken + 500).contains(&waiting.bytes()), "{} for {taken}", waiting.bytes());

@@ -1,9 +1,9 @@
 //! Comparison of two nodes' keys in the buckets whose digests differ.
 //!
-//! Two members that have applied the same and whose digests differ tell each other their buckets
-//! ([`PeerDigest`]), then a hash of each key in the first few that differ ([`BucketKeys`]), and each
-//! compares with its own. All of it is of one applied-set. What a bucket holds is found by reading
-//! all records, in the background: there is no index by bucket, which each write would have to keep.
+//! Two members with equal applied-sets and different digests exchange their buckets ([`PeerDigest`]), then a hash of
+//! each key in the first few differing buckets ([`BucketKeys`]). Each compares those hashes with its own. All steps
+//! refer to one applied-set. The keys of a bucket are found by reading all records in the background, because every
+//! write would have to maintain an index by bucket.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -17,9 +17,9 @@ use crate::codec;
 use crate::model::digest::{Digest, record_hash};
 use crate::model::keyspace::RecordKey;
 
-/// Bytes of keys and hashes after which a node tells no more of them.
+/// The size of keys and hashes after which a node sends no more of them.
 const KEYS_BYTES_MAX: usize = 1 << 20;
-/// The room that a hash and a key's length take.
+/// The encoded size of a hash and a key's length.
 const HASH_BYTES: usize = 22;
 
 /// A node's digest, with the applied-set that it covers.
@@ -32,10 +32,10 @@ pub struct PeerDigest {
     pub digest: Digest,
 }
 
-/// Buckets to be read, as they are when exactly this is applied.
+/// A request to read buckets at exactly one applied-set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BucketsWanted {
-    /// What is applied.
+    /// The applied-set.
     pub applied: AppliedSet,
     /// The buckets, in order, at most [`BUCKETS_COMPARED_MAX`](crate::BUCKETS_COMPARED_MAX).
     pub buckets: Vec<u16>,
@@ -51,7 +51,7 @@ pub struct BucketKeys {
     pub buckets: Vec<u16>,
     /// Keys with live siblings, in order.
     pub keys: Vec<KeyHash>,
-    /// Whether there are more behind the last, for which there is no room.
+    /// Whether more keys follow the last one but did not fit.
     pub cut_short: bool,
 }
 
@@ -72,18 +72,18 @@ pub struct BucketReader {
 }
 
 impl BucketReader {
-    /// Nothing read yet.
+    /// Creates a reader that has read nothing.
     pub fn new(wanted: BucketsWanted) -> Self {
         let BucketsWanted { applied, buckets } = wanted;
         Self { gathered: BucketKeys { applied, buckets, keys: Vec::new(), cut_short: false }, bytes: 0 }
     }
 
-    /// What the records must be of.
+    /// The applied-set at which the records must be read.
     pub fn applied(&self) -> &AppliedSet {
         &self.gathered.applied
     }
 
-    /// Takes the next record, of any bucket. Says whether there is room for more.
+    /// Adds the next record, of any bucket. Returns whether more keys fit.
     pub fn take(&mut self, key: &RecordKey, record: &Record) -> bool {
         let is_wanted = self.gathered.buckets.contains(&(Digest::bucket_of(key) as u16));
         if self.gathered.cut_short || !is_wanted || record.is_deleted() {
@@ -98,15 +98,15 @@ impl BucketReader {
         true
     }
 
-    /// What was gathered.
+    /// The collected keys.
     pub fn finish(self) -> BucketKeys {
         self.gathered
     }
 }
 
 impl BucketKeys {
-    /// Of which buckets the keys do not add up to what the digest of the same applied-set says. Not
-    /// known where keys are missing.
+    /// The buckets whose keys do not add up to the digest of the same applied-set. This cannot be determined if keys
+    /// are missing.
     pub(crate) fn not_adding_up_to(&self, digest: &Digest) -> Vec<u16> {
         if self.cut_short {
             return Vec::new();
@@ -119,31 +119,31 @@ impl BucketKeys {
         self.buckets.iter().copied().filter(is_wrong).collect()
     }
 
-    /// The last key up to which this says all; `None` when it says all there is.
+    /// The last key up to which the list is complete; `None` if it has all keys.
     fn end(&self) -> Option<&RecordKey> {
         self.keys.last().filter(|_| self.cut_short).map(|held| &held.key)
     }
 }
 
-/// Which side holds something of a key that differs.
+/// Which side has values of a key that differs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HeldBy {
-    /// This node alone.
+    /// Only this node.
     Here,
-    /// The other alone.
+    /// Only the other node.
     There,
-    /// Both, and not the same.
+    /// Both nodes, with different values.
     Both,
 }
 
-/// A key that two nodes hold differently.
+/// A key that differs between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DifferingKey {
-    /// The keyspace's name, or its id where it has none.
+    /// The keyspace's name, or its id if it has no name.
     pub keyspace: String,
     /// The key within it.
     pub key: Bytes,
-    /// Who has it.
+    /// Which side has it.
     pub held_by: HeldBy,
 }
 
@@ -162,7 +162,7 @@ impl fmt::Display for DifferingKey {
     }
 }
 
-/// What came of comparing keys.
+/// The result of comparing keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct KeysCompared {
     /// The first that differ, in order.
@@ -173,13 +173,13 @@ pub(crate) struct KeysCompared {
     pub(crate) is_all: bool,
 }
 
-/// Compares what two nodes hold of the same buckets under the same applied-set.
+/// Compares two nodes' keys of the same buckets at the same applied-set.
 pub(crate) fn compare(ours: &BucketKeys, theirs: &BucketKeys, keys_max: usize) -> KeysCompared {
     let end = match (ours.end(), theirs.end()) {
         (Some(one), Some(other)) => Some(one.min(other)),
         (one, other) => one.or(other),
     };
-    // One that has room for no key at all has an end before any.
+    // A list that was cut off before its first key covers no keys.
     let is_nothing = [ours, theirs].iter().any(|side| side.cut_short && side.keys.is_empty());
     let within = |held: &&KeyHash| !is_nothing && end.is_none_or(|end| held.key <= *end);
     let mut compared = KeysCompared { first: Vec::new(), count: 0, is_all: !ours.cut_short && !theirs.cut_short };
@@ -194,7 +194,7 @@ pub(crate) fn compare(ours: &BucketKeys, theirs: &BucketKeys, keys_max: usize) -
     compared
 }
 
-/// Walks two lists in order of keys.
+/// Iterates over two lists in key order.
 fn differing<'a>(
     ours: impl Iterator<Item = &'a KeyHash>,
     theirs: impl Iterator<Item = &'a KeyHash>,
@@ -210,7 +210,7 @@ fn differing<'a>(
     })
 }
 
-/// The next key of either list; `None` in the place of who has it when both have the same.
+/// The next key of either list, with the side that has it. The side is `None` if both have the same hash.
 fn next_of<'a>(
     ours: &mut Peekable<impl Iterator<Item = &'a KeyHash>>,
     theirs: &mut Peekable<impl Iterator<Item = &'a KeyHash>>,
@@ -299,7 +299,7 @@ mod tests {
 
         let mut reader = BucketReader::new(wanted);
         let mut taken = 0;
-        // The same key again and again: a reader does not look at the order.
+        // The same key repeatedly: the reader does not check the order.
         while reader.take(&key("k"), &record(1)) {
             taken += 1;
         }

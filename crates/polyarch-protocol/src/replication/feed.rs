@@ -1,13 +1,13 @@
 //! The sending side of a feed.
 //!
-//! A [`Feed`] walks one node's log from the last mark that the receiver is known to include and
-//! picks the write sets it subscribed to. Catch-up and live feed are the same walk at different
-//! places. It runs beside the replica, reads only what is durable, and remembers nothing but its
-//! place, so a slow receiver costs no memory.
+//! A [`Feed`] scans a node's log from the last seek point (mark) that the receiver is known to include, and selects the
+//! subscribed write sets. Catch-up and live replication are the same scan at different positions. A feed runs
+//! concurrently with the replica, reads only durable data, and stores only its position, so a slow receiver costs no
+//! memory.
 //!
-//! Where the receiver's history of an origin ends, both must have the same chain hash. The feed
-//! knows its own from the mark and the frames it skips, compares, and refuses a forked origin. What
-//! it refuses is one origin's matter: the others go on.
+//! At the end of the receiver's history of an origin, both nodes must have the same chain hash. The feed computes its
+//! own hash from the seek point and the frames that it skips, compares the two, and refuses a forked origin. A refusal
+//! affects only that origin; the others continue.
 
 use std::collections::BTreeMap;
 
@@ -30,9 +30,9 @@ pub struct Feed {
 
 #[derive(Debug)]
 enum Wanted {
-    /// The receiver's head, and ours at the place in the log where we are.
+    /// The receiver's head, and this node's head at the current log position.
     Skipping { theirs: ChainHead, ours: ChainHead },
-    /// The receiver's history is ours up to here: this seq is due next.
+    /// The receiver's history matches this node's so far, and this seq is due next.
     Serving { next_seq: u64 },
 }
 
@@ -42,16 +42,16 @@ enum Wanted {
 pub enum FeedStep {
     /// Send this.
     Group(FeedGroup),
-    /// Tell the receiver that these origins are not fed; the others go on.
+    /// Notify the receiver that these origins are not fed; the others continue.
     Refused(Vec<Refuse>),
-    /// What was read held nothing wanted: poll again.
+    /// The batch had no subscribed write set: poll again.
     Again,
-    /// All that is durable was sent: poll again when more is.
+    /// Everything durable was sent: poll again when more is durable.
     Idle,
 }
 
 impl Feed {
-    /// A feed that answers `subscribe`.
+    /// A feed that serves `subscribe`.
     pub fn new(subscribe: Subscribe) -> Self {
         let wanted = subscribe
             .origins
@@ -60,7 +60,7 @@ impl Feed {
         Self { subscription: subscribe.subscription, wanted: wanted.collect(), next: None }
     }
 
-    /// Reads about `bytes_max` of the log and says what to do.
+    /// Reads about `bytes_max` of the log and returns the next step.
     pub fn poll(&mut self, log: &impl LogSource, bytes_max: usize) -> FeedStep {
         if self.wanted.is_empty() {
             return FeedStep::Idle;
@@ -75,7 +75,7 @@ impl Feed {
         let batch = match log.read(from, bytes_max.min(wire::FEED_GROUP_BYTES_MAX)) {
             Ok(batch) => batch,
             Err(LogReadError::Removed(_)) => {
-                // Fell behind the log's beginning while being served: begin again where a mark still serves.
+                // The log at this position was removed while the feed ran. Seek again from a remaining seek point.
                 self.next = None;
                 return FeedStep::Again;
             }
@@ -106,7 +106,8 @@ impl Feed {
         };
         let removed: Vec<Origin> = self.wanted.iter().filter(|(o, w)| is_removed(**o, w)).map(|(o, _)| *o).collect();
         match removed.is_empty() {
-            // It reaches back far enough for each and not for all: its marks are not in order.
+            // The log reaches back far enough for each origin but not for all together, so its seek points are out of
+            // order.
             true => self.refuse_all(RefuseReason::LogUnreadable),
             false => FeedStep::Refused(
                 removed.into_iter().map(|origin| self.refuse(origin, RefuseReason::LogRemoved)).collect(),
@@ -114,7 +115,7 @@ impl Feed {
         }
     }
 
-    /// Refuses the origins whose history here ends, so far, with another hash than the receiver's.
+    /// Refuses the origins whose chain hash at the receiver's head differs from the receiver's.
     fn refuse_forked(&mut self) -> Vec<Refuse> {
         let forked: Vec<(Origin, RefuseReason)> =
             self.wanted.iter().filter_map(|(o, w)| Some((*o, w.fork(*o)?))).collect();
@@ -147,7 +148,7 @@ impl Feed {
         }
         match (refused.is_empty(), group.write_sets.is_empty(), at_end) {
             (false, _, _) => {
-                // What was picked beside the refusal is picked again: nothing may be lost between the two.
+                // The write sets that were selected together with the refusal are selected again, so that none is lost.
                 self.unpick(&group);
                 FeedStep::Refused(refused)
             }
@@ -157,14 +158,14 @@ impl Feed {
         }
     }
 
-    /// Origins of which something is still due though the log goes on with `heads`: a snapshot that was
-    /// joined brought it, and the log never has it.
+    /// The origins whose next due write set is in `heads`, with which the log continues. A merged snapshot brought that
+    /// write set, so it is never in the log.
     fn fallen_into(&self, heads: &ChainHeads) -> Vec<Origin> {
         let is_due = |origin: Origin, wanted: &Wanted| wanted.due() <= heads.head(origin).seq;
         self.wanted.iter().filter(|(origin, wanted)| is_due(**origin, wanted)).map(|(origin, _)| *origin).collect()
     }
 
-    /// Forgets that a group was picked, so that the walk begins again before it.
+    /// Undoes the selection of a group, so that the scan restarts before it.
     fn unpick(&mut self, group: &FeedGroup) {
         for bytes in &group.write_sets {
             let Ok(dot) = WriteSet::peek_dot(bytes) else { continue };
@@ -176,14 +177,14 @@ impl Feed {
     }
 
     fn refuse_all(&mut self, reason: RefuseReason) -> FeedStep {
-        // An empty feed stays idle from here on, until the receiver subscribes anew.
+        // An empty feed stays idle until the receiver subscribes again.
         let origins: Vec<Origin> = self.wanted.keys().copied().collect();
         FeedStep::Refused(origins.into_iter().map(|origin| self.refuse(origin, reason)).collect())
     }
 }
 
 impl Wanted {
-    /// Whether nothing that is due lies before the point where our chain has this head.
+    /// Whether no due write set precedes the point at which this node's chain has this head.
     fn is_reached(&self, head: ChainHead) -> bool {
         match self {
             Self::Skipping { theirs, .. } => head.seq <= theirs.seq,
@@ -191,7 +192,7 @@ impl Wanted {
         }
     }
 
-    /// The next seq that the receiver lacks.
+    /// The next seq that the receiver is missing.
     fn due(&self) -> u64 {
         match self {
             Self::Skipping { theirs, .. } => theirs.seq.saturating_add(1),
@@ -199,7 +200,7 @@ impl Wanted {
         }
     }
 
-    /// Whether the histories differ, once ours is known as far as theirs goes.
+    /// Whether the histories differ, once this node's hash at the receiver's head is known.
     fn fork(&self, origin: Origin) -> Option<RefuseReason> {
         match self {
             Self::Skipping { theirs, ours } if ours.seq == theirs.seq && theirs.seq > 0 && ours.hash != theirs.hash => {

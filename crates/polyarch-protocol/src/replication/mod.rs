@@ -9,6 +9,6 @@ pub(crate) mod plan;
 pub(crate) mod snapshot;
 pub(crate) mod snapshot_transfer;
 
-/// A link as its driver numbers it; numbers are not used again while a process lives.
+/// The driver's number for a link. A process never reuses a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);

@@ -19,7 +19,7 @@ use crate::model::chain::ChainHead;
 use crate::replication::call::Call;
 use crate::replication::digest_diff::{BucketKeys, PeerDigest};
 
-/// A cluster's identity, drawn at its founding.
+/// A cluster's identity, generated randomly at its initialization.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u128);
 
@@ -36,13 +36,13 @@ impl std::fmt::Display for ClusterId {
     }
 }
 
-/// The version of what is spoken on a link: the newest that both ends know, agreed when it is
-/// connected (ALPN `polyarch-peer/1` to `polyarch-peer/4`).
+/// The protocol version of a link: the newest that both ends support, negotiated when it connects (ALPN
+/// `polyarch-peer/1` to `polyarch-peer/4`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerVersion {
-    /// What 0.1.0 speaks. Its messages are frozen, and any other ends such a link.
+    /// The protocol of 0.1.0. Its messages are frozen, and any other message closes such a link.
     V1,
-    /// Version 1, and the messages that [`PeerMessage::since`] says.
+    /// Version 1, and the messages that [`PeerMessage::since`] assigns to version 2.
     V2,
     /// Version 2, clock probes, routed calls, and [`SnapshotFetch`](crate::SnapshotFetch).
     V3,
@@ -54,7 +54,7 @@ impl PeerVersion {
     /// The newest.
     pub const NEWEST: Self = Self::V4;
 
-    /// The version of a number, as the ALPN has it; `None` for one that is not known here.
+    /// The version with this number in the ALPN; `None` for an unknown number.
     pub fn of(number: u8) -> Option<Self> {
         match number {
             1 => Some(Self::V1),
@@ -66,40 +66,39 @@ impl PeerVersion {
     }
 }
 
-/// A message on a link's control stream. Variants are appended only, and each says in
-/// [`PeerMessage::since`] on which links it may be.
+/// A message on a link's control stream. Variants are appended only, and [`PeerMessage::since`] gives the first
+/// protocol version of each.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerMessage {
     /// The first message, both ways.
     Hello(Hello),
-    /// How far the sender is; at connect, on change, and from time to time.
+    /// The sender's progress, sent on connection, after changes, and periodically.
     Heartbeat(Heartbeat),
-    /// What the sender wants to be fed on this link from now on.
+    /// The origins that the sender subscribes to on this link from now on.
     Subscribe(Subscribe),
     /// The sender cannot serve an origin that was subscribed to.
     Refuse(Refuse),
-    /// Who has a link to whom: all that the sender knows when a link comes up, then what is new.
+    /// Link states: all that the sender knows when a link comes up, and then the changes.
     LinkStates(#[serde(deserialize_with = "codec::link_states")] Vec<LinkState>),
-    /// Two living processes have the receiver's server id.
+    /// Two running processes have the receiver's server id.
     Twin(Twin),
-    /// The receiver was removed from the cluster; the link is closed. Names the write sets that say
-    /// so, as far as the sender has them: a receiver that has applied those and stands elsewhere
-    /// knows better.
+    /// The receiver was removed from the cluster, and the link is closed. The set has the sender's write sets of the
+    /// removal. If the receiver has applied those and has another status, the report is outdated.
     Removed(AppliedSet),
-    /// How far members are: all that the sender knows when a link comes up, then what is new.
+    /// The progress of members: all that the sender knows when a link comes up, and then the changes.
     Progress(#[serde(deserialize_with = "codec::progress")] Vec<MemberProgress>),
-    /// The sender's digest, bucket by bucket: at an equal applied-set the two totals differ.
+    /// The sender's digest of each bucket, sent if the two totals differ at an equal applied-set.
     Digest(Box<PeerDigest>),
-    /// What the sender holds in buckets that differ.
+    /// The sender's keys in the buckets that differ.
     BucketKeys(Box<BucketKeys>),
-    /// The newest base by which the sender expresses sets: what is sent to it may name that. Before
-    /// its hello, so that the first heartbeat may. Since version 2.
+    /// The newest base that the sender uses for its sets; messages to the sender may name it. It precedes the hello, so
+    /// that the first heartbeat can use it. Since version 2.
     Base(Dot),
-    /// In place of [`PeerMessage::Heartbeat`], to one that is known to have the base. Since version 2.
+    /// Replaces [`PeerMessage::Heartbeat`] for a peer that is known to have the base. Since version 2.
     BasedHeartbeat(BasedHeartbeat),
-    /// Before the hello, in answer to a [`PeerMessage::Removed`] that is out of date: the sender has
-    /// applied these write sets, by which the receiver held it for removed, and was taken back since.
-    /// The receiver can hear of that on this link. Since version 2.
+    /// The response to an outdated [`PeerMessage::Removed`], sent before the hello. The sender has applied these write
+    /// sets of its removal, and was readmitted since. The receiver can learn of the readmission on this link. Since
+    /// version 2.
     Returned(AppliedSet),
     /// A request for the receiver's wall clock, with a number that the reply returns unchanged. Since version 3.
     ClockProbe(u64),
@@ -118,27 +117,27 @@ pub struct ClockReply {
     pub clock_ms: u64,
 }
 
-/// Who speaks.
+/// The identity of the sender.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// The cluster it belongs to; `None` while it has not joined one.
     pub cluster_id: Option<ClusterId>,
-    /// Its server id, which its certificate must state too.
+    /// Its server id, which must match its certificate.
     pub server_id: u32,
-    /// Drawn at each process start: tells two processes of one server id apart.
+    /// A random number for each process, which distinguishes two processes of one server id.
     pub boot_id: u128,
 }
 
-/// How far a node is.
+/// A node's replication progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
     /// What it has durably applied.
     pub applied: AppliedSet,
-    /// [`crate::Digest::total`] of exactly that, when it was known.
+    /// The [`crate::Digest::total`] at exactly that applied-set, if it was known.
     pub digest: Option<u128>,
     /// Its wall clock, Unix milliseconds.
     pub clock_ms: u64,
-    /// The origins whose feed it has stopped (fork, poison), in order.
+    /// The origins whose feed it has quarantined (for a fork or an unreadable write set), in order.
     pub paused: Vec<Origin>,
 }
 
@@ -156,7 +155,7 @@ pub struct BasedHeartbeat {
 }
 
 impl Heartbeat {
-    /// The message for one who knows `base`; spelled out where the sender is not that far.
+    /// The message for a peer that knows `base`. The set is given in full if it does not include the base.
     pub(crate) fn message(self, base: Option<&Arc<Base>>) -> PeerMessage {
         let applied = BasedSet::new(&self.applied, base);
         match applied.base {
@@ -170,45 +169,45 @@ impl Heartbeat {
 }
 
 impl BasedHeartbeat {
-    /// What it says; `None` when its base is not known here.
+    /// The plain heartbeat; `None` if its base is not known here.
     pub(crate) fn resolve(self, bases: &Bases) -> Option<Heartbeat> {
         let applied = self.applied.resolve(bases)?;
         Some(Heartbeat { applied, digest: self.digest, clock_ms: self.clock_ms, paused: self.paused })
     }
 }
 
-/// Two living processes with one server id, as a member sees them.
+/// Two running processes with one server id, as a member sees them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Twin {
-    /// Where each was seen.
+    /// The address of each process.
     #[serde(deserialize_with = "codec::addresses")]
     pub addresses: Vec<String>,
 }
 
-/// Replaces all that this side was fed on this link.
+/// A subscription, which replaces the sender's previous one on this link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subscribe {
-    /// Rises with each subscription of a link; the feed's groups carry it.
+    /// Increases with each subscription on a link; the feed's groups carry it.
     pub subscription: u64,
-    /// The origins wanted, each with the receiver's chain head: the feed begins behind it.
+    /// The requested origins, each with the receiver's chain head. The feed starts after that head.
     pub origins: Vec<(Origin, ChainHead)>,
 }
 
 /// Why an origin is not fed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refuse {
-    /// Of which subscription.
+    /// The subscription.
     pub subscription: u64,
-    /// Which origin.
+    /// The origin.
     pub origin: Origin,
-    /// Why.
+    /// The reason.
     pub reason: RefuseReason,
 }
 
 /// Why an origin is not fed. Variants are appended only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RefuseReason {
-    /// The two hold different histories up to this write set.
+    /// The two nodes have different histories up to this write set.
     Fork(Dot),
     /// The sender's log no longer reaches back that far.
     LogRemoved,
@@ -217,8 +216,7 @@ pub enum RefuseReason {
 }
 
 impl PeerMessage {
-    /// The first version that knows this message: it goes on links of that version and of later
-    /// ones, and never on others.
+    /// The first protocol version that has this message. The message is never sent on a link of an earlier version.
     pub fn since(&self) -> PeerVersion {
         match self {
             Self::Hello(_)
@@ -254,7 +252,7 @@ impl PeerMessage {
     /// Reads a frame of a control stream.
     ///
     /// # Errors
-    /// When the bytes are no message known here.
+    /// When the bytes are not a known message.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         codec::decode(Kind::Peer, bytes)
     }
@@ -266,7 +264,7 @@ impl PeerMessage {
 /// length (4, little endian) and its bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FeedGroup {
-    /// The subscription it answers.
+    /// The subscription that it belongs to.
     pub subscription: u64,
     /// The bytes of the write sets.
     pub write_sets: Vec<Bytes>,
@@ -278,7 +276,7 @@ impl FeedGroup {
     /// The bytes of its frame, in parts: the write sets are not copied.
     ///
     /// # Panics
-    /// When a write set is longer than [`wire::WRITE_SET_BYTES_MAX`], which none is that was decoded.
+    /// When a write set is longer than [`wire::WRITE_SET_BYTES_MAX`]. A write set that was decoded never is.
     pub fn encode_to<T>(&self, take: impl FnOnce(&[&[u8]]) -> T) -> T {
         let mut header = [0; Self::HEADER_BYTES];
         header[..2].copy_from_slice(&[Kind::Feed as u8, 1]);
@@ -298,10 +296,10 @@ impl FeedGroup {
         self.encode_to(|parts| parts.concat())
     }
 
-    /// The bytes of its frame, compressed, where that makes it an eighth shorter at least.
+    /// The bytes of its compressed frame, if compression saves at least an eighth.
     ///
-    /// Frame: kind (1), version (1), length of what is compressed (4, little endian), then that as
-    /// one LZ4 block: a frame as [`FeedGroup::encode`] makes it.
+    /// Frame: kind (1), version (1), uncompressed length (4, little endian), then the result of [`FeedGroup::encode`]
+    /// as one LZ4 block.
     pub fn encode_compressed(&self) -> Option<Vec<u8>> {
         let plain = self.encode();
         let (mut frame, header) = (Vec::new(), [Kind::CompressedFeed as u8, 1]);

@@ -1,12 +1,11 @@
 //! Snapshots, for a node whose missing write sets are no longer in its peers' logs.
 //!
-//! A snapshot is *fetched whole, then joined in one local step*. The donor notes its frontier V,
-//! walks all its records in order of keys while it goes on taking writes, then sends its log from V
-//! to where it was when the walk ended, W. The receiver puts all of it into files and goes on
-//! serving what it has. Only then are the records joined under V with its own, which may hold writes
-//! that the donor lacks, and the log up to W is applied. (Joining range by range while serving would
-//! show values beyond the applied-set, and one applied-set for each range fails too: a write set
-//! changes keys of several ranges.)
+//! A snapshot is *fetched completely, then merged in one local step*. The donor records its frontier V, and scans all
+//! its records in key order while it continues to accept writes. It then sends its log from V to W, its frontier at the
+//! end of the scan. The receiver stores everything in files and continues to serve its own data. Only then does it
+//! merge the records under V with its own, which may include writes that the donor is missing, and apply the log up to
+//! W. (Merging range by range while serving would expose values beyond the applied-set. One applied-set per range fails
+//! too, because a write set can change keys of several ranges.)
 //!
 //! ```text
 //! receiver                                    donor
@@ -19,9 +18,9 @@
 //!  join
 //! ```
 //!
-//! [`SnapshotSource`] is the donor's side, a walk like [`crate::Feed`]'s: it runs beside the replica
-//! and remembers nothing but its place. A fetch that broke off goes on where it was
-//! ([`Resume`]) as long as the donor still holds what it had pinned.
+//! [`SnapshotSource`] is the donor's side. Like a [`crate::Feed`], it runs concurrently with the replica and stores
+//! only its position. An interrupted fetch resumes at its position ([`Resume`]) as long as the donor still holds its
+//! pin.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,29 +49,29 @@ impl std::fmt::Display for SnapshotId {
     }
 }
 
-/// A frontier without its digest: a digest speaks of records at one moment, and a walk has none.
+/// A frontier without its digest. A digest describes the records at one moment, and a scan has no such moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FrontierOutline {
     /// Which write sets were applied, and each origin's chain hash.
     pub heads: ChainHeads,
-    /// The greatest stamp among them.
+    /// The greatest HLC timestamp among them.
     pub hlc: Hlc,
-    /// The newest epoch of each server, as far as applied.
+    /// The newest applied epoch of each server.
     pub epochs: BTreeMap<u32, Origin>,
-    /// The greatest stamp of each server, as far as applied.
+    /// The greatest applied HLC timestamp of each server.
     pub stamps: BTreeMap<u32, Hlc>,
 }
 
-/// How a snapshot begins.
+/// The header of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotBegin {
-    /// The walk.
+    /// The snapshot scan.
     pub id: SnapshotId,
     /// The cluster whose data it is.
     pub cluster_id: ClusterId,
     /// The donor's server id.
     pub donor: u32,
-    /// V: what the donor had applied when the walk began.
+    /// V: what the donor had applied when the scan began.
     pub start: FrontierOutline,
 }
 
@@ -81,26 +80,26 @@ pub struct SnapshotBegin {
 /// Frame: kind (1), version (1), then this in postcard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SnapshotPart {
-    /// A walk from the beginning. Whatever the receiver has of another is of no use.
+    /// A new scan starts. The receiver discards its data of any other scan.
     Begin(SnapshotBegin),
-    /// The walk that the receiver asked to go on with goes on.
+    /// The scan that the receiver asked to resume continues.
     Resumed(SnapshotId),
-    /// Records in order of keys, behind those of the part before. A key that is not named has none.
+    /// Records in key order, after those of the previous part. A key that is not listed has no record.
     Records {
-        /// Records, or pieces of one: the same key again. The record is the union of its pieces.
+        /// Records, or pieces of a record, which repeat its key. The record is the union of its pieces.
         #[serde(deserialize_with = "codec::snapshot_records")]
         records: Vec<SnapshotRecord>,
-        /// Whether the last record goes on in the next part.
+        /// Whether the last record continues in the next part.
         cut: bool,
     },
-    /// The donor's write sets behind V, in the order of its log. After a resume some come again.
+    /// The donor's write sets after V, in log order. After a resume, some are repeated.
     Log(#[serde(deserialize_with = "codec::changes")] Vec<Bytes>),
-    /// W: what all of it adds up to.
+    /// W: the chain heads of the complete snapshot.
     End(ChainHeads),
-    /// The donor cannot go on, for this reason. The receiver begins again later.
+    /// The donor cannot continue, for this reason. The receiver starts over later.
     GivenUp(String),
-    /// Where the donor's log was that the write sets came from: all before it is in the snapshot. It is of
-    /// use to whoever keeps the snapshot, and not to join it.
+    /// The donor's log position after the last write set; everything before it is in the snapshot. It is useful when
+    /// the snapshot is kept, and is not needed for the merge.
     LogEnd(LogPosition),
 }
 
@@ -129,7 +128,7 @@ impl<'de> Deserialize<'de> for SnapshotRecord {
     }
 }
 
-/// Asks for a snapshot, on a stream of its own.
+/// A request for a snapshot, sent on its own stream.
 ///
 /// Frame: kind (1), version (1), then this in postcard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,7 +164,7 @@ impl SnapshotRequest {
     /// Reads a frame.
     ///
     /// # Errors
-    /// When the bytes are no request known here.
+    /// When the bytes are not a known request.
     pub fn decode(frame: &[u8]) -> Result<Self, CodecError> {
         codec::decode(Kind::SnapshotRequest, frame)
     }
@@ -182,10 +181,10 @@ impl SnapshotPart {
         codec::encode(Kind::SnapshotPart, self)
     }
 
-    /// Reads a frame: the records in it are sound and in order.
+    /// Reads a frame. The records in the result are valid and in order.
     ///
     /// # Errors
-    /// When the bytes are no part known here.
+    /// When the bytes are not a known part.
     pub fn decode(frame: &[u8]) -> Result<Self, CodecError> {
         let part: Self = codec::decode(Kind::SnapshotPart, frame)?;
         let in_order = match &part {
@@ -197,7 +196,7 @@ impl SnapshotPart {
     }
 }
 
-/// Two histories of one origin, of equal length, that are not the same.
+/// An origin with two different histories of equal length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the two nodes have different histories of {0}")]
 pub struct ForkedOrigin(pub Origin);
@@ -209,11 +208,10 @@ impl Frontier {
         FrontierOutline { heads, hlc: self.hlc, epochs, stamps }
     }
 
-    /// What both have applied: of each origin the head that is ahead. `digest` is that of the joined
-    /// records.
+    /// The union of both frontiers, with the later head of each origin. `digest` is that of the merged records.
     ///
     /// # Errors
-    /// When the two are equally far with an origin and do not hold the same history of it.
+    /// When both have the same seq of an origin but different histories of it.
     pub fn join(&self, other: &FrontierOutline, digest: crate::Digest) -> Result<Self, ForkedOrigin> {
         let mut heads: BTreeMap<Origin, crate::ChainHead> = self.heads.iter().collect();
         for (origin, theirs) in other.heads.iter() {
@@ -227,7 +225,7 @@ impl Frontier {
         }
         let mut epochs = self.epochs.clone();
         for (server_id, theirs) in &other.epochs {
-            // Theirs is the newer where they know of ours.
+            // The other frontier's epoch is the newer one if that frontier has applied any of this one's epoch.
             let ours = epochs.entry(*server_id).or_insert(*theirs);
             if other.heads.applied().seq(*ours) > 0 {
                 *ours = *theirs;
@@ -242,7 +240,7 @@ impl Frontier {
     }
 }
 
-/// The records and the log of a donor, as a walk reads them: on any thread, while writes go on.
+/// The records and the log of a donor, as a snapshot scan reads them: on any thread, concurrently with writes.
 pub trait SnapshotRecords: LogSource {
     /// The first records after `after`, in key order, up to `budget`.
     ///
@@ -250,36 +248,36 @@ pub trait SnapshotRecords: LogSource {
     /// When they cannot be read.
     fn records(&self, after: Option<&RecordKey>, budget: ScanBudget) -> Result<ScanPage<Arc<Record>>, String>;
 
-    /// Up to where the log goes whose write sets [`SnapshotRecords::records`] shows.
+    /// The end of the log whose write sets are visible in [`SnapshotRecords::records`].
     fn published_end(&self) -> LogPosition;
 
-    /// Up to where the log is durable.
+    /// The end of the durable log.
     fn durable_end(&self) -> LogPosition;
 }
 
-/// What a donor's walk does next.
+/// The next step of a donor's scan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub enum SnapshotStep {
     /// Send this.
     Part(Vec<u8>),
-    /// What was read is not durable yet: poll again when more is.
+    /// The data that was read is not durable yet: poll again when more is durable.
     AwaitDurable,
-    /// That was all.
+    /// The snapshot is complete.
     Done,
-    /// It cannot be walked to its end, for this reason. The receiver begins again.
+    /// The scan cannot be completed, for this reason. The receiver starts over.
     Failed(String),
 }
 
-/// Where a walk is.
+/// The position of a scan.
 #[derive(Debug)]
 enum Place {
     Beginning,
-    /// Behind this record.
+    /// After this record.
     Records(Option<RecordKey>),
     /// Pieces of a record, the first of which was sent.
     Pieces(RecordKey, std::vec::IntoIter<Record>),
-    /// All records are read; the log is to be durable up to here.
+    /// All records are read, and the log must become durable up to this position.
     RecordsRead(LogPosition),
     /// In the log, which is sent up to `end`.
     Log {
@@ -287,20 +285,20 @@ enum Place {
         end: LogPosition,
         heads: ChainHeads,
     },
-    /// All is sent that this adds up to.
+    /// Everything is sent, and these are the resulting chain heads.
     End(ChainHeads),
     Done,
 }
 
-/// A donor's walk over its records and its log: one snapshot.
+/// One snapshot: a donor's scan of its records and its log.
 #[derive(Debug)]
 pub struct SnapshotSource {
     begin: SnapshotBegin,
-    /// V's place in the donor's log.
+    /// The position of V in the donor's log.
     position: LogPosition,
     resumes: bool,
     place: Place,
-    /// Where it goes on behind the first part.
+    /// Where the scan continues after the first part.
     from: KeysHeld,
     /// Write sets of the log that the receiver has already.
     log_held: AppliedSet,
@@ -308,13 +306,13 @@ pub struct SnapshotSource {
     records: u64,
 }
 
-/// Bytes that a part has, about.
+/// The approximate size of a part, in bytes.
 const PART_BYTES: usize = wire::FEED_GROUP_BYTES_MAX / 2;
 
 impl SnapshotSource {
-    /// A walk that begins with what was durable and published at `position` of the donor's log. From
-    /// then on until it ends, the donor keeps absorb entries that its frontier does not cover, and
-    /// its log from there on.
+    /// A scan that starts from the state that was durable and published at `position` of the donor's log. Until the
+    /// scan ends, the donor must keep its log from that position, and the absorb entries that the scan's frontier does
+    /// not cover.
     pub fn new(begin: SnapshotBegin, position: LogPosition) -> Self {
         let from = KeysHeld::Through(None);
         let log_held = AppliedSet::new();
@@ -330,18 +328,18 @@ impl SnapshotSource {
         }
     }
 
-    /// The same in parts of about so many bytes. Default 256 KiB, and no more.
+    /// Sets the approximate size of a part. The default and maximum is 256 KiB.
     #[must_use]
     pub fn with_part_bytes(self, bytes: usize) -> Self {
         Self { part_bytes: bytes.clamp(1, PART_BYTES), ..self }
     }
 
-    /// The same walk once more, from where a receiver has it. Not for keys that cannot be.
+    /// Resumes a scan at the receiver's position. An invalid key cannot be resumed from.
     pub fn resumed(begin: SnapshotBegin, position: LogPosition, keys: KeysHeld) -> Self {
         Self { resumes: true, from: keys, ..Self::new(begin, position) }
     }
 
-    /// The same without these write sets of the log, which an earlier transfer delivered.
+    /// Omits these write sets of the log, which an earlier transfer delivered.
     #[must_use]
     pub fn without_log(self, log_held: AppliedSet) -> Self {
         Self { log_held, ..self }
@@ -389,7 +387,8 @@ impl SnapshotSource {
         (SnapshotStep::Part(part.encode()), place)
     }
 
-    /// Up to where the log is sent, once all records are read: they may show all that was published.
+    /// The position up to which the log is sent once all records are read. The records may include everything that was
+    /// published.
     fn log_end(&self, donor: &impl SnapshotRecords) -> LogPosition {
         match seeded_bug("snapshot-ends-where-it-began") {
             true => self.position,

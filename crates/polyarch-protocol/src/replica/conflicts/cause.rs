@@ -1,8 +1,9 @@
 //! Diagnosis of the likely cause of a keyspace's conflicts.
 //!
-//! Two values of one field are in conflict where neither writer replaced the other's. Mostly neither had seen it. But a
-//! writer whose own node held it could have seen it, and did not say that it had: only the client can end that, so it is
-//! asked for first. A hot key, or a clock that lets one side win, is told from counts.
+//! Two values of one field conflict if neither writer superseded the other's value. Usually neither had seen it. But if
+//! the writer's node already had the value, the client could have read it and did not supply it in its context. Only
+//! the client can fix that, so this cause is checked first. A hot key, or a clock that lets one side win, is detected
+//! from counts.
 
 use std::cmp::Ordering;
 
@@ -13,31 +14,31 @@ use crate::api::conflict_rate::{ConflictCause, HotKey};
 use crate::cluster::catalog::KeyspaceKind;
 use crate::frontier::ContestedField;
 
-/// Of fewer conflicts one key, or one clock, has most by chance.
+/// With fewer conflicts, one key or one clock has the majority by chance.
 const COUNTED_MIN: u64 = 4;
 
-/// What is known of one write in conflict.
+/// What is known about one conflicting write.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Clues<'a> {
     pub(super) field: &'a ContestedField,
     /// The writer's node held the other value.
     pub(super) fault: Option<ContextFault>,
-    /// The later value is so by a clock that is ahead.
+    /// The later value is later because of a clock that is ahead.
     pub(super) clocks: Option<SkewedClocks>,
 }
 
-/// What is wrong with the context that a client wrote with.
+/// What is wrong with the context of a client's write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ContextFault {
-    /// There was none.
+    /// The write had no context.
     Missing,
-    /// It was out of date.
+    /// The context was out of date.
     Stale,
-    /// One of the two.
+    /// The context was missing or out of date.
     Either,
 }
 
-/// Two members whose clocks are further apart than they may be.
+/// Two members whose clocks differ by more than the allowed offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SkewedClocks {
     pub(super) ahead: u32,
@@ -45,7 +46,7 @@ pub(super) struct SkewedClocks {
     pub(super) ahead_ms: u64,
 }
 
-/// What is known of the conflicts of a keyspace in a minute.
+/// What is known about a keyspace's conflicts in one minute.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Evidence {
     pub(super) conflicts: u64,
@@ -54,7 +55,7 @@ pub(super) struct Evidence {
     stale_contexts: u64,
     faulty_contexts: u64,
     by_skewed_clocks: u64,
-    /// The last of them.
+    /// The most recent pair of skewed clocks.
     clocks: Option<SkewedClocks>,
     /// The first field that was in conflict.
     field: Option<FieldPath>,
@@ -90,7 +91,7 @@ impl Evidence {
         (2 * conflicts > self.conflicts).then_some(cause)
     }
 
-    /// With clocks that are right either side wins about half.
+    /// With correct clocks, each side wins about half of the conflicts.
     fn skewed_clock(&self) -> Option<ConflictCause> {
         let conflicts = self.by_skewed_clocks;
         let is_one_sided = self.conflicts >= COUNTED_MIN && 4 * conflicts >= 3 * self.conflicts;
@@ -115,7 +116,7 @@ mod tests {
 
     const CLOCKS: SkewedClocks = SkewedClocks { ahead: 3, behind: 1, ahead_ms: 700 };
 
-    /// Twenty conflicts: of each its key, what was wrong with its context, and whether a clock decided.
+    /// Twenty conflicts. `of` returns each one's key, its context fault, and whether a clock decided it.
     fn evidence(of: impl Fn(u64) -> (u64, Option<ContextFault>, bool)) -> Evidence {
         let mut evidence = Evidence::default();
         for number in 0..20 {

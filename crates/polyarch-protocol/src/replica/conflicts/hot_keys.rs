@@ -5,12 +5,12 @@ use bytes::Bytes;
 use crate::api::conflict_rate::HotKey;
 use crate::limits::wire::HOT_KEYS_MAX;
 
-/// A longer key is not counted: there are as many of these lists as keyspaces, twice.
+/// A longer key is not counted, because each keyspace has two of these lists.
 const KEY_BYTES_MAX: usize = 1_024;
 
-/// Counts keys by Space-Saving (Metwally, Agrawal, El Abbadi, *Efficient Computation of Frequent and Top-k Elements in
-/// Data Streams*, 2005): a new key takes the place of the one with the least count, and goes on from that. So whatever
-/// key has more than one in [`HOT_KEYS_MAX`] of all is among them, and it is known how much of a count may be others'.
+/// Counts keys with Space-Saving (Metwally, Agrawal, El Abbadi, *Efficient Computation of Frequent and Top-k Elements
+/// in Data Streams*, 2005): a new key replaces the key with the lowest count, and inherits that count. Every key with a
+/// share above 1 / [`HOT_KEYS_MAX`] is therefore in the list, and each count has a known maximum error.
 #[derive(Debug, Clone, Default)]
 pub(super) struct HotKeys {
     keys: Vec<Counted>,
@@ -20,7 +20,7 @@ pub(super) struct HotKeys {
 struct Counted {
     key: Bytes,
     count: u64,
-    /// What it went on from.
+    /// The count that the key inherited.
     taken_over: u64,
 }
 
@@ -41,7 +41,7 @@ impl HotKeys {
         }
     }
 
-    /// How often each was noted at least, the most often first.
+    /// The keys with the lower bounds of their counts, in descending order.
     pub(super) fn most(&self) -> Vec<HotKey> {
         let at_least = |counted: &Counted| counted.count - counted.taken_over;
         let hot = |counted: &Counted| HotKey { key: counted.key.clone(), conflicts: at_least(counted) };

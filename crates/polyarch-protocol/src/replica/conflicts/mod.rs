@@ -43,7 +43,7 @@ impl Conflicts {
         self.lone_values.take(now.mono_ms)
     }
 
-    /// Remembers the siblings that applied changes have settled, where it is contexts that say which.
+    /// Remembers the siblings that applied changes have resolved, if a context selected those siblings.
     pub(super) fn note_settled(&mut self, changes: &[Change], catalog: &Catalog) {
         let is_review = changes.last().is_some_and(|change| change.keyspace == KeyspaceId::REVIEWS);
         for change in changes.iter().filter(|change| change.supersedes.len() > 1) {

@@ -1,9 +1,9 @@
 //! A rate limit on the singly superseded siblings that the ledger keeps.
 //!
-//! A node that catches up with a key which it has written too sees each of the other side's values so, for microseconds.
-//! To keep them all would push what really lost out of its ledger.
+//! When a node catches up on a key that it has also written, each value of the other side is such a sibling for
+//! microseconds. Keeping all of them would push the values that really lost out of the ledger.
 
-/// So many at once, and then one in so many milliseconds.
+/// The burst size, and the time per token after the burst.
 const BURST_MAX: u64 = 4_096;
 const INTERVAL_MS: u64 = 4;
 
@@ -14,7 +14,7 @@ pub(super) struct Quota {
 }
 
 impl Quota {
-    /// Takes one, if there is one left.
+    /// Takes a token, if one is left.
     pub(super) fn take(&mut self, mono_ms: u64) -> bool {
         let full_ms = self.full_ms.max(mono_ms) + INTERVAL_MS;
         let is_left = full_ms - mono_ms <= BURST_MAX * INTERVAL_MS;

@@ -1,13 +1,14 @@
 //! Conflict rates per keyspace and minute, and the alarm for a high rate.
 //!
-//! A share says little of a few writes, so a minute with less than [`CONFLICTS_MIN`] conflicts never has too many. With
-//! 0.1 % as the limit it thus takes 10,000 writes a minute to tell of a share just above it, and 1,000 to tell of 1 %.
+//! The percentage of a few writes means little, so a minute with fewer than [`CONFLICTS_MIN`] conflicts never raises
+//! the alarm. With a limit of 0.1 %, it therefore takes 10,000 writes per minute to detect a rate just above the limit,
+//! and 1,000 to detect 1 %.
 //!
-//! Nobody has to wait for a minute's end: it has too many as soon as it has more than may be among the writes that the
-//! last one had. An alarm is over with a whole minute that has not.
+//! The alarm does not wait for the end of the minute. It is raised as soon as the conflicts exceed the limit for the
+//! previous minute's number of writes. It ends after a complete minute within the limit.
 //!
-//! Counted is what is applied here, when it is applied. So a member that comes back after a day brings the conflicts of
-//! that day at once.
+//! Writes are counted when this node applies them. A member that returns after a day therefore adds that day's
+//! conflicts all at one time.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,7 @@ use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
 const MINUTE_MS: u64 = 60_000;
-/// Fewer in a minute are no alarm, whatever their share.
+/// Fewer conflicts in a minute raise no alarm, whatever their percentage.
 const CONFLICTS_MIN: u64 = 10;
 
 /// The counts of all keyspaces.
@@ -35,17 +36,17 @@ const CONFLICTS_MIN: u64 = 10;
 pub(super) struct ConflictRates {
     /// Databases whose conflicts are counted, but raise no alarm.
     caches: Vec<DatabaseId>,
-    /// In order of ids, at most [`CONFLICT_RATES_MAX`]: another one is counted once one of them has had no write for a
-    /// minute.
+    /// At most [`CONFLICT_RATES_MAX`], in order of ids. A further keyspace is counted once one of these has had no
+    /// write for a minute.
     keyspaces: Vec<KeyspaceRate>,
-    /// The one that was written to last. Most writes are to the same as the one before.
+    /// The index of the keyspace that was written last. Most writes go to the same keyspace as the previous write.
     latest: usize,
-    /// When the running minute began.
+    /// When the current minute began.
     began_ms: u64,
-    /// Whether the client whose write is made gave the context of a read.
+    /// Whether the client of the current write supplied the context of a read.
     pub(super) gives_context: bool,
-    /// Of each other member, the origin that wrote last and what its write sets depended on. Without what a base holds, and
-    /// what they named before this process began.
+    /// For each other member, the origin that wrote last and the dependencies of its write sets. This excludes the
+    /// contents of bases, and dependencies that were listed before this process started.
     writers: BTreeMap<u32, (Origin, AppliedSet)>,
 }
 
@@ -54,11 +55,11 @@ struct KeyspaceRate {
     keyspace: KeyspaceId,
     running: Minute,
     last: WriteCounts,
-    /// Of the last whole minute that had conflicts.
+    /// The evidence of the last complete minute that had conflicts.
     evidence: Evidence,
-    /// Before the running minute.
+    /// The totals before the current minute.
     earlier: WriteCounts,
-    /// As it was told, while it holds.
+    /// The alarm as it was logged, while it is active.
     alarm: Option<Event>,
 }
 
@@ -70,7 +71,7 @@ struct Minute {
 }
 
 impl<S: Storage> Replica<S> {
-    /// Counts what a write set changed, and what of that is in conflict.
+    /// Counts the changes of a write set, and their conflicts.
     pub(in crate::replica) fn count_writes(&mut self, write_set: &WriteSet, contested: &[ContestedField]) {
         self.conflicts.rates.count(&write_set.changes);
         let server_id = write_set.dot.origin.server_id;
@@ -92,23 +93,24 @@ impl<S: Storage> Replica<S> {
         self.conflicts.rates.caches = databases;
     }
 
-    /// Tells of keyspaces that have too many conflicts, and of those that no longer have.
+    /// Logs an event for each keyspace whose conflict rate rises above the limit or returns below it.
     pub(in crate::replica) fn watch_conflicts(&mut self, now: Now) {
         let (catalog, per_million_max) = (self.catalog.clone(), self.config.conflicts_per_million_max);
         let events = self.conflicts.rates.watch(now.mono_ms, per_million_max, &catalog);
         events.into_iter().for_each(|event| self.event(event));
     }
 
-    /// Whether a merge rule makes one value of those that are written to a field concurrently.
+    /// Whether a merge rule merges the concurrent values of a field into one.
     fn is_merged(&self, field: &ContestedField) -> bool {
         let rule = self.catalog.field_rule(field.key.keyspace(), &field.field);
         rule.is_some_and(|rule| !matches!(rule.rule.as_str(), "keep" | "review"))
     }
 
-    /// What was wrong with the context of a write, if its own node held a value that it did not replace.
+    /// What was wrong with the context of a write, if the writer's node had a value that the write did not supersede.
     ///
-    /// Another member held it if the write depends on it, or if it said that it had the value and not yet this write. The
-    /// value was live there, or what replaced it would have come here first.
+    /// Another member had the value if the write depends on it, or if that member's heartbeat included the value but
+    /// not yet this write. The value was live there; otherwise the write that superseded it would have arrived here
+    /// first.
     fn context_fault(&self, writer: Dot, field: &ContestedField) -> Option<ContextFault> {
         if self.writes.open_origin() == Some(writer.origin) {
             let is_stale = self.conflicts.rates.gives_context;
@@ -120,11 +122,12 @@ impl<S: Storage> Replica<S> {
         let held = field.others.iter().any(|(_, other)| {
             self.conflicts.rates.had_applied(writer.origin, *other) || said.is_some_and(|said| said.includes(*other))
         });
-        // A node may leave out of a write what a context names and is gone, so one that replaces nothing may have had one.
+        // A node may omit from a write the dots of a context that are no longer live, so a write that supersedes
+        // nothing may still have had a context.
         held.then_some(if field.replaces { ContextFault::Stale } else { ContextFault::Either })
     }
 
-    /// The clocks that made the later value the later one, if they are further apart than they may be.
+    /// The clocks that decided which value is later, if they differ by more than the allowed offset.
     fn skewed_clocks(&self, write_set: &WriteSet, field: &ContestedField) -> Option<SkewedClocks> {
         let written = (write_set.hlc, write_set.dot);
         let other = *field.others.iter().max()?;
@@ -134,7 +137,7 @@ impl<S: Storage> Replica<S> {
         (ahead_ms > self.config.timings.clock_offset_max_ms).then_some(SkewedClocks { ahead, behind, ahead_ms })
     }
 
-    /// A server's clock less this one's, if it is linked.
+    /// A server's clock minus this node's, if the server is linked.
     fn clock_offset_ms(&self, server_id: u32) -> Option<i64> {
         if server_id == self.config.server_id {
             return Some(0);
@@ -144,7 +147,7 @@ impl<S: Storage> Replica<S> {
 }
 
 impl Conflicts {
-    /// The alarms of keyspaces with too many conflicts, while they have.
+    /// The active alarms of keyspaces with too many conflicts.
     pub(in crate::replica) fn alarms(&self) -> Vec<Event> {
         self.rates.keyspaces.iter().filter_map(|rate| rate.alarm.clone()).collect()
     }
@@ -174,13 +177,13 @@ impl ConflictRates {
         }
     }
 
-    /// Whether an origin is known to have applied an earlier write set when it made the last that was applied here.
+    /// Whether an origin is known to have applied `earlier` when it wrote its last write set that was applied here.
     fn had_applied(&self, origin: Origin, earlier: Dot) -> bool {
         let writer = self.writers.get(&origin.server_id);
         earlier.origin == origin || writer.is_some_and(|(known, applied)| *known == origin && applied.includes(earlier))
     }
 
-    /// On the way of every write.
+    /// This runs for every write.
     fn count(&mut self, changes: &[Change]) {
         for change in changes {
             if change.keyspace.is_of_clients()
@@ -218,7 +221,7 @@ impl ConflictRates {
         self.keyspaces.get_mut(self.latest)
     }
 
-    /// Ends the minute when it is time. Says which keyspaces have too many conflicts now, and which no longer have.
+    /// Ends the minute when it is due. Returns an event for each keyspace whose alarm begins or ends.
     fn watch(&mut self, now_ms: u64, per_million_max: u64, catalog: &Catalog) -> Vec<Event> {
         let is_whole = now_ms.saturating_sub(self.began_ms) >= MINUTE_MS;
         let mut events = Vec::new();
@@ -265,7 +268,7 @@ impl KeyspaceRate {
         }
     }
 
-    /// The alarm of the running minute.
+    /// The alarm for the current minute.
     fn alarm_now(&self, catalog: &Catalog) -> Option<Event> {
         let (keyspace, definition) = catalog.called(self.keyspace)?;
         let WriteCounts { writes, conflicts, .. } = self.running.counts();
@@ -282,7 +285,7 @@ impl KeyspaceRate {
         }
     }
 
-    /// `None` of a keyspace whose definition has not come.
+    /// `None` if the keyspace's definition has not arrived.
     fn view(&self, catalog: &Catalog) -> Option<ConflictRateView> {
         let (keyspace, definition) = catalog.called(self.keyspace)?;
         let running = self.running.counts();
@@ -308,7 +311,7 @@ impl Minute {
     }
 }
 
-/// Whether more than `per_million_max` of a million are in conflict; with 0 there are never too many.
+/// Whether more than `per_million_max` writes per million conflict. A limit of 0 disables the check.
 fn has_too_many(counts: WriteCounts, per_million_max: u64) -> bool {
     let WriteCounts { writes, conflicts, .. } = counts;
     let is_above = conflicts.saturating_mul(1_000_000) > writes.saturating_mul(per_million_max);
@@ -349,7 +352,7 @@ mod tests {
         assert_eq!([3, 7, 8].map(|at: usize| rates.keyspaces[at].running.writes), [3, 2, 1]);
         count(&mut rates, 1_000);
         assert_eq!((rates.keyspaces.len(), counted(&rates)), (CONFLICT_RATES_MAX, CONFLICT_RATES_MAX as u64 + 3));
-        // Nobody writes to the others for a minute: there is room.
+        // The other keyspaces have no writes for a minute, which frees their slots.
         let catalog = Catalog::default();
         assert_eq!(rates.watch(MINUTE_MS, 1_000, &catalog), []);
         count(&mut rates, 5);

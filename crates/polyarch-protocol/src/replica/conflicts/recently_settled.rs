@@ -4,13 +4,13 @@ use polyarch_crdt::{Dot, FieldPath};
 
 use crate::model::keyspace::RecordKey;
 
-/// Conflicts that are remembered at most. One that is forgotten is listed once more, if it is named again.
+/// The most conflicts that are remembered. An evicted conflict is listed once more if a context refers to it again.
 const CONFLICTS_MAX: usize = 4_096;
 
-/// Hashes of conflicts, each in the slot that it says: the later takes the place of the earlier.
+/// A direct-mapped cache of conflict hashes: a later hash replaces the earlier one in its slot.
 #[derive(Debug, Default)]
 pub(super) struct RecentlySettled {
-    /// Empty until there was a conflict.
+    /// Empty until the first conflict.
     slots: Vec<u128>,
 }
 

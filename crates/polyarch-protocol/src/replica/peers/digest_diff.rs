@@ -7,12 +7,11 @@
 //! heartbeats: equal sets, equal totals   told too
 //! ```
 //!
-//! A member that speaks only version 1 is told nothing beyond its heartbeat: of that one the total
-//! is all that is known.
+//! A member with protocol version 1 exchanges only heartbeats, so only its total digest is known.
 //!
-//! Each step is of one applied-set. When one of the two goes on meanwhile, what was begun is void,
-//! and it is begun again at a later moment at which the sets are equal. The pauses between two such
-//! attempts double, so a busy cluster does not read its records all the time.
+//! Each step applies to one applied-set. If either node applies more meanwhile, the comparison is abandoned, and starts
+//! again when the sets are next equal. The delay between attempts doubles, so that a busy cluster does not read its
+//! records continuously.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,34 +30,34 @@ use crate::storage::Storage;
 /// The shortest and the longest pause before two members compare their buckets again.
 const PAUSE_MS_MIN: u64 = 1_000;
 const PAUSE_MS_MAX: u64 = 60_000;
-/// Keys that an alarm names.
+/// The most keys that an alarm lists.
 const KEYS_TOLD_MAX: usize = 8;
 
-/// All that this node knows of members that differ.
+/// What this node knows about members with different digests.
 #[derive(Debug, Default)]
 pub(super) struct Differences {
     members: BTreeMap<u32, Difference>,
-    /// What the driver reads now.
+    /// The buckets that the driver is reading.
     scanning: Option<BucketsWanted>,
-    /// Buckets that were told not to hold what this node's own digest says.
+    /// Buckets whose records were reported as not matching this node's own digest.
     own_told: BTreeSet<u16>,
 }
 
-/// A member whose digest is another.
+/// A member whose digest differs.
 #[derive(Debug, Default)]
 struct Difference {
-    /// The digests here and there when it was noticed.
+    /// This node's and the member's digest when the difference was detected.
     digests: (u128, u128),
-    /// Buckets are not compared of this node's own accord before.
+    /// This node starts no bucket comparison before this time.
     not_before_ms: u64,
     pause_ms: u64,
-    /// The digest of this was sent last, on the present link.
+    /// The applied-set whose digest was last sent on the current link.
     sent: Option<AppliedSet>,
     /// How many buckets differed when they were compared last.
     buckets: Option<usize>,
-    /// Buckets that an alarm was about.
+    /// The buckets that an alarm has reported.
     told: BTreeSet<u16>,
-    /// Whether an alarm was about the keys in them.
+    /// Whether an alarm has reported the keys in those buckets.
     keys_told: bool,
     comparing: Option<Comparing>,
 }
@@ -78,7 +77,7 @@ impl Comparing {
 }
 
 impl Difference {
-    /// Whether it is time to compare again; if so, the next time is a while later.
+    /// Whether the next comparison is due. If so, schedules the one after it.
     fn is_due(&mut self, now: Now) -> bool {
         let is_due = now.mono_ms >= self.not_before_ms;
         if is_due {
@@ -88,7 +87,7 @@ impl Difference {
         is_due
     }
 
-    /// What was under way on a link that is gone is void; what was told is not told again.
+    /// Abandons the comparison on a closed link. Alarms that were logged are not repeated.
     fn interrupt(&mut self) {
         (self.not_before_ms, self.pause_ms, self.sent, self.comparing) = (0, 0, None, None);
     }
@@ -111,7 +110,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// From now on a member counts as one that differs, with an alarm if it did not before.
+    /// Records that a member's digest differs, and raises an alarm if that is new.
     fn note_mismatch(&mut self, server_id: u32, ours: u128, theirs: u128) {
         let is_known = self.peers.differences.members.contains_key(&server_id);
         let difference = self.peers.differences.members.entry(server_id).or_default();
@@ -121,8 +120,8 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// The alarms of members that differ now, and of this node's own records. Which keys it is about
-    /// was told when they were compared.
+    /// The active alarms of members that differ, and of this node's own records. The affected keys were logged when
+    /// they were compared.
     pub(in crate::replica) fn difference_alarms(&self) -> Vec<Event> {
         let present = self.catalog.present();
         let members = self.peers.differences.members.iter().filter(|(server_id, _)| present.contains(*server_id));
@@ -161,15 +160,15 @@ impl<S: Storage> Replica<S> {
         self.send(link, PeerMessage::Digest(Box::new(digest)));
     }
 
-    /// The digest of what is durable, when nothing is staged beyond.
+    /// The digest of the durable state, if nothing more is staged.
     fn durable_digest(&self) -> Option<PeerDigest> {
         self.durable.digest?;
         Some(PeerDigest { applied: self.durable.applied.clone(), digest: self.frontier.digest.clone() })
     }
 
-    /// A member tells its buckets.
+    /// Handles a member's bucket digests.
     pub(super) fn take_digest(&mut self, link: LinkId, server_id: u32, theirs: &PeerDigest) {
-        // One of another applied-set says nothing: the two try again when theirs are equal.
+        // A digest of another applied-set is not comparable. The nodes try again when their sets are equal.
         let Some(ours) = self.durable_digest().filter(|ours| ours.applied == theirs.applied) else { return };
         let differing: Vec<u16> = ours.digest.differing(&theirs.digest).into_iter().map(|at| at as u16).collect();
         if differing.is_empty() {
@@ -195,13 +194,13 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Has the keys of the first buckets that differ read, once for all members that differ alike.
+    /// Requests the keys of the first differing buckets, once for all members that differ in the same buckets.
     fn begin_keys(&mut self, link: LinkId, server_id: u32, applied: &AppliedSet, differing: &[u16]) {
         let buckets = differing[..differing.len().min(BUCKETS_COMPARED_MAX)].to_vec();
         let wanted = BucketsWanted { applied: applied.clone(), buckets };
         let Some(difference) = self.peers.differences.members.get_mut(&server_id) else { return };
         if let Some(under_way) = difference.comparing.as_ref().filter(|comparing| comparing.wanted == wanted) {
-            // The other may not have been able to use what it was told.
+            // The peer may not have been able to use the previous message.
             if let Some(ours) = under_way.ours.clone() {
                 self.send(link, PeerMessage::BucketKeys(Box::new(ours)));
             }
@@ -220,12 +219,12 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// What the driver read for [`Output::ScanBuckets`]; nothing, when more was applied meanwhile or
-    /// a record could not be read.
+    /// Handles the result of [`Output::ScanBuckets`], which is `None` if more was applied meanwhile or a record could
+    /// not be read.
     pub(in crate::replica) fn take_scanned(&mut self, ours: Option<BucketKeys>) {
         let Some(wanted) = self.peers.differences.scanning.take() else { return };
         let Some(ours) = ours else {
-            // Begun again the next time.
+            // The next attempt starts over.
             for difference in self.peers.differences.members.values_mut() {
                 difference.comparing.take_if(|comparing| comparing.wanted == wanted);
             }
@@ -247,7 +246,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Whether this node's records are those that its digest was kept up with.
+    /// Checks that this node's records match its own digest.
     fn check_own(&mut self, ours: &BucketKeys) {
         let Some(digest) = self.durable_digest().filter(|digest| digest.applied == ours.applied) else { return };
         let wrong = ours.not_adding_up_to(&digest.digest);
@@ -258,8 +257,8 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// A member tells its keys, and wants to know this node's: it may have forgotten what this node
-    /// has told its operator already.
+    /// Handles a member's keys, and sends this node's keys in return. The member may need them even if this node has
+    /// already logged the difference.
     pub(super) fn take_keys(&mut self, server_id: u32, theirs: BucketKeys) {
         let Some(difference) = self.peers.differences.members.get_mut(&server_id) else { return };
         if !difference.comparing.as_ref().is_some_and(|comparing| comparing.is_of(&theirs)) {
@@ -280,7 +279,7 @@ impl<S: Storage> Replica<S> {
         learn(comparing);
         let (Some(ours), Some(theirs)) = (&comparing.ours, &comparing.theirs) else { return };
         let compared = compare(ours, theirs, KEYS_TOLD_MAX);
-        // Ours are kept: the other may ask for them once more.
+        // This node's keys are kept, because the peer may request them again.
         comparing.theirs = None;
         if std::mem::replace(&mut difference.keys_told, true) {
             return;

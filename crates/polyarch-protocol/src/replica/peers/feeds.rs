@@ -17,8 +17,8 @@ use crate::replication::peer::{PeerMessage, Refuse, RefuseReason, Subscribe};
 use crate::replication::plan::{FeedPlanInput, Pace, Peer};
 use crate::storage::Storage;
 
-/// A refusal that nothing else made void is forgotten after so many
-/// [`FeedTimings::feed_stall_ms`](crate::FeedTimings::feed_stall_ms): the peer's disk may answer again.
+/// A refusal expires after this many [`FeedTimings::feed_stall_ms`](crate::FeedTimings::feed_stall_ms) at the latest,
+/// because the peer's disk may have recovered.
 const REFUSED_STALLS: u64 = 30;
 
 impl Peers {
@@ -54,7 +54,7 @@ impl<S: Storage> Replica<S> {
         let server_id = session.server_id;
         let is_current = refuse.subscription == session.subscription;
         let asked = is_current.then(|| session.subscribed.remove(&refuse.origin)).flatten();
-        // Of what it was asked for: more may have come meanwhile, in another way.
+        // The refusal applies to the subscribed position. More may have arrived from another source meanwhile.
         let Some(seq) = asked else { return };
         let refused = Refused { seq, since_ms: now.mono_ms, reason: refuse.reason };
         session.refused.insert(refuse.origin, refused);
@@ -67,11 +67,11 @@ impl<S: Storage> Replica<S> {
                 self.event(Event::NotFed { origin: refuse.origin, server_id });
             }
         }
-        // The next tick chooses other feeds, once for all that are refused: a member that was away for
-        // thousands of epochs is refused each of them.
+        // The next tick chooses other feeds, once for all refusals: a member that missed thousands of epochs receives a
+        // refusal for each.
     }
 
-    /// Chooses feeds anew and subscribes where the choice changed.
+    /// Plans the feeds again, and subscribes where the plan changed.
     pub(in crate::replica) fn replan(&mut self, now: Now) {
         self.forget_void_refusals(now);
         self.pause_what_waits_for_paused(now);
@@ -84,7 +84,8 @@ impl<S: Storage> Replica<S> {
         let sights: Vec<(LinkId, u32, Pace, AppliedSet)> = self
             .peers
             .established()
-            // Whoever has no room is fed by nobody: what comes would be lost, and is asked for again.
+            // A node with a full disk subscribes to nothing: arriving write sets would be dropped, and are requested
+            // again later.
             .filter(|_| !self.is_full())
             .filter_map(|(link, session)| {
                 let heartbeat = session.heartbeat.as_ref()?;
@@ -123,7 +124,7 @@ impl<S: Storage> Replica<S> {
             now_ms: now.mono_ms,
         };
         let mut wishes = self.peers.feed_plan.update(&sight, &self.config.timings.feeds);
-        // No feed is begun anew only to leave out what has come to its end.
+        // A feed is not restarted only to drop closed epochs.
         let base = applied.base().cloned();
         let planned: BTreeSet<Origin> = base.iter().flat_map(|_| wishes.origins.values().flatten().copied()).collect();
         let is_over = |origin: &Origin| {
@@ -169,8 +170,8 @@ impl<S: Storage> Replica<S> {
         let applied = self.frontier.heads.applied();
         let forget_ms = self.config.timings.feeds.feed_stall_ms.saturating_mul(REFUSED_STALLS);
         let is_fetching = self.fetches_snapshot_from().is_some();
-        // Progress voids no refusal of an origin that is arriving on another link. Each group would otherwise move the
-        // origin to the refusing peer and back, which resets both feeds.
+        // Progress does not cancel the refusal of an origin that is arriving on another link. Each group would
+        // otherwise move the origin to the refusing peer and back, which resets both feeds.
         let refused = self.peers.sessions.values().flat_map(|session| session.refused.keys().copied());
         let arriving: BTreeSet<Origin> = refused.filter(|origin| self.is_arriving(*origin, now)).collect();
         for session in self.peers.sessions.values_mut() {
@@ -185,7 +186,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Begins those feeds anew that would still bring what has come in another way.
+    /// Restarts the feeds that would still deliver write sets that have arrived from another source.
     pub(super) fn subscribe_anew_to(&mut self, gained: &AppliedSet, now: Now) {
         let brings = |session: &PeerSession| gained.iter().any(|dot| session.subscribed.contains_key(&dot.origin));
         let links: Vec<(LinkId, BTreeSet<Origin>)> = self
@@ -203,7 +204,7 @@ impl<S: Storage> Replica<S> {
         let Some(session) = self.peers.sessions.get_mut(&link) else { return };
         session.subscription += 1;
         session.pace.subscribed(now.mono_ms);
-        // The new stream begins at the applied-set, so whatever waited comes again.
+        // The new stream begins at the applied-set, so it repeats the waiting write sets.
         session.waiting = CausalBuffer::default();
         let owed = std::mem::take(&mut session.owed);
         let subscription = session.subscription;
@@ -250,8 +251,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Takes one write set off a feed: skips it, applies it, or lets it wait. Says whether the rest
-    /// of the group is void.
+    /// Skips, applies or buffers one write set from a feed. Returns whether the rest of the group must be discarded.
     fn take(&mut self, link: LinkId, bytes: Bytes, now: Now) -> bool {
         let Some(session) = self.peers.sessions.get(&link) else { return true };
         let write_set = match WriteSet::peek_dot(&bytes) {
@@ -261,7 +261,7 @@ impl<S: Storage> Replica<S> {
                 return false;
             }
             Ok(dot) if seeded_bug("drop-by-origin") && dot.origin.server_id == self.config.server_id => return false,
-            // Neither read nor judged: a peer has a say only on what it was asked for.
+            // Neither decoded nor checked: a peer can affect only the origins that it was asked for.
             Ok(dot) if !session.subscribed.contains_key(&dot.origin) || self.peers.paused.contains_key(&dot.origin) => {
                 self.counters.skipped += 1;
                 return false;
@@ -303,14 +303,14 @@ impl<S: Storage> Replica<S> {
         false
     }
 
-    /// Stops an origin's feed; the others go on.
+    /// Quarantines an origin's feed; the other feeds continue.
     fn poison(&mut self, dot: Dot, reason: String, now: Now) -> bool {
         self.pause_poisoned(dot, reason, now);
         self.replan(now);
         true
     }
 
-    /// Applies whatever waits on any link and no longer has to.
+    /// Applies the buffered write sets of all links whose dependencies are now applied.
     pub(super) fn take_waiting(&mut self, now: Now) {
         loop {
             let applied = self.frontier.heads.applied();

@@ -16,9 +16,9 @@ use crate::storage::Storage;
 pub(super) struct Gossip {
     sent_ms: u64,
     pub(super) changed: bool,
-    /// Do not wait to share it: a new origin, or a link.
+    /// Whether to send without coalescing, because of a new origin or link.
     pub(super) at_once: bool,
-    /// This event was a peer's heartbeat.
+    /// Whether the current input was a peer's heartbeat.
     heard: bool,
 }
 
@@ -98,7 +98,7 @@ impl<S: Storage> Replica<S> {
         let waited_ms = now.mono_ms.saturating_sub(self.peers.gossip.sent_ms);
         let timings = &self.config.timings;
         let changed = self.peers.gossip.changed && waited_ms >= timings.gossip_coalesce_ms;
-        // In the packet that acknowledges the peer's heartbeat anyway: so idle nodes wake together, and once.
+        // The heartbeat shares the packet that acknowledges the peer's, so idle nodes wake together, and only once.
         let answers = self.peers.gossip.heard && waited_ms >= timings.gossip_interval_ms / 2;
         self.peers.gossip.heard = false;
         let is_due = self.peers.gossip.at_once || changed || answers || waited_ms >= timings.gossip_interval_ms;
@@ -123,7 +123,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// A peer says which base it expresses sets by.
+    /// Records the base that a peer announced for its sets.
     pub(super) fn note_base_of(&mut self, link: LinkId, name: Dot) {
         let known = self.catalog.bases().get(name).cloned();
         if let Some(session) = self.peers.sessions.get_mut(&link) {
@@ -131,7 +131,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// A peer says what it has durably applied. Whatever base is among it, the peer knows.
+    /// A peer knows every base whose write set is in its durable applied-set.
     fn note_base_of_heard(&mut self, link: LinkId, applied: &AppliedSet) {
         let own = self.durable.applied.base().filter(|base| applied.includes(base.name())).cloned();
         if let Some(session) = self.peers.sessions.get_mut(&link).filter(|session| session.version >= PeerVersion::V2) {

@@ -15,29 +15,29 @@ use crate::replication::peer::{PeerMessage, PeerVersion, Twin};
 use crate::replication::plan::LinkSight;
 use crate::storage::Storage;
 
-/// How long a node takes no writes after a member last told it that it has a twin.
-/// One that is refused dials again well within that, and is told again.
+/// How long a node rejects writes after a member last reported a duplicate of its server id. A rejected process redials
+/// well within this time, and receives the report again.
 const TOLD_HOLD_MS: u64 = 15_000;
-/// Link states in one message: it has to fit a frame also where each names thousands of links.
+/// The most link states in one message, which must fit a frame even if each lists thousands of links.
 const LINK_STATES_AT_ONCE: usize = 64;
-/// Addresses of twins that are kept, and how long each may be: a peer says them.
+/// The most addresses of duplicate processes that are kept, and their maximum length. They come from a peer.
 const TWIN_ADDRESSES_MAX: usize = 4;
 const TWIN_ADDRESS_CHARS_MAX: usize = 256;
-/// Where a twin is that only its link state told of.
+/// The address of a duplicate process that was detected only from its link state.
 const ELSEWHERE: &str = "an unknown address";
-/// Processes of one server that another took the place of, at most, kept to know them again.
+/// The most replaced processes of one server that are remembered, to recognize them if they return.
 const DISPLACED_MAX: usize = 8;
 
 /// What is known of processes that share a server id.
 #[derive(Debug, Default)]
 pub(super) struct Twins {
-    /// Of each server that is linked, the processes whose link was closed for that of a newer one,
-    /// each with the newest link at that time. One that comes back on a newer one yet, while the
-    /// newer process is still there, proves that both live: a restarted process never comes back.
+    /// For each linked server, the processes whose link was closed in favour of a newer process, each with the newest
+    /// link id at that time. If such a process returns on a later link while the newer process is still linked, both
+    /// are running: a terminated process never returns.
     displaced: BTreeMap<u32, VecDeque<(u128, Option<LinkId>)>>,
-    /// Servers that were found to have twins, until when that is not told again.
+    /// Servers with duplicate processes, each with the time until which the alarm is not repeated.
     told: BTreeMap<u32, u64>,
-    /// This server's own: where they were seen, and until when this node holds still.
+    /// The duplicates of this server: their addresses, and until when this node rejects writes.
     own: Option<(Vec<String>, u64)>,
 }
 
@@ -65,7 +65,7 @@ impl Peers {
         self.session(link).map_or(0, |session| session.pace.delay_ms_max())
     }
 
-    /// A newer process of a server takes the place of an older one.
+    /// Records that a newer process of a server has replaced an older one.
     pub(super) fn displace(&mut self, server_id: u32, boot_id: u128) {
         let newest = self.sessions.keys().next_back().copied();
         let displaced = self.twins.displaced.entry(server_id).or_default();
@@ -76,14 +76,14 @@ impl Peers {
         }
     }
 
-    /// Where this server's twins were seen, if it has any.
+    /// The addresses of the processes with this server id, if there is a duplicate.
     pub(in crate::replica) fn own_twins(&self) -> Option<&[String]> {
         self.twins.own.as_ref().map(|(addresses, _)| &addresses[..])
     }
 }
 
 impl<S: Storage> Replica<S> {
-    /// Notes that sessions have come or gone.
+    /// Handles a change of the set of sessions.
     pub(super) fn linked_changed(&mut self) {
         let linked: BTreeSet<u32> = self.peers.established().map(|(_, session)| session.server_id).collect();
         if let Some(own) = self.peers.link_states.set_own(&linked) {
@@ -93,7 +93,7 @@ impl<S: Storage> Replica<S> {
         self.peers.links_due = true;
     }
 
-    /// Tells a new link all that is known of the others.
+    /// Sends all known link states on a new link.
     pub(super) fn send_link_states(&mut self, link: LinkId) {
         let entries: Vec<LinkState> = self.peers.link_states.entries().cloned().collect();
         for entries in entries.chunks(LINK_STATES_AT_ONCE) {
@@ -101,20 +101,20 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Takes what a peer says of links. What it changes is planned for with the next tick: it comes in
-    /// hundreds of messages when a mesh forms.
+    /// Handles link states from a peer. Planning waits for the next tick, because hundreds of these messages arrive
+    /// when a mesh forms.
     pub(super) fn take_link_states(&mut self, from: LinkId, entries: Vec<LinkState>, now: Now) {
         let mut newer = Vec::new();
         for entry in entries {
             match self.peers.link_states.take(&entry) {
                 Taken::Newer => newer.push(entry),
                 Taken::Stale => {}
-                // Sent with the next tick: two living processes outrun each other without end.
+                // Sent with the next tick, because two running processes supersede each other endlessly.
                 Taken::OwnOutdated { twin, .. } => {
                     self.peers.own_outdated = true;
                     if twin {
                         let unknown = || vec![self.config.addresses.join(", "), ELSEWHERE.to_owned()];
-                        // A member that saw both says more.
+                        // The report of a member that saw both processes has better addresses.
                         let addresses = self.peers.own_twins().map_or_else(unknown, <[String]>::to_vec);
                         self.hold_as_twin(&addresses, now);
                     }
@@ -130,7 +130,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Plans links anew where something has changed, and with each tick.
+    /// Plans the links again after a change, and with each tick.
     pub(in crate::replica) fn plan_links(&mut self, now: Now) {
         if !std::mem::take(&mut self.peers.links_due) || self.has_failed() {
             return;
@@ -172,8 +172,8 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Members to hand over to, while this one is drained and has a link to none that stays: in a
-    /// star whose hub is drained, say. The topology has no such link, so it lasts for a moment only.
+    /// The handoff targets to dial while this member is draining and has no link to a member that stays, for example in
+    /// a star whose hub is draining. The topology does not plan such a link, so it is short-lived.
     fn heirs_to_dial(&self) -> Vec<u32> {
         let stays = |id: u32| self.catalog.member(id).is_some_and(|member| member.status.takes_writes());
         if !self.membership.is_draining() || self.peers.established().any(|(_, session)| stays(session.server_id)) {
@@ -182,7 +182,7 @@ impl<S: Storage> Replica<S> {
         self.catalog.present().into_iter().filter(|id| stays(*id) && !self.peers.cut.contains(id)).collect()
     }
 
-    /// What is due with each tick.
+    /// The link work of each tick.
     pub(in crate::replica) fn tick_links(&mut self, now: Now) {
         if std::mem::take(&mut self.peers.own_outdated) {
             self.flood(&PeerMessage::LinkStates(vec![self.peers.link_states.own().clone()]), None);
@@ -198,8 +198,8 @@ impl<S: Storage> Replica<S> {
         self.peers.twins.displaced.retain(|server_id, _| linked.contains(server_id));
     }
 
-    /// Whether a process that says hello on `link` lost its link to another of the same server id
-    /// that is still linked. If so both are told, and the one that came back is refused.
+    /// Whether the process that sent a hello on `link` had lost its link to another process of the same server id that
+    /// is still linked. If so, both are notified, and the returning process is rejected.
     pub(super) fn refuse_twin(&mut self, link: LinkId, boot_id: u128, now: Now) -> bool {
         let server_id = self.peers.sessions[&link].server_id;
         let Some(displaced) = self.peers.twins.displaced.get_mut(&server_id) else { return false };
@@ -209,7 +209,7 @@ impl<S: Storage> Replica<S> {
         let Some((other, _)) =
             self.peers.established().find(|(_, s)| s.server_id == server_id && s.established != Some(boot_id))
         else {
-            // The other has gone: this one has the place to itself.
+            // The other process is gone, so this one is no duplicate.
             self.peers.twins.displaced.remove(&server_id);
             return false;
         };
@@ -226,12 +226,12 @@ impl<S: Storage> Replica<S> {
         true
     }
 
-    /// Takes no writes for a while: another living process has this server id.
+    /// Rejects writes for a while, because another running process has this server id.
     pub(super) fn hold_as_twin(&mut self, addresses: &[String], now: Now) {
         let server_id = self.config.server_id;
         let shortened = |address: &String| address.chars().take(TWIN_ADDRESS_CHARS_MAX).collect();
         let addresses: Vec<String> = addresses.iter().take(TWIN_ADDRESSES_MAX).map(shortened).collect();
-        // Told again once where they are is known.
+        // The alarm is logged again once the addresses are known.
         let is_told = self.peers.own_twins().is_some_and(|told| !told.iter().any(|address| address == ELSEWHERE));
         if !is_told && self.peers.own_twins() != Some(&addresses[..]) {
             self.event(Event::Twin { server_id, addresses: addresses.clone() });
@@ -244,14 +244,14 @@ impl<S: Storage> Replica<S> {
         self.peers.dial.iter().filter_map(|server_id| self.catalog.member(*server_id))
     }
 
-    /// Whom links that are up lead to from here, over whomever, with this node itself.
+    /// The servers that are reachable over links that are up, directly or indirectly, including this node.
     pub fn in_sight(&self) -> BTreeSet<u32> {
         self.peers.distances.reached(self.config.server_id)
     }
 
-    /// Whether the configured addresses are to be dialled beside the members that are: while no other member is
-    /// known, or one of them is out of sight. Nodes that join at the same time may have met each other alone; and
-    /// who leads to the members that are known may be a member of which nothing was heard yet.
+    /// Whether to dial the configured addresses in addition to the planned members. That is the case while no other
+    /// member is known, or a member is unreachable. Nodes that join concurrently may have met only each other, and the
+    /// path to the known members may lead through a member that is still unknown.
     pub fn wants_seeds(&self) -> bool {
         let me = self.config.server_id;
         let present = self.catalog.members().filter(|member| member.status != MemberStatus::Removed);

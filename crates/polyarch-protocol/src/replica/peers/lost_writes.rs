@@ -1,11 +1,11 @@
 //! Detection of a server's lost own write sets, and of their recovery.
 //!
-//! A node that was started from an old image or backup, or with an empty directory, has less of its
-//! own earlier epochs than other members do. They are fed to it like any origin's; what is done here
-//! is to notice. It looks at applied-sets only, never at how something came to be applied.
+//! A node that was started from an old image or backup, or with an empty directory, has less of its own earlier epochs
+//! than other members do. Those epochs replicate like any other origin; this module only detects the loss. It compares
+//! applied-sets, and does not depend on how a write set was applied.
 //!
-//! Members that catch up themselves show a little more each moment. So an epoch is an alarm once, and
-//! all is back only when nothing has been missing for a while.
+//! Members that are catching up themselves report a little more each time. Each epoch therefore raises one alarm, and
+//! the recovery counts as complete only when nothing has been missing for a while.
 
 use std::collections::BTreeMap;
 
@@ -16,26 +16,26 @@ use crate::api::health::RegainedView;
 use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
-/// Epochs of which a loss is remembered at most: heartbeats name them. Beyond that they are fed all
-/// the same, and not told of.
+/// The most epochs whose loss is tracked, because they come from heartbeats. Further epochs are still replicated, but
+/// not reported.
 const LOSSES_MAX: usize = 4_096;
-/// All is back when nothing has been missing for so many times
+/// The recovery is complete when nothing has been missing for this many
 /// [`Timings::gossip_coalesce_ms`](crate::Timings::gossip_coalesce_ms).
 const QUIET_GOSSIPS: u64 = 5;
 
-/// What this server was found to have lost of its own, by epoch, since the process began.
+/// The losses of this server's own write sets that were detected since the process started, by epoch.
 #[derive(Debug, Default)]
 pub(super) struct LostWrites {
     losses: BTreeMap<Origin, Loss>,
-    /// Something was found missing since all was last told to be back.
+    /// Whether a loss was detected since the last recovery was logged.
     is_open: bool,
-    /// Since when nothing is missing, while that is not yet told.
+    /// Since when nothing has been missing, until the recovery is logged.
     whole_since_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Loss {
-    /// What was here when it was first noticed.
+    /// The epoch's last seq on this node when the loss was detected.
     had: u64,
     peer_has: u64,
     from: u32,
@@ -44,11 +44,11 @@ struct Loss {
 }
 
 impl<S: Storage> Replica<S> {
-    /// Looks in what member `from` has for more of this server's own epochs than is here. To be told
-    /// of all that a member shows or sends, before it is taken in: a feed may be ahead of heartbeats.
-    /// The open epoch is no matter of this: [`Replica::close_epoch_if_overtaken`] comes first.
+    /// Checks whether member `from` has more of this server's own epochs than this node. Call it for everything that a
+    /// member reports or sends, before applying it, because a feed may be ahead of heartbeats. It ignores the open
+    /// epoch: call [`Replica::close_epoch_if_overtaken`] first.
     pub(super) fn note_losses(&mut self, from: u32, theirs: &AppliedSet, now: Now) {
-        // A twin's write sets were never here, and of a twin more is said.
+        // The write sets of a duplicate process were never here, and a duplicate has its own alarm.
         if self.peers.own_twins().is_some() || seeded_bug("amnesia-unnoticed") {
             return;
         }
@@ -79,8 +79,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Looks whether what was lost is durably here again, whichever way it came: off a feed, or with
-    /// a whole applied-set.
+    /// Checks whether the lost write sets are durable here again, whether they came from a feed or a snapshot.
     pub(in crate::replica) fn note_regained(&mut self, now: Now) {
         if !self.peers.lost_writes.is_open {
             return;
@@ -98,7 +97,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Notes which epochs are whole again. Says whether all are.
+    /// Records which epochs are recovered. Returns whether all are.
     fn note_whole(&mut self, now: Now) -> bool {
         let applied = &self.durable.applied;
         let mut is_whole = true;
@@ -112,7 +111,7 @@ impl<S: Storage> Replica<S> {
         is_whole
     }
 
-    /// Own write sets that were lost and are here again.
+    /// The number of this server's lost write sets that were recovered.
     pub(in crate::replica) fn regained_write_sets(&self) -> u64 {
         let of = |view: RegainedView| view.applied.min(view.peer_has).saturating_sub(view.had);
         self.regained_views().into_iter().map(of).fold(0, u64::saturating_add)

@@ -36,28 +36,28 @@ use snapshots::Snapshots;
 pub(super) struct Peers {
     sessions: BTreeMap<LinkId, PeerSession>,
     feed_plan: FeedPlan,
-    /// Since when which seq of an origin has been known to lack here.
+    /// For each origin, a seq that this node is missing, and since when that is known.
     lags: BTreeMap<Origin, Lag>,
     link_states: LinkStates,
     link_plan: LinkPlan,
-    /// Over the links that were up when [`LinkStates::changes`] stood at `distances_of`.
+    /// The distances over the links that were up when [`LinkStates::changes`] was `distances_of`.
     distances: Distances,
     distances_of: u64,
     progress: Progress,
-    /// When this member's was told last.
+    /// When this member's progress was last sent.
     progress_told_ms: u64,
-    /// Links are to be planned anew.
+    /// Whether the links must be planned again.
     links_due: bool,
-    /// One's own entry had to go beyond another, and is to be sent.
+    /// Whether this server's link state superseded another entry and must be sent.
     own_outdated: bool,
-    /// Whom to keep dialling.
+    /// The members to keep dialling.
     dial: BTreeSet<u32>,
     twins: Twins,
-    /// Members that sent what is not known here, until they are heard again.
+    /// Members that sent an unknown message, until their messages are accepted again.
     unreadable: BTreeMap<u32, Unreadable>,
     snapshots: Snapshots,
     differences: Differences,
-    /// Origins whose feed is stopped.
+    /// Origins whose feed is quarantined.
     paused: BTreeMap<Origin, Pause>,
     lost_writes: LostWrites,
     cut: BTreeSet<u32>,

@@ -11,20 +11,20 @@ use crate::replication::LinkId;
 use crate::replication::peer::PeerMessage;
 use crate::storage::Storage;
 
-/// Where all hear this member's heartbeats, its progress is told so many times less often: it counts once a link is lost.
-/// In a mesh that is so, and its floods are the greatest.
+/// If all members receive this member's heartbeats, its progress interval is multiplied by this: the entry matters only
+/// once a link is lost. That is the case in a mesh, where floods are the most expensive.
 const HEARD_INTERVALS: u64 = 12;
 
-/// Something of an origin that others have and this node has not.
+/// Write sets of an origin that other members have and this node is missing.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Lag {
-    /// The greatest that was known when this was noted.
+    /// The greatest seq that was known when the lag was recorded.
     seq: u64,
     since_ms: u64,
 }
 
 impl Peers {
-    /// The greatest seq of each origin that a linked member says it has.
+    /// The greatest seq of each origin that any linked member reports.
     pub(in crate::replica) fn known_of_others(&self) -> AppliedSet {
         let mut known = AppliedSet::new();
         for heartbeat in self.established().filter_map(|(_, session)| session.heartbeat.as_ref()) {
@@ -40,11 +40,11 @@ impl Peers {
 }
 
 impl<S: Storage> Replica<S> {
-    /// Whether every other member is known to have durably applied `applied`: what every one has
-    /// may leave the log. Members count that were not removed, also those that are down.
+    /// Whether every other member is known to have durably applied `applied`, which may then be removed from the log.
+    /// All members that were not removed count, including those that are down.
     ///
-    /// Nothing is known of a member that no way over links of version 2 leads to since this process
-    /// started: then the answer is no.
+    /// If a member has not been reachable over links of version 2 since this process started, its progress is unknown,
+    /// and the result is false.
     pub fn all_members_have(&self, applied: &AppliedSet) -> bool {
         let has = |server_id: u32| match self.applied_of(server_id) {
             Some(theirs) => theirs.includes_all(applied),
@@ -53,8 +53,7 @@ impl<S: Storage> Replica<S> {
         self.catalog.present().into_iter().all(has)
     }
 
-    /// What a server is known to have durably applied: this one, or any of which something is known.
-    /// It may have more by now.
+    /// What a server, which may be this one, is known to have durably applied. It may have more by now.
     pub fn applied_of(&self, server_id: u32) -> Option<Cow<'_, AppliedSet>> {
         if server_id == self.config.server_id {
             return Some(Cow::Borrowed(&self.durable.applied));
@@ -66,14 +65,14 @@ impl<S: Storage> Replica<S> {
             .or_else(|| self.peers.progress.of(server_id, self.catalog.bases()).map(Cow::Owned))
     }
 
-    /// Tells a new link all that is known of everybody.
+    /// Sends all known progress entries on a new link.
     pub(super) fn send_progress(&mut self, link: LinkId) {
         for entries in self.peers.progress.messages() {
             self.send(link, PeerMessage::Progress(entries));
         }
     }
 
-    /// Takes what a peer says of members.
+    /// Handles progress entries from a peer.
     pub(super) fn take_progress(&mut self, from: LinkId, entries: Vec<MemberProgress>) {
         let mut newer = Vec::new();
         for entry in entries {
@@ -91,7 +90,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Tells all how far this member is, when that is due and news.
+    /// Floods this member's progress, if that is due and it has changed.
     pub(in crate::replica) fn tell_progress(&mut self, now: Now) {
         let waited_ms = now.mono_ms.saturating_sub(self.peers.progress_told_ms);
         let interval_ms = self.config.timings.progress_interval_ms;
@@ -111,8 +110,8 @@ impl<S: Storage> Replica<S> {
             .all(|server_id| server_id == self.config.server_id || self.peers.is_linked(server_id))
     }
 
-    /// Notes of which origins the member on `link`, just heard, has more, and since when. Looks at
-    /// that member only: there are as many heartbeats as members.
+    /// After a heartbeat on `link`, records the origins of which that member has more, and since when. It checks only
+    /// that member, because every member sends heartbeats.
     pub(super) fn note_lags(&mut self, link: LinkId, now: Now) {
         let held = self.frontier.heads.applied();
         let heard = || self.peers.sessions.values().filter_map(|session| session.heartbeat.as_ref());

@@ -1,7 +1,7 @@
 //! Quarantined origins: causes, alarms, and retries by an operator.
 //!
-//! What is applied of such an origin stays and is fed on to others; it is only not taken any further
-//! here. Others are told by heartbeats, and go round this node.
+//! The applied write sets of a quarantined origin stay, and are still served to peers; this node only accepts no
+//! further ones. Its heartbeats list the origin, so that other members replicate around this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::replica::{Now, Replica};
 use crate::replication::LinkId;
 use crate::storage::Storage;
 
-/// A stopped feed.
+/// A quarantined feed.
 #[derive(Debug)]
 pub(super) struct Pause {
     cause: Cause,
@@ -25,7 +25,7 @@ pub(super) struct Pause {
 
 #[derive(Debug)]
 enum Cause {
-    /// `others` said that they hold another history.
+    /// `others` reported a different history.
     Fork {
         dot: Dot,
         others: BTreeSet<u32>,
@@ -40,7 +40,7 @@ enum Cause {
 }
 
 impl Cause {
-    /// The alarm of an origin that is stopped for this.
+    /// The alarm of an origin that is quarantined for this cause.
     fn alarm(&self, origin: Origin) -> Event {
         match self {
             Self::Fork { dot, others } => {
@@ -63,7 +63,7 @@ impl Peers {
         self.paused.keys().copied()
     }
 
-    /// The alarms of the feeds that are stopped now.
+    /// The alarms of the feeds that are quarantined now.
     pub(in crate::replica) fn pause_alarms(&self) -> Vec<Event> {
         self.paused.iter().map(|(origin, pause)| pause.cause.alarm(*origin)).collect()
     }
@@ -73,9 +73,9 @@ impl Peers {
         self.gossip.changed = true;
     }
 
-    /// What a stopped origin waits for in the end; itself if it waits for none.
+    /// The origin at the end of a quarantined origin's chain of waits; the origin itself if it waits for none.
     fn awaited_at_last(&self, mut origin: Origin) -> Origin {
-        // A pause waits for an older one, so this ends; it is bounded all the same.
+        // A quarantine only waits for an older one, so the chain ends. The loop is bounded anyway.
         for _ in 0..self.paused.len() {
             match self.paused.get(&origin).map(|pause| &pause.cause) {
                 Some(Cause::Waits { on }) => origin = *on,
@@ -123,7 +123,7 @@ impl<S: Storage> Replica<S> {
         self.peers.pause(dot.origin, cause, now);
     }
 
-    /// What depends on a stopped origin would wait for ever, and use up the room that the others need.
+    /// Write sets that depend on a quarantined origin would wait forever, and fill the buffer that other origins need.
     pub(super) fn pause_what_waits_for_paused(&mut self, now: Now) {
         self.lift_void_pauses();
         if self.peers.paused.is_empty() {
@@ -140,8 +140,8 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Lifts pauses whose cause is gone: what could not be read has come another way, or what was
-    /// waited for is stopped no more.
+    /// Ends quarantines whose cause is gone: the unreadable write set has arrived from another source, or the awaited
+    /// origin is no longer quarantined.
     fn lift_void_pauses(&mut self) {
         let applied = self.frontier.heads.applied();
         loop {
@@ -160,8 +160,8 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Lets the feed of an origin go on from where it stood, or with `None` all that are stopped.
-    /// One that waits for another goes on with that other. Says which do.
+    /// Resumes the feed of an origin, or with `None` all quarantined feeds. A feed that waits for another is resumed
+    /// together with it. Returns the resumed origins.
     pub(in crate::replica) fn retry_origin(
         &mut self,
         origin: Option<Origin>,
@@ -186,7 +186,7 @@ impl<S: Storage> Replica<S> {
         Ok(lifted)
     }
 
-    /// Peers that have stopped an origin and have no more of it than this node: not to be fed by them.
+    /// Peers that have quarantined an origin and have no more of it than this node. They must not feed that origin.
     pub(super) fn exhausted_feeds(&self) -> Vec<(Origin, LinkId)> {
         let applied = self.frontier.heads.applied();
         let of = |(link, heartbeat): (LinkId, &crate::replication::peer::Heartbeat)| -> Vec<(Origin, LinkId)> {

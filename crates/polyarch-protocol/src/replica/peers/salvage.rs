@@ -1,7 +1,7 @@
 //! Application of write sets that a repair recovered from this node's damaged log.
 //!
-//! They enter as a peer's do, and only when it is their turn: what lay in the damaged places has to come
-//! from peers first. Whoever has them hands them over again until they are applied.
+//! They take the same path as a peer's write sets, and only once their dependencies are applied: the write sets in the
+//! damaged parts must come from peers first. The caller passes them again until they are applied.
 
 use bytes::Bytes;
 
@@ -17,7 +17,7 @@ impl<S: Storage> Replica<S> {
             if self.is_full() || self.has_failed() {
                 return;
             }
-            // One of a newer version waits for an upgrade.
+            // A write set of a newer version waits for an upgrade.
             let Ok(write_set) = WriteSet::decode(bytes) else { continue };
             let is_stopped = self.peers.paused.contains_key(&write_set.dot.origin);
             let is_next = is_due(&write_set, self.frontier.heads.applied());
@@ -32,10 +32,10 @@ impl<S: Storage> Replica<S> {
         self.take_waiting(now);
     }
 
-    /// Whether there is nobody who could bring more than this node has: some member is linked and none of
-    /// those that are has more, or there is no other member.
+    /// Whether no member can supply more than this node has: either some member is linked and no linked member has
+    /// more, or there is no other member.
     pub fn has_all_that_is_known(&self) -> bool {
-        // One that knows of no member, not even itself, has yet to hear from others.
+        // A node that knows no member, not even itself, has yet to receive data from others.
         let is_alone = self.catalog.present().iter().eq([&self.config.server_id]);
         let mut heard = self.peers.established().filter_map(|(_, session)| session.heartbeat.as_ref()).peekable();
         let applied = self.frontier.heads.applied();

@@ -15,18 +15,18 @@ use crate::replication::peer::{ClockReply, Heartbeat, Hello, PeerMessage, PeerVe
 use crate::replication::plan::Pace;
 use crate::storage::Storage;
 
-/// How long a member that sent what is not known here is neither dialled nor listened to. Most
-/// times it takes longer to upgrade one of the two.
+/// How long a member that sent an unknown message is neither dialled nor accepted. Upgrading one of the two nodes
+/// usually takes longer.
 const UNREADABLE_HOLD_MS: u64 = 10_000;
 
-/// A member that sent what is not known here.
+/// A member that sent an unknown message.
 #[derive(Debug)]
 pub(super) struct Unreadable {
-    /// Its process, once it had said hello: of another the operator is told anew.
+    /// Its process, if it had sent a hello. Another process raises the alarm again.
     boot_id: Option<u128>,
-    /// Until then it is left alone.
+    /// Until then it is neither dialled nor accepted.
     pub(super) until_ms: u64,
-    /// What it sent.
+    /// Why its message was unreadable.
     reason: String,
 }
 
@@ -35,14 +35,14 @@ pub(super) struct Unreadable {
 pub(in crate::replica) struct PeerSession {
     pub(in crate::replica) server_id: u32,
     dialed: bool,
-    /// What is spoken on it.
+    /// The negotiated protocol version.
     pub(in crate::replica) version: PeerVersion,
-    /// Where the other end was seen.
+    /// The remote address.
     pub(super) address: String,
-    /// The peer's boot id once it said hello and was accepted.
+    /// The peer's boot id, once its hello was accepted.
     pub(super) established: Option<u128>,
     pub(in crate::replica) heartbeat: Option<Heartbeat>,
-    /// A base that the peer has too: what is said to it may name that. Only on links of version 2.
+    /// A base that the peer also has, so that messages to it may name the base. Only on links of version 2 or later.
     pub(super) base: Option<Arc<Base>>,
     /// What the peer had when the link came up: with that applied, this node has caught up.
     pub(in crate::replica) first_applied: Option<AppliedSet>,
@@ -54,19 +54,19 @@ pub(in crate::replica) struct PeerSession {
     /// With equal applied-sets: whether the digests were equal.
     pub(in crate::replica) equal: Option<bool>,
     pub(super) subscription: u64,
-    /// Origins that the newest subscription asks for, each with what was applied of it then.
+    /// The origins of the newest subscription, each with its applied seq at that time.
     pub(super) subscribed: BTreeMap<Origin, u64>,
-    /// Write sets that took the peer out of the cluster, and that it knows itself, with its return.
+    /// The write sets of the peer's removal that the peer knows, and after which it was readmitted.
     pub(in crate::replica) outlived: AppliedSet,
     pub(super) pace: Pace,
-    /// Origins that this peer cannot feed us, from where we were when it said so.
+    /// The origins that this peer refused to feed, each with the position of the refused subscription.
     pub(super) refused: BTreeMap<Origin, Refused>,
     pub(super) waiting: CausalBuffer,
-    /// Origins that the peer's newest subscription asks of this node.
+    /// The origins in the peer's newest subscription to this node.
     pub(super) serving: BTreeSet<Origin>,
-    /// Groups whose [`Output::GroupTaken`] is held back while too much waits.
+    /// Groups whose [`Output::GroupTaken`] is withheld while the causal buffer is too full.
     pub(super) owed: usize,
-    /// Snapshots that this node sends on it.
+    /// The number of snapshots that this node is sending on the link.
     pub(super) snapshots_sent: u32,
 }
 
@@ -109,12 +109,12 @@ impl PeerSession {
         self.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.applied.seq(origin) > applied.seq(origin))
     }
 
-    /// Whether the peer said that it does not feed an origin.
+    /// Whether the peer refused to feed an origin.
     pub(super) fn refuses(&self, origin: Origin) -> bool {
         self.refused.contains_key(&origin)
     }
 
-    /// Whether it said so because its log has not, or does not give, what is wanted of the origin.
+    /// Whether the peer refused an origin because the requested write sets are missing or unreadable in its log.
     pub(super) fn lacks_log_of(&self, origin: Origin) -> bool {
         let lacks = |reason| matches!(reason, RefuseReason::LogRemoved | RefuseReason::LogUnreadable);
         self.refused.get(&origin).is_some_and(|refused| lacks(refused.reason))
@@ -127,7 +127,7 @@ impl PeerSession {
         })
     }
 
-    /// Whether anything may come on its feed.
+    /// Whether write sets may arrive on its feed.
     pub(in crate::replica) fn is_fed(&self) -> bool {
         !self.subscribed.is_empty() || !self.waiting.is_empty()
     }
@@ -143,13 +143,13 @@ impl Peers {
         self.sessions.keys().copied().collect()
     }
 
-    /// Whether links to this member are left alone for a while.
+    /// Whether links to this member are suspended because it sent an unknown message.
     pub(super) fn is_unreadable(&self, server_id: u32, now: Now) -> bool {
         self.unreadable.get(&server_id).is_some_and(|held| now.mono_ms < held.until_ms)
     }
 
-    /// The alarms of members that send what is not known here. When its time is up such a member is
-    /// dialled again, and does it again soon, or no more.
+    /// The alarms of members that send unknown messages. After the suspension such a member is dialled again, and
+    /// either repeats the error soon or is fixed.
     pub(in crate::replica) fn unreadable_alarms(&self, now: Now) -> impl Iterator<Item = Event> {
         let is_recent = move |held: &Unreadable| now.mono_ms < held.until_ms.saturating_add(UNREADABLE_HOLD_MS);
         let recent = self.unreadable.iter().filter(move |(_, held)| is_recent(held));
@@ -171,7 +171,7 @@ impl Peers {
 
 impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn link_up(&mut self, link: LinkId, session: PeerSession, now: Now) {
-        // Without a hello, so that the other side does not take it for a link each time it dials.
+        // Without a hello, so that the peer does not count each of its dials as a link.
         if self.peers.cut.contains(&session.server_id) {
             return self.close(link, "the link was cut by an operator");
         }
@@ -225,7 +225,7 @@ impl<S: Storage> Replica<S> {
         }
         match message {
             PeerMessage::Hello(hello) => self.hello(link, &hello, now),
-            // These two may answer a hello, before any link is established.
+            // These two may be the response to a hello, before the link is established.
             PeerMessage::Twin(twin) => self.hold_as_twin(&twin.addresses, now),
             PeerMessage::Removed(because) => {
                 let by = session.server_id;
@@ -261,8 +261,8 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Ends a link that brought what is not known here. Its sender speaks a version that was not
-    /// agreed, or has a bug; dialled again at once it would do the same again, and so without end.
+    /// Closes a link that delivered an unknown message. The sender uses a version that was not negotiated, or has a
+    /// bug. If it were redialled immediately, the error would repeat endlessly.
     pub(in crate::replica) fn unreadable(&mut self, link: LinkId, reason: &str, now: Now) {
         let Some(session) = self.peers.sessions.get(&link) else { return };
         let (server_id, boot_id) = (session.server_id, session.established);
@@ -322,7 +322,7 @@ impl<S: Storage> Replica<S> {
             .iter()
             .filter(|(id, s)| **id != link && s.server_id == server_id && s.established.is_some());
         let others: Vec<LinkId> = others.map(|(id, _)| *id).collect();
-        // A removed node is turned away right after each hello.
+        // A removed node is rejected right after each hello.
         if others.is_empty() && !self.is_removed() {
             self.event(Event::Linked { server_id });
         }
@@ -343,9 +343,9 @@ impl<S: Storage> Replica<S> {
         self.linked_changed();
     }
 
-    /// Which of two links to one member is kept, the same on both sides: that of its running
-    /// process, which connected later, then the one that the smaller server id dialled, then the one
-    /// that said hello later.
+    /// Which of two links to one member is kept; both ends decide alike. The link of the running process, which
+    /// connected later, wins. Then the link that the smaller server id dialled wins, and then the link with the later
+    /// hello.
     fn outranks(&self, newer: LinkId, older: LinkId) -> bool {
         let (new, old) = (&self.peers.sessions[&newer], &self.peers.sessions[&older]);
         let by_smaller = |session: &PeerSession| session.dialed == (self.config.server_id < session.server_id);
@@ -362,7 +362,7 @@ impl<S: Storage> Replica<S> {
         self.output(Output::CloseLink(link, reason.to_owned()));
     }
 
-    /// Whether a member has said hello on this link and was accepted.
+    /// Whether a member's hello on this link was accepted.
     pub fn is_established(&self, link: LinkId) -> bool {
         self.peers.sessions.get(&link).is_some_and(|session| session.established.is_some())
     }

@@ -1,7 +1,7 @@
 //! Snapshot fetching: timing, choice of the donor, retries and installation.
 //!
-//! The replica decides and the driver fetches: what comes in goes into files, and the replica hears
-//! of it again when all of it is joined with what this node has ([`Replica::adopt`]).
+//! The replica decides and the driver fetches. The driver stores the snapshot in files, and returns to the replica when
+//! all of it is merged with this node's data ([`Replica::adopt`]).
 
 use polyarch_crdt::{AppliedSet, Origin};
 
@@ -16,33 +16,33 @@ use crate::replication::LinkId;
 use crate::replication::peer::PeerVersion;
 use crate::storage::{Storage, StorageError};
 
-/// After a fetch that failed another is begun, at the earliest, so many
-/// [`FeedTimings::feed_stall_ms`](crate::FeedTimings::feed_stall_ms) later; twice as many after each
-/// that follows, up to the second number.
+/// The minimum delay after a failed fetch, in units of
+/// [`FeedTimings::feed_stall_ms`](crate::FeedTimings::feed_stall_ms). It doubles with each further failure, up to
+/// [`RETRY_STALLS_MAX`].
 const RETRY_STALLS: u64 = 2;
 const RETRY_STALLS_MAX: u64 = 8;
 /// A node that has nothing yet waits for `feed_stall_ms` divided by this.
 const NEW_NODE_STALL_DIVISOR: u64 = 4;
-/// How often in a row one donor is asked to go on before another is.
+/// The number of consecutive attempts with one donor before another is tried.
 const SAME_DONOR_MAX: u32 = 3;
 /// The longest wait for the donor of an interrupted transfer. Another donor would have to start from the beginning.
 const DONOR_WAIT_MS_MAX: u64 = 300_000;
 
-/// Of a snapshot that is fetched already.
+/// The link of a snapshot that is already fetched.
 const NO_LINK: LinkId = LinkId(0);
 
-/// What this node does about write sets that no peer's log still has.
+/// The state of fetching write sets that are no longer in any peer's log.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
-    /// Since when there have been such.
+    /// Since when such write sets have been missing.
     unfed_since_ms: Option<u64>,
     /// The member that a snapshot is being fetched from, and its link.
     fetching: Option<(LinkId, u32)>,
-    /// Whom the last one that failed was fetched from, which may still hold what it pinned, and how
-    /// many failed since anything was joined.
+    /// The donor of the last failed fetch, which may still hold its pin, and the number of failures since the last
+    /// merge.
     last_donor: Option<u32>,
     failures: u32,
-    /// Why the last one did.
+    /// The reason for the last failure.
     failure: String,
     not_before_ms: u64,
     /// When the transfer of the current snapshot first began.
@@ -52,7 +52,7 @@ pub(super) struct Snapshots {
 }
 
 impl Peers {
-    /// This node begins or ends to send a snapshot.
+    /// Records that this node begins or finishes sending a snapshot.
     pub(in crate::replica) fn snapshot_sent(&mut self, link: LinkId, begins: bool) {
         let Some(session) = self.sessions.get_mut(&link) else { return };
         session.snapshots_sent = match begins {
@@ -61,19 +61,19 @@ impl Peers {
         };
     }
 
-    /// Whether a snapshot is on its way on a link. It is then kept, planned or not: whoever fetches may
-    /// lack the very record that plans it, and would lose its fetch again and again.
+    /// Whether a snapshot is in transfer on a link. The link is then kept even if it is not planned: the receiver may
+    /// be missing the record that plans it, and would lose its transfer repeatedly.
     pub(super) fn carries_snapshot(&self, link: LinkId) -> bool {
         let is_fetching = self.snapshots.fetching.is_some_and(|(on, _)| on == link);
         is_fetching || self.sessions.get(&link).is_some_and(|session| session.snapshots_sent > 0)
     }
 
-    /// An earlier process fetched a snapshot whole: no other is fetched until that is joined.
+    /// An earlier process fetched a complete snapshot. No other is fetched until that one is merged.
     pub(in crate::replica) fn snapshot_held(&mut self, from: u32) {
         self.snapshots.fetching = Some((NO_LINK, from));
     }
 
-    /// The alarm that no snapshot comes to a node that needs one.
+    /// The alarm that a node needs a snapshot and cannot fetch one.
     pub(in crate::replica) fn snapshot_alarm(&self) -> Option<Event> {
         let Snapshots { unfed_since_ms, last_donor, failures, failure, .. } = &self.snapshots;
         let from = last_donor.filter(|_| unfed_since_ms.is_some() && *failures >= SNAPSHOT_FAILURES_TOLD)?;
@@ -87,9 +87,9 @@ impl<S: Storage> Replica<S> {
         self.peers.snapshots.fetching.map(|(_, server_id)| server_id)
     }
 
-    /// Asks for a snapshot once there are write sets that others have and no link has fed for a while.
+    /// Requests a snapshot if other members have write sets that no link could feed for a while.
     pub(in crate::replica) fn fetch_when_unfed(&mut self, now: Now) {
-        // What comes in would take the room that the log and the checkpoints need.
+        // The snapshot would use the disk space that the log and the checkpoints need.
         let Some(donor) = self.donor(now).filter(|_| !self.has_failed() && !self.is_full()) else {
             self.peers.snapshots.unfed_since_ms = None;
             return;
@@ -113,8 +113,8 @@ impl<S: Storage> Replica<S> {
         self.output(Output::FetchSnapshot(donor));
     }
 
-    /// Whose snapshot to fetch: of those whose log no longer has what others cannot feed either, the
-    /// one that was asked before, as long as that is worth it, or else the one that has most.
+    /// Chooses the donor among the peers whose log is missing an origin that no other peer can feed either. It prefers
+    /// the previous donor while retries are worthwhile, and otherwise the peer that has the most.
     fn donor(&self, now: Now) -> Option<LinkId> {
         let unfed = self.unfed_origins();
         let applied = self.frontier.heads.applied();
@@ -133,9 +133,9 @@ impl<S: Storage> Replica<S> {
         candidates.max_by_key(|(_, session)| rank(session)).map(|(link, _)| link)
     }
 
-    /// Whether nothing speaks for another history of an origin there than here: a join would mix the
-    /// two, and nobody could tell them apart again. Which side's feed of it is stopped says nothing of
-    /// who holds which, so whoever has any of it is passed over.
+    /// Whether there is no sign that the peer has a different history of an origin. A merge would mix the two histories
+    /// irreversibly. A quarantine on either side does not show which node has which history, so a peer is skipped if
+    /// both nodes have any write set of a quarantined origin.
     fn shares_history(&self, session: &PeerSession) -> bool {
         let (ours, Some(heard)) = (self.frontier.heads.applied(), &session.heartbeat) else { return false };
         let mut stopped = self.peers.paused.keys().chain(&heard.paused);
@@ -164,8 +164,8 @@ impl<S: Storage> Replica<S> {
         lacking.filter(|origin| !fed(*origin)).collect()
     }
 
-    /// A fetch has ended without a snapshot to join: its link was lost, the donor gave up, or the disk
-    /// did not take it.
+    /// A fetch has ended without a snapshot to merge: its link was lost, the donor gave up, or the disk could not store
+    /// it.
     pub(in crate::replica) fn fetch_failed(&mut self, reason: String, now: Now) {
         let Some((_, server_id)) = self.peers.snapshots.fetching.take() else { return };
         self.peers.snapshots.last_donor = Some(server_id);
@@ -186,8 +186,8 @@ impl<S: Storage> Replica<S> {
         self.fetch_failed(reason, now);
     }
 
-    /// Goes on from `frontier`, which a snapshot that was joined with all of this node's records adds
-    /// up to. All that was appended is durable, and so is what was joined.
+    /// Continues from `frontier`, the result of merging a snapshot with all of this node's records. Everything that was
+    /// appended must be durable, and so must the merged state.
     ///
     /// # Errors
     /// When the system keyspace cannot be read.
@@ -214,7 +214,7 @@ impl<S: Storage> Replica<S> {
         self.event(Event::SnapshotJoined { from, origins: gained.len() });
         self.note_regained(now);
         self.peers.gossip.at_once = true;
-        // Those that are fed what was gained hear that it is not in the log.
+        // Peers that subscribe to the gained origins learn that those write sets are not in the log.
         self.wake_feeds(&gained.iter().map(|dot| dot.origin).collect());
         self.subscribe_anew_to(&gained, now);
         self.take_waiting(now);

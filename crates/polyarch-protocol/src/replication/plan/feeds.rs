@@ -1,33 +1,30 @@
 //! Feed planning: the receiver's choice of a link for each origin.
 //!
-//! One rule serves every topology. An origin is best fed by the linked peer that has the fewest
-//! links between itself and the origin's server, as the graph of links says ([`Distances`]): in a
-//! mesh that server itself, in a star the hub, in a ring the neighbour on the shorter way round.
-//! Each feed then leads to a node strictly nearer than its own, so feeds make no circle once the
-//! nodes know the same graph. Peers that are equally near are equally good: the feed stays where it
-//! is, and a new one goes to the smallest server id.
+//! One rule serves every topology. The best source of an origin is the linked peer with the fewest hops to the origin's
+//! server ([`Distances`]): in a mesh that server itself, in a star the hub, and in a ring the neighbour on the shorter
+//! path. Each feed then comes from a strictly nearer node, so feeds form no cycle once all nodes know the same graph.
+//! Equally near peers are equally good: an existing feed stays, and a new feed uses the smallest server id.
 //!
-//! An origin whose server cannot be reached, or an earlier epoch of one's own, has no such peer;
-//! nor has one whose nearest peers do not have it or refused it (a peer further away may be fed by
-//! this very node). It is taken from whoever has most of it, and stays there.
+//! There is no such peer if the origin's server is unreachable, if the origin is an earlier epoch of this server, or if
+//! the nearest peers do not have the origin or refused it. (A more distant peer may be fed by this node.) Such an
+//! origin is fed by the peer that has the most of it, and stays with that peer.
 //!
-//! Three rules make every connected graph converge, also while nodes know different graphs:
+//! Three rules make every connected graph converge, even while nodes know different graphs:
 //!
-//! - **sticky**: a feed changes only when its link is lost or it stalls, and goes back to the
-//!   nearest peer once that one has been as far for a while. ("Whoever has most" flaps.)
-//! - **turn**: when another peer becomes the nearest and has more, it is taken at once, that once.
-//!   Two neighbours whose way to an origin has just been cut may feed each other in a circle, and
-//!   nobody in it is further than they; without this rule each node of a long ring would sit out a
-//!   stall of its own before the next one could see it coming. Only once, for a peer may claim and
-//!   not deliver.
-//! - **stall**: when a linked peer has more of an origin and the feed has not advanced for a while,
-//!   that peer is taken; when a write set has waited that long for another origin, that origin is
-//!   taken from the link that sent it, whose sender had applied it first.
+//! - **sticky**: a feed changes only when its link is lost or it stalls. It returns to the nearest peer once that peer
+//!   has been caught up for a while. (Always choosing the peer that has the most flaps.)
+//! - **turn**: when another peer becomes the nearest and has more, the feed switches to it immediately. Two neighbours
+//!   whose path to an origin was just cut may feed each other in a cycle in which no node has more. Without this rule,
+//!   each node of a long ring would wait out its own stall before the next node could detect one. The rule applies once
+//!   per change, because a peer may advertise write sets and not deliver them.
+//! - **stall**: when a linked peer has more of an origin and the feed has not advanced for a while, the feed switches
+//!   to that peer. When a write set has waited that long for another origin, that origin switches to the link that sent
+//!   the write set, because its sender had applied the dependency first.
 //!
-//! A feed that catches up through a long log is silent on most of its origins for long. While it
-//! delivers at all and its peer has more of the origin, it does not stall, or it would be begun
-//! anew for ever. A stalled feed goes to *another* peer when one has more, whoever claims most:
-//! else one that claims and never delivers would keep it.
+//! A feed that catches up through a long log delivers nothing of most origins for a long time. It does not count as
+//! stalled while it delivers anything and its peer has more of the origin; otherwise it would restart forever. A
+//! stalled feed switches to *another* peer that has more, even if the current peer advertises the most. Otherwise a
+//! peer that advertises and never delivers would keep the feed.
 //!
 //! Changing a feed discards what is in flight, so on a slow link each rule could repeat forever without a group
 //! arriving. Three limits prevent that:
@@ -46,16 +43,16 @@ use crate::cluster::certification::CERTIFIED_SERVER_ID;
 use crate::cluster::link_state::Distances;
 use crate::replication::LinkId;
 
-/// A feed that delivers other origins may leave one standing for so many times
-/// [`FeedTimings::feed_stall_ms`] before another peer is tried.
+/// If a feed delivers other origins, one origin may make no progress for this many [`FeedTimings::feed_stall_ms`]
+/// before another peer is tried.
 const PATIENCE_STALLS: u64 = 10;
 
 /// When a feed changes, in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FeedTimings {
-    /// How long a feed may stand still while a peer has more. Default 1,000.
+    /// How long a feed may stall while a peer has more. Default 1,000.
     pub feed_stall_ms: u64,
-    /// How long the nearest peer must have been as far before a feed goes back to it. Default 3,000.
+    /// How long the nearest peer must be caught up before a feed returns to it. Default 3,000.
     pub feed_return_ms: u64,
 }
 
@@ -65,43 +62,43 @@ impl Default for FeedTimings {
     }
 }
 
-/// A live link, as far as feeds care.
+/// A live link, as the feed planner sees it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Peer<'a> {
     pub(crate) link: LinkId,
     pub(crate) server_id: u32,
-    /// What it said it has durably applied, without the origins it refused to feed.
+    /// The peer's reported durable applied-set, without the origins that it refused to feed.
     pub(crate) applied: &'a AppliedSet,
     pub(crate) pace: Pace,
 }
 
-/// What the plan looks at.
+/// The input of feed planning.
 #[derive(Debug)]
 pub(crate) struct FeedPlanInput<'a> {
     /// This server.
     pub(crate) me: u32,
     /// The server that counts as the source of certified write sets.
     pub(crate) leader: Option<u32>,
-    /// Over the links that are up. What they do not know yet, a peer that was just linked is at no
-    /// distance from itself: that alone is enough for a mesh.
+    /// The distances over the links that are up. A newly linked peer that they do not include yet is still at distance
+    /// 0 from itself, which is enough for a mesh.
     pub(crate) distances: &'a Distances,
-    /// One's own staged applied-set.
+    /// This node's staged applied-set.
     pub(crate) applied: &'a AppliedSet,
-    /// Origins that need no feed: one's own current epoch, and those paused here.
+    /// Origins that need no feed: this node's current epoch, and quarantined origins.
     pub(crate) unfed: &'a BTreeSet<Origin>,
     /// Live links, in order, at most one to each server.
     pub(crate) peers: &'a [Peer<'a>],
     /// Origins that a write set has waited for too long, each with the link that sent it.
     pub(crate) awaited: &'a [(Origin, LinkId)],
-    /// The same for origins that this link has refused, and that must therefore come in another way.
+    /// The same for origins that this link has refused, and that must therefore come from another source.
     pub(crate) awaited_elsewhere: &'a [(Origin, LinkId)],
     /// Origins that no peer can feed, while a snapshot is due or being fetched.
     pub(crate) in_snapshot: &'a [Origin],
-    /// Milliseconds that only rise.
+    /// Monotonic time, in milliseconds.
     pub(crate) now_ms: u64,
 }
 
-/// Which link feeds which origin, with what is needed to notice a stall.
+/// The link that feeds each origin, and the state for detecting stalls.
 #[derive(Debug, Default)]
 pub(crate) struct FeedPlan {
     feeds: BTreeMap<Origin, Assignment>,
@@ -110,21 +107,21 @@ pub(crate) struct FeedPlan {
 #[derive(Debug, Clone, Copy)]
 struct Assignment {
     link: LinkId,
-    /// Own seq when last looked at.
+    /// This node's seq at the last update.
     seq: u64,
-    /// Since when a peer has had more while own seq stood still.
+    /// Since when a peer has had more while this node's seq did not advance.
     behind_since_ms: Option<u64>,
-    /// Since when the nearest peer, which is another, has been as far.
+    /// Since when the nearest peer, which is not the current source, has been caught up.
     return_since_ms: Option<u64>,
-    /// The link to the nearest peer, when last looked at.
+    /// The link to the nearest peer at the last update.
     nearest: Option<LinkId>,
-    /// Whether it became the nearest while this feed was elsewhere, and has not been taken yet.
+    /// Whether that peer became the nearest while another link fed the origin, and the feed has not switched yet.
     turns: bool,
-    /// Own seq a while ago: heartbeats lag, so that under load a peer never shows what we have now.
+    /// This node's seq a while ago. Heartbeats lag, so under load a peer never reports this node's current seq.
     before: Before,
 }
 
-/// Own seq between one and two stall times ago.
+/// This node's seq between one and two stall timeouts ago.
 #[derive(Debug, Clone, Copy)]
 struct Before {
     older: u64,
@@ -136,14 +133,14 @@ struct Before {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Wishes {
     pub(crate) origins: BTreeMap<LinkId, BTreeSet<Origin>>,
-    /// Links whose feed stands still though it is the right one: subscribe anew.
+    /// Links whose feed has stalled although it is the right source: subscribe again.
     pub(crate) restart: BTreeSet<LinkId>,
     /// Links whose peer has more and delivered nothing within the timeout.
     pub(crate) stalled: BTreeSet<LinkId>,
 }
 
 impl FeedPlan {
-    /// Forgets that `link` feeds `origin`: the peer refused.
+    /// Removes the assignment of `origin` to `link`, because the peer refused it.
     pub(crate) fn leave(&mut self, origin: Origin, link: LinkId) {
         if self.feeds.get(&origin).is_some_and(|feed| feed.link == link) {
             self.feeds.remove(&origin);
@@ -155,7 +152,7 @@ impl FeedPlan {
         self.feeds.get(&origin).map(|feed| feed.link)
     }
 
-    /// Looks at the links and says what to subscribe to now.
+    /// Updates the plan and returns the subscriptions.
     pub(crate) fn update(&mut self, sight: &FeedPlanInput<'_>, timings: &FeedTimings) -> Wishes {
         let named = sight.peers.iter().flat_map(|peer| peer.applied.iter()).map(|dot| dot.origin);
         let mut origins: Vec<Origin> = named.filter(|origin| !sight.unfed.contains(origin)).collect();
@@ -262,7 +259,7 @@ impl FeedPlan {
 }
 
 impl Assignment {
-    /// Notes which peer is the nearest now.
+    /// Records which peer is the nearest now.
     fn look_where(&mut self, nearest: Option<Peer<'_>>) {
         let nearest = nearest.map(|peer| peer.link);
         if self.nearest != nearest {
@@ -271,7 +268,7 @@ impl Assignment {
         }
     }
 
-    /// Whether a peer has had more for too long while own seq stood still.
+    /// Whether a peer has had more for too long while this node's seq did not advance.
     fn is_stalled(&mut self, origin: Origin, delivers: bool, sight: &FeedPlanInput<'_>, timings: &FeedTimings) -> bool {
         let seq = sight.applied.seq(origin);
         let behind = sight.peers.iter().any(|peer| peer.applied.seq(origin) > seq);
@@ -318,18 +315,18 @@ fn is_coming(
         .is_some_and(|peer| peer.pace.is_delivering(timings.feed_stall_ms, sight.now_ms) || blocked.contains(&link))
 }
 
-/// The link that sent what waits for this origin, unless it feeds the origin already.
+/// The link that sent a write set that waits for this origin, unless that link already feeds the origin.
 fn awaited_from(origin: Origin, link: LinkId, sight: &FeedPlanInput<'_>) -> Option<LinkId> {
     let mut from = sight.awaited.iter().filter(|(awaited, _)| *awaited == origin).map(|(_, from)| *from);
     let first = from.clone().next()?;
     (!from.any(|from| from == link)).then_some(first)
 }
 
-/// The peer with the fewest links to the origin's server, of those that have the origin: the
-/// present feed if it is one of several.
+/// The peer with the fewest hops to the origin's server, among those that have the origin. The current source wins a
+/// tie.
 ///
-/// One that is no nearer than this node itself does not count. The way from here is one link longer
-/// than that of the peer that is nearest of all, whether that has the origin or not.
+/// A peer that is no nearer than this node does not count. This node is one hop further away than the nearest of all
+/// peers, whether that peer has the origin or not.
 fn nearest<'a>(origin: Origin, present: Option<LinkId>, sight: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
     let source = if origin.server_id == CERTIFIED_SERVER_ID { sight.leader? } else { origin.server_id };
     if source == sight.me {
@@ -341,7 +338,7 @@ fn nearest<'a>(origin: Origin, present: Option<LinkId>, sight: &FeedPlanInput<'a
     near.min_by_key(|peer| (Some(peer.link) != present, peer.server_id)).copied()
 }
 
-/// The peer that has most of an origin.
+/// The peer that has the most of an origin.
 fn furthest<'a>(origin: Origin, sight: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
     let has = sight.peers.iter().filter(|peer| peer.applied.seq(origin) > 0);
     has.max_by_key(|peer| (peer.applied.seq(origin), Reverse(peer.server_id))).copied()
@@ -362,7 +359,7 @@ mod tests {
         [Dot::new(O, seq)].into_iter().collect()
     }
 
-    /// As before link states are known.
+    /// Plans as a node does before link states are known.
     fn look(
         plan: &mut FeedPlan,
         own: u64,
@@ -409,7 +406,7 @@ mod tests {
         plan.update(&sight, &FeedTimings::default())
     }
 
-    /// Over these links, of which this node has all.
+    /// The distances over these links, as this node sees them with all link states.
     fn distances(links: &[(u32, u32)]) -> Distances {
         let linked = |id: u32| -> BTreeSet<u32> {
             links.iter().filter_map(|(one, two)| Edge::new(*one, *two).other(id)).collect()
@@ -481,7 +478,7 @@ mod tests {
         look(&mut plan, 0, &[(10, 3, 4)], &[], 0);
         let mut back_ms = None;
         for now_ms in (0..10_000_u64).step_by(100) {
-            // Both peers show what they had 300 ms ago.
+            // Both peers report what they had 300 ms ago.
             let (own, shown) = (now_ms, now_ms.saturating_sub(300) + 1);
             if fed_by(&look(&mut plan, own, &[(10, 3, shown), (11, 2, shown)], &[], now_ms)) == Some(11) {
                 back_ms = back_ms.or(Some(now_ms));
@@ -547,7 +544,7 @@ mod tests {
     #[test]
     fn a_peer_that_is_no_nearer_than_this_node_is_not_preferred_to_the_present_feed() {
         let mut plan = FeedPlan::default();
-        // 3 is next to the origin's server but refused it; 4 and 5 may be fed by this very node.
+        // 3 is next to the origin's server but refused it; 4 and 5 may be fed by this node.
         let distances = distances(&[(1, 3), (1, 4), (1, 5), (3, 2)]);
         let mut look = |five, now_ms| {
             fed_by(&look_far(&mut plan, 5, &[(10, 3, 0), (11, 4, 5), (12, 5, five)], &[], &distances, now_ms))

@@ -1,23 +1,21 @@
 //! Link planning: the members to dial and the links to drop.
 //!
-//! A topology plans links over the members that are *live*: those that can be reached from here
-//! over links that are up. That alone leaves two things to be done:
+//! A topology plans links between the *live* members: those that are reachable from this node over links that are up.
+//! Two more rules are needed:
 //!
-//! - **Members out of sight are dialled**, all of them in the end. Otherwise the two halves of a
-//!   broken ring, each a ring of its own and complete, never meet again; and a member whose planned
-//!   links are all broken stays alone though others could reach it. They are dialled one by one, so
-//!   that a node that starts does not open a link to each member only to close it again.
-//! - **Links that are up and not planned are kept where they hold the live members together**, and
-//!   dropped where they do not. Which ones those are follows from the graph of links that all nodes
-//!   know, by the same computation: planned links first, then the others in order of server ids,
-//!   each if it joins two parts that are not yet joined (Kruskal's algorithm). So all nodes agree on
-//!   what is kept, and no two of them drop each the link that the other relies on, once what they
-//!   know is the same. Until then there is `link_hold_ms`, and dialling.
+//! - **All unreachable members are eventually dialled.** Otherwise the two halves of a broken ring, each a complete
+//!   ring, would never reconnect, and a member whose planned links are all broken would stay isolated although others
+//!   could reach it. They are dialled one by one, so that a starting node does not open a link to every member only to
+//!   close it again.
+//! - **An unplanned link is kept if it keeps the live members connected**, and is dropped otherwise. All nodes compute
+//!   this in the same way from the shared link graph: planned links first, then the others in order of server ids, each
+//!   if it joins two components (Kruskal's algorithm). Once nodes know the same graph, they agree on the links to keep,
+//!   and no two nodes each drop the link that the other relies on. Until then, `link_hold_ms` and dialling cover the
+//!   difference.
 //!
-//! A link is dropped by the end with the smaller server id. One end is enough, and if the two do
-//! not agree (they may know different topologies for a moment) the link has a chance to stay. The
-//! drop is not undone by the other end: it dials whom the topology plans, and such a link is kept,
-//! or whom it cannot see, and a link that is all that holds them together is kept too.
+//! The end with the smaller server id drops a link. One end is enough, and if the ends disagree (they may briefly know
+//! different topologies) the link has a chance to stay. The other end does not undo the drop. It dials only planned
+//! neighbours, whose links are kept, and unreachable members, whose link is kept if it is the only path.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,8 +25,8 @@ use crate::cluster::topology::{self, Edge, Parts, Topology};
 /// When links are opened and closed, in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LinkTimings {
-    /// Of the members out of sight that are not planned neighbours, one more is dialled each time
-    /// that this has passed. Default 250.
+    /// The interval at which one more unreachable member is dialled, among those that are not planned neighbours.
+    /// Default 250.
     pub dial_next_ms: u64,
     /// How long a link must have been unneeded, without interruption, before it is dropped. It has
     /// to be longer than link states take to cross the cluster. Default 3,000.
@@ -41,44 +39,44 @@ impl Default for LinkTimings {
     }
 }
 
-/// What the plan looks at.
+/// The input of link planning.
 #[derive(Debug)]
 pub struct LinkSight<'a> {
     /// All members that may be linked: joining ones too, not removed ones.
     pub members: &'a BTreeSet<u32>,
     /// Members that an operator cut off here: they are not dialled.
     pub cut: &'a BTreeSet<u32>,
-    /// The setting.
+    /// The configured topology.
     pub topology: &'a Topology,
-    /// Who is linked with whom. Its own entry says who asks, and whom that has links to now.
+    /// The link graph. Its own entry identifies this node and its current links.
     pub states: &'a LinkStates,
-    /// Milliseconds that only rise.
+    /// Monotonic time, in milliseconds.
     pub now_ms: u64,
 }
 
-/// What to do about links now.
+/// The actions that the link plan requests.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct LinkWishes {
-    /// Members to keep dialling; whoever is not named any longer is not dialled again.
+    /// The members to keep dialling. A member that is no longer listed is not dialled again.
     pub dial: BTreeSet<u32>,
     /// Members whose link to close.
     pub drop: BTreeSet<u32>,
 }
 
-/// Plans links, with what is needed to be patient. Asked when anything in [`LinkSight`] has
-/// changed, and with each tick; always about the same [`LinkStates`].
+/// The link planner and its timers. Update it when anything in [`LinkSight`] has changed, and with each tick, always
+/// with the same [`LinkStates`].
 #[derive(Debug, Default)]
 pub struct LinkPlan {
-    /// What was computed last: asking is cheap while nothing but the time changes.
+    /// The last computed view, which makes an update cheap while only the time changes.
     view: Option<View>,
-    /// Since when members have been out of sight.
+    /// Since when each member has been unreachable.
     unseen_ms: BTreeMap<u32, u64>,
-    /// Since when one's links have been unneeded.
+    /// Since when each of this node's links has been unneeded.
     unneeded_ms: BTreeMap<u32, u64>,
 }
 
 impl LinkPlan {
-    /// Looks at the links and says what to do.
+    /// Updates the plan and returns the actions.
     pub fn update(&mut self, sight: &LinkSight<'_>, timings: &LinkTimings) -> LinkWishes {
         let view = match self.view.take() {
             Some(view) if view.is_of(sight) => view,
@@ -99,20 +97,20 @@ impl LinkPlan {
     }
 }
 
-/// What follows from the graph of links, whatever the time.
+/// The part of the plan that depends on the link graph and not on the time.
 #[derive(Debug)]
 struct View {
     changes: u64,
     members: BTreeSet<u32>,
     topology: Topology,
-    /// Whom the topology links with this node, among those that are live or among all members:
-    /// when one of the latter comes back, its place is here.
+    /// This node's planned neighbours, among the live members and among all members. If one of the latter returns, it
+    /// belongs next to this node.
     neighbours: BTreeSet<u32>,
-    /// Members out of sight.
+    /// The unreachable members.
     unseen: BTreeSet<u32>,
-    /// Those of them that are not neighbours, in the order in which they are dialled.
+    /// The unreachable members that are not neighbours, in dial order.
     lost: Vec<u32>,
-    /// Whose link this node may drop.
+    /// The members whose link this node may drop.
     unneeded: BTreeSet<u32>,
 }
 
@@ -122,7 +120,7 @@ impl View {
         let me = sight.states.own().server_id;
         let up = sight.states.edges();
         let mut live = topology::component(me, &up);
-        // One that joins is linked before its record has come: it has no place in the plan yet.
+        // A joining node is linked before its record arrives, and is not part of the plan yet.
         live.retain(|id| *id == me || members.contains(id));
         let planned = topology.edges(&live);
         let all = members.iter().copied().chain([me]).collect();
@@ -139,10 +137,10 @@ impl View {
     }
 }
 
-/// Whose link this node may drop, as it has the smaller server id, and nobody needs.
+/// The members whose link is unneeded, and may be dropped by this node because it has the smaller server id.
 fn unneeded(sight: &LinkSight<'_>, kept: &BTreeSet<Edge>) -> BTreeSet<u32> {
     let own = sight.states.own();
-    // Nobody plans for one that has no record yet, and such a one cannot know what the others plan.
+    // No plan includes a node without a record, and such a node cannot know what the others plan.
     if !sight.members.contains(&own.server_id) {
         return BTreeSet::new();
     }
@@ -151,7 +149,7 @@ fn unneeded(sight: &LinkSight<'_>, kept: &BTreeSet<Edge>) -> BTreeSet<u32> {
     own.linked.iter().filter(may_drop).filter(is_unneeded).copied().collect()
 }
 
-/// Notes since when something has been so of exactly these members, without interruption.
+/// Records since when each of these members has continuously been in the set, and removes all other members.
 fn note_since(times: &mut BTreeMap<u32, u64>, ids: &BTreeSet<u32>, now_ms: u64) {
     times.retain(|id, _| ids.contains(id));
     for id in ids {
@@ -159,8 +157,8 @@ fn note_since(times: &mut BTreeMap<u32, u64>, ids: &BTreeSet<u32>, now_ms: u64) 
     }
 }
 
-/// The links of those that are up that are to stay: the planned, and as many of the others as hold
-/// the parts together that the planned ones leave.
+/// The links to keep among those that are up: the planned links, and as many others as are needed to connect the
+/// components that the planned links leave.
 fn kept(up: &BTreeSet<Edge>, planned: &BTreeSet<Edge>) -> BTreeSet<Edge> {
     let mut parts = Parts::default();
     let mut kept: BTreeSet<Edge> = up.intersection(planned).copied().collect();
@@ -198,7 +196,7 @@ mod tests {
             }
         }
 
-        /// Makes these the links that are up, all over the cluster.
+        /// Sets the links that are up in the entire cluster.
         fn see(&mut self, links: &[(u32, u32)]) {
             self.version += 1;
             let linked = |id: u32| -> BTreeSet<u32> {
@@ -269,7 +267,7 @@ mod tests {
 
     #[test]
     fn of_unplanned_links_those_are_kept_that_hold_the_parts_together() {
-        // The ring is broken at 2-3 and 5-6; 3-6 and 4-6 both mend it.
+        // The ring is broken at 2-3 and 5-6; 3-6 and 4-6 both repair it.
         let mut node = Node::in_a("ring");
         node.see(&[(1, 2), (3, 4), (4, 5), (6, 1), (3, 6), (4, 6), (3, 5)]);
         assert_eq!(node.at(0), (vec![2], vec![]));
@@ -283,7 +281,7 @@ mod tests {
         let _ = node.states.set_own(&[1, 4, 9].into());
         node.at(0);
         assert_eq!(node.at(3_000).1, [4], "9 is no member yet");
-        // And one that has no record itself drops nothing.
+        // A node that has no record itself drops nothing.
         node.members.remove(&3);
         assert_eq!(node.at(9_000).1, NOBODY);
     }

@@ -1,8 +1,8 @@
 //! Planning of a node's links ([`links`]), and of the link that feeds each origin ([`feeds`]).
 //!
-//! Both are state machines without a clock that are asked again and again. All they share is the
-//! graph of links that are up ([`crate::cluster::link_state`]): the topology decides about links alone, feeds go
-//! the shortest way over whatever links there are.
+//! Both are state machines without a clock, which the replica updates repeatedly. They share only the graph of links
+//! that are up ([`crate::cluster::link_state`]): the topology determines only the links, and feeds take the shortest
+//! path over the existing links.
 
 mod feeds;
 mod links;

@@ -11,34 +11,34 @@ use crate::replication::plan::{
     FeedPlan, FeedPlanInput, FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes, Pace, Peer,
 };
 
-/// One round: a link state, a heartbeat and what a feed brings cross one link.
+/// One round, in which a link state, a heartbeat and a feed's data cross one link.
 pub(super) const ROUND_MS: u64 = 100;
 
-/// When nothing has changed for this long nothing is going to: longer than a feed's return after
-/// its stall, or a link's hold after that.
+/// After this long without a change, nothing will change. It is longer than a feed's return after its stall, and than a
+/// link's hold after that.
 const QUIET_MS: u64 = 7_500;
 
 /// Nodes that plan, links that they open and close, origins that write.
 pub(super) struct Cluster {
     pub(super) nodes: BTreeMap<u32, Node>,
-    /// Pairs between which a link can be.
+    /// The pairs between which a link is possible.
     pub(super) works: BTreeSet<Edge>,
-    /// Who cannot dial whom, though a link the other way round works.
+    /// The directions in which dialling fails, although the opposite direction works.
     pub(super) undialable: BTreeSet<(u32, u32)>,
     pub(super) links: BTreeMap<Edge, LinkId>,
     /// Whether each origin writes once a round.
     pub(super) writes: bool,
     next_link: u64,
-    /// Link states under way: on which link, to whom.
+    /// Link states in flight, each with its link and its receiver.
     wires: Vec<(Edge, LinkId, u32, LinkState)>,
     pub(super) now_ms: u64,
     /// When a link last went up or down.
     pub(super) links_changed_ms: u64,
     /// When a feed last changed.
     pub(super) feeds_changed_ms: u64,
-    /// When a node last lacked more than what is on its way.
+    /// When a node was last missing more than what is in flight.
     pub(super) unfed_ms: u64,
-    /// When none did.
+    /// When no node was.
     pub(super) fed_ms: u64,
 }
 
@@ -102,14 +102,14 @@ impl Cluster {
         self.nodes.insert(id, node);
     }
 
-    /// Kills a process. Gives what it was, to start it again.
+    /// Kills a process. Returns its state, for a restart.
     pub(super) fn kill(&mut self, id: u32) -> Node {
         let dead = self.nodes.remove(&id).expect("it lives");
         self.close(|edge| edge.other(id).is_some());
         dead
     }
 
-    /// Starts it again with the data that it had.
+    /// Restarts a killed process with its data.
     pub(super) fn revive(&mut self, dead: Node, boot_id: u128) {
         self.start(dead.id, boot_id, &dead.members, &dead.topology);
         self.nodes.get_mut(&dead.id).expect("it was just started").applied = dead.applied;
@@ -130,8 +130,8 @@ impl Cluster {
         (0..ms / ROUND_MS).for_each(|_| self.round());
     }
 
-    /// Runs until nothing has changed for a while, and checks what there is then. Gives how long
-    /// it took until all were fed, and until the last change.
+    /// Runs until nothing has changed for a while, and checks the result. Returns the time until all nodes were fed,
+    /// and the time until the last change.
     pub(super) fn settle(&mut self, within_ms: u64) -> (u64, u64) {
         let (start_ms, quiet) = (self.now_ms, |ms: u64| ms + QUIET_MS);
         let last = |cluster: &Self| cluster.links_changed_ms.max(cluster.feeds_changed_ms);
@@ -251,8 +251,8 @@ impl Cluster {
         self.works.iter().filter(could).copied().collect()
     }
 
-    /// Whether every node has of every origin that it could reach what is not on its way: a round
-    /// for each link, and three for those that were just subscribed to.
+    /// Whether every node has all write sets of each reachable origin, except those in flight: one round for each link,
+    /// and three for a new subscription.
     fn is_fed(&self) -> bool {
         let lag_max = self.nodes.len() as u64 - 1 + 3;
         let mut parts = Parts::default();
@@ -267,8 +267,8 @@ impl Cluster {
         })
     }
 
-    /// At rest: whoever could be reached is reached, and each origin's feeds form a tree of
-    /// shortest ways from its server, along which nothing is late.
+    /// Checks the steady state: all nodes that could be connected are, and each origin's feeds form a shortest-path
+    /// tree from its server, with no extra delay.
     fn assert_settled(&self) {
         let up: BTreeSet<Edge> = self.links.keys().copied().collect();
         let could = self.could_be_up();
@@ -302,7 +302,7 @@ impl Cluster {
         }
     }
 
-    /// By whom a node is fed, by whom that, and so on, as far as that leads.
+    /// The chain of nodes through which an origin is fed to a node.
     fn way(&self, node: &Node, origin: Origin) -> Vec<u32> {
         let mut way = Vec::new();
         let mut at = node.id;
@@ -358,7 +358,7 @@ impl Node {
         self.links.update(&LinkSight { members, cut, topology, states, now_ms }, &LinkTimings::default())
     }
 
-    /// Says whether a feed changed.
+    /// Returns whether a feed changed.
     fn plan_feeds(&mut self, up: &BTreeMap<u32, LinkId>, shown: &BTreeMap<u32, AppliedSet>, now_ms: u64) -> bool {
         let peers: Vec<Peer<'_>> = up
             .iter()
@@ -410,7 +410,7 @@ impl std::fmt::Display for Cluster {
     }
 }
 
-/// Another way to count than that of [`Distances`].
+/// Counts hops independently of [`Distances`].
 fn hops_from(id: u32, edges: &BTreeSet<Edge>) -> BTreeMap<u32, usize> {
     let mut hops = BTreeMap::from([(id, 0)]);
     for distance in 0..edges.len() {

@@ -7,12 +7,12 @@ use super::Cluster;
 use super::graphs::{Seeded, fixed, graphs, pairs, permutations, turns};
 use crate::cluster::topology::{Edge, Topology};
 
-/// All are fed after so long at most. Whoever sees nobody dials one more each 250 ms.
+/// The maximum time until all members are fed. An isolated node dials one more member every 250 ms.
 const FED_MS: u64 = 2_000;
-/// And nothing changes after so long: a link that is not needed is held for 3 s.
+/// The maximum time until nothing changes. An unneeded link is held for 3 s.
 const REST_MS: u64 = 5_000;
 
-/// How long the slowest took.
+/// The longest times over all graphs.
 #[derive(Default)]
 struct Slowest {
     graphs: u64,
@@ -48,8 +48,8 @@ fn small(topology: &str) -> Slowest {
     slowest
 }
 
-/// Of six, up to renaming: which id a member has only decides between peers that are equally near,
-/// and in which order the lost are dialled.
+/// Graphs of six members are tested up to renaming: a member's id only breaks ties between equally near peers, and sets
+/// the order in which unreachable members are dialled.
 #[test]
 fn in_a_mesh() {
     let mut slowest = small("mesh");
@@ -57,7 +57,7 @@ fn in_a_mesh() {
     slowest.print("mesh");
 }
 
-/// Of six, up to the turns of the ring and its mirror image.
+/// Graphs of six members are tested up to rotation and reflection of the ring.
 #[test]
 #[ignore = "long; .ci/long runs it"]
 fn in_a_ring() {
@@ -66,7 +66,7 @@ fn in_a_ring() {
     slowest.print("ring");
 }
 
-/// Of six, up to the renaming of all but the first hub.
+/// Graphs of six members are tested up to renaming of all members but the first hub.
 #[test]
 fn in_a_star() {
     let mut slowest = small("star");

@@ -9,8 +9,8 @@ pub(super) fn pairs(n: u32) -> Vec<Edge> {
     (1..=n).flat_map(|one| (one + 1..=n).map(move |two| Edge::new(one, two))).collect()
 }
 
-/// Of all graphs over the members 1 to `n`, one of each set of graphs that these renamings turn
-/// into one another. A renaming is a list of the new ids of 1, 2, and so on.
+/// All graphs over the members 1 to `n`, with one representative of each class that these renamings make equivalent. A
+/// renaming is a list of the new ids of 1, 2, and so on.
 pub(super) fn graphs(n: u32, renamings: &[Vec<u32>]) -> Vec<BTreeSet<Edge>> {
     let pairs = pairs(n);
     let place = |edge: Edge| pairs.binary_search(&edge).expect("it is one of them");
@@ -31,7 +31,7 @@ pub(super) fn graphs(n: u32, renamings: &[Vec<u32>]) -> Vec<BTreeSet<Edge>> {
     graphs
 }
 
-/// No renaming but that of each to itself.
+/// Only the identity renaming.
 pub(super) fn fixed(n: u32) -> Vec<Vec<u32>> {
     vec![(1..=n).collect()]
 }
@@ -47,14 +47,14 @@ pub(super) fn permutations(first: u32, n: u32) -> Vec<Vec<u32>> {
     orders
 }
 
-/// All turns of a ring, and of its mirror image.
+/// All rotations of a ring and of its mirror image.
 pub(super) fn turns(n: u32) -> Vec<Vec<u32>> {
     let turn = |by: u32| (0..n).map(|at| (at + by) % n + 1).collect::<Vec<u32>>();
     let mirror = |order: Vec<u32>| order.into_iter().rev().collect();
     (0..n).flat_map(|by| [turn(by), mirror(turn(by))]).collect()
 }
 
-/// Numbers for samples: splitmix64, so that a failure names its seed.
+/// Random numbers for samples, from splitmix64, so that a failure can report its seed.
 pub(super) struct Seeded(pub(super) u64);
 
 impl Seeded {
@@ -75,7 +75,7 @@ impl Seeded {
         pairs(n).into_iter().filter(|_| self.below(whole) < part).collect()
     }
 
-    /// A tree over all, with a few links more.
+    /// A spanning tree with a few additional links.
     pub(super) fn connected(&mut self, n: u32) -> BTreeSet<Edge> {
         let tree: BTreeSet<Edge> = (2..=n).map(|id| Edge::new(id, self.below(u64::from(id) - 1) as u32 + 1)).collect();
         &tree | &self.graph(n, 1, 4)

@@ -1,7 +1,7 @@
 //! Tests of all nodes' plans together, over a network whose links can fail.
 //!
-//! [`Cluster`] is a model: no messages but link states, no write sets but numbers that rise. What
-//! decides in it is the code that decides in a replica.
+//! [`Cluster`] is a model: its only messages are link states, and its write sets are increasing numbers. It uses the
+//! same planning code as a replica.
 
 mod cluster;
 mod every_graph;

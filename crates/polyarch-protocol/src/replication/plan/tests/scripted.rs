@@ -6,7 +6,7 @@ use super::Cluster;
 use super::cluster::{Node, ROUND_MS, origin};
 use crate::cluster::topology::{Edge, Topology};
 
-/// What of a scripted change is over after so long: dialling, a hold, a feed's return.
+/// The time in which the effects of a scripted change end: dialling, a link's hold, and a feed's return.
 const REST_MS: u64 = 8_000;
 
 fn settled(n: u32, topology: &str) -> Cluster {
@@ -23,7 +23,7 @@ fn planned(n: u32, topology: &str) -> BTreeSet<Edge> {
     topology.parse::<Topology>().expect("it is one").edges(&(1..=n).collect())
 }
 
-/// Lets something happen, and says how long all that could be fed were not.
+/// Runs an action, and returns how long it took until all reachable members were fed again.
 fn unfed_ms(cluster: &mut Cluster, happens: impl FnOnce(&mut Cluster)) -> u64 {
     let at_ms = cluster.now_ms;
     happens(cluster);
@@ -83,8 +83,8 @@ fn a_ring_of_four_with_one_broken_link_between_live_members_feeds_all() {
     assert_eq!(cluster.fed_by(4, origin(1)), Some(1));
 }
 
-/// Half of the feeds have to turn round. The news takes 0.8 s to the last of them and what it asks
-/// for 1.5 s round the ring; a stall for each, one after the other, would take 8 s.
+/// Half of the feeds have to reverse. The link state takes 0.8 s to reach the last node, whose requested data takes 1.5
+/// s around the ring. One stall per node, in sequence, would take 8 s.
 #[test]
 fn the_feeds_of_a_long_ring_turn_round_without_a_stall_for_each() {
     let mut cluster = settled(16, "ring");
@@ -92,8 +92,8 @@ fn the_feeds_of_a_long_ring_turn_round_without_a_stall_for_each() {
     assert!(unfed <= 2_500, "{unfed} ms");
 }
 
-/// Two neighbours whose way to a silent origin was cut may feed each other: that must be over
-/// before it writes again.
+/// Two neighbours whose path to an idle origin was cut may feed each other. That cycle must end before the origin
+/// writes again.
 #[test]
 fn feeds_turn_round_also_while_nobody_writes() {
     for n in [4, 5, 6, 9] {
@@ -107,7 +107,7 @@ fn feeds_turn_round_also_while_nobody_writes() {
     }
 }
 
-/// Spokes that fled to two hubs, each of which sees a complete star.
+/// The spokes have failed over to two hubs, each of which sees a complete star.
 #[test]
 fn two_halves_of_a_star_that_are_complete_by_themselves_find_each_other() {
     let mut cluster = Cluster::of(6, &"star:1,4".parse().expect("it is one"));
@@ -143,7 +143,7 @@ fn a_topology_can_be_switched_under_load() {
     }
 }
 
-/// Two masters set two topologies at one time, and for a while nothing tells one of the winners.
+/// Two masters set different topologies concurrently, and for a while the members do not learn which has won.
 #[test]
 fn members_that_plan_different_topologies_all_the_same_feed_each_other() {
     let mut cluster = settled(6, "mesh");
