@@ -1,6 +1,6 @@
-//! A length is a claim: no reader allocates for what it has not been sent.
+//! Tests that no decoder trusts a declared length: memory is allocated only for bytes that were sent.
 //!
-//! In a binary of its own, since it counts allocations through the global allocator.
+//! This is a separate binary, because it counts allocations through the global allocator.
 #![allow(unsafe_code, reason = "a global allocator cannot be written without it")]
 
 #[path = "support/coordination_samples.rs"]
@@ -24,9 +24,9 @@ use polyarch_protocol::peer::{FeedGroup, PeerMessage};
 use polyarch_protocol::{SnapshotPart, SnapshotRequest, WriteSet};
 use proptest::prelude::*;
 
-/// What a reader asks for before it knows better.
+/// What a decoder may allocate in advance.
 const BYTES_AHEAD_MAX: usize = 16 << 10;
-/// What it may hold at once for each byte that was sent: items are wider in memory than in postcard.
+/// The peak memory for each byte that was sent. Items are larger in memory than in postcard.
 const BYTES_PER_BYTE_SENT_MAX: usize = 48;
 
 struct Watching;
@@ -41,7 +41,7 @@ fn note(bytes: isize) {
     PEAK.set(PEAK.get().max(LIVE.get()));
 }
 
-// SAFETY: every call is handed on to the system's allocator as it came.
+// SAFETY: every call is passed unchanged to the system allocator.
 unsafe impl GlobalAlloc for Watching {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         note(layout.size() as isize);
@@ -56,7 +56,7 @@ unsafe impl GlobalAlloc for Watching {
     }
 
     unsafe fn realloc(&self, allocated: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // Both are there while it is copied.
+        // Both blocks exist during the copy.
         note(size as isize);
         note(-(layout.size() as isize));
         // SAFETY: the caller's promise.
@@ -67,7 +67,7 @@ unsafe impl GlobalAlloc for Watching {
 #[global_allocator]
 static WATCHING: Watching = Watching;
 
-/// The most that this thread held at once within `read`, beyond what it held before.
+/// The peak memory that this thread allocated within `read`, beyond what it held before.
 fn peak<T>(read: impl FnOnce() -> T) -> usize {
     let before = LIVE.get();
     PEAK.set(before);
@@ -75,7 +75,7 @@ fn peak<T>(read: impl FnOnce() -> T) -> usize {
     (PEAK.get() - before) as usize
 }
 
-/// The reader that holds most for these bytes, whatever their kind byte says.
+/// The decoder with the highest peak for these bytes, regardless of their kind byte.
 fn greatest(bytes: &[u8]) -> (&'static str, usize) {
     let of = |kind: u8| [&[kind], bytes.get(1..).unwrap_or_default()].concat();
     let (feed, compressed) = (Bytes::from(of(b'F')), Bytes::from(of(b'Z')));
@@ -96,8 +96,8 @@ fn greatest(bytes: &[u8]) -> (&'static str, usize) {
     peaks.into_iter().max_by_key(|(_, peak)| *peak).expect("there are some")
 }
 
-/// What a reader of a compressed group held beyond what its bytes may become, of which the block has
-/// to be there: a byte of it becomes 255 at most.
+/// The memory for a compressed group beyond its legitimate expansion. Each byte of the block that is present expands to
+/// at most 255 bytes.
 fn inflated(frame: &[u8], held: usize) -> usize {
     held.saturating_sub(255 * frame.len().saturating_sub(6))
 }
@@ -138,7 +138,7 @@ fn a_claim_of_2_to_the_60_items_costs_nothing_wherever_it_stands() {
     }
 }
 
-/// The densest messages: a million items of as few bytes as can be.
+/// The densest messages: a million items of minimal size.
 #[test]
 fn many_small_items_cost_a_small_multiple_of_what_was_sent() {
     let mib = 1 << 20;
@@ -188,7 +188,7 @@ fn many_small_items_cost_a_small_multiple_of_what_was_sent() {
     }
 }
 
-/// More changes than a write may have are refused unread; as many as it may have fit in a frame's room.
+/// More changes than a write may have are rejected unread. The maximum number needs no more memory than a frame.
 #[test]
 fn the_most_changes_of_the_fewest_bytes_take_no_more_than_a_frame() {
     let changes =
@@ -201,7 +201,7 @@ fn the_most_changes_of_the_fewest_bytes_take_no_more_than_a_frame() {
     }
 }
 
-/// Link states, and what a topology names, beyond what they may be are refused unread.
+/// Link states, hubs and links beyond their limits are rejected unread.
 #[test]
 fn lists_of_the_cluster_beyond_their_bounds_are_refused_unread() {
     let long =
@@ -245,7 +245,7 @@ fn a_compressed_group_takes_no_more_than_its_block_can_become() {
             assert!(!is_ok && held < BYTES_AHEAD_MAX, "{held} held for {}", block.len());
         }
     }
-    // All that a frame takes, of the smallest write sets, out of a 255th of it.
+    // A full frame of the smallest write sets, compressed to 1/255 of its size.
     let bomb = [&[b'F', 1][..], &[0; 8], &[1, 0, 0, 0, 7].repeat((wire::FRAME_BYTES_MAX - 10) / 5)].concat();
     let block = lz4_flex::block::compress(&bomb);
     assert!(block.len() < 80_000);

@@ -1,4 +1,4 @@
-//! Alarms that hold: each is there as long as its cause, in the words in which it was told.
+//! Active alarms: each lasts as long as its cause, with the text that was logged.
 
 use polyarch_crdt::{Dot, Origin};
 use polyarch_protocol::Input;

@@ -1,4 +1,4 @@
-//! A server that lost write sets of its own is told so, and told again once they are back.
+//! A server that lost its own write sets logs the loss, and later the recovery.
 
 use polyarch_crdt::{Dot, Origin};
 use polyarch_protocol::{Event, LostEpoch};
@@ -21,7 +21,7 @@ fn regained(node: &Node) -> Vec<(u64, u64)> {
     node.events.iter().filter_map(of).collect()
 }
 
-/// Two members; the first is put back to an image from before its last three writes.
+/// Two members; the first is reverted to an image from before its last three writes.
 fn restored() -> (Cluster, Origin, u64) {
     let mut cluster = Cluster::of(2);
     cluster.link(0, 1);
@@ -59,7 +59,7 @@ fn what_was_lost_is_told_once_and_told_again_when_it_is_back() {
     assert!(view.complete_ms >= Some(view.noticed_ms));
     assert_eq!(losses(&cluster.nodes[1]), [], "the other lost nothing");
     cluster.assert_equal();
-    // A restart of the whole disk is none.
+    // A restart with the intact disk is no loss.
     cluster.nodes[0].crash();
     cluster.nodes[0].forget();
     cluster.unlink_all();
@@ -107,7 +107,7 @@ fn an_epoch_is_one_alarm_however_much_of_it_turns_up_later() {
         node.feed(link, &[lost(seq)]);
     };
     feed(&mut node, had + 2);
-    // Before it has been quiet for a while more turns up.
+    // More lost write sets appear before the quiet period ends.
     node.run_ms(300);
     node.hear_applied(901, &[Dot::new(origin, had + 3)]);
     node.run_ms(600);
@@ -118,7 +118,7 @@ fn an_epoch_is_one_alarm_however_much_of_it_turns_up_later() {
     assert_eq!(losses(&node).len(), 1);
 }
 
-/// A member that is fed itself passes on what its heartbeats have not shown yet.
+/// A member that is catching up forwards write sets that its heartbeats have not reported yet.
 #[test]
 fn what_a_feed_brings_before_any_heartbeat_shows_it_is_told_too() {
     let (mut cluster, origin, had) = restored();
@@ -165,7 +165,7 @@ fn a_process_that_goes_on_writing_is_told_of_earlier_epochs_only() {
     node.meet(1, 2);
     node.hear_applied(1, &[own, Dot::new(Origin::new(3, 7), 3)]);
     assert_eq!(losses(&node), []);
-    // A machine that was reverted with its memory: the epoch is closed, and then it is an earlier one.
+    // A machine that was reverted with its memory: its epoch is closed, and then counts as an earlier one.
     node.hear_applied(1, &[Dot::new(own.origin, own.seq + 1)]);
     assert_eq!(node.count(|e| matches!(e, Event::EpochClosed { .. })), 1);
     assert_eq!(losses(&node), [(2, vec![LostEpoch { origin: own.origin, had: own.seq, peer_has: own.seq + 1 }])]);

@@ -1,4 +1,4 @@
-//! Closed epochs stay cheap: bases, who publishes them, and what they leave of sets, heartbeats and tokens.
+//! Bases keep closed epochs cheap: which node publishes them, and the resulting size of sets, heartbeats and tokens.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use proptest::prelude::*;
 
 use crate::support::{Cluster, Node, change, foreign, heartbeat};
 
-/// What a node's restarts leave, in bytes.
+/// The sizes of messages after a node's restarts, in bytes.
 #[derive(Debug, Clone, Copy, Default)]
 struct Left {
     heartbeat: usize,
@@ -57,7 +57,7 @@ impl Left {
     }
 }
 
-/// Another process of a node, which writes once: linked with `others` before and after.
+/// Restarts a node, which then writes once. It is linked with `others` before and after.
 fn restart(cluster: &mut Cluster, at: usize, others: &[usize]) {
     others.iter().for_each(|other| cluster.unlink_between(at, *other));
     cluster.nodes[at].restart();
@@ -69,7 +69,7 @@ fn restart(cluster: &mut Cluster, at: usize, others: &[usize]) {
     cluster.run_ms(100);
 }
 
-/// Restarts a node so many times, and says what that left at most, of all that was said.
+/// Restarts a node `times` times, and returns the maximum size of each kind of message.
 fn restarts(cluster: &mut Cluster, at: usize, others: &[usize], times: usize) -> Left {
     let mut left = Left::default();
     for _ in 0..times {
@@ -91,7 +91,7 @@ fn greatest(cluster: &Cluster, is_it: fn(&PeerMessage) -> bool) -> usize {
     sent.filter(|message| is_it(message)).map(|message| message.encode().len()).max().unwrap_or(0)
 }
 
-/// The bytes of the greatest entry: a link that comes up is told all there are.
+/// The size of the largest entry. All entries are sent on each new link.
 fn greatest_progress(cluster: &Cluster) -> usize {
     let sent = cluster.nodes.iter().flat_map(|node| &node.sent);
     let entries = sent.filter_map(|(_, message)| match message {
@@ -102,7 +102,7 @@ fn greatest_progress(cluster: &Cluster) -> usize {
     bytes.max().unwrap_or(0)
 }
 
-/// The bytes of a token that says all that the node has applied.
+/// The size of a token for everything that the node has applied.
 fn token_bytes(node: &mut Node) -> usize {
     let nothing = node.write(vec![change("nothing", None, Supersede::Held)]).expect("it takes writes");
     nothing.token.len()
@@ -142,7 +142,7 @@ fn with_base() -> Node {
     node
 }
 
-/// How long a publication takes and a heartbeat to all, with so many epochs.
+/// The time of a publication and a heartbeat to all members, with the cluster's number of epochs.
 fn cost(cluster: &mut Cluster) -> Duration {
     const ROUNDS: u32 = 50;
     let since = Instant::now();
@@ -153,12 +153,12 @@ fn cost(cluster: &mut Cluster) -> Duration {
     since.elapsed() / ROUNDS
 }
 
-/// Five hundred restarts: `BASES_RESTARTS` asks for other numbers.
+/// Five hundred restarts, unless `BASES_RESTARTS` sets another number.
 fn many() -> usize {
     std::env::var("BASES_RESTARTS").ok().and_then(|many| many.parse().ok()).unwrap_or(500)
 }
 
-/// Write sets of a server that was started so many times and wrote once each time.
+/// The write sets of a server that was started `epochs` times and wrote once each time.
 fn of_many_epochs(server_id: u32, epochs: u32) -> Vec<WriteSet> {
     let mut write_sets: Vec<WriteSet> = Vec::new();
     for epoch in 1..=epochs {
@@ -168,7 +168,7 @@ fn of_many_epochs(server_id: u32, epochs: u32) -> Vec<WriteSet> {
     write_sets
 }
 
-/// A member tells a node of write sets and feeds them.
+/// A member advertises write sets to a node and feeds them.
 fn feed_all(node: &mut Node, from: u32, write_sets: &[WriteSet]) {
     const LINK: u64 = 1 << 40;
     node.meet(LINK, from);
@@ -187,10 +187,10 @@ fn ten_thousand_closed_epochs_are_said_in_as_little_as_ten() {
     let cost_after_10 = cost(&mut cluster);
     for some in of_many_epochs(5, EPOCHS as u32).chunks(250) {
         feed_all(&mut cluster.nodes[0], 5, some);
-        // They go into a base before there are more: this storage keeps the heads of each write set.
+        // They go into a base before more arrive, because this storage keeps the heads of each write set.
         cluster.run_ms(500);
     }
-    // Until all have told how far they are since.
+    // Until all members have sent their new progress.
     cluster.run_ms(5_000);
     cluster.nodes.iter_mut().for_each(Node::forget);
     let after_many = restarts(&mut cluster, 1, &[0], 40);
@@ -231,7 +231,7 @@ fn members_that_missed_a_thousand_epochs_and_their_bases_get_them_from_a_log_or_
 #[test]
 fn a_node_restarted_many_times_leaves_as_little_as_one_restarted_ten_times() {
     let mut cluster = Cluster::of(4);
-    // Node 4 is away all the time, and node 3 will be put back to where it is in the middle.
+    // Node 4 is offline throughout, and node 3 will be reverted to its state at the halfway point.
     let (there, others) = ([0, 1, 2], [0, 2]);
     for (one, other) in [(0, 1), (0, 2), (1, 2)] {
         cluster.connect(one, other);
@@ -254,7 +254,7 @@ fn a_node_restarted_many_times_leaves_as_little_as_one_restarted_ten_times() {
         assert!(applied.beyond_base().len() < 32, "node {} spells out {applied}", at + 1);
     }
 
-    // The one that was away all that time.
+    // The node that was offline throughout.
     for at in [0, 2] {
         cluster.connect(3, at);
     }
@@ -262,7 +262,7 @@ fn a_node_restarted_many_times_leaves_as_little_as_one_restarted_ten_times() {
     cluster.assert_equal();
     assert!(cluster.nodes[3].applied().beyond_base().len() < 32, "it has the bases too");
 
-    // One put back to an image of its disk.
+    // A node that is reverted to an image of its disk.
     for other in [0, 1, 3] {
         cluster.unlink_between(2, other);
     }
@@ -310,7 +310,7 @@ fn two_bases_published_at_once_become_one() {
 fn more_of_a_closed_epoch_that_turns_up_later_is_taken_in() {
     let mut cluster = Cluster::of(3);
     cluster.nodes.iter_mut().for_each(|node| publish_soon(node, 2));
-    // Node 3 writes alone, is put back to before that, and its servers go on.
+    // Node 3 writes alone, is reverted to before its last write, and continues from there.
     cluster.nodes[2].put("lost", "v").expect("it takes writes");
     let (storage, frontier) = cluster.nodes[2].replica.storage().crash();
     cluster.nodes[2].put("found", "v").expect("it takes writes");
@@ -326,10 +326,10 @@ fn more_of_a_closed_epoch_that_turns_up_later_is_taken_in() {
     }
     let base = newest(&cluster.nodes[0]).expect("a base was due").clone();
     assert_eq!(base.seq(open.origin), open.seq - 1, "closed as far as anybody knew");
-    // The old disk turns up, as what node 3 is now.
+    // The old disk reappears as node 3.
     cluster.unlink_all();
     found.now = cluster.nodes[2].now;
-    // None of its processes is one that was there before.
+    // None of its processes has the id of an earlier one.
     (0..20).for_each(|_| found.restart());
     cluster.nodes[2] = found;
     cluster.link(0, 2);
@@ -349,7 +349,7 @@ fn a_base_is_named_to_those_who_have_it_and_to_no_others() {
         let messages: Vec<PeerMessage> = node.sent.iter().filter(to).map(|(_, message)| message.clone()).collect();
         messages
     };
-    // Version 1 hears of none, though it has it.
+    // A peer of version 1 is never sent a base's name, although it has the base.
     node.link_up_of(1, 2, true, PeerVersion::V1);
     node.hello(1, 2, 1);
     let all: Vec<Dot> = node.applied().iter().collect();
@@ -357,7 +357,7 @@ fn a_base_is_named_to_those_who_have_it_and_to_no_others() {
     node.run_ms(1_000);
     assert!(node.heartbeats_sent(1).iter().all(|beat| beat.applied == node.applied()), "all of it is spelled out");
     assert!(based(&node, 1).iter().all(|message| message.since() == PeerVersion::V1));
-    // One that has said nothing of it is told the whole set, until its heartbeat shows that it has it.
+    // A peer that has not announced the base is sent the full set, until its heartbeat shows that it has the base.
     node.meet(2, 3);
     assert!(matches!(based(&node, 2).first(), Some(PeerMessage::Base(own)) if *own == name));
     assert_eq!(node.heartbeats_sent(2).len(), 1);
@@ -369,7 +369,7 @@ fn a_base_is_named_to_those_who_have_it_and_to_no_others() {
     };
     assert!(based(&node, 2).iter().any(named));
     assert_eq!(node.heartbeats_sent(2).len(), 1, "no more is spelled out");
-    // One that says which base it has, is told the first heartbeat by it.
+    // A peer that announces its base receives the first heartbeat relative to it.
     node.link_up(3, 4, true);
     node.hear(3, PeerMessage::Base(name));
     node.hello(3, 4, 1);
@@ -459,7 +459,7 @@ fn a_base_that_holds_what_its_server_had_not_applied_stops_that_epoch_and_no_oth
         matches!(&paused[..], [PausedView { cause: PauseCause::Poison { dot, .. }, .. }] if *dot == name),
         "{paused:?}"
     );
-    // With what it holds it is one like any other.
+    // Once its contents are applied, the base is valid.
     feed_all(&mut node, 3, std::slice::from_ref(&held));
     node.retry(None).expect("it is stopped");
     node.hear_applied(1, &[name, other.dot]);
@@ -496,7 +496,7 @@ proptest! {
             chain: hash(*byte).0,
         });
         let base = Arc::new(Base::new(name, None, epochs).expect("it holds some"));
-        // What is applied goes at least as far as the base, with the same history or another.
+        // The applied heads reach at least as far as the base, with the same history or another.
         let mut spelled: BTreeMap<Origin, ChainHead> = BTreeMap::new();
         spelled.insert(name.origin, ChainHead { seq: 1, hash: hash(1) });
         for (server_id, (seq, byte)) in closed.iter().chain(&heads) {

@@ -1,4 +1,4 @@
-//! Wall clocks that are wrong: who takes no writes, and that no stamp is given out twice.
+//! Wrong wall clocks: which nodes reject writes, and that no HLC timestamp is issued twice.
 
 use polyarch_crdt::{Dot, Hlc, Origin};
 use polyarch_protocol::client::Refusal;
@@ -10,14 +10,14 @@ use crate::support::{Cluster, Node, foreign, heartbeat};
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// The first of `n` members, with a played link to each other one.
+/// The first of `n` members, with a simulated link to each other member.
 fn among(n: u32) -> Node {
     let mut node = Cluster::of(n).nodes.remove(0);
     (2..=n).for_each(|server_id| node.meet(u64::from(server_id) + 900, server_id));
     node
 }
 
-/// What member `server_id` says of its clock: so far behind this node's.
+/// Member `server_id` reports a clock that is `behind_ms` behind this node's.
 fn hear_clock(node: &mut Node, server_id: u32, behind_ms: u64) {
     node.hear_clock(u64::from(server_id) + 900, node.now.wall_ms - behind_ms);
 }
@@ -171,7 +171,7 @@ fn an_absurd_stamp_of_another_hides_neither_ones_own_nor_those_that_are_not() {
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
-    /// Clocks that stand still, jump and strobe, by milliseconds and by hours, and restarts between.
+    /// Clocks that stop, jump and oscillate, by milliseconds and by hours, with restarts in between.
     #[test]
     fn no_stamp_of_one_server_is_given_out_twice(
         steps in prop::collection::vec((prop_oneof![Just(0_i64), -5..5_i64, -20_000_000..20_000_000_i64], any::<bool>()), 1..20)

@@ -1,4 +1,4 @@
-//! How often writes conflict: when that is an alarm, and why it says they do.
+//! Conflict rates: when they raise an alarm, and the reported cause.
 
 use polyarch_crdt::{Dot, Hlc, Origin};
 use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind};
@@ -10,10 +10,10 @@ use polyarch_protocol::{Event, Input};
 
 use crate::support::{Cluster, Node, change, foreign, heartbeat};
 
-/// The only process of member 11, which the tests play on link 1.
+/// The only process of member 11, which the tests simulate on link 1.
 const THEIRS: Origin = Origin::new(11, 9);
 
-/// A minute of so many writes to keyspace `m`, and of some more by a client that says nothing of what its node holds.
+/// A minute with `writes` writes to keyspace `m`, and `conflicts` more by a client that supplies no context.
 fn drive(node: &mut Node, writes: usize, conflicts: usize) {
     let keys = writes / 60;
     for second in 0..60 {
@@ -33,7 +33,7 @@ fn linked() -> Node {
     node
 }
 
-/// Member 11 writes a key, and has seen nothing of what this node has there.
+/// Member 11 writes a key without having seen this node's value.
 fn hear_write(node: &mut Node, key: &str, seq: u64, hlc: Hlc) {
     let place = node.place(key).expect("the keyspace is known here");
     let mut write_set = foreign(Dot::new(THEIRS, seq), &[], &format!("theirs-{seq}"));
@@ -42,14 +42,14 @@ fn hear_write(node: &mut Node, key: &str, seq: u64, hlc: Hlc) {
     node.feed(1, &[write_set]);
 }
 
-/// Both write each of these keys at the same time, with clocks of which the other one is ahead by so much.
+/// Both members write each key concurrently. The other member's clock is `ahead_ms` ahead.
 fn both_write(node: &mut Node, keys: &[String], ahead_ms: u64) {
     let beat = heartbeat(&[Dot::new(THEIRS, keys.len() as u64)], node.now.wall_ms + ahead_ms);
     node.hear(1, PeerMessage::Heartbeat(beat));
     node.hear_clock(1, node.now.wall_ms + ahead_ms);
     for (key, seq) in keys.iter().zip(1..) {
         node.put(key, &format!("ours-{seq}")).expect("it is writable");
-        // Ahead also of what the clock here has heard of that one.
+        // Also ahead of the timestamps that this node's clock has merged from that member.
         hear_write(node, key, seq, Hlc::new(node.now.wall_ms + ahead_ms, 100 * seq as u16));
     }
 }
@@ -58,7 +58,7 @@ fn told(node: &Node) -> Vec<&Event> {
     node.events.iter().filter(|event| event.name().starts_with("conflict-rate")).collect()
 }
 
-/// What the node says of the keyspace, as soon as it has counted.
+/// The node's report on the keyspace, once it has counted the writes.
 fn rate(node: &mut Node, keyspace: &str) -> ConflictRateView {
     node.run_ms(100);
     node.conflict_rates().into_iter().find(|rate| rate.keyspace == keyspace).expect("it was written to")
@@ -152,7 +152,7 @@ fn of_another_members_client_it_is_known_that_it_did_not_say_what_its_node_held(
     for seq in 2..=20 {
         let key = format!("k{seq}");
         let ours = node.put(&key, "ours").expect("it is writable").dot.expect("it is written");
-        // It has the value, and writes beside it.
+        // The member has the value, and writes without superseding it.
         node.hear_applied(1, &[ours, Dot::new(THEIRS, seq - 1)]);
         let hlc = Hlc::new(node.now.wall_ms, 100 * seq as u16);
         hear_write(&mut node, &key, seq, hlc);
@@ -192,7 +192,7 @@ fn a_document_needs_a_rule_for_its_contested_field_and_with_one_nothing_is_in_co
     assert_eq!(rate(&mut node, "d").total.conflicts, 20);
 }
 
-/// Both write one field of a document of its own at the same time.
+/// Both members concurrently write one field of a separate document for each `seq`.
 fn both_write_stock(node: &mut Node, seq: u64) {
     let (key, action) = (format!("k{seq}"), Action::Put(format!("{{\"stock\": {seq}}}").into()));
     let place = node.place(&format!("d/{key}")).expect("the keyspace is known here");

@@ -1,4 +1,4 @@
-//! A client's write: what is refused, what it supersedes, when it is answered, which epoch it is of.
+//! A client's write: what is rejected, what it supersedes, when it is acknowledged, and its epoch.
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin, SealedContext};
@@ -53,8 +53,8 @@ fn a_write_that_would_not_fit_its_write_set_is_refused() {
     assert!(matches!(node.write(three.to_vec()), Err(Refusal::WriteTooLong { max: 240, .. })));
 }
 
-/// What a write supersedes takes room too. A write set beyond the format's bound would stop this
-/// node's log for good, and poison the origin everywhere else.
+/// The superseded dots count towards the size. A write set beyond the format's limit would stop this node's log
+/// permanently, and quarantine the origin on all other nodes.
 #[test]
 fn what_a_write_supersedes_counts_towards_its_length() {
     let mut config = config(1, 1);
@@ -225,7 +225,7 @@ fn with_interval_durability_answers_do_not_wait_for_the_disk_but_peers_do() {
         _ => None,
     });
     assert!(told.into_iter().all(|applied| applied == durable), "peers are told only what is synced");
-    // Whatever is held back for peers holds back no client.
+    // Outputs that are withheld from peers do not delay a client.
     assert_eq!(node.put("k", "2").map(|w| w.dot.is_some()), Ok(true));
 }
 
@@ -319,7 +319,8 @@ fn an_epoch_is_closed_when_a_peer_has_more_of_it_and_what_the_peer_has_is_taken_
     assert!(matches!(opened.dependencies, Dependencies::Whole { predecessor: Some(p), .. } if p == lost));
 }
 
-/// A machine put back with its memory draws the same numbers again. What a peer knows tells.
+/// A machine that is reverted with its memory generates the same random numbers again. A peer's applied-set reveals
+/// that.
 #[test]
 fn an_epoch_that_a_peer_knows_is_never_opened() {
     let drawn = {
@@ -352,7 +353,7 @@ fn a_failed_disk_is_told_to_all_who_wait_and_nothing_else_leaves() {
     assert_eq!(node.answers[&waiting], Err(Refusal::StorageFailed("no space".to_owned())));
     assert_eq!(node.count(|e| matches!(e, Event::StorageFailed { .. })), 1);
     assert_eq!(node.closed.len(), 1);
-    // Its peers go on talking until their links are gone; new ones come.
+    // Its peers keep sending until their links are closed, and new links arrive.
     node.hear_applied(1, &[Dot::new(Origin::new(2, 9), 9), Dot::new(Origin::new(3, 9), 9)]);
     node.hear(1, polyarch_protocol::peer::PeerMessage::Subscribe(all_of(&node)));
     node.feed(1, &[foreign(Dot::new(Origin::new(2, 9), 2), &[], "y")]);

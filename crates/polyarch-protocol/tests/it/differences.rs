@@ -1,4 +1,4 @@
-//! Two members that have applied the same and hold other records: they find out which, and say so.
+//! Two members with equal applied-sets and different records find the differing keys and log them.
 
 use polyarch_crdt::FieldPath;
 use polyarch_protocol::peer::{PeerMessage, PeerVersion};
@@ -6,15 +6,15 @@ use polyarch_protocol::{Digest, Event, HeldBy, Records, Storage};
 
 use crate::support::{Cluster, Node, heartbeat};
 
-/// What differs, as a node told its operator.
+/// The differences that a node has logged.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Told {
     mismatches: usize,
     /// Each alarm about buckets.
     buckets: Vec<Vec<u16>>,
-    /// Each alarm about keys: what it names, and how many there are in all.
+    /// Each alarm about keys: the listed keys, and their total number.
     keys: Vec<(Vec<(String, HeldBy)>, u64)>,
-    /// Buckets in which a node's own records are not what it applied.
+    /// Buckets in which a node's own records do not match its digest.
     own: Vec<Vec<u16>>,
     equal: usize,
 }
@@ -49,7 +49,7 @@ fn pair() -> Cluster {
     cluster
 }
 
-/// Takes keys away from a node while it is stopped, as a bug would: its digest goes with them, if `with_digest`.
+/// Removes keys from a stopped node, as a bug would. With `with_digest`, they are also removed from its digest.
 fn lose(cluster: &mut Cluster, at: usize, keys: &[&str], with_digest: bool) {
     cluster.unlink_all();
     let node = &mut cluster.nodes[at];
@@ -115,7 +115,7 @@ fn a_difference_in_another_bucket_is_told_anew_and_a_lost_link_is_not() {
     cluster.link(0, 1);
     cluster.run_ms(3_000);
     let all = told(&cluster.nodes[0]);
-    // Taken away from what the log adds up to: `k3` once more, and `k5`.
+    // Removed from the state that the log produces: `k3` once more, and `k5`.
     assert_eq!(all.buckets, [buckets_of(&cluster.nodes[0], &["m/k3", "m/k5"])]);
     assert_eq!((all.mismatches, all.keys), (0, vec![named(&["m/k3", "m/k5"], HeldBy::Here)]));
     cluster.unlink_all();
@@ -123,7 +123,7 @@ fn a_difference_in_another_bucket_is_told_anew_and_a_lost_link_is_not() {
     cluster.link(0, 1);
     cluster.run_ms(3_000);
     assert_eq!(told(&cluster.nodes[0]), Told::default());
-    // A process that is new has told nothing yet, and is told the keys by the one that has.
+    // A new process has logged nothing yet, and receives the keys from the member that has.
     lose(&mut cluster, 1, &["m/k3", "m/k5"], true);
     cluster.link(0, 1);
     cluster.run_ms(3_000);

@@ -1,4 +1,4 @@
-//! A storage without room: what is refused, what is put off, and what goes on.
+//! A full disk: what is rejected, what is deferred, and what continues.
 
 use polyarch_crdt::{Dot, Origin};
 use polyarch_protocol::client::Refusal;
@@ -23,7 +23,7 @@ fn told(node: &Node) -> (usize, usize) {
     )
 }
 
-/// A node that is fed by member 2 on link 1, which has so many write sets.
+/// A node that is fed on link 1 by member 2, which has `write_sets` write sets.
 fn fed(write_sets: u64) -> Node {
     let mut node = Node::founded(1);
     node.meet(1, 2);

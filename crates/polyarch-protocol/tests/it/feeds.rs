@@ -134,7 +134,7 @@ fn a_receiver_that_is_ahead_is_fed_once_there_is_more() {
 fn a_forked_origin_is_refused_and_the_others_go_on() {
     let node = sender(20);
     let forked = |seq| ChainHead { seq, hash: ChainHash([9; 32]) };
-    // Within a segment, at its border, and where neither side has more.
+    // Within a segment, at its boundary, and where neither side has more.
     for (at, bytes_max) in [(1, 1), (5, 100), (4, 1 << 20), (19, 300), (20, 1 << 20)] {
         let wanted = subscribe(&[(TWO, forked(at)), (THREE, head(&node, THREE, 2))]);
         let (groups, refuses) = sorted(node.served(wanted, bytes_max));
@@ -179,7 +179,7 @@ fn a_feed_that_the_removal_of_the_log_overtakes_goes_on_or_says_so() {
     }
     let (groups, refuses) = sorted(steps);
     assert_eq!((dots(&groups), refuses), (Vec::new(), vec![refused(TWO, RefuseReason::LogRemoved)]));
-    // The receiver asks again from where it is by then, and what is left serves.
+    // The receiver subscribes again from its current position, which the remaining log can serve.
     let mark = node.replica.storage().last_mark(&|_| true).expect("a segment is left");
     let at = mark.heads.head(TWO).seq;
     let (groups, refuses) = sorted(node.served(subscribe(&[(TWO, head(&node, TWO, at))]), 1));

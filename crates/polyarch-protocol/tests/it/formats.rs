@@ -1,7 +1,7 @@
-//! The wire formats of version 1, frozen: these bytes are read and written as they are for ever.
+//! The frozen wire formats of version 1: these bytes must always be read and written in the same way.
 //!
-//! A line of a fixture is a name and the bytes in hex. What is added to a format comes as a new
-//! line; a line that changes is a break of the format and needs a new version.
+//! Each line of a fixture is a name and the bytes in hex. An addition to a format is a new line. A changed line breaks
+//! the format and needs a new version.
 
 use std::fmt::Debug;
 
@@ -119,7 +119,7 @@ fn reviews() {
     check(fixture, &review_samples(), |r| r.encode().to_vec(), |bytes| Review::decode(bytes).ok_or("unreadable"));
 }
 
-/// 64 KiB of buckets are built here from their drawing, and are no line of a fixture.
+/// The 64 KiB of buckets are built here from their layout, because they are too long for a fixture.
 #[test]
 fn digests() {
     let key = RecordKey::new(KeyspaceId::SYSTEM, b"key");
@@ -128,7 +128,7 @@ fn digests() {
     let sibling = Sibling { dot, hlc: Hlc::new(1_764_950_400_000, 3), value: Bytes::from_static(b"value") };
     digest.add(&key, &FieldPath::opaque(), &sibling);
     let mut buckets = vec![0; 4_096 * 16];
-    // What is hashed of a sibling, and how, is as frozen as the rest.
+    // The hashed parts of a sibling, and the hash function, are frozen too.
     let (bucket, hash) = (1_271, unhex("0468e47d3fa673443b4d99d4588e10f5"));
     assert_eq!((Digest::bucket_of(&key), hex(&digest.total().to_le_bytes())), (bucket, hex(&hash)));
     buckets[bucket * 16..][..16].copy_from_slice(&hash);

@@ -1,4 +1,4 @@
-//! Bytes from outside: whatever they are, they are read or refused, and a replica outlives them.
+//! Untrusted input: any bytes are decoded or rejected, and a replica survives them.
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Origin};
@@ -19,7 +19,7 @@ use crate::messages::{
 };
 use crate::support::{CLUSTER, Node, foreign};
 
-/// What is read is written as something that reads the same.
+/// A decoded value encodes to bytes that decode to the same value.
 fn check<T: PartialEq + std::fmt::Debug, E>(
     bytes: &[u8],
     decode: impl Fn(&[u8]) -> Result<T, E>,
@@ -161,7 +161,7 @@ fn a_part_of_a_snapshot_beyond_a_rule_of_the_format_is_refused() {
     assert!(read(vec![record(b"a"); 4_096]) && !read(vec![record(b"a"); 4_097]));
     let log = SnapshotPart::Log(Vec::new());
     assert!(SnapshotPart::decode(&log.encode()).is_err(), "nothing");
-    // Records that break their own rules: a field of nothing, and a key too short to name a keyspace.
+    // Invalid records: an empty field, and a key too short to contain a keyspace.
     let raw = |record: &[u8]| SnapshotPart::decode(&[&[b'N', 1, 2, 1][..], record, &[0]].concat());
     let key = [&[28][..], &[1; 28]].concat();
     assert!(raw(&[&key[..], &[0]].concat()).is_ok(), "an empty record is as good as none");
@@ -183,7 +183,7 @@ fn lengths_of_a_feed_group_must_add_up() {
         assert!(group(lens, body).is_err(), "{lens:?}");
     }
     assert!(FeedGroup::decode(&Bytes::from_static(b"F\x01\x00\x00")).is_err());
-    // A group gathers so much and no more; the last write set may go beyond.
+    // A group has a size limit, which its last write set may exceed.
     let of = |lens: &[usize]| {
         let write_sets = lens.iter().map(|len| Bytes::from(vec![1; *len])).collect();
         FeedGroup::decode(&FeedGroup { subscription: 1, write_sets }.encode().into())
@@ -201,7 +201,7 @@ fn a_request_with_an_absurd_token_is_refused() {
     assert!(ClientRequest::decode(&request.encode()).is_err());
 }
 
-/// What a hostile member may do to a node, certificate and all.
+/// An action of a hostile member that has a valid certificate.
 #[derive(Debug, Clone)]
 enum Blow {
     Meet(u64, u32),
@@ -284,7 +284,7 @@ fn strike(node: &mut Node, blow: Blow) {
         Blow::Sync => node.sync(),
         Blow::Wait(times) => node.run_ms(u64::from(times) * 20),
     }
-    // Whoever subscribed is served, whatever was asked for.
+    // Every subscription is served, whatever it requests.
     for feed in node.feeds.values_mut() {
         for _ in 0..50 {
             if feed.poll(node.replica.storage(), 1_000) == FeedStep::Idle {
@@ -310,13 +310,13 @@ proptest! {
             log.add(write_set.dot);
         }
         prop_assert_eq!(&log, &node.applied());
-        // What it says of twins and removals holds for a while.
+        // The member's reports of duplicate server ids and removals stay valid for a while.
         node.advance(5 * polyarch_protocol::REMOVED_DIAL_INTERVAL_MS);
         node.run_ms(20_000);
         if !node.sees(1).takes_writes()
             && let Err(refusal) = node.change_member(1, MemberChange::Rejoin)
         {
-            // A member may remove another. That one is taken back where others hear of it.
+            // A member may remove another. A removed member can be readmitted only on a node whose writes replicate.
             prop_assert_eq!(&refusal, &Refusal::MemberIs(MemberStatus::Removed));
             prop_assert_eq!(node.put("k", "v"), Err(refusal));
         } else {

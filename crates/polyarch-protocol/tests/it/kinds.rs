@@ -1,4 +1,4 @@
-//! Documents, sets and counters on replicas that meet, part and restart.
+//! Documents, sets and counters on replicas that are linked, partitioned and restarted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -117,7 +117,7 @@ fn ten_thousand_conflicts_are_merged_alike_on_five_nodes_and_nobody_writes_them_
         let expected = json!({ "best": best, "tags": tags }).to_string();
         assert!(shown.iter().all(|shown| shown.as_deref() == Some(expected.as_bytes())), "{key}: {shown:?}");
     }
-    // 2,500 documents, two fields, four values beside the first.
+    // 2,500 documents, two fields, four values in addition to the first.
     let conflicts = cluster.nodes[0].status().counters.conflicts;
     assert!(conflicts >= 10_000, "{conflicts}");
     cluster.run_ms(5_000);
@@ -149,7 +149,7 @@ fn increments_on_two_masters_count_once_each_over_restarts_and_resets() {
             assert_eq!(node.shown("c/n"), [sum.to_string()], "round {round}");
         }
     }
-    // A reset takes what it saw, and no increment that it did not.
+    // A reset removes the increments that it saw, and no others.
     cluster.part(&[0]);
     edit(&mut cluster.nodes[0], "c/n", Action::Delete, Supersede::Held).expect("it is writable");
     add(&mut cluster, 1, 40);

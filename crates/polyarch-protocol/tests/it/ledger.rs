@@ -1,5 +1,5 @@
-//! The conflict ledger: in whatever order write sets come, whoever has applied the same tells the same conflicts, with all
-//! their values.
+//! The conflict ledger: in any order of arrival, nodes with equal applied-sets list the same conflicts, with all their
+//! values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -19,10 +19,10 @@ use crate::support::Node;
 const SITES: usize = 3;
 const KEYSPACE: KeyspaceId = KeyspaceId { dot: Dot::new(Origin::new(1, 1), 1), index: 0 };
 
-/// By key and the write that settled them, the values that were in conflict.
+/// The conflicting values, by key and resolving write.
 type SettledValues = BTreeMap<(RecordKey, Dot), BTreeMap<Dot, Bytes>>;
 
-/// Records, and a ledger among them.
+/// Records, including those of the ledger.
 #[derive(Default)]
 struct Table {
     records: BTreeMap<RecordKey, Record>,
@@ -40,7 +40,7 @@ impl Records for Table {
 }
 
 impl Table {
-    /// Puts what a write set settled among the records.
+    /// Stores the pending ledger entries as records.
     fn publish(&mut self) {
         for field in self.notes.settled.take().iter() {
             let entry = self.records.entry(Settled::key(&field.record_key(), field.hlc, field.dot())).or_default();
@@ -49,7 +49,7 @@ impl Table {
     }
 }
 
-/// What whoever applies a node's log has in its ledger of settled conflicts.
+/// The resolved conflicts in a ledger that is built by applying a node's log.
 pub(crate) fn settled_in_log_of(node: &Node) -> Vec<Settled> {
     let mut site = Site::default();
     for bytes in node.replica.storage().log_bytes() {
@@ -58,7 +58,7 @@ pub(crate) fn settled_in_log_of(node: &Node) -> Vec<Settled> {
     site.table.records.into_iter().filter_map(|(key, entry)| Settled::read(&key, entry)).collect()
 }
 
-/// A node as far as the ledger asks: what it has applied, and what that came to.
+/// The part of a node that concerns the ledger: its applied write sets and the resulting state.
 #[derive(Default)]
 struct Site {
     frontier: Frontier,
@@ -68,9 +68,9 @@ struct Site {
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// A site writes a key over some of the values that it shows, counted from the first.
+    /// A site writes a key, superseding the first `sees` of its values.
     Write { site: usize, key: u8, sees: usize, puts: bool },
-    /// A site hears of so many of another's write sets that it lacks, in the order of that one's log.
+    /// A site receives `count` of the write sets that it is missing from another site, in that site's log order.
     Feed { from: usize, to: usize, count: usize },
 }
 
@@ -114,7 +114,7 @@ impl Site {
         WriteSet { dot, hlc: Hlc::new(1_000 + self.log.len() as u64, 0), dependencies, changes: vec![change] }
     }
 
-    /// What its ledger tells: by key and the write that settled them, the values; and the keys that are in conflict.
+    /// The contents of its ledger: the values by key and resolving write, and the keys with open conflicts.
     fn told(&self) -> (SettledValues, BTreeSet<RecordKey>) {
         let of = |part: KeyspaceId| {
             self.table.records.iter().filter(move |(key, record)| key.keyspace() == part && !record.is_empty())
@@ -162,7 +162,7 @@ proptest! {
         for from in 0..SITES {
             (0..SITES).for_each(|to| feed(&mut sites, from, to, usize::MAX));
         }
-        // Worked out of the write sets alone: each value is the GTID that put it.
+        // Derived from the write sets alone: each value is the GTID that put it.
         let mut expected = BTreeMap::new();
         for (write_set, _) in &sites[0].log {
             for change in write_set.changes.iter().filter(|change| change.supersedes.len() > 1) {
@@ -182,7 +182,7 @@ proptest! {
     }
 }
 
-/// Each of them has neither value any more when the other's settlement comes.
+/// Neither node has either value any more when the other's resolving write arrives.
 #[test]
 fn a_conflict_that_two_settle_at_once_is_settled_twice_on_both() {
     let mut sites: Vec<Site> = (0..2).map(|_| Site::default()).collect();
@@ -204,7 +204,7 @@ fn a_conflict_that_two_settle_at_once_is_settled_twice_on_both() {
 #[test]
 fn what_a_context_names_is_in_no_conflict_with_what_took_its_place() {
     let mut node = Node::founded(1);
-    // The client read at another node, whose value has not come.
+    // The client read at another node, whose value has not arrived.
     let context = node.context_of("l/k", &[Dot::new(Origin::new(9, 9), 4)]);
     for value in ["1", "2"] {
         node.put_over("l/k", value, Supersede::Shown(context.clone())).expect("it is writable");
@@ -212,7 +212,7 @@ fn what_a_context_names_is_in_no_conflict_with_what_took_its_place() {
     assert_eq!(settled_in_log_of(&node), []);
 }
 
-/// Or it would depend on what came first, the write or the other's, whether anybody hears of the conflict.
+/// Otherwise the order in which the two writes arrive would determine whether the conflict is listed.
 #[test]
 fn a_conflict_that_was_shown_is_settled_also_where_its_values_were_replaced_since() {
     for replaced in 0..=2 {
@@ -231,7 +231,7 @@ fn a_conflict_that_was_shown_is_settled_also_where_its_values_were_replaced_sinc
     }
 }
 
-/// Or a client that tries again and again would push all else out of the ledger.
+/// Otherwise a client that keeps retrying would push everything else out of the ledger.
 #[test]
 fn a_context_that_is_used_again_settles_nothing_anew() {
     let mut node = Node::founded(1);
@@ -266,7 +266,7 @@ fn so_it_is_with_shapes_of_a_document() {
     assert_eq!(told.collect::<Vec<_>>(), [("/a", &b"1"[..]), ("/a/b", b"2")]);
 }
 
-/// Also where the other shape is the write's own.
+/// This also holds if the other shape is from the same write.
 #[test]
 fn what_is_replaced_in_order_is_in_no_entry() {
     let mut node = with_documents();
@@ -302,7 +302,7 @@ fn an_empty_value_is_one_like_any_other() {
     assert_eq!(settled_in_log_of(&node).len(), 1);
 }
 
-/// For a join, which finds such values without applying their write sets.
+/// A snapshot merge needs this, because it finds such values without applying their write sets.
 #[test]
 fn a_value_that_comes_late_is_noted_under_its_own_gtid_where_it_was_in_a_conflict() {
     let (key, path) = (RecordKey::new(KEYSPACE, b"k"), FieldPath::opaque());
@@ -313,7 +313,7 @@ fn a_value_that_comes_late_is_noted_under_its_own_gtid_where_it_was_in_a_conflic
     assert_eq!(settled.values.siblings(&path), std::slice::from_ref(&value));
     let empty = Sibling { value: Bytes::new(), ..value.clone() };
     assert!(Settled::of_value(&key, &path, &empty, hlc).is_some());
-    // Elements of sets have no values, and what operators set is in no ledger.
+    // Set elements have no values, and operators' settings are not in the ledger.
     assert_eq!(Settled::of_value(&RecordKey::new(KEYSPACE, &element_key(b"k", b"e")), &path, &empty, hlc), None);
     assert_eq!(Settled::of_value(&RecordKey::new(KeyspaceId::SYSTEM, b"k"), &path, &value, hlc), None);
 }
@@ -331,7 +331,7 @@ proptest! {
     }
 }
 
-/// No node writes it, and the format allows it.
+/// No node writes this, but the format allows it.
 #[test]
 fn a_write_that_names_another_twice_settles_it_once_with_its_value() {
     let mut site = Site::default();
@@ -356,7 +356,7 @@ fn a_write_that_names_another_twice_settles_it_once_with_its_value() {
     assert_eq!(settled, BTreeMap::from([((RecordKey::new(KEYSPACE, &[1]), dot), values)]));
 }
 
-/// Documents have thousands of fields, and one write may take the place of all of them.
+/// Documents have thousands of fields, and one write may supersede all of them.
 #[test]
 fn a_write_that_settles_every_field_of_a_document_looks_at_each_once() {
     const FIELDS: usize = 30_000;
@@ -380,8 +380,7 @@ fn a_write_that_settles_every_field_of_a_document_looks_at_each_once() {
     assert_eq!(entries.next().map(|entry| entry.fields().count()), Some(FIELDS));
 }
 
-/// A member may make up what no node writes. To compare each with each would take minutes, in which a node does nothing
-/// else.
+/// A member may send what no correct node writes. A quadratic comparison would block a node for minutes.
 #[test]
 fn a_write_set_that_names_very_many_writes_in_any_order_holds_nobody_up() {
     const LIVE: u64 = 300_000;
@@ -392,7 +391,7 @@ fn a_write_set_that_names_very_many_writes_in_any_order_holds_nobody_up() {
         let change = FieldChange { path: &field, supersedes: &[], put: Some(&value) };
         let _ = record.apply(Dot::new(origin, seq), Hlc::new(seq, 0), &change, &AppliedSet::new());
     }
-    // As many again have not come.
+    // The same number of superseded writes has not arrived.
     let supersedes = (1..=2 * LIVE).rev().map(|seq| Dot::new(origin, seq)).collect();
     let change = Change { keyspace: KEYSPACE, key: "k".into(), field, supersedes, effect: Effect::Delete };
     let dependencies = Dependencies::Whole { predecessor: None, applied: AppliedSet::new() };
@@ -408,7 +407,7 @@ fn a_write_set_that_names_very_many_writes_in_any_order_holds_nobody_up() {
     assert_eq!(noted, Some(2 * LIVE));
 }
 
-/// A feed brings thousands of such before the next publication.
+/// A feed delivers thousands of such writes before the next publication.
 #[test]
 fn short_writes_that_settle_the_same_long_values_again_and_again_take_bounded_memory() {
     let mut site = Site::default();

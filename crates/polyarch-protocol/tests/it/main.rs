@@ -1,4 +1,4 @@
-//! The pure replica, from the outside: one binary, for each would compile the whole replica again.
+//! Black-box tests of the pure replica. They are one binary, because each binary would compile the replica again.
 
 #[path = "../support/coordination_samples.rs"]
 mod coordination_samples;

@@ -1,4 +1,4 @@
-//! Members come, are drained, removed and taken back, whoever else does what at the same time.
+//! Members join, and are drained, removed and readmitted, concurrently with other changes.
 
 use polyarch_crdt::{Dot, Origin};
 use polyarch_protocol::catalog::{MemberChange, MemberStatus};
@@ -13,7 +13,7 @@ const REMOVE: MemberChange = MemberChange::Remove { force: false };
 const FORCE: MemberChange = MemberChange::Remove { force: true };
 const REJOIN: MemberChange = MemberChange::Rejoin;
 
-/// Members of which the others hold links to each other.
+/// `n` members that are linked to each other.
 fn linked(n: u32) -> Cluster {
     let mut cluster = Cluster::of(n);
     cluster.live_ms(2_000);
@@ -163,7 +163,7 @@ fn an_heir_that_may_be_about_to_go_is_none_until_it_is_known_what_it_knew() {
     let later = Dot::new(Origin::new(2, 77), 1);
     node.change_member(1, DRAIN).expect("it is active");
     let ahead: Vec<Dot> = node.applied().iter().chain([later]).collect();
-    // What it has more may be the news that it is drained too.
+    // Its additional write sets may include its own drain.
     node.hear_applied(902, &ahead);
     assert_eq!(node.sees(1), MemberStatus::Draining);
     node.feed(902, &[foreign(later, &[], "no such news")]);
@@ -246,13 +246,13 @@ fn who_knows_only_of_a_removal_hears_of_the_return_from_the_member_itself() {
     cluster.nodes[0].change_member(2, REJOIN).expect("it was removed");
     cluster.live_ms(3_000);
     cluster.nodes[1].put("since", "s").expect("it is a member again");
-    // From now on 3 can talk with 2 alone.
+    // From now on, 3 can reach only 2.
     cluster.mend();
     cluster.part(&[0]);
     cluster.live_ms(3_000);
     assert_eq!(cluster.nodes[2].sees(2), MemberStatus::Active);
     assert_eq!(cluster.nodes[2].shown("since"), ["s"]);
-    // After another removal that is of no use to it.
+    // After another removal, the earlier readmission no longer counts.
     cluster.nodes[2].change_member(2, FORCE).expect("by force");
     cluster.live_ms(3_000);
     assert_refused(&mut cluster.nodes[1], MemberStatus::Removed);
@@ -273,8 +273,8 @@ fn the_link_of_a_member_that_is_removed_is_closed() {
     assert_eq!(flags, [(2, false, false), (3, true, true)]);
 }
 
-/// 2 is started with another address beside 3, while 1 is apart, and says so later than 1 does what
-/// an operator wants.
+/// While 1 is partitioned, it applies an operator's changes. Later, 2 starts next to 3 with another address and
+/// announces it.
 fn announced_apart(changes: &[MemberChange]) -> Cluster {
     let mut cluster = linked(3);
     cluster.part(&[0]);
@@ -321,7 +321,7 @@ fn a_drain_that_is_taken_back_while_the_member_goes_down_is_taken_back() {
     cluster.stop(1);
     cluster.live_ms(2_000);
     cluster.stopped.clear();
-    // 1 knows of the drain and takes it back; 2 hears of the drain only.
+    // 1 knows of the drain and cancels it; 2 learns only of the drain.
     cluster.part(&[0]);
     cluster.nodes[0].change_member(2, REJOIN).expect("it is draining");
     cluster.live_ms(3_000);
@@ -358,7 +358,7 @@ fn a_member_that_was_removed_leaves_the_graph() {
     let node = &mut cluster.nodes[0];
     let reachable = |node: &mut Node| node.status().peers.iter().map(|peer| peer.reachable).collect::<Vec<_>>();
     assert_eq!(reachable(node), [false, true]);
-    // Somebody who has not heard of the removal still tells of it.
+    // A member that has not learned of the removal still forwards the removed member's link state.
     node.meet(900, 3);
     let stale = LinkState { server_id: 2, boot_id: 2, version: 900, outdates: None, linked: vec![1, 3] };
     node.hear(900, PeerMessage::LinkStates(vec![stale]));

@@ -1,4 +1,4 @@
-//! How far members are, cluster-wide, and what links of version 1 are told of it.
+//! Cluster-wide progress of members, and what is sent on links of version 1.
 
 use std::borrow::Cow;
 
@@ -98,7 +98,7 @@ fn a_member_that_is_down_keeps_the_log_until_it_is_back_or_removed() {
     let written = cluster.nodes[0].applied();
     cluster.run_ms(11_000);
     assert!(!cluster.nodes[0].replica.all_members_have(&written));
-    // Another process of it, whose first entries are older than what is known of the one before.
+    // A new process of the member, whose first entries are older than the known entry of its predecessor.
     cluster.nodes[2].crash();
     cluster.link(1, 2);
     cluster.run_ms(11_000);

@@ -1,4 +1,4 @@
-//! Feeds that are stopped: what is told of them, how they go on, and how others go round.
+//! Quarantined feeds: how they are reported and resumed, and how other members bypass them.
 
 use polyarch_crdt::{Dot, Origin};
 use polyarch_protocol::client::Refusal;
@@ -75,7 +75,7 @@ fn a_retried_feed_goes_on_from_where_it_stood_with_all_that_waited_for_it() {
     node.feed(1, &[foreign(dot(THREE, 1), &[dot(ONE, 2)], "x")]);
     node.run_ms(100);
     assert_eq!(node.fed_on(1), [TWO]);
-    // What waits goes on only with what it waits for.
+    // A waiting origin resumes only together with the origin that it waits for.
     assert_eq!(node.retry(Some(THREE)), Ok(vec![ONE, THREE]));
     assert_eq!(node.fed_on(1), [ONE, TWO, THREE]);
     let head = node.subscription(1).expect("it subscribed").origins[0].1;
@@ -125,7 +125,7 @@ fn others_go_round_a_node_that_has_stopped_an_origin() {
         feeds.into_iter().find(|feed| feed.origin == origin).expect("it is known there").from
     };
     assert_eq!(feed_of(&mut cluster.nodes[2]), Some(2));
-    // On the link from 1 to 2 comes what 2 cannot read.
+    // The link from 1 to 2 delivers a write set that 2 cannot read.
     let last = cluster.nodes[1].applied().seq(origin);
     let mut poison = foreign(dot(origin, last + 1), &[], "x").encode().to_vec();
     poison.push(0);
@@ -137,7 +137,7 @@ fn others_go_round_a_node_that_has_stopped_an_origin() {
     cluster.run_ms(300);
     assert_eq!(cluster.nodes[2].shown("k"), ["2"]);
     assert_eq!(cluster.nodes[1].applied().seq(origin), last);
-    // The operator of 2 lets it go on, and it stays where it is.
+    // The operator of 2 resumes the feed, and it stays where it is.
     cluster.nodes[1].retry(Some(origin)).expect("it is stopped");
     cluster.run_ms(1_000);
     cluster.assert_equal();

@@ -1,4 +1,4 @@
-//! What people do about conflicts: who may settle those of a key, and what no node may write of it.
+//! Reviews of conflicts: which client may resolve those of a key, and which review records no node may write.
 
 use bytes::Bytes;
 use polyarch_protocol::client::{Refusal, Supersede, Written};

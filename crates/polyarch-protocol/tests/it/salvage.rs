@@ -1,5 +1,5 @@
-//! Write sets that a repair found on the node's own disk: they enter in their turn, whatever else is missing. And what a
-//! driver asks the replica about what it knows of others.
+//! Write sets that a repair recovered from the node's own disk are applied once they are due, whatever else is missing.
+//! Also the driver's queries about other members.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! What users see of concurrent writes, as scripts: the interface may change, these stay.
+//! Scripts of concurrent writes and their visible results. They stay valid if the interface changes.
 
 /// A script and what it prints.
 const SCRIPTS: &[(&str, &str, &str)] = &[

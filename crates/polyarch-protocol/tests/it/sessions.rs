@@ -1,4 +1,4 @@
-//! Peers: handshake, heartbeats, which link feeds which origin, and what comes in on it.
+//! Peers: the handshake, heartbeats, the choice of feeds, and the write sets that arrive on them.
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Hlc, Origin};
@@ -180,7 +180,7 @@ fn an_idle_node_sends_a_heartbeat_a_second_and_a_busy_one_ten() {
     for (one, other) in [(0, 1), (1, 2), (0, 2)] {
         cluster.link(one, other);
     }
-    // Until how far each is has been told to all as well.
+    // Until each member's progress has also been flooded.
     cluster.run_ms(11_000);
     let beats = |cluster: &Cluster| -> usize {
         let sent = cluster.nodes.iter().flat_map(|node| &node.sent);
@@ -188,7 +188,7 @@ fn an_idle_node_sends_a_heartbeat_a_second_and_a_busy_one_ten() {
     };
     cluster.nodes.iter_mut().for_each(Node::forget);
     cluster.run_ms(10_000);
-    // 6 ends of links for 10 s; nothing else is said.
+    // 6 link ends for 10 s; no other message is sent.
     assert!((54..=66).contains(&beats(&cluster)), "{}", beats(&cluster));
     assert!(cluster.nodes.iter().all(|node| node.sent.iter().all(|(_, m)| matches!(m, PeerMessage::Heartbeat(_)))));
     cluster.nodes.iter_mut().for_each(Node::forget);
@@ -204,14 +204,14 @@ fn an_idle_node_sends_a_heartbeat_a_second_and_a_busy_one_ten() {
     cluster.assert_equal();
 }
 
-/// To wake is most of what an idle node costs.
+/// Wakeups are most of an idle node's cost.
 #[test]
 fn idle_nodes_wake_three_times_a_second_and_speak_at_the_same_moment() {
     let mut cluster = Cluster::of(3);
     for (one, other) in [(0, 1), (1, 2), (0, 2)] {
         cluster.link(one, other);
     }
-    // Each would speak at a moment of its own.
+    // The nodes start with their heartbeats at different moments.
     for (at, node) in cluster.nodes.iter_mut().enumerate() {
         node.advance(300 * at as u64);
     }
@@ -226,7 +226,7 @@ fn idle_nodes_wake_three_times_a_second_and_speak_at_the_same_moment() {
     }
     let woken = ticks(&cluster) - before;
     assert!(woken <= 3 * 31, "{woken}");
-    // What happens is seen to as soon as ever.
+    // Activity is handled without extra delay.
     cluster.nodes[0].put("k", "v").expect("it is writable");
     assert!(cluster.nodes[0].replica.tick_due_ms() <= cluster.nodes[0].now.mono_ms + 100);
 }
@@ -261,7 +261,7 @@ fn members_are_announced_once() {
     let before = cluster.nodes[0].applied();
     cluster.run_ms(10_000);
     assert_eq!(cluster.nodes[0].applied(), before);
-    // Another address is told once, by another epoch.
+    // A new address is announced once, by a new epoch.
     cluster.unlink_all();
     cluster.nodes[2].config.addresses = vec!["moved:1".to_owned()];
     cluster.nodes[2].crash();
@@ -405,7 +405,7 @@ fn a_refusal_is_void_once_this_node_got_further_or_after_a_while() {
     node.run_ms(20_000);
     assert!(node.subscribes_sent(1) > before, "the peer's disk may answer again");
     assert_eq!(node.fed_on(1), [ONE]);
-    // What it refused from here on, it may have from further on.
+    // A peer that refused an origin from this position may have it from a later one.
     let message = refuse(&node, 1, ONE, RefuseReason::LogRemoved);
     node.hear(1, message);
     let before = node.subscribes_sent(1);
@@ -433,7 +433,7 @@ fn a_refusal_is_of_what_was_asked_for_and_not_of_what_came_since() {
     assert_eq!(node.subscribes_sent(1), before, "it was refused from there on");
 }
 
-/// A peer that says it has more and sends nothing must not hold an origin that another serves.
+/// A peer that advertises more and sends nothing must not keep an origin that another peer can serve.
 #[test]
 fn a_peer_that_promises_and_does_not_deliver_cannot_starve_an_origin() {
     let mut node = Node::founded(1);
@@ -453,7 +453,7 @@ fn a_peer_that_promises_and_does_not_deliver_cannot_starve_an_origin() {
     assert!(applied >= 40, "{applied} in 10 s");
 }
 
-/// Catching up through a long log, a feed is silent on most origins for long: that is no stall.
+/// A feed that catches up through a long log delivers nothing of most origins for a long time. That is not a stall.
 #[test]
 fn a_feed_that_delivers_is_not_begun_anew_for_origins_that_come_later() {
     let mut node = Node::founded(1);
@@ -468,7 +468,7 @@ fn a_feed_that_delivers_is_not_begun_anew_for_origins_that_come_later() {
     }
     assert_eq!(node.subscribes_sent(1), before);
     assert!(node.applied().includes(dot(origins[0], 100)));
-    // Silent altogether, it is restarted after 1 s and 2 s more, and not once for each origin.
+    // A feed that delivers nothing is restarted after 1 s and after 2 s more, not once for each origin.
     node.run_ms(5_000);
     assert_eq!(node.subscribes_sent(1) - before, 2);
 }
@@ -488,7 +488,7 @@ fn a_feed_that_is_busy_with_others_is_left_for_an_origin_that_its_peer_lacks() {
     assert_eq!(node.fed_on(2), [THREE]);
 }
 
-// What comes in.
+// Incoming write sets.
 
 #[test]
 fn two_streams_that_wait_for_each_other_both_go_on() {
@@ -521,7 +521,7 @@ fn assert_in_causal_order(node: &Node) {
     }
 }
 
-/// The same with so much before what the other waits for that both links stop reading.
+/// The same, but so much precedes each awaited write set that both links stop reading.
 #[test]
 fn two_streams_that_wait_beyond_their_bounds_are_untangled() {
     let mut config = config(1, 1);
@@ -532,8 +532,8 @@ fn two_streams_that_wait_beyond_their_bounds_are_untangled() {
         let waiting = (1..=50).map(|seq| foreign(dot(waits, seq), &[dot(other, 1)], &"x".repeat(100)));
         waiting.chain([foreign(dot(due, 1), &[], "x")]).collect()
     };
-    // P: 50 of origin 1 that need 3:1, then 2:1. Q: 50 of origin 4 that need 2:1, then 3:1. Each
-    // peer's own log has what it depends on in front.
+    // P: 50 of origin 1 that need 3:1, then 2:1. Q: 50 of origin 4 that need 2:1, then 3:1. In each peer's own log, the
+    // dependencies come first.
     let (p, q) = (log(ONE, THREE, TWO), log(FOUR, TWO, THREE));
     let p = [vec![foreign(dot(THREE, 1), &[], "x")], p].concat();
     let q = [vec![foreign(dot(TWO, 1), &[], "x")], q].concat();
@@ -642,7 +642,7 @@ fn a_fork_stops_one_origin_with_an_alarm_and_the_others_go_on() {
     assert_eq!(node.heartbeats_sent(1).last().map(|beat| beat.paused.clone()), Some(vec![ONE]));
 }
 
-/// Two machines that ran on from one image with its memory: the same GTID, two payloads.
+/// Two machines that continued from one image with its memory: the same GTID has two payloads.
 #[test]
 fn a_fork_between_real_nodes_is_an_alarm_even_while_neither_has_more() {
     let mut cluster = Cluster::of(2);
@@ -658,7 +658,7 @@ fn a_fork_between_real_nodes_is_an_alarm_even_while_neither_has_more() {
         node.put("k", text).expect("it is writable");
     }
     assert_eq!(cluster.nodes[0].last_own().dot, twin.last_own().dot);
-    // The second twin was heard by the other member and is gone; the first comes back.
+    // The other member received the second process's writes, and that process is gone. The first process returns.
     let mut member = others.remove(0);
     member.meet(900, 1);
     let forked = twin.last_own();
@@ -784,7 +784,7 @@ fn a_peer_can_poison_only_what_it_was_asked_for() {
     assert_eq!(node.closed.len(), 1);
 }
 
-/// What depends on a stopped origin waits for ever; it must not use up what the others need.
+/// Write sets that depend on a quarantined origin wait forever, and must not fill the buffer that others need.
 #[test]
 fn what_depends_on_a_stopped_origin_does_not_hold_up_the_others() {
     let mut config = config(1, 1);
@@ -868,7 +868,7 @@ fn a_node_without_the_log_that_another_needs_says_so_once_and_feeds_the_rest() {
     let not_fed = cluster.nodes[1].count(|e| matches!(e, Event::NotFed { .. }));
     assert!((1..=2).contains(&not_fed), "{not_fed}");
     assert!(cluster.nodes[1].sent.len() < 100);
-    // What depends on it waits; nothing broke.
+    // The dependent write sets wait, and nothing has failed.
     let staged = cluster.nodes[1].replica.storage().staged_end();
     assert_eq!(staged, cluster.nodes[1].replica.storage().durable_end());
 }

@@ -19,7 +19,7 @@ fn behind() -> Node {
     node
 }
 
-/// Bytes of one group arrive on a link for so long.
+/// Bytes of one group arrive on a link for `ms` milliseconds.
 fn trickle(node: &mut Node, link: u64, ms: u64) {
     for _ in 0..ms / 100 {
         node.handle(Input::FeedProgress(LinkId(link)));

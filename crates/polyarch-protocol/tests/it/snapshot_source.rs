@@ -1,4 +1,4 @@
-//! The donor's side of snapshots: a walk over its records and its log, whatever happens meanwhile.
+//! The donor's side of snapshots: a scan of its records and its log, concurrently with other events.
 
 use std::collections::BTreeSet;
 
@@ -13,14 +13,14 @@ use polyarch_protocol::{
 
 use crate::support::{CLUSTER, Fetched, MemoryStorage, Node, change, digest_of};
 
-/// A part is about so long; a single value may be longer.
+/// The approximate size of a part; a single value may be longer.
 const PART_BYTES: usize = 256 << 10;
-/// What the envelope and lengths take beside what is counted.
+/// The allowance for the envelope and the lengths, which are not counted.
 const SLACK_BYTES: usize = 32 << 10;
 /// Most records of a part.
 const PART_RECORDS_MAX: usize = 4_096;
 
-/// What a walk of this donor begins with, all of it durable.
+/// The start of a scan of this donor, with all of its data durable.
 fn begin(donor: &mut Node) -> (SnapshotBegin, LogPosition) {
     donor.sync();
     let start = donor.replica.frontier().outline();
@@ -28,7 +28,7 @@ fn begin(donor: &mut Node) -> (SnapshotBegin, LogPosition) {
     (begin, donor.replica.storage().durable_end())
 }
 
-/// All parts of a walk; `between` happens before each.
+/// All parts of a scan; `between` runs before each part.
 fn parts(source: &mut SnapshotSource, donor: &mut Node, mut between: impl FnMut(&mut Node)) -> Vec<Vec<u8>> {
     let mut parts = Vec::new();
     loop {
@@ -54,7 +54,7 @@ fn fetched(parts: &[Vec<u8>]) -> Fetched {
     fetched
 }
 
-/// A node that has nothing but the snapshot holds what the donor holds.
+/// Checks that a node with only the snapshot has the same data as the donor.
 fn assert_is_all_of(fetched: &Fetched, donor: &Node) {
     let mut receiver = Node::new(9);
     fetched.join(&mut receiver).expect("it is whole");
@@ -65,7 +65,7 @@ fn assert_is_all_of(fetched: &Fetched, donor: &Node) {
     assert_eq!((ours.hlc, ours.newest_epoch(1)), (theirs.hlc, theirs.newest_epoch(1)));
 }
 
-/// Records of so many siblings with values of so many bytes, straight in a storage.
+/// A storage with these records, each given by its key and the sizes of its siblings.
 fn stored(records: impl IntoIterator<Item = (Vec<u8>, Vec<usize>)>) -> MemoryStorage {
     let mut storage = MemoryStorage::default();
     let keyspace = KeyspaceId { dot: Dot::new(Origin::new(1, 1), 1), index: 0 };
@@ -85,7 +85,7 @@ fn fill(record: &mut Record, values: &[usize]) {
     }
 }
 
-/// Walks a storage without a log and checks the parts: bounded, in order, all that there is.
+/// Scans a storage without a log, and checks that the parts are bounded, ordered and complete.
 fn walk_stored(storage: &MemoryStorage) -> Vec<SnapshotPart> {
     let start = ChainHeads::default();
     let begin = SnapshotBegin {
@@ -167,7 +167,7 @@ fn a_record_longer_than_a_part_comes_in_pieces() {
         assert_eq!(*last, (1, false));
         assert!(before.iter().all(|part| *part == (1, true)));
     }
-    // One that absorbs more than a part takes.
+    // A record with more absorb entries than fit in a part.
     let mut storage = stored([(vec![1], vec![9]), (vec![2], vec![]), (vec![3], vec![9])]);
     let key = storage.all_records().keys().nth(1).expect("there are three").clone();
     let early: Vec<Dot> = (1..=40_000).map(|seq| Dot::new(Origin::new(5, 5), seq)).collect();
@@ -177,8 +177,8 @@ fn a_record_longer_than_a_part_comes_in_pieces() {
     assert!(walk_stored(&storage).len() > 5);
 }
 
-/// A node with keys before, among and behind those that make a page, one record in pieces, one long
-/// value, a delete and a conflict.
+/// A node with keys before, among and after those that fill a page, one record in pieces, one long value, a delete and
+/// a conflict.
 fn donor() -> Node {
     let mut donor = Node::founded(1);
     let pad: Vec<_> = (0..150).map(|i| change(&format!("k{i:03}"), Some("pad"), Supersede::Held)).collect();
@@ -271,7 +271,8 @@ fn a_walk_resumed_again_and_again_is_whole() {
     let mut source = SnapshotSource::new(begin.clone(), position);
     for round in 0.. {
         donor.put("k100", &format!("round {round}")).expect("it takes writes");
-        // Two parts a time, of which the first only says that it goes on; pieces need to come at one time.
+        // Two parts at a time, of which the first only confirms the resume. The pieces of a record must arrive in one
+        // transfer.
         for _ in 0..if round % 3 == 0 { 5 } else { 2 } {
             match source.poll(donor.replica.storage()) {
                 SnapshotStep::Part(part) => fetched.take(&part),
@@ -325,7 +326,7 @@ fn what_was_read_ahead_of_the_disk_is_sent_with_the_log_once_it_is_durable() {
     assert_is_all_of(&fetched(&sent), &donor);
 }
 
-/// Polls up to the first part that is no record, and gives what comes next.
+/// Polls up to the first part that has no records, and returns the next step.
 fn after_records(mut donor: Node, happens: impl FnOnce(&mut Node)) -> SnapshotStep {
     let (begin, position) = begin(&mut donor);
     let mut source = SnapshotSource::new(begin, position);
@@ -357,7 +358,7 @@ fn a_log_that_is_gone_unreadable_or_has_a_gap_ends_the_walk() {
     assert!(failed(unreadable).contains("does not answer"));
     let records = after_records(donor(), |donor| donor.replica.storage_mut().fails_records = true);
     assert!(failed(records).contains("cannot be read"));
-    // It joined a snapshot that brought what its log never had, and writes on of that.
+    // The donor merged a snapshot with write sets that its log never had, and continues to write on top of them.
     let gap = after_records(donor(), |donor| {
         let two = Origin::new(2, 1);
         let mut ahead = Node::founded(1);

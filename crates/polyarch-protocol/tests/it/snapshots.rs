@@ -1,5 +1,5 @@
-//! Snapshots between living replicas: when one is fetched and from whom, and what is joined while
-//! all go on writing.
+//! Snapshots between running replicas: when and from which donor one is fetched, and its merge while all nodes keep
+//! writing.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use polyarch_protocol::{
 
 use crate::support::{CLUSTER, Cluster, Fetched, Node, Oracle, change, config, foreign, heartbeat};
 
-/// A feed that stands still for so long is taken elsewhere, or else a snapshot is fetched.
+/// A feed that stalls for this long switches to another peer, or else a snapshot is fetched.
 const STALL_MS: u64 = 1_000;
 const TWO: Origin = Origin::new(2, 1);
 const THREE: Origin = Origin::new(3, 1);
@@ -39,7 +39,7 @@ fn del(cluster: &mut Cluster, at: usize, key: &str) {
     cluster.nodes[at].write(vec![change(key, None, Supersede::Held)]).expect("it is writable");
 }
 
-/// A cluster with more keys than a snapshot's first part takes.
+/// A cluster with more keys than fit in a snapshot's first part.
 fn padded(n: u32) -> Cluster {
     let mut cluster = Cluster::of(n);
     let pad = (0..150).map(|i| change(&format!("k{i:03}"), Some("pad"), Supersede::Held)).collect();
@@ -60,7 +60,7 @@ fn mesh(cluster: &mut Cluster) {
     }
 }
 
-/// All of the log but its last segment goes, at each of these nodes.
+/// Removes all log segments but the last, on each of these nodes.
 fn cut_logs(cluster: &mut Cluster, at: &[usize]) {
     at.iter().for_each(|at| cluster.cut_log(*at));
 }
@@ -70,7 +70,7 @@ fn judge(cluster: &Cluster, oracle: &mut Oracle) {
     cluster.nodes.iter().for_each(|node| oracle.judge(node));
 }
 
-/// Three nodes of which the last was away while the others wrote, deleted and cut their logs.
+/// Three nodes of which the last was offline while the others wrote, deleted and cut their logs.
 fn one_was_away() -> Cluster {
     let mut cluster = padded(3);
     put(&mut cluster, 0, "deleted-early", "1");
@@ -103,7 +103,7 @@ fn a_node_whose_log_nobody_has_any_more_returns_by_a_snapshot_with_its_own_write
     mesh(&mut cluster);
     let mut steps = 0;
     while joined(&cluster.nodes[2]) == 0 {
-        // Both sides go on writing while it is fetched.
+        // Both sides keep writing during the fetch.
         put(&mut cluster, 0, "of-donor", &steps.to_string());
         put(&mut cluster, 2, "of-receiver", &steps.to_string());
         cluster.run_ms(200);
@@ -127,7 +127,7 @@ fn a_node_whose_log_nobody_has_any_more_returns_by_a_snapshot_with_its_own_write
     }
     assert_eq!((cluster.joins, begun(&cluster.nodes[2])), (1, 1));
     assert_eq!((begun(&cluster.nodes[0]), begun(&cluster.nodes[1])), (0, 0));
-    // And a crash afterwards goes back to no less.
+    // A later crash loses none of it.
     cluster.crash(2);
     assert_eq!(cluster.nodes[2].applied(), cluster.nodes[0].applied());
     judge(&cluster, &mut oracle);
@@ -312,7 +312,7 @@ fn a_donor_that_joins_a_snapshot_itself_ends_its_walks() {
     cluster.settle();
     let frontier = cluster.nodes[0].replica.frontier().clone();
     cluster.parts_at_once = 0;
-    // Whatever is joined: this node's log has a gap from now on.
+    // Whatever the snapshot contains, this node's log has a gap after the merge.
     let mut held = Fetched::default();
     let begin = SnapshotBegin { id: SnapshotId(5), cluster_id: CLUSTER, donor: 9, start: FrontierOutline::default() };
     held.begin = Some(begin);
@@ -328,7 +328,7 @@ fn a_donor_that_joins_a_snapshot_itself_ends_its_walks() {
     judge(&cluster, &mut Oracle::default());
 }
 
-/// What it wrote next depends on what the snapshot brought: whoever lacks that lets it wait.
+/// Its next write set depends on the snapshot's data, so a node that is missing that data buffers it.
 #[test]
 fn the_open_epoch_goes_on_and_its_next_write_set_depends_on_what_was_gained() {
     let mut cluster = one_was_away();
@@ -347,7 +347,7 @@ fn the_open_epoch_goes_on_and_its_next_write_set_depends_on_what_was_gained() {
     let gained: AppliedSet = gained.iter().filter(|dot| dot.origin != epoch.origin).collect();
     assert!(!gained.is_empty() && needs.includes_all(&gained), "{needs} of {gained}");
 
-    // A node that lacks it all, a member played by this test, is fed the write set alone.
+    // A node that is missing all of it receives only that write set, from a simulated member.
     let mut third = Node::new(9);
     third.meet(1, 3);
     let applied: Vec<Dot> = cluster.nodes[2].applied().iter().collect();
@@ -366,7 +366,7 @@ fn an_epoch_that_the_snapshot_shows_further_is_closed() {
     let mut node = Node::founded(1);
     node.put("k", "1").expect("it is writable");
     let own = node.last_own().dot;
-    // This machine was set back with its memory, and a member has what it wrote before.
+    // This machine was reverted with its memory, and a member has its earlier writes.
     let lost = foreign(dot(own.origin, own.seq + 1), &[], "x");
     let before = node.replica.frontier().clone();
     let mut theirs = before.outline();
@@ -432,14 +432,14 @@ fn what_a_snapshot_says_of_members_topology_and_keyspaces_is_followed() {
     assert!(node.replica.catalog().keyspace("new").is_some());
 }
 
-// Whom to ask, and when: members played by the test.
+// The choice of the donor and the time, with simulated members.
 
 fn refuse(node: &mut Node, link: u64, origin: Origin, reason: RefuseReason) {
     let subscription = node.subscription(link).map_or(0, |s| s.subscription);
     node.hear(link, PeerMessage::Refuse(Refuse { subscription, origin, reason }));
 }
 
-/// Lets time pass while each of these members refuses what it is asked for, and says what it has.
+/// Lets time pass while each of these members reports what it has and refuses every subscription.
 fn refusing(node: &mut Node, members: &[(u64, RefuseReason)], has: &[Dot], ms: u64) {
     for _ in 0..ms / 100 {
         for (link, reason) in members {
@@ -504,7 +504,7 @@ fn no_snapshot_is_fetched_from_a_member_that_holds_another_history() {
     refuse(&mut node, 1, TWO, RefuseReason::Fork(dot(TWO, 5)));
     refusing(&mut node, &[(1, RefuseReason::LogRemoved)], &both, 60_000);
     assert_eq!(begun(&node), 0, "its snapshot would mix the two");
-    // One that has nothing of the forked origin does.
+    // A member that has nothing of the forked origin can be the donor.
     node.meet(2, 4);
     node.hear_applied(2, &[dot(THREE, 9)]);
     for _ in 0..60 {
@@ -540,7 +540,7 @@ fn the_member_that_has_most_is_asked_and_after_a_failure_the_same_again() {
     node.hear_applied(1, &[dot(old, 40)]);
     node.feed(1, &(1..=40).map(|seq| foreign(dot(old, seq), &[], "x")).collect::<Vec<_>>());
     node.meet(2, 3);
-    // Member 2 has 12 that this node lacks; member 3 has 2, though of a longer origin.
+    // Member 2 has 12 that this node is missing; member 3 has 2, though of a longer origin.
     let has: [(u64, Vec<Dot>); 2] = [(1, vec![dot(TWO, 12)]), (2, vec![dot(old, 41), dot(TWO, 1)])];
     let pass = |node: &mut Node, has: &[(u64, Vec<Dot>)], ms: u64| {
         for _ in 0..ms / 100 {
@@ -618,7 +618,7 @@ fn the_donor_of_an_interrupted_snapshot_is_awaited_as_long_as_the_transfer_took(
     }
 }
 
-/// The log of a node that joined a snapshot lacks what that brought.
+/// The log of a node that merged a snapshot does not have the snapshot's write sets.
 #[test]
 fn a_feed_across_a_joined_snapshot_is_refused_and_skips_nothing() {
     let mut cluster = one_was_away();
@@ -660,7 +660,7 @@ fn a_feed_across_a_joined_snapshot_is_refused_and_skips_nothing() {
     assert_eq!(refused, expected, "what the snapshot brought, and nothing else");
     let own = cluster.nodes[2].last_own().dot;
     assert_eq!(next.seq(own.origin), own.seq, "its own it feeds across");
-    // Whoever has what was gained is fed on.
+    // A receiver that has the gained write sets is still served.
     let now = cluster.nodes[2].applied();
     let caught_up: AppliedSet =
         now.iter().map(|dot| if dot.origin == own.origin { Dot::new(dot.origin, dot.seq - 1) } else { dot }).collect();
@@ -668,7 +668,7 @@ fn a_feed_across_a_joined_snapshot_is_refused_and_skips_nothing() {
     assert!(matches!(&steps[..], [FeedStep::Group(group)] if group.write_sets.len() == 1), "{steps:?}");
 }
 
-/// The head of an origin when it stood at `seq`, as this node's log knows it.
+/// The head of an origin at `seq`, according to this node's log.
 fn head_at(node: &Node, origin: Origin, seq: u64) -> ChainHead {
     let mut head = ChainHead::NONE;
     for bytes in node.replica.storage().log_bytes() {
@@ -681,13 +681,13 @@ fn head_at(node: &Node, origin: Origin, seq: u64) -> ChainHead {
     head
 }
 
-/// A feed that stands at the end of the log while its node joins: nothing of what was gained comes
-/// after, and when the receiver asks again it is told.
+/// A feed is at the end of the log while its node merges a snapshot. It delivers none of the gained write sets, and the
+/// receiver's next subscription is refused.
 #[test]
 fn a_feed_that_a_snapshot_overtakes_says_so_when_it_is_asked_again() {
     let mut cluster = one_was_away();
     cluster.unlink_all();
-    // Another node is as far as the one that was away, and linked with it only.
+    // Another node has the same progress as the one that was offline, and is linked only with it.
     let (storage, frontier) = {
         let storage = cluster.nodes[2].replica.storage();
         storage.cut_to(storage.log_bytes().len())
@@ -710,7 +710,7 @@ fn a_feed_that_a_snapshot_overtakes_says_so_when_it_is_asked_again() {
     judge(&cluster, &mut Oracle::default());
 }
 
-/// A seed's numbers, one after another (SplitMix64).
+/// A seeded random number generator (SplitMix64).
 struct Dice(u64);
 
 impl Dice {
@@ -723,7 +723,7 @@ impl Dice {
     }
 }
 
-/// What one seed had come about.
+/// Counts of the events that one seed produced.
 #[derive(Debug, Default)]
 struct Seen {
     joins: usize,
@@ -732,7 +732,7 @@ struct Seen {
     donor_crashes: usize,
 }
 
-/// Before, among and behind the keys that make the parts of a snapshot.
+/// Keys before, among and after those that fill the parts of a snapshot.
 const KEYS: [&str; 5] = ["a", "b", "k070", "y", "z"];
 
 fn act(cluster: &mut Cluster, dice: &mut Dice, contexts: &mut Vec<(usize, SealedContext)>, seen: &mut Seen) {
@@ -750,7 +750,8 @@ fn act(cluster: &mut Cluster, dice: &mut Dice, contexts: &mut Vec<(usize, Sealed
             let first = change(KEYS[key], (dice.roll(3) > 0).then_some(&*value), supersede);
             let second = change(KEYS[(key + 1) % KEYS.len()], Some(&value), Supersede::Held);
             let changes = if dice.roll(3) == 0 { vec![first, second] } else { vec![first] };
-            // A context may name what its own process lost in a crash, or more than a field takes.
+            // A context may refer to writes that its own process lost in a crash, or to more values than a field
+            // allows.
             let _ = cluster.nodes[at].write(changes);
         }
         8 | 9 => contexts.push((key, cluster.nodes[at].context(KEYS[key]))),
@@ -779,7 +780,7 @@ fn run(seed: u64, start: &dyn Fn(u32) -> Cluster) -> Seen {
     let (mut contexts, mut seen, mut oracle) = (Vec::new(), Seen::default(), Oracle::default());
     judge(&cluster, &mut oracle);
     for _ in 0..60 + dice.roll(60) {
-        // Now and then a part comes in: walks are long.
+        // A part arrives only occasionally, so that scans take long.
         cluster.parts_at_once = usize::from(dice.roll(4) == 0);
         act(&mut cluster, &mut dice, &mut contexts, &mut seen);
         cluster.settle();
@@ -796,8 +797,8 @@ fn run(seed: u64, start: &dyn Fn(u32) -> Cluster) -> Seen {
     Seen { joins: cluster.joins, resumes: cluster.resumes, ..seen }
 }
 
-/// Writes with any contexts, links that come and go, logs cut, crashes, and snapshots fetched part by
-/// part: at every step each node shows the writes that no applied write superseded.
+/// Writes with arbitrary contexts, link changes, log removal, crashes, and snapshots fetched part by part. At every
+/// step, each node returns exactly the writes that no applied write superseded.
 #[test]
 fn whatever_happens_each_node_shows_what_no_applied_write_superseded_and_all_end_equal() {
     let asked = std::env::var("POLYARCH_SEEDS").ok().and_then(|seeds| seeds.parse().ok());

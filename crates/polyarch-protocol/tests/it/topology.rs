@@ -1,4 +1,4 @@
-//! Link states from whoever may send them, and streams that wait for each other.
+//! Link states from arbitrary senders, and streams that wait for each other.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use crate::support::{Node, foreign};
 
 const OWN: u32 = 1;
-/// What [`LinkStates`] keeps of servers that are no members.
+/// The number of entries of unknown servers that [`LinkStates`] keeps.
 const STRANGERS_MAX: usize = 64;
 
 // Link states.
@@ -56,7 +56,7 @@ fn topology() -> impl Strategy<Value = Topology> {
     ]
 }
 
-/// Takes an entry and checks what came of it against what was there before.
+/// Passes an entry, and checks the result against the previous state.
 fn take(states: &mut LinkStates, entry: &LinkState) {
     let before = states.own().clone();
     let taken = states.take(entry);
@@ -123,7 +123,7 @@ proptest! {
         }
     }
 
-    /// Whatever the order in which entries arrive, all nodes come to know the same.
+    /// All nodes reach the same state, in whatever order the entries arrive.
     #[test]
     fn entries_end_the_same_in_every_order(
         (entries, shuffled) in vec(entry(), 0..40).prop_flat_map(|all| (Just(all.clone()), Just(all).prop_shuffle())),
@@ -154,8 +154,8 @@ proptest! {
 
 // Streams.
 
-/// P's log is `1:10 (needs 3:7), 2:9`, Q's is `4:5 (needs 2:9), 3:7`. If a write set that waits held
-/// up its stream, neither would go on.
+/// P's log is `1:10 (needs 3:7), 2:9`, Q's is `4:5 (needs 2:9), 3:7`. If a waiting write set blocked its stream, both
+/// streams would deadlock.
 #[test]
 fn two_streams_that_wait_for_each_other_go_on_without_a_stall() {
     let [one, two, three, four] = [11, 12, 13, 14].map(|id| Origin::new(id, 9));
@@ -166,7 +166,7 @@ fn two_streams_that_wait_for_each_other_go_on_without_a_stall() {
         |origin, seqs: std::ops::RangeInclusive<u64>| seqs.map(move |seq| foreign(Dot::new(origin, seq), &[], "x"));
     let from_p = [foreign(Dot::new(one, 10), &[Dot::new(three, 7)], "p"), foreign(Dot::new(two, 9), &[], "p")];
     let from_q = [foreign(Dot::new(four, 5), &[Dot::new(two, 9)], "q"), foreign(Dot::new(three, 7), &[], "q")];
-    // Every way to interleave the two: whose turn it is.
+    // Every interleaving of the two streams, as the stream of each step.
     for turns in [[0, 0, 1, 1], [0, 1, 0, 1], [0, 1, 1, 0], [1, 0, 0, 1], [1, 0, 1, 0], [1, 1, 0, 0]] {
         let mut node = Node::founded(1);
         let before = [dots([9, 8, 0, 0]), dots([0, 0, 6, 4])];

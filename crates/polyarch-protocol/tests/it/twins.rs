@@ -1,4 +1,4 @@
-//! Two living processes of one server id, and restarts that look like it.
+//! Two running processes with one server id, and restarts that resemble them.
 
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::peer::PeerMessage;
@@ -44,7 +44,7 @@ fn two_processes_at_one_neighbour_both_hold_still_until_one_is_gone() {
     assert_eq!([0, 1, 2].map(|at| alarms(&cluster.nodes[at])), [1; 3], "each tells its operator once");
     assert_eq!([0, 1, 2].map(|at| cluster.nodes[at].alarms().contains(&"twin")), [false, true, true]);
     cluster.nodes[0].put("k", "others go on").expect("it has no twin");
-    // Stopped is the one or the other.
+    // Either of the two processes is stopped.
     cluster.stop(2);
     cluster.live_ms(16_000);
     cluster.nodes[1].put("k", "alone again").expect("its twin is gone");

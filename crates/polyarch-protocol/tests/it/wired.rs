@@ -1,4 +1,4 @@
-//! Topologies over living replicas: set, switched, set on two sides, and what crosses which link.
+//! Topologies on running replicas: setting, switching and concurrent settings, and the traffic on each link.
 
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::limits::wire;
@@ -10,7 +10,7 @@ fn lost(node: &Node) -> usize {
     node.count(|event| matches!(event, Event::TopologyLost { .. }))
 }
 
-/// A cluster in which nothing moves any more.
+/// A cluster in its steady state.
 fn settled(n: u32, topology: &str) -> Cluster {
     let mut cluster = Cluster::of(n);
     cluster.live_ms(2_000);

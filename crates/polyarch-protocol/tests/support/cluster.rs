@@ -10,23 +10,23 @@ use polyarch_protocol::{
 use super::node::{CLUSTER, Node};
 use super::snapshots::Fetched;
 
-/// Groups under way on a link at most, as a driver allows them.
+/// The most groups in flight on a link, as a driver limits them.
 const GROUPS_MAX: usize = 2;
 
-/// Nodes, and links between them that are queues of frames. All goes through the codec.
+/// Nodes, and links between them that are queues of frames. Everything passes through the codec.
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     links: BTreeMap<LinkId, [usize; 2]>,
-    /// Frames under way to a node on a link.
+    /// The frames in flight to a node on a link.
     wires: BTreeMap<(LinkId, usize), VecDeque<Frame>>,
     /// Groups that a node may still be sent on a link.
     credits: BTreeMap<(LinkId, usize), usize>,
     pub(crate) feed_group_bytes: usize,
-    /// Nodes that speak version 1 with others.
+    /// Nodes that use an older peer protocol.
     pub(crate) older: BTreeSet<usize>,
     /// The peer protocol of those nodes.
     pub(crate) older_version: PeerVersion,
-    /// Nodes that do not run now.
+    /// Nodes that are not running.
     pub(crate) stopped: BTreeSet<usize>,
     /// Nodes whose write sets are not sent now. Their heartbeats and calls are.
     pub(crate) stalled: BTreeSet<usize>,
@@ -35,15 +35,15 @@ pub(crate) struct Cluster {
     next_link: u64,
     /// What each node has of a snapshot: its files, which outlive its process.
     pub(crate) fetched: BTreeMap<usize, Fetched>,
-    /// Fetches that are under way, by their receivers.
+    /// The fetches in progress, by their receivers.
     fetches: BTreeMap<usize, Fetch>,
-    /// Walks that have something pinned: those under way, and those that may be resumed.
+    /// The snapshot scans that hold a pin: those in progress, and those that may be resumed.
     walks: BTreeMap<SnapshotId, Walk>,
-    /// How many parts of its snapshot each receiver takes, at most, each time the cluster settles.
+    /// The most parts of its snapshot that each receiver accepts each time the cluster settles.
     pub(crate) parts_at_once: usize,
-    /// Snapshots that were joined.
+    /// The number of merged snapshots.
     pub(crate) joins: usize,
-    /// Walks that went on where they broke off.
+    /// The number of scans that resumed after an interruption.
     pub(crate) resumes: usize,
 }
 
@@ -166,7 +166,7 @@ impl Cluster {
         self.settle();
     }
 
-    /// Delivers until nothing is under way.
+    /// Delivers frames until none is in flight.
     pub(crate) fn settle(&mut self) {
         let mut parts = vec![self.parts_at_once; self.nodes.len()];
         for _ in 0..100_000 {
@@ -186,7 +186,7 @@ impl Cluster {
         }
     }
 
-    /// `ms` pass, and nodes dial whom they wish to be linked with.
+    /// `ms` pass, and nodes dial the members that they plan links to.
     pub(crate) fn live_ms(&mut self, ms: u64) {
         for _ in 0..ms / 100 {
             self.tick();
@@ -252,7 +252,7 @@ impl Cluster {
         }
     }
 
-    /// A checkpoint, which forgets absorb entries that no walk has pinned.
+    /// A checkpoint, which drops the absorb entries that no snapshot scan has pinned.
     pub(crate) fn checkpoint(&mut self, at: usize) {
         let of_it = self.walks.values().filter(|walk| walk.donor == at);
         let pinned: Vec<AppliedSet> = of_it.map(|walk| walk.begin.start.heads.applied().clone()).collect();
@@ -262,7 +262,7 @@ impl Cluster {
         node.replica.storage_mut().checkpoint(&frontier, &pinned);
     }
 
-    /// Removes the log of a node up to its last segment, but for what a walk has pinned.
+    /// Removes a node's log up to its last segment, except what a snapshot scan has pinned.
     pub(crate) fn cut_log(&mut self, at: usize) {
         self.checkpoint(at);
         let pinned = self.walks.values().filter(|walk| walk.donor == at).map(|walk| walk.position).min();
@@ -273,8 +273,8 @@ impl Cluster {
         }
     }
 
-    /// Begins the fetches that are asked for and takes the next part of each, as long as `parts`
-    /// lasts. Says whether anything was done.
+    /// Begins the requested fetches and transfers the next part of each, as long as `parts` lasts. Returns whether
+    /// anything was done.
     fn fetch(&mut self, parts: &mut [usize]) -> bool {
         let mut any = false;
         for (at, parts) in parts.iter_mut().enumerate() {
@@ -307,7 +307,7 @@ impl Cluster {
     }
 
     fn begin_walk(&mut self, receiver: usize, donor: usize) -> (SnapshotId, SnapshotSource) {
-        // What the receiver has of another walk is of no use any more, and no more pinned.
+        // The receiver's data of another scan is obsolete, and that scan's pin is released.
         if let Some(begin) = self.fetched.remove(&receiver).and_then(|fetched| fetched.begin) {
             self.walks.remove(&begin.id);
         }
@@ -343,7 +343,7 @@ impl Cluster {
         }
     }
 
-    /// Joins a snapshot that is whole.
+    /// Merges a complete snapshot.
     pub(crate) fn join_fetched(&mut self, at: usize) {
         let fetched = self.fetched.remove(&at).expect("it was fetched");
         if let Err(reason) = fetched.join(&mut self.nodes[at]) {
@@ -354,14 +354,14 @@ impl Cluster {
         self.end_walks_of(at);
     }
 
-    /// Ends a fetch; what came stays.
+    /// Interrupts a fetch; the received parts are kept.
     fn break_off(&mut self, receiver: usize, reason: &str) {
         if self.fetches.remove(&receiver).is_some() {
             self.nodes[receiver].handle(Input::SnapshotFailed(reason.to_owned()));
         }
     }
 
-    /// A donor that crashes, or joins a snapshot itself, ends its walks.
+    /// A donor that crashes, or merges a snapshot itself, ends its scans.
     fn end_walks_of(&mut self, donor: usize) {
         self.walks.retain(|_, walk| walk.donor != donor);
         let broken = self.fetches.iter().filter(|(_, fetch)| fetch.donor == donor).map(|(receiver, _)| *receiver);
@@ -444,7 +444,7 @@ impl Cluster {
         }
     }
 
-    /// What a node said before it closed a link arrives.
+    /// Delivers the messages that a node sent before it closed a link.
     fn flush(&mut self, link: LinkId, from: usize) {
         let Some(to) = self.other_end(link, from) else { return };
         while self.deliver(link, to) {}
@@ -474,7 +474,7 @@ impl Cluster {
         }
     }
 
-    /// All nodes have applied the same and hold the same.
+    /// Checks that all nodes have equal applied-sets and records.
     pub(crate) fn assert_equal(&self) {
         for pair in self.nodes.windows(2) {
             let (one, other) = (pair[0].replica.frontier(), pair[1].replica.frontier());

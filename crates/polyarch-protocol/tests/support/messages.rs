@@ -1,4 +1,4 @@
-//! Arbitrary messages, and what may become of their bytes.
+//! Arbitrary messages, and mutations of their bytes.
 #![allow(dead_code, reason = "each test binary compiles all of this and uses its own part")]
 
 use bytes::Bytes;
@@ -233,7 +233,7 @@ fn heads() -> BoxedStrategy<ChainHeads> {
     btree_map(origin(), head(), 0..4).prop_map(ChainHeads::from).boxed()
 }
 
-/// Whatever a record can become, also by write sets that no node would make.
+/// Any reachable state of a record, including states from write sets that no node would create.
 fn record() -> BoxedStrategy<Record> {
     let path = prop_oneof![Just(""), Just("/a"), Just("/a/b")];
     vec((dot(), hlc(), path, vec(dot(), 0..3), option::of(bytes())), 0..4)
@@ -245,7 +245,7 @@ fn record() -> BoxedStrategy<Record> {
                 let change = FieldChange { path: &path, supersedes: &supersedes, put: put.as_ref() };
                 let _ = record.apply(dot, hlc, &change, &AppliedSet::new());
             }
-            // One that is shown by one change and absorbed by a later one was superseded.
+            // A value that one change adds and a later change absorbs was superseded.
             let mut sound = Record::default();
             sound.unite(record);
             sound
@@ -434,7 +434,7 @@ pub(crate) fn topology() -> BoxedStrategy<Topology> {
     .boxed()
 }
 
-/// Bytes that were sent and what may become of them: cut, overwritten, with numbers put in.
+/// Mutations of valid bytes: truncated, overwritten, or with numbers inserted.
 pub(crate) fn mutated(bytes: impl Strategy<Value = Vec<u8>> + 'static) -> BoxedStrategy<Vec<u8>> {
     let numbers = prop_oneof![
         Just(0),

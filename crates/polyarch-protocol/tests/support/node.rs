@@ -40,7 +40,7 @@ pub(crate) fn config(server_id: u32, boot: u128) -> ReplicaConfig {
     }
 }
 
-/// One replica with its storage, driven by hand: it syncs when it is told to, or always.
+/// One replica with its storage, driven by the test. It syncs on request, or always.
 pub(crate) struct Node {
     pub(crate) config: ReplicaConfig,
     pub(crate) replica: Replica<MemoryStorage>,
@@ -56,7 +56,7 @@ pub(crate) struct Node {
     pub(crate) closed: Vec<(LinkId, String)>,
     /// How many groups were taken, per link.
     pub(crate) taken: BTreeMap<LinkId, usize>,
-    /// Links that a snapshot was to be fetched on.
+    /// The links on which a snapshot fetch was requested.
     pub(crate) fetches: Vec<LinkId>,
     posted: usize,
     boots: u128,
@@ -92,7 +92,7 @@ impl Node {
         }
     }
 
-    /// A node that founded its cluster, with an mv keyspace `m` and an lww keyspace `l`.
+    /// A node that initialized its cluster, with an mv keyspace `m` and an lww keyspace `l`.
     pub(crate) fn founded(server_id: u32) -> Self {
         let mut node = Self::new(server_id);
         node.found();
@@ -115,7 +115,7 @@ impl Node {
         self.handle(Input::Durable(end));
     }
 
-    /// Performs what is due. Says whether there was anything.
+    /// Performs the outputs that are due. Returns whether there were any.
     pub(crate) fn settle(&mut self) -> bool {
         if self.syncs && self.replica.storage().staged_end() > self.replica.storage().durable_end() {
             self.sync();
@@ -176,7 +176,7 @@ impl Node {
         reader.finish()
     }
 
-    /// What was sent since this was last asked.
+    /// The messages that were sent since the last call.
     pub(crate) fn unposted(&mut self) -> Vec<(LinkId, PeerMessage)> {
         let new = self.sent[self.posted.min(self.sent.len())..].to_vec();
         self.posted = self.sent.len();
@@ -207,7 +207,7 @@ impl Node {
         }
     }
 
-    /// As a driver does: when the replica wants it.
+    /// Ticks when the replica requests it, as a driver does.
     pub(crate) fn tick(&mut self) {
         if self.replica.tick_due_ms() <= self.now.mono_ms {
             self.ticks += 1;
@@ -242,7 +242,7 @@ impl Node {
         RequestTag { connection: 1, request: self.requests }
     }
 
-    /// Hands in a request; its answer comes when it is due.
+    /// Submits a request; its response arrives when it is due.
     pub(crate) fn ask(&mut self, input: impl FnOnce(RequestTag) -> Input) -> u64 {
         let tag = self.tag();
         self.handle(input(tag));
@@ -290,7 +290,7 @@ impl Node {
         self.written(request)
     }
 
-    /// Where a member stands, as this node knows it.
+    /// A member's status, as this node knows it.
     pub(crate) fn sees(&self, server_id: u32) -> MemberStatus {
         self.replica.catalog().member(server_id).expect("it is a member").status
     }
@@ -319,7 +319,7 @@ impl Node {
         }
     }
 
-    /// Lets stopped feeds go on; says which do.
+    /// Resumes quarantined feeds, and returns their origins.
     pub(crate) fn retry(&mut self, origin: Option<Origin>) -> Result<Vec<Origin>, Refusal> {
         let request = self.ask(|tag| Input::RetryOrigin(tag, origin));
         match self.answer(request).expect("it is answered")? {
@@ -339,7 +339,7 @@ impl Node {
         Some(RecordKey::new(id, key.as_bytes()))
     }
 
-    /// The live values of a key as the keyspace's kind shows them, in order of their bytes.
+    /// The live values of a key as the keyspace's kind returns them, in order of their bytes.
     pub(crate) fn shown(&mut self, key: &str) -> Vec<String> {
         self.settle();
         let (_, definition) = self.replica.catalog().keyspace(split(key).0).expect("the keyspace is known here");
@@ -369,7 +369,7 @@ impl Node {
         live.map(|(key, _)| String::from_utf8_lossy(&key.key()[prefix.len()..]).into_owned()).collect()
     }
 
-    /// The context that a read of the key gives out now.
+    /// The context that a read of the key returns now.
     pub(crate) fn context(&mut self, key: &str) -> SealedContext {
         let record = self.record(key);
         self.seal(key, &CausalContext::of(&record))
@@ -398,9 +398,9 @@ impl Node {
         self.replica.storage().write_sets().into_iter().rfind(own).expect("it wrote")
     }
 
-    // A peer played by the test.
+    // A peer that the test simulates.
 
-    /// A link to a member that has said hello.
+    /// A link to a member that has sent its hello.
     pub(crate) fn meet(&mut self, link: u64, server_id: u32) {
         self.link_up(link, server_id, true);
         self.hello(link, server_id, u128::from(server_id));
@@ -482,12 +482,12 @@ impl Node {
         self.events.iter().filter(|event| is(event)).count()
     }
 
-    /// The names of the alarms that hold now.
+    /// The names of the active alarms.
     pub(crate) fn alarms(&self) -> Vec<&'static str> {
         self.replica.alarms(self.now).iter().map(Event::name).collect()
     }
 
-    /// What this node's feeds say to a subscription, all of it.
+    /// All steps of this node's feed for a subscription.
     pub(crate) fn served(&self, subscribe: Subscribe, bytes_max: usize) -> Vec<FeedStep> {
         let mut feed = Feed::new(subscribe);
         let mut steps = Vec::new();

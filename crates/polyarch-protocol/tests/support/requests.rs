@@ -89,7 +89,7 @@ impl Node {
         self.submit(Work::Ids(request).into())
     }
 
-    /// Draws ids without waiting for another member.
+    /// Requests ids without waiting for another member.
     pub(crate) fn ids(&mut self, keyspace: &str, is_snowflake: bool, count: u32) -> Result<Vec<u64>, Refusal> {
         let request = self.ask_ids(keyspace, is_snowflake, count);
         self.answer(request).expect("it waits for no other member").map(ids_in)

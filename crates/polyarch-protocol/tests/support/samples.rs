@@ -1,5 +1,4 @@
-//! One named sample of each kind of message: what the fixtures hold. Their values are as frozen as
-//! the format.
+//! One named sample of each kind of message, as in the fixtures. Their values are frozen with the format.
 #![allow(dead_code, reason = "each test binary compiles all of this and uses its own part")]
 
 use bytes::Bytes;
@@ -200,7 +199,7 @@ pub(crate) fn peer_samples() -> Vec<(&'static str, PeerMessage)> {
                 MemberProgress { server_id: 4, boot_id: 5, version: 1, applied: BasedSet::default() },
             ]),
         ),
-        // PeerMessage::Digest has a test of its own: 64 KiB are no line.
+        // PeerMessage::Digest has its own test, because 64 KiB are too long for a line.
         (
             "bucket-keys",
             PeerMessage::BucketKeys(Box::new(BucketKeys {
@@ -399,7 +398,7 @@ fn claim() -> Claim {
     Claim { by: "ada".to_owned(), until_ms: 1_764_950_400_000 }
 }
 
-/// One conflict that is claimed, and one that was settled.
+/// One conflict that is claimed, and one that is resolved.
 pub(crate) fn conflict_page() -> ConflictPage {
     let hlc = Hlc::new(1_764_950_400_000, 3);
     let known = Some((hlc, Bytes::from_static(b"value")));

@@ -6,10 +6,10 @@ use polyarch_protocol::client::{Supersede, WriteChange};
 use super::cluster::Cluster;
 use super::node::change;
 
-/// Plays a script on a fresh cluster of three and returns what it prints.
+/// Runs a script on a fresh cluster of three and returns what it prints.
 ///
-/// Statements are parted by `;` or `|` (which says that the two are concurrent, and means the
-/// same). Keys are of the mv keyspace `m`, with `l/` before them of the lww keyspace `l`.
+/// Statements are separated by `;` or `|`. Both behave the same, and `|` shows the reader that two statements are
+/// concurrent. Keys are in the mv keyspace `m`, or with the prefix `l/` in the lww keyspace `l`.
 ///
 /// ```text
 /// a put k=1 [j=2 ..] [over nothing | over C]     a write, atomic

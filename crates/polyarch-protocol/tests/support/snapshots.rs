@@ -9,12 +9,12 @@ use polyarch_protocol::{
 
 use super::node::Node;
 
-/// What a receiver has of a snapshot: the files of a real one.
+/// The received parts of a snapshot, which a real receiver stores in files.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Fetched {
     pub(crate) begin: Option<SnapshotBegin>,
     pub(crate) records: BTreeMap<RecordKey, Record>,
-    /// All records up to this key are here, and whole.
+    /// All records up to this key are complete.
     through: Option<RecordKey>,
     has_all_records: bool,
     pub(crate) log: Vec<Bytes>,
@@ -22,7 +22,7 @@ pub(crate) struct Fetched {
 }
 
 impl Fetched {
-    /// Takes the next part as it came off the wire.
+    /// Adds the next part, as it arrived on the wire.
     pub(crate) fn take(&mut self, frame: &[u8]) {
         match SnapshotPart::decode(frame).expect("a donor sends what can be read") {
             SnapshotPart::Begin(begin) => *self = Self { begin: Some(begin), ..Self::default() },
@@ -57,7 +57,7 @@ impl Fetched {
         self.log.iter().map(dot_of).collect()
     }
 
-    /// Asks for what is missing.
+    /// The request for the missing parts.
     pub(crate) fn request(&self) -> SnapshotRequest {
         let keys = match self.has_all_records {
             true => KeysHeld::All,
@@ -66,7 +66,7 @@ impl Fetched {
         SnapshotRequest { resume: self.begin.as_ref().map(|begin| Resume { id: begin.id, keys }) }
     }
 
-    /// Joins all of it with what a node has, in one step, and lets its replica go on from there.
+    /// Merges the snapshot with a node's data in one step, and installs the result in its replica.
     pub(crate) fn join(&self, node: &mut Node) -> Result<(), String> {
         node.sync();
         let before = node.replica.frontier().clone();
@@ -75,7 +75,7 @@ impl Fetched {
         node.replica.adopt(frontier, node.now).map_err(|error| error.to_string())
     }
 
-    /// The join: the records under the donor's set at the start, then its log.
+    /// The merge: first the records under the donor's initial applied-set, then its log.
     fn joined(
         &self,
         mine: &BTreeMap<RecordKey, Record>,
@@ -125,7 +125,7 @@ impl Records for Joined {
     }
 }
 
-/// The digest of records, counted anew.
+/// The digest of these records, computed from scratch.
 pub(crate) fn digest_of(records: &BTreeMap<RecordKey, Record>) -> Digest {
     let mut digest = Digest::default();
     for (key, record) in records {
@@ -138,14 +138,14 @@ pub(crate) fn digest_of(records: &BTreeMap<RecordKey, Record>) -> Digest {
 
 type Shown = BTreeMap<(RecordKey, FieldPath), BTreeMap<Dot, (Hlc, Bytes)>>;
 
-/// The one-sentence oracle: a register shows the writes that no applied write superseded.
+/// The oracle: a register returns the writes that no applied write superseded.
 #[derive(Debug, Default)]
 pub(crate) struct Oracle {
     written: BTreeMap<Dot, WriteSet>,
 }
 
 impl Oracle {
-    /// Takes note of what a node has in its log.
+    /// Records the write sets in a node's log.
     pub(crate) fn note(&mut self, node: &Node) {
         for bytes in node.replica.storage().log_bytes() {
             let dot = WriteSet::peek_dot(&bytes).expect("a replica wrote it");
@@ -153,7 +153,7 @@ impl Oracle {
         }
     }
 
-    /// Holds a node's records against all that it has applied.
+    /// Checks a node's records against everything that it has applied.
     pub(crate) fn judge(&self, node: &Node) {
         let (applied, server_id) = (node.applied(), node.config.server_id);
         let of_it = || {

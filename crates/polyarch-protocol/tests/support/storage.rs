@@ -9,7 +9,7 @@ use polyarch_protocol::{
     ScanBudget, ScanPage, SnapshotRecords, Storage, StorageError, WriteSet,
 };
 
-/// A segment holds so many write sets; a mark lies before each segment.
+/// The number of write sets in a segment. Each segment starts with a seek point.
 pub(crate) const SEGMENT_WRITE_SETS: usize = 4;
 
 /// A log and its records in memory. What was not synced is lost in a crash.
@@ -20,13 +20,13 @@ pub(crate) struct MemoryStorage {
     log: Vec<(Bytes, ChainHeads)>,
     synced: usize,
     removed: usize,
-    /// What a crash goes back to before it replays the log: all that was joined, or nothing yet.
+    /// The state from which the log is replayed after a crash. It includes all merged snapshots, and is empty at first.
     checkpoint: Checkpoint,
-    /// Where snapshots were joined: what the log before does not add up to.
+    /// The positions at which snapshots were merged, where the preceding log does not add up to the state.
     gaps: BTreeMap<usize, Gap>,
     /// The next appends fail.
     pub(crate) fails_appends: bool,
-    /// There is no room for more.
+    /// The disk is full.
     pub(crate) is_full: bool,
     /// Reads of records fail.
     pub(crate) fails_records: bool,
@@ -41,12 +41,12 @@ struct Checkpoint {
     frontier: Frontier,
 }
 
-/// A place in the log where a snapshot was joined.
+/// A position in the log at which a snapshot was merged.
 #[derive(Debug, Clone)]
 struct Gap {
-    /// What was applied behind it.
+    /// The chain heads after the merge.
     heads: ChainHeads,
-    /// The part of it that no log entry before brought.
+    /// The heads that no earlier log entry produced.
     gained: ChainHeads,
 }
 
@@ -59,7 +59,7 @@ fn index(position: LogPosition) -> usize {
 }
 
 impl MemoryStorage {
-    /// Makes all that is staged durable, and says up to where.
+    /// Makes everything that is staged durable, and returns the end position.
     pub(crate) fn sync(&mut self) -> LogPosition {
         self.synced = self.log.len();
         position(self.synced)
@@ -69,7 +69,7 @@ impl MemoryStorage {
         SnapshotRecords::durable_end(self)
     }
 
-    /// What a power cut leaves, recovered: a storage and what it adds up to.
+    /// The storage and its frontier after recovery from a power cut.
     pub(crate) fn crash(&self) -> (Self, Frontier) {
         self.cut_to(self.synced)
     }
@@ -95,8 +95,8 @@ impl MemoryStorage {
         (left, frontier)
     }
 
-    /// Takes a checkpoint of all that is appended, and forgets absorb entries that it and all of
-    /// `pinned`, the beginnings of running walks, include.
+    /// Takes a checkpoint of everything that is appended. Drops the absorb entries that are included both in the
+    /// checkpoint and in all of `pinned`, the initial sets of running snapshot scans.
     pub(crate) fn checkpoint(&mut self, frontier: &Frontier, pinned: &[AppliedSet]) {
         assert_eq!(self.synced, self.log.len(), "only what is durable is checkpointed");
         let mut void = frontier.heads.applied().clone();
@@ -110,7 +110,7 @@ impl MemoryStorage {
         self.checkpoint = Checkpoint { at: self.log.len(), records: self.records.clone(), frontier: frontier.clone() };
     }
 
-    /// Puts joined records in place of all others, at once and durably: the log has a gap here.
+    /// Replaces all records with merged ones, atomically and durably. The log has a gap at this position.
     pub(crate) fn replace(&mut self, records: BTreeMap<RecordKey, Record>, before: &ChainHeads, frontier: &Frontier) {
         let heads = frontier.heads.clone();
         let earlier = self.gaps.remove(&self.log.len()).map(|gap| gap.gained).unwrap_or_default();
@@ -130,7 +130,7 @@ impl MemoryStorage {
         self.removed = self.synced.saturating_sub(1) / SEGMENT_WRITE_SETS * SEGMENT_WRITE_SETS;
     }
 
-    /// Removes all segments before this place, as with a walk that holds what lies behind.
+    /// Removes all segments before this position, as if a snapshot scan had pinned the rest.
     pub(crate) fn remove_log_before(&mut self, place: LogPosition) {
         self.remove_log();
         self.removed = self.removed.min(index(place) / SEGMENT_WRITE_SETS * SEGMENT_WRITE_SETS);
@@ -140,7 +140,7 @@ impl MemoryStorage {
         at == 0 || self.gaps.contains_key(&at) || (at < self.log.len() && at.is_multiple_of(SEGMENT_WRITE_SETS))
     }
 
-    /// The mark before the entry at this index, where there is one.
+    /// The seek point before the entry at this index, if there is one.
     fn mark(&self, at: usize) -> Option<LogMark> {
         let heads = match (self.gaps.get(&at), self.log.get(at)) {
             (Some(gap), _) => gap.heads.clone(),
@@ -221,7 +221,7 @@ impl LogSource for MemoryStorage {
         let marked: Vec<usize> = (self.removed..=self.synced).filter(|at| self.is_marked(*at)).collect();
         let count = marked.partition_point(|at| self.mark(*at).is_some_and(|mark| reached(&mark.heads)));
         let last = self.mark(marked[count.checked_sub(1)?])?;
-        // Whoever lacks what a snapshot brought is not served across the place where it was joined.
+        // A receiver that is missing a snapshot's write sets is not served across the position of the merge.
         let behind = self.gaps.range(index(last.position) + 1..);
         behind.map(|(_, gap)| &gap.gained).all(reached).then_some(last)
     }
@@ -245,7 +245,7 @@ impl LogSource for MemoryStorage {
     }
 }
 
-/// Walked as it is staged: what an `interval` node publishes ahead of its disk.
+/// The scan reads staged data, like that which an `interval` node publishes ahead of its disk.
 impl SnapshotRecords for MemoryStorage {
     fn records(&self, after: Option<&RecordKey>, budget: ScanBudget) -> Result<ScanPage<Arc<Record>>, String> {
         self.check_records().map_err(|error| error.to_string())?;
