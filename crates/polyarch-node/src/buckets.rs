@@ -1,7 +1,7 @@
-//! Reading the records of some buckets of the digest.
+//! Reads of the records in selected digest buckets.
 //!
-//! Nothing lists records by bucket, so all are read: about a second for each 500,000. What is said of
-//! them is bounded, and nobody waits for it but who asked.
+//! There is no index by bucket, so all records are read, at about 500,000 per second. The size of the result is
+//! bounded, and only the requester waits for it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -18,18 +18,19 @@ use crate::view::View;
 const EXAMINED_BYTES: usize = 4 << 20;
 /// Bytes after which a page for a client ends.
 const PAGE_BYTES: usize = 1 << 20;
-/// About what a sibling takes in a page, with its field.
+/// The approximate size of a sibling in a page, including its field.
 const SIBLING_BYTES: usize = 48;
 /// Siblings of one record that fit a frame.
 const SIBLINGS_MAX: usize = wire::FRAME_BYTES_MAX / (2 * SIBLING_BYTES);
 
-/// The keys of some buckets as they are under one applied-set; `None` when more was applied meanwhile,
-/// a record cannot be read, or it is told to stop.
+/// The keys of some buckets at one applied-set; `None` if more was applied meanwhile, a record cannot be read, or
+/// `stop` is set.
 pub(crate) fn keys_of(view: &View, wanted: BucketsWanted, stop: &AtomicBool) -> Option<BucketKeys> {
     let mut reader = BucketReader::new(wanted);
     let mut range = ScanRange::everything();
     while !stop.load(Ordering::Relaxed) {
-        // Records are published together with their applied-set: equal before and after, they were of it.
+        // Records are published together with their applied-set. If the set is the same before and after, the records
+        // belong to it.
         let page = is_of(view, &reader).then(|| view.records.scan(&range, ScanBudget::PAGE))?;
         let page =
             page.inspect_err(|error| warn!(%error, "cannot read records for a comparison with a member")).ok()?;
@@ -49,7 +50,7 @@ fn is_of(view: &View, reader: &BucketReader) -> bool {
 /// A page of a client's scan.
 ///
 /// # Errors
-/// When a record cannot be read, or is too long for an answer.
+/// When a record cannot be read, or is too large for a response.
 pub(crate) fn page(view: &View, scan: &BucketScan) -> Result<BucketPage, Refusal> {
     let limit = (scan.limit as usize).clamp(1, wire::OUTLINES_MAX);
     let found = view.records.scan(&range_of(scan)?, ScanBudget::new(limit, EXAMINED_BYTES));
@@ -90,7 +91,7 @@ fn range_of(scan: &BucketScan) -> Result<ScanRange, Refusal> {
     }
 }
 
-/// The first place behind a key.
+/// The smallest key after `key`.
 fn behind(key: &RecordKey) -> Bytes {
     let mut bytes = BytesMut::with_capacity(key.as_bytes().len() + 1);
     bytes.extend_from_slice(key.as_bytes());
@@ -98,7 +99,7 @@ fn behind(key: &RecordKey) -> Bytes {
     bytes.freeze()
 }
 
-/// Which buckets are wanted; all, if none is named.
+/// The requested buckets; all, if the request lists none.
 struct Wanted(Option<Vec<bool>>);
 
 impl Wanted {

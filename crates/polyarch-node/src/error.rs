@@ -21,19 +21,19 @@ pub enum StartError {
         /// What the certificate states.
         identity: String,
     },
-    /// The data directory was neither founded nor joined.
+    /// The data directory was not initialized by `init` or `join`.
     #[error("{directory} is not initialized; run `polyarch init` to create a cluster or `polyarch join` to join one")]
     NotFounded {
         /// The directory.
         directory: PathBuf,
     },
-    /// A restore into the data directory did not end.
+    /// A restore into the data directory did not finish.
     #[error("{directory} contains an interrupted restore; run `polyarch restore` again, or remove the directory")]
     RestoreUnfinished {
         /// The directory.
         directory: PathBuf,
     },
-    /// The data directory has data and does not say whose.
+    /// The data directory has data but no identity.
     #[error(
         "{directory} contains a log, but identity.toml is missing; restore that file from a copy, because init and \
          join write it only once"
@@ -42,22 +42,22 @@ pub enum StartError {
         /// The directory.
         directory: PathBuf,
     },
-    /// The data directory is somebody else's.
+    /// The data directory belongs to another node.
     #[error("{directory} contains the data of {found}, but the certificate is for {wanted}")]
     WrongIdentity {
         /// The directory.
         directory: PathBuf,
-        /// Whose data it holds.
+        /// The identity in the data directory.
         found: String,
-        /// Whose certificate it is.
+        /// The identity in the certificate.
         wanted: String,
     },
-    /// `init` and `join` want an empty directory.
+    /// `init` and `join` require an empty directory.
     #[error("{directory} already contains {holds}; use an empty directory")]
     NotVacant {
         /// The directory.
         directory: PathBuf,
-        /// What is in it.
+        /// What the directory contains.
         holds: String,
     },
     /// `identity.toml` cannot be read or written.
@@ -68,7 +68,7 @@ pub enum StartError {
         /// What is wrong.
         problem: String,
     },
-    /// `init`, though a peer belongs to a cluster.
+    /// `init` found a peer that already belongs to a cluster.
     #[error("the member at {address} already belongs to cluster {cluster_id}; run `polyarch join` instead")]
     AlreadyFounded {
         /// The peer.
@@ -76,19 +76,20 @@ pub enum StartError {
         /// Its cluster.
         cluster_id: String,
     },
-    /// `join` without addresses.
+    /// `join` has no peer addresses.
     #[error("`peers` is empty in the configuration; list the address of at least one member to join through")]
     NoPeers,
-    /// `join`, and nobody there.
+    /// No peer responded to `join`.
     #[error("no member responded ({tried})")]
     NoMemberAnswers {
-        /// Each address with what went wrong.
+        /// Each address with its error.
         tried: String,
     },
-    /// `join`, and all members that answer have certificates that are not accepted here, or do not accept this node's.
+    /// Every member that responded to `join` has a certificate that this node rejects, or rejects this node's
+    /// certificate.
     #[error("cannot join: this node and the members do not accept each other's certificates ({tried})")]
     NoMemberTrusted {
-        /// Each address with what went wrong.
+        /// Each address with its error.
         tried: String,
     },
     /// The data cannot be opened.
@@ -108,13 +109,13 @@ pub enum StartError {
     Metrics {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         cause: std::io::Error,
     },
-    /// The socket does not say where it listens.
+    /// The socket's local address cannot be determined.
     #[error("cannot determine the listening address: {0}")]
     Address(std::io::Error),
-    /// The system gives no more threads.
+    /// A thread cannot be created.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
     /// The process may open too few files.

@@ -1,11 +1,11 @@
-//! The ledger of events: what this node has told its operator, newest last.
+//! The node's event log, newest last.
 //!
-//! It is kept in memory and in two files beside the data, `events.jsonl` and the one before it,
-//! `events.1.jsonl`: a JSON object a line. It is a convenience for people. Nothing is lost to the
-//! cluster when it cannot be written, and it is not synced.
+//! It is kept in memory and in two files in the data directory, `events.jsonl` and its predecessor `events.1.jsonl`,
+//! with one JSON object per line. It is only a convenience for operators: it is not synced, and the cluster loses
+//! nothing if it cannot be written.
 //!
-//! It says too since when the alarms have been there that hold now. Which those are it does not know:
-//! the replica and the driver do.
+//! The log also provides the start times of the active alarms. The replica and the driver determine which alarms are
+//! active.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
@@ -22,15 +22,15 @@ use tracing::{info, warn};
 
 /// Events kept in memory.
 const EVENTS_MAX: usize = 1_000;
-/// A file that has grown to this becomes the one before.
+/// The file is rotated at this size.
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// The same alarm is not noted again within this time: a node that is refused dials on and on.
+/// The same alarm is not recorded again within this time, because a rejected node keeps dialling.
 const REPEAT_MS: u64 = 60_000;
-/// Characters of an event that are kept: a custom topology may be long.
+/// The most characters of an event that are kept; a custom topology may be long.
 const TEXT_CHARS_MAX: usize = 4_096;
-/// How many of the last events are looked through for the same one.
+/// The number of recent events that are searched for a repeat.
 const REPEATS_AMONG: usize = 32;
-/// Alarms that tell of a moment: nothing is left by which to see whether somebody has seen to it.
+/// One-time alarms. They leave no state that shows whether an operator has dealt with them.
 const OF_A_MOMENT: [&str; 9] = [
     "refused",
     "epoch-closed",
@@ -42,7 +42,7 @@ const OF_A_MOMENT: [&str; 9] = [
     "creation-renamed",
     "certified-branch",
 ];
-/// They are shown among the alarms for so long.
+/// How long a one-time alarm is listed among the alarms.
 const MOMENT_SHOWN_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// One line of the file.
@@ -60,14 +60,14 @@ struct Line {
 pub(crate) struct EventLog {
     recent: VecDeque<Line>,
     path: PathBuf,
-    /// None once it could not be written.
+    /// `None` after a failed write.
     file: Option<File>,
     bytes: u64,
     alarm_count: Arc<AtomicU64>,
 }
 
 impl EventLog {
-    /// Reads what was noted in this directory before.
+    /// Reads the events that earlier processes recorded in this directory.
     pub(crate) fn open(data_dir: &Path) -> Self {
         let path = data_dir.join("events.jsonl");
         let mut ledger = Self { recent: VecDeque::new(), path, file: None, bytes: 0, alarm_count: Arc::default() };
@@ -78,7 +78,7 @@ impl EventLog {
         ledger
     }
 
-    /// Notes an event and logs it.
+    /// Records an event and logs it.
     pub(crate) fn tell(&mut self, event: &Event) {
         let (alarm, text) = (event.is_alarm(), event.to_string());
         match alarm {
@@ -100,7 +100,7 @@ impl EventLog {
         self.keep(line);
     }
 
-    /// How many alarms this process has noted; whoever holds it sees those to come too.
+    /// The number of alarms that this process has recorded. The shared counter also reflects later alarms.
     pub(crate) fn alarm_count(&self) -> Arc<AtomicU64> {
         self.alarm_count.clone()
     }
@@ -111,7 +111,7 @@ impl EventLog {
         self.recent.iter().skip(self.recent.len().saturating_sub(limit)).map(view).collect()
     }
 
-    /// The alarms that hold now, with since when, and the last of each kind that told of a moment.
+    /// The active alarms with their start times, and the last one-time alarm of each name.
     pub(crate) fn alarms(&self, holding: &[Event], now_ms: u64) -> Vec<AlarmView> {
         let view = |event: &Event| {
             let text = shortened(event.to_string());
@@ -127,7 +127,8 @@ impl EventLog {
         holding.iter().map(view).chain(of_a_moment.map(moment)).collect()
     }
 
-    /// When an alarm was told last: this very one, or else one of its name, for figures change.
+    /// When an alarm was last logged. Without an exact match it uses the alarm's name, because numbers in the text
+    /// change.
     fn told_ms(&self, name: &str, text: &str) -> Option<u64> {
         let told = self.alarms_of(name).find(|line| line.text == text);
         told.or_else(|| self.alarms_of(name).next()).map(|line| line.time_ms)
@@ -157,7 +158,7 @@ impl EventLog {
                 Err(error) => return Err(error),
             };
             for line in BufReader::new(io::Read::take(file, 2 * FILE_BYTES_MAX)).split(b'\n') {
-                // A crash may have cut one short, or left anything.
+                // A crash may have truncated a line, or left arbitrary bytes.
                 if let Ok(line) = serde_json::from_slice(&line?) {
                     self.keep(line);
                 }
@@ -174,7 +175,7 @@ impl EventLog {
         let mut file = options.open(&self.path)?;
         self.bytes = file.metadata()?.len();
         if self.bytes > 0 {
-            // Whatever was cut short ends here.
+            // Terminates a truncated last line.
             let mut last = [0];
             file.seek(SeekFrom::End(-1))?;
             file.read_exact(&mut last)?;
@@ -200,7 +201,7 @@ impl EventLog {
     }
 }
 
-/// A text as it is kept.
+/// Truncates a text to the length that is kept.
 fn shortened(text: String) -> String {
     match text.char_indices().nth(TEXT_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),

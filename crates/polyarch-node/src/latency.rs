@@ -1,11 +1,11 @@
 //! Histograms of the latency of requests and log syncs.
 //!
-//! Each pays for it, scraped or not: two looks at the clock, and two additions that wait for nobody.
+//! Every operation pays for them, even if no metrics are scraped: two clock reads and two lock-free additions.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The longest times of the buckets but the last, which has no bound.
+/// The upper bounds of all buckets but the last, which is unbounded.
 const BOUNDS: [Duration; 16] = [
     Duration::from_micros(100),
     Duration::from_micros(250),
@@ -25,19 +25,19 @@ const BOUNDS: [Duration; 16] = [
     Duration::from_secs(10),
 ];
 
-/// How long things took since the process began.
+/// Latencies since the process started.
 ///
-/// Requests from when one is taken until its answer is there. What a request waits before that for its session's token
-/// says how far behind the node is, not how slow.
+/// A request is measured from when it is accepted until its response is ready. The earlier wait for its session token
+/// is excluded, because it shows the node's lag and not its speed.
 #[derive(Debug, Default)]
 pub(crate) struct Latencies {
     pub(crate) reads: Histogram,
     pub(crate) writes: Histogram,
-    /// Of the log.
+    /// Syncs of the log.
     pub(crate) syncs: Histogram,
 }
 
-/// How many of some times lie between which bounds.
+/// The number of durations in each bucket.
 #[derive(Debug, Default)]
 pub(crate) struct Histogram {
     counts: [AtomicU64; BOUNDS.len() + 1],
@@ -48,7 +48,7 @@ impl Histogram {
     pub(crate) fn note(&self, took: Duration) {
         let bucket = BOUNDS.partition_point(|bound| *bound < took);
         self.counts[bucket].fetch_add(1, Ordering::Relaxed);
-        // There is room for 584 years.
+        // This overflows after 584 years.
         self.nanos.fetch_add(took.as_nanos() as u64, Ordering::Relaxed);
     }
 
@@ -58,7 +58,7 @@ impl Histogram {
         bounds.zip(self.counts.iter().map(|count| count.load(Ordering::Relaxed)))
     }
 
-    /// All times together.
+    /// The sum of all durations.
     pub(crate) fn sum(&self) -> Duration {
         Duration::from_nanos(self.nanos.load(Ordering::Relaxed))
     }

@@ -104,7 +104,7 @@ pub(crate) type LogReader = polyarch_store::log::LogReader<polyarch_store::files
 /// Random bytes from the system.
 ///
 /// # Panics
-/// When the system has no random numbers to give: epochs would then not be unique.
+/// When the system provides no random numbers, without which epochs would not be unique.
 pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).expect("the system gives random numbers");

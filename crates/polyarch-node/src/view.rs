@@ -1,4 +1,4 @@
-//! What reads see: the durable records together with the applied-set they belong to.
+//! The state that reads see: the durable records and their applied-set.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,30 +15,29 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use crate::Reader;
 use crate::availability::{Availability, SharedAvailability};
 
-/// How far the published state is.
+/// The metadata of the published state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Published {
     pub(crate) applied: Arc<AppliedSet>,
     /// A session token of `applied`.
     pub(crate) token: Bytes,
     pub(crate) catalog: Arc<Catalog>,
-    /// Up to where the log goes that this is of. With `durability = "interval"` not all of it may be durable.
+    /// The log position of this state. With `durability = "interval"`, the log up to it may not be durable yet.
     pub(crate) position: LogPosition,
 }
 
 impl Published {
     pub(crate) fn new(applied: AppliedSet, catalog: Arc<Catalog>, position: LogPosition) -> Self {
-        // Whoever has applied what goes beyond the base has applied the base.
+        // A node that has applied the write sets beyond the base has also applied the base.
         let token = SessionToken { seen: applied.beyond_base() }.to_bytes().into();
         Self { applied: Arc::new(applied), token, catalog, position }
     }
 }
 
-/// The published state, shared by the driver, which writes it, and all who read.
+/// The published state, which the driver writes and all readers share.
 ///
-/// A reader takes a record first and [`View::published`] after it, so that the token it passes on
-/// includes what it read. The driver holds the lock while it publishes records and how far they
-/// are, so the two never come apart.
+/// A reader takes a record first and [`View::published`] second, so that its token includes what it read. The driver
+/// holds the lock while it publishes records and their metadata, so the two are always consistent.
 pub(crate) struct View {
     pub(crate) records: Reader,
     pub(crate) availability: SharedAvailability,
@@ -95,7 +94,7 @@ impl View {
         self.routes_writes.load(Ordering::Relaxed)
     }
 
-    /// Wakes those who wait on [`View::advanced`].
+    /// Wakes the tasks that wait on [`View::advanced`].
     pub(crate) fn wake(&self) {
         self.advanced.send_modify(|times| *times += 1);
     }
@@ -110,7 +109,7 @@ impl View {
         self.catalog.subscribe()
     }
 
-    /// Publishes records by `publish`, together with how far they are.
+    /// Calls `publish` to publish records, and stores the metadata that it returns.
     pub(crate) fn advance(&self, publish: impl FnOnce() -> Published) {
         let mut published = self.published.write();
         let before = std::mem::replace(&mut *published, publish());

@@ -7,15 +7,15 @@ use polyarch_protocol::RequestTag;
 use polyarch_protocol::client::{Refusal, Response};
 use tokio::sync::mpsc;
 
-/// An answer on its way to a client's stream: the request's number there, and the result.
+/// A response on its way to a client's stream: the request's number on that stream, and the result.
 pub(crate) type Answer = (u64, Result<Response, Refusal>);
 
-/// Gives a stream the answers together that follow each other. One that was woken by the first would send a packet for a
-/// few of them, its client would ask for a few, and those would take a sync of their own.
+/// Delivers consecutive responses to a stream together. If the first response woke the stream, it would send a packet
+/// with only a few. Its client would then send only a few requests, which would need a sync of their own.
 #[derive(Default)]
 pub(crate) struct Outbox {
     streams: HashMap<u64, mpsc::UnboundedSender<Vec<Answer>>>,
-    /// The stream that was answered last, and what it was not sent yet.
+    /// The stream of the last response, and its unsent responses.
     last: u64,
     unsent: Vec<Answer>,
 }
@@ -29,7 +29,7 @@ impl Outbox {
         self.streams.remove(&stream);
     }
 
-    /// Takes an answer, which is sent with the next [`Outbox::flush`] at the latest.
+    /// Queues a response, which is sent with the next [`Outbox::flush`] at the latest.
     pub(crate) fn push(&mut self, tag: RequestTag, result: Result<Response, Refusal>) {
         if tag.connection != self.last {
             self.flush();
@@ -43,7 +43,7 @@ impl Outbox {
         if !answers.is_empty()
             && let Some(stream) = self.streams.get(&self.last)
         {
-            // A client that has just gone no longer listens.
+            // The client may have just disconnected.
             let _ = stream.send(answers);
         }
     }

@@ -10,15 +10,15 @@ use polyarch_protocol::peer::PeerMessage;
 use polyarch_transport::Connection;
 use tokio::sync::{Notify, Semaphore, mpsc};
 
-/// What goes out on a link's control stream, in order.
+/// An item for a link's control stream. Items are handled in order.
 #[derive(Debug)]
 pub(crate) enum Control {
     Message(PeerMessage),
-    /// Close the link once the peer has what went before.
+    /// Close the link once the peer has received the earlier messages.
     Close(String),
 }
 
-/// The feed to serve next; a newer one takes its place.
+/// The feed to serve next; a newer feed replaces it.
 #[derive(Debug, Default)]
 pub(crate) struct NewestFeed {
     feed: Mutex<Option<Feed>>,
@@ -47,26 +47,26 @@ pub(crate) struct LinkHandle {
     pub(crate) control: mpsc::Sender<Control>,
     pub(crate) calls: super::calls::CallQueue,
     pub(crate) feeds: Arc<NewestFeed>,
-    /// More of what the feed serves is durable.
+    /// Signals that more write sets for the feed are durable.
     pub(crate) more: Arc<Notify>,
-    /// The link is closed, once the peer has what was said, or after a moment.
+    /// Signals that the link closes once the peer has received its messages, or after a short timeout.
     pub(crate) closing: Arc<Notify>,
     pub(crate) groups: Arc<Semaphore>,
     pub(crate) connection: Connection,
 }
 
-/// Whom to dial, as the driver last said.
+/// The dial targets that the driver last published.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Targets {
     pub(crate) dial: Vec<Member>,
     /// Members whose link an operator took down.
     pub(crate) cut: BTreeSet<u32>,
-    /// Whom links lead to already.
+    /// The servers that are already reachable.
     pub(crate) seen: BTreeSet<u32>,
-    /// Whether the configured addresses are dialled also beside links that are up.
+    /// Whether the configured addresses are dialled even while links are up.
     pub(crate) wants_seeds: bool,
     /// Whether this node was removed from the cluster.
     pub(crate) is_removed: bool,
-    /// The members that were.
+    /// The members that were removed.
     pub(crate) removed: BTreeSet<u32>,
 }

@@ -20,36 +20,36 @@ use link::LinkHandle;
 /// A message to the driver.
 pub(crate) enum ToDriver {
     Input(Box<Input>),
-    /// What came together on a client's stream, in order.
+    /// Requests that arrived together on a client's stream, in order.
     Requests(Vec<Input>),
-    /// A client's stream, to be answered here.
+    /// A new client stream, and the channel for its responses.
     OpenClient(u64, tokio_mpsc::UnboundedSender<Vec<Answer>>),
     CloseClient(u64),
     OpenLink(LinkId, LinkHandle),
     CloseLink(LinkId),
-    /// What a peer said; its link may say only so much before this is dropped.
+    /// A peer's message. The permit limits how many messages of its link are in flight.
     Said(LinkId, PeerMessage, OwnedSemaphorePermit),
-    /// A question for the last events, at most so many.
+    /// A request for the last events, with their maximum number.
     Events(RequestTag, usize),
     /// A request for the alarms, with the active ones that the driver does not track.
     Alarms(RequestTag, Vec<Event>),
-    /// A question for the hash of a chain.
+    /// A request for a chain hash.
     ChainHash(RequestTag, Dot),
-    /// Something for the operator.
+    /// An event for the event log.
     Tell(Event),
-    /// The answer to a question, which somebody else found.
+    /// A response that another thread computed.
     Answered(RequestTag, Result<Response, Refusal>),
-    /// The result of the running checkpoint is there.
+    /// The result of the running checkpoint is ready.
     Checkpointed,
-    /// Whether the member on a link may ask for a snapshot.
+    /// Whether the member on a link may request a snapshot.
     IsEstablished(LinkId, oneshot::Sender<bool>),
-    /// Keep what a walk over the records needs that begins now.
+    /// Pin the state that a snapshot scan starting now needs.
     Pin(oneshot::Sender<Pinned>),
-    /// A snapshot is whole in its files, or there is none, for this reason.
+    /// A snapshot is complete in its files, or its fetch failed.
     SnapshotFetched(Result<Box<Incoming>, FetchError>),
-    /// The result of the running join is there.
+    /// The result of the running snapshot merge is ready.
     Joined,
-    /// Sync, and end.
+    /// Sync and exit.
     Stop,
 }
 
@@ -62,7 +62,7 @@ impl From<Input> for ToDriver {
 }
 
 impl ToDriver {
-    /// For how many inputs it counts in a group.
+    /// The number of inputs that it counts as in a group.
     pub(crate) fn inputs(&self) -> usize {
         match self {
             Self::Requests(inputs) => inputs.len(),
@@ -71,12 +71,12 @@ impl ToDriver {
     }
 }
 
-/// What a walk begins from, and keeps.
+/// The state from which a snapshot scan starts, and which it retains.
 pub(crate) struct Pinned {
     pub(crate) pin: Pin,
 }
 
-/// A snapshot on its way in.
+/// A snapshot that is being received.
 pub(crate) type Incoming = polyarch_store::SnapshotReceiver<Directory>;
 
 /// Why a fetch ended without a complete snapshot.

@@ -3,11 +3,11 @@
 use polyarch_crdt::Dot;
 use polyarch_protocol::{ChainHash, ChainHead, LogReadError, LogSource, WriteSet};
 
-/// Bytes of the log that are read at once.
+/// Bytes of the log that are read at a time.
 const BYTES_AT_ONCE: usize = 1 << 20;
 
-/// The hash of its origin's chain up to `dot`; `None` when the log ends before it, or begins behind it. Goes
-/// on from the last mark before it, so that it reads a segment at most, or what lies between two marks.
+/// The hash of the origin's chain up to `dot`; `None` if the log ends before it or begins after it. It starts at the
+/// last seek point before `dot`, so it reads at most one segment, or the log between two seek points.
 pub(crate) fn chain_hash(log: &impl LogSource, dot: Dot) -> Result<Option<ChainHash>, LogReadError> {
     let Some(mark) = log.last_mark(&|heads| heads.applied().seq(dot.origin) <= dot.seq) else { return Ok(None) };
     let (mut head, mut position) = (mark.heads.head(dot.origin), mark.position);
@@ -25,12 +25,12 @@ pub(crate) fn chain_hash(log: &impl LogSource, dot: Dot) -> Result<Option<ChainH
                 true if next.seq == head.seq + 1 => {
                     head = ChainHead { seq: next.seq, hash: head.hash.extended(bytes) };
                 }
-                // A snapshot brought what lies between.
+                // A snapshot brought the write sets in between.
                 true if next.seq > head.seq + 1 => return Ok(None),
                 _ => {}
             }
         }
-        // Nor does the rest of the log have it then, however long that is.
+        // The rest of the log then does not have it either, however long it is.
         if batch.joined.is_some_and(|heads| heads.head(dot.origin).seq > head.seq) {
             return Ok(None);
         }
@@ -55,13 +55,14 @@ pub(crate) mod tests {
     const O: Origin = Origin { server_id: 1, epoch: 2 };
     const OTHER: Origin = Origin { server_id: 2, epoch: 2 };
 
-    /// A log whose positions count write sets, each of which puts its GTID under one key, with a mark at some of them.
+    /// A log whose positions count write sets, with seek points at some of them. Each write set puts its GTID under one
+    /// key.
     #[derive(Default)]
     pub(crate) struct Log {
         write_sets: Vec<Bytes>,
         heads: ChainHeads,
         marks: Vec<LogMark>,
-        /// Where a snapshot was joined, and what was applied behind it.
+        /// The position at which a snapshot was merged, and the chain heads after it.
         joined: Option<(usize, Arc<ChainHeads>)>,
         pub(crate) reads: Cell<u32>,
     }
@@ -93,7 +94,7 @@ pub(crate) mod tests {
             self.marks.push(LogMark { position, heads: self.heads.clone() });
         }
 
-        /// A snapshot brings two write sets of an origin of which there are none.
+        /// A snapshot brings two write sets of an origin that are not in the log.
         pub(crate) fn join(&mut self, origin: Origin) {
             (1..=2).for_each(|seq| self.heads.extend(Dot::new(origin, seq), b"in no log"));
             self.joined = Some((self.write_sets.len(), Arc::new(self.heads.clone())));
@@ -129,7 +130,7 @@ pub(crate) mod tests {
         }
         for (dot, hash, number) in hashes {
             let found = chain_hash(&log, dot).unwrap();
-            // The mark at 6 has the heads of what came right before it.
+            // The seek point at 6 has the heads of the write sets directly before it.
             let is_known = number >= 6 || [3, 5].contains(&number);
             assert_eq!(found, is_known.then_some(hash), "{dot}");
         }

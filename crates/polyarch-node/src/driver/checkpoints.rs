@@ -11,7 +11,7 @@ use tracing::{debug, error, info, warn};
 use super::committer::Committer;
 use crate::channels::ToDriver;
 
-/// How long after a checkpoint that failed for lack of room, and between two that may let log go while there is none.
+/// The delay after a checkpoint that failed on a full disk, and between checkpoints that may free log on a full disk.
 const NO_ROOM_RETRY: Duration = Duration::from_secs(1);
 
 /// The driver's checkpoints. One runs at a time.
@@ -19,14 +19,14 @@ pub(super) struct Checkpoints {
     /// Whether the retention policy lets a checkpoint free log segments.
     may_free_log: bool,
     running: Option<Checkpointing>,
-    /// The disk had no room for the last one, or for more log: no other begins before then.
+    /// No checkpoint begins before this time, because the disk was too full for the last checkpoint or for the log.
     not_before: Option<Instant>,
     count: u64,
-    /// The alarm that the state has failed, as of the last tick.
+    /// The alarm that the state store has failed, as of the last tick.
     state_alarm: Option<Event>,
 }
 
-/// A checkpoint that runs.
+/// A running checkpoint.
 struct Checkpointing {
     thread: JoinHandle<()>,
     result: mpsc::Receiver<Result<CheckpointDone, CheckpointError>>,
@@ -71,7 +71,7 @@ impl Checkpoints {
         let is_full = !committer.failed && committer.replica.storage().is_memtable_full();
         if is_full && let Some(running) = self.running.take() {
             warn!("the memtable is full; writes are blocked until the running checkpoint finishes");
-            // It sends one in any case: it never panics.
+            // The thread always sends a result, because it never panics.
             if let Ok(result) = running.result.recv() {
                 self.finish_checkpoint(committer, result);
             }
@@ -85,7 +85,8 @@ impl Checkpoints {
         }
         let lacks_room = committer.replica.is_full();
         let (store, frontier) = committer.replica.storage_and_frontier();
-        // Log may go that lies before the checkpoint before last: where room is lacking none waits for more writes.
+        // The log before the second-last checkpoint can be deleted. On a full disk, a checkpoint therefore does not
+        // wait for more writes.
         let job = match lacks_room && self.may_free_log && store.checkpoint_may_free_log() {
             true => store.begin_checkpoint_now(frontier),
             false => store.begin_checkpoint(frontier),
@@ -119,7 +120,7 @@ impl Checkpoints {
                 info!(position = %summary.position, records = summary.records, "checkpoint");
             }
             Err(error) => {
-                // Told once and not each second.
+                // Logged once, not every second.
                 if !error.is_full() || self.not_before.is_none() {
                     error!(%error, "a checkpoint failed and will be retried; its records are still in the log");
                 }
@@ -141,7 +142,7 @@ impl Checkpoints {
         }
     }
 
-    /// Tells once that the state has failed: a reader may have met that, as well as a checkpoint.
+    /// Logs once that the state store has failed. Either a reader or a checkpoint may have found the failure.
     pub(super) fn watch_state(&mut self, committer: &mut Committer) {
         let alarm =
             committer.replica.storage().state_failure().map(|error| Event::StateFailed { reason: error.to_string() });

@@ -17,7 +17,7 @@ pub(super) struct DigestScan {
 }
 
 impl DigestScan {
-    /// Reads what a comparison of digests asks for, on a thread of its own: it reads all records.
+    /// Reads the buckets for a digest comparison. It uses its own thread, because it reads all records.
     pub(super) fn scan_buckets(&mut self, committer: &mut Committer, wanted: BucketsWanted) {
         let (view, inbox, stop) = (committer.view.clone(), committer.inbox.clone(), Arc::new(AtomicBool::new(false)));
         let stopped = stop.clone();

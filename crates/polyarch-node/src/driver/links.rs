@@ -1,4 +1,4 @@
-//! The driver's end of the links: it performs the replica's outputs on them, and publishes whom to dial.
+//! The driver's end of the links: it performs the replica's outputs on them, and publishes the dial targets.
 
 use std::collections::HashMap;
 

@@ -1,7 +1,7 @@
 //! Log retention: segments are kept while a member is missing them, within limits of size and age.
 //!
-//! **Architecture Invariant:** this decides only how far the log may go. That two checkpoints are
-//! past what goes is the store's to see to, whatever is decided here.
+//! **Architecture Invariant:** this module decides only how much of the log the policy releases. Regardless of that
+//! decision, the store removes only segments that two checkpoints cover.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};
@@ -13,7 +13,7 @@ use tracing::info;
 use super::committer::Committer;
 use crate::config::{LogRetention, StorageConfig};
 
-/// How often it is looked at whether log may go.
+/// The interval at which the log is checked for removable segments.
 const REMOVE_LOG_EVERY: Duration = Duration::from_secs(1);
 
 /// Removes log segments as the policy allows, and reports the members that then need a snapshot.
@@ -46,7 +46,7 @@ impl LogPruner {
         left_behind.map(|server_id| Event::LeftBehind { server_id })
     }
 
-    /// Removes the log segments that the operator wants to be rid of.
+    /// Removes the log segments that the retention policy releases.
     fn remove_log(&mut self, committer: &mut Committer) {
         let Some(floor) = self.log_floor(committer) else { return };
         match committer.replica.storage_mut().remove_log_before(floor) {
@@ -57,19 +57,19 @@ impl LogPruner {
             }
             // Tried again with the next tick.
             Err(LogError::Full { .. }) => {}
-            // The log takes nothing more after that.
+            // The log accepts no more writes after this error.
             Err(error) => committer.handle(Input::StorageFailed(error.to_string())),
         }
     }
 
-    /// Up to where the log may go, if anywhere.
+    /// The position before which the log can be removed, if any.
     fn log_floor(&self, committer: &Committer) -> Option<LogPosition> {
         if self.policy == Retention::All || committer.failed {
             return None;
         }
         let everyone_has = |heads: &ChainHeads| committer.replica.all_members_have(heads.applied());
         let store = committer.replica.storage();
-        // A log that begins with what some member lacks has no such mark.
+        // There is no such seek point if a member is missing write sets from before the start of the log.
         let members_have =
             store.log_reader().last_mark(&everyone_has).map_or_else(LogPosition::default, |m| m.position);
         let now = SystemTime::now();
@@ -85,7 +85,7 @@ impl LogPruner {
         self.policy.floor(members_have.min(before_newest(self.watch_bytes, &segments)), &segments)
     }
 
-    /// Says of each of those members that it was left behind, once.
+    /// Logs an alarm once for each member that the log no longer reaches back to.
     fn tell_left_behind(&mut self, committer: &mut Committer) {
         let lacking = behind_the_log(committer);
         for server_id in lacking.difference(&self.left_behind) {
@@ -118,16 +118,16 @@ fn behind_the_log(committer: &Committer) -> BTreeSet<u32> {
     committer.replica.catalog().present().into_iter().filter(|id| !has(*id)).collect()
 }
 
-/// What of the log is kept.
+/// The retention policy of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Retention {
     /// Every segment.
     All,
-    /// What some member lacks, and of that only what lies within the bounds.
+    /// The segments that some member is missing, within the limits.
     Members {
-        /// Bytes of the log, where they are bounded. The segment that is written to always stays.
+        /// The size limit of the log, if any. The active segment is always kept.
         bytes_max: Option<u64>,
-        /// How long ago the last write set of a segment was written, where that is bounded.
+        /// The limit on the age of a segment's last write set, if any.
         age_max: Option<Duration>,
     },
 }
@@ -137,7 +137,7 @@ pub(crate) enum Retention {
 pub(crate) struct Segment {
     /// Where its last write set ends.
     pub(crate) end: LogPosition,
-    /// How long ago that was written; `None` when the disk does not say.
+    /// The age of that write set; `None` if the file system does not report it.
     pub(crate) age: Option<Duration>,
 }
 
@@ -153,13 +153,13 @@ impl Retention {
         }
     }
 
-    /// Whether ages play a part.
+    /// Whether the policy needs the ages of segments.
     pub(crate) fn asks_for_age(&self) -> bool {
         matches!(self, Self::Members { age_max: Some(_), .. })
     }
 
-    /// Up to where the log may go: `members_have` is what every member is known to have,
-    /// `segments` are those there are, oldest first.
+    /// The position before which the log can be removed. Every member is known to have the log up to `members_have`.
+    /// `segments` are the existing segments, oldest first.
     pub(crate) fn floor(&self, members_have: LogPosition, segments: &[Segment]) -> Option<LogPosition> {
         let Self::Members { bytes_max, age_max } = self else { return None };
         let mut bytes: u64 = segments.iter().map(|segment| segment.end.offset).sum();
@@ -202,7 +202,7 @@ mod tests {
         LogPosition { segment, offset: 100 }
     }
 
-    /// Four segments of 100 bytes, last written to so many hours ago.
+    /// Four segments of 100 bytes, with these ages in hours.
     fn segments(ages: [u64; 4]) -> Vec<Segment> {
         let segment = |(at, age): (usize, &u64)| Segment { end: end(at as u64 + 1), age: Some(hours(*age)) };
         ages.iter().enumerate().map(segment).collect()

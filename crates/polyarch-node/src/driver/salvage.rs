@@ -1,8 +1,8 @@
 //! Applies the write sets that a repair recovered, in parts, while the node serves.
 //!
-//! The salvage is gone through from front to back; what is due is applied, and the first of each origin
-//! that is not is remembered. When one of those may be due the next pass begins. Passes read all of it, so
-//! they are spaced by some times what the last one took.
+//! Each pass reads the salvage from start to end. It applies the write sets that are due, and remembers each origin's
+//! first write set that is not. The next pass begins when one of those may be due. A pass reads everything, so the
+//! delay between passes is a multiple of the last pass's duration.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,16 +17,16 @@ use tracing::{info, warn};
 use super::committer::Committer;
 use crate::events::EventLog;
 
-/// Bytes of write sets that are handed over at once: what a sync takes at most.
+/// Bytes of write sets that are passed to the replica at a time, which bounds the work of one sync.
 const BYTES_AT_ONCE: usize = 1 << 20;
-/// The time between two passes, at least, and as a multiple of what the last one took.
+/// The minimum delay between two passes, as a duration and as a multiple of the last pass's duration.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_TIMES: u32 = 10;
-/// The most, when passes change nothing.
+/// The maximum delay, which is reached when passes change nothing.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// How long nobody has had more than this node before what still waits is said to be stuck.
+/// The waiting write sets are reported as stuck after no member has had more than this node for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(10);
-/// Origins that a view names at most.
+/// The most origins that a view lists.
 const NAMED_MAX: usize = 16;
 
 /// The driver's part that applies what a repair recovered.
@@ -38,7 +38,7 @@ pub(super) struct SalvageReplay {
 }
 
 impl SalvageReplay {
-    /// From what a repair left, or the reason why that cannot be read.
+    /// `salvage` is what a repair left, or the reason why it cannot be read.
     pub(super) fn new(committer: &mut Committer, salvage: Result<Option<Salvage>, String>) -> Self {
         let mut replay = Self::default();
         match salvage {
@@ -51,7 +51,7 @@ impl SalvageReplay {
         replay
     }
 
-    /// Whether a pass is under way and can continue immediately.
+    /// Whether a pass is in progress and can continue immediately.
     pub(super) fn is_due(&self, committer: &Committer) -> bool {
         Self::may_go_on_with_salvage(committer) && self.pending.as_ref().is_some_and(Salvaging::is_in_a_pass)
     }
@@ -64,12 +64,12 @@ impl SalvageReplay {
         self.pending.as_ref().and_then(Salvaging::stuck).into_iter().chain(self.alarm.clone())
     }
 
-    /// It is removed only when all of it is durably in the log.
+    /// The salvage is removed only when all of it is durable in the log.
     fn may_go_on_with_salvage(committer: &Committer) -> bool {
         !committer.failed && !committer.replica.is_full() && !committer.is_staged()
     }
 
-    /// Hands the next of it over, if some of it may be due; says whether it did.
+    /// Passes the next part to the replica, if any write set may be due. Returns whether it did.
     pub(super) fn go_on_with_salvage(&mut self, committer: &mut Committer) -> bool {
         if !Self::may_go_on_with_salvage(committer) {
             return false;
@@ -88,7 +88,7 @@ impl SalvageReplay {
                 salvaging.remove(&mut committer.events);
                 return false;
             }
-            // It still waits, and may be all there is of it.
+            // The salvage still counts as waiting, because it may be the only copy.
             Pass::Unreadable(reason) => {
                 self.give_up_salvage(committer, reason);
                 return false;
@@ -108,43 +108,43 @@ impl SalvageReplay {
     }
 }
 
-/// A salvage on its way to its place.
+/// A salvage that is being applied.
 pub(crate) struct Salvaging {
     salvage: Salvage,
     pass: Option<PassState>,
-    /// What waited when the last pass ended.
+    /// The write sets that were waiting when the last pass ended.
     left: Left,
     next_pass: Instant,
-    /// How long before it.
+    /// The delay before the next pass.
     pause: Duration,
     level_since: Option<Instant>,
     is_told: bool,
 }
 
-/// A pass that is under way.
+/// A pass that is in progress.
 struct PassState {
     began: Instant,
     at: LogPosition,
     left: Left,
 }
 
-/// What was not due.
+/// The write sets that were not due.
 #[derive(Default)]
 struct Left {
     write_sets: u64,
-    /// The first of each origin, with what it depends on.
+    /// The first write set of each origin, with its dependencies.
     first: BTreeMap<Origin, (Dot, AppliedSet)>,
 }
 
-/// What is to be done next.
+/// The next step of the salvage.
 pub(crate) enum Pass {
     /// Nothing for now.
     Nothing,
-    /// These are to be handed over.
+    /// Pass these write sets to the replica.
     WriteSets(Vec<Bytes>),
-    /// All of it is applied.
+    /// All write sets are applied.
     Done,
-    /// It cannot be read.
+    /// The salvage cannot be read.
     Unreadable(String),
 }
 
@@ -166,7 +166,7 @@ impl Salvaging {
         self.pass.is_some()
     }
 
-    /// What comes next, when so much is applied.
+    /// The next step at this applied-set.
     pub(crate) fn next(&mut self, applied: &AppliedSet) -> Pass {
         if self.pass.is_none() {
             if Instant::now() < self.next_pass || !self.left.may_be_due(applied) {
@@ -187,7 +187,8 @@ impl Salvaging {
 
     fn end_pass(&mut self) -> Pass {
         let Some(pass) = self.pass.take() else { return Pass::Nothing };
-        // What may be due by its dependencies and yet is not taken, as of a stopped origin, is tried ever more rarely.
+        // A write set may be due and still not be applied, for example if its origin is quarantined. Its retries back
+        // off.
         let is_vain = pass.left.write_sets == self.left.write_sets;
         self.pause = if is_vain { (self.pause * 2).min(PAUSE_MAX) } else { PAUSE_MIN };
         self.next_pass = Instant::now() + self.pause.max(pass.began.elapsed() * PAUSE_TIMES);
@@ -198,7 +199,7 @@ impl Salvaging {
         }
     }
 
-    /// Takes note of those of a part that are not applied now.
+    /// Records the write sets of a part that are still not applied.
     pub(crate) fn note_left(&mut self, write_sets: &[Bytes], applied: &AppliedSet) {
         let Some(pass) = &mut self.pass else { return };
         write_sets.iter().for_each(|bytes| pass.left.note(bytes, applied));
@@ -212,7 +213,8 @@ impl Salvaging {
         SalvageView { write_sets: left.write_sets, first: left.dots().take(NAMED_MAX).collect() }
     }
 
-    /// Says that what waits has nothing to wait for, once until somebody is there again who has more.
+    /// Logs that no member can supply the missing dependencies. The alarm repeats only after a member has had more
+    /// again.
     pub(crate) fn tell_if_stuck(&mut self, has_all_that_is_known: bool, events: &mut EventLog) {
         if !has_all_that_is_known {
             (self.level_since, self.is_told) = (None, false);
@@ -230,13 +232,13 @@ impl Salvaging {
         }
     }
 
-    /// The alarm that what waits has nothing to wait for, from when it is told on.
+    /// The alarm that no member can supply the missing dependencies, once it has been logged.
     pub(crate) fn stuck(&self) -> Option<Event> {
         let first = self.left.dots().collect();
         self.is_told.then_some(Event::SalvageStuck { write_sets: self.left.write_sets, first })
     }
 
-    /// All of it is applied, durably.
+    /// Removes the salvage after all of it is durably applied.
     pub(crate) fn remove(self, events: &mut EventLog) {
         if let Err(error) = self.salvage.remove() {
             warn!(%error, "cannot remove the recovered write sets after applying them; the next start removes them");
@@ -253,7 +255,7 @@ impl PassState {
 
 impl Left {
     fn note(&mut self, bytes: &Bytes, applied: &AppliedSet) {
-        // What has no dot can never be applied.
+        // A write set without a dot can never be applied.
         let Ok(dot) = WriteSet::peek_dot(bytes) else { return };
         if applied.includes(dot) {
             return;
@@ -261,14 +263,14 @@ impl Left {
         self.write_sets += 1;
         let is_first = self.first.get(&dot.origin).is_none_or(|(first, _)| dot.seq < first.seq);
         if is_first {
-            // One that cannot be read here is tried again whenever it is next.
+            // An unreadable write set is retried whenever it is the next of its origin.
             let needs =
                 WriteSet::decode(bytes).map_or_else(|_| AppliedSet::new(), |w| w.dependencies.applied().clone());
             self.first.insert(dot.origin, (dot, needs));
         }
     }
 
-    /// Whether one of the first has become due, or is applied.
+    /// Whether any origin's first write set has become due or is applied.
     fn may_be_due(&self, applied: &AppliedSet) -> bool {
         self.first.values().any(|(dot, needs)| {
             applied.includes(*dot) || applied.seq(dot.origin) + 1 == dot.seq && applied.includes_all(needs)

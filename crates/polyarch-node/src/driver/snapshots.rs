@@ -20,7 +20,7 @@ use crate::channels::link::LinkHandle;
 use crate::channels::{FetchError, Incoming, Pinned, ToDriver};
 use crate::peers::snapshots::{Fetch, SnapshotProgress};
 
-/// How often, and how often again, the removal of a state that was replaced is tried while somebody reads it.
+/// The number and interval of attempts to remove a replaced state store that still has readers.
 const RETIRED_TRIES: u32 = 600;
 const RETIRED_RETRY: Duration = Duration::from_millis(100);
 
@@ -30,29 +30,29 @@ type Joined = polyarch_store::Joined<Directory, DiskState>;
 pub(super) struct Snapshots {
     runtime: Handle,
     cluster_id: ClusterId,
-    /// What fetches and joins leave free on the disk.
+    /// The disk space that fetches and merges leave free.
     floor_bytes: u64,
     progress: Arc<SnapshotProgress>,
-    /// Walks that are to begin once nothing is staged.
+    /// Snapshot scans that begin once nothing is staged.
     pins: Vec<oneshot::Sender<Pinned>>,
     joining: Joining,
 }
 
-/// Where the join of a snapshot is.
+/// The state of a snapshot merge.
 #[derive(Default)]
 enum Joining {
-    /// There is none.
+    /// There is no merge.
     #[default]
     No,
-    /// The snapshot is whole in its file.
+    /// The snapshot is complete in its file.
     Due(Box<Incoming>),
-    /// It runs on a thread of its own.
+    /// The merge runs on its own thread.
     Running(JoinThread),
-    /// It is to be adopted.
+    /// The merged state waits to be installed.
     Done(Box<Joined>),
 }
 
-/// A join that runs.
+/// A running merge.
 struct JoinThread {
     thread: JoinHandle<()>,
     result: mpsc::Receiver<Result<Joined, JoinError>>,
@@ -97,7 +97,7 @@ impl Snapshots {
         }
     }
 
-    /// An earlier process may have fetched a snapshot whole and not come to join it.
+    /// An earlier process may have fetched a complete snapshot and not merged it.
     pub(super) fn find_snapshot(&mut self, committer: &mut Committer) {
         let (store, frontier) = committer.replica.storage_and_frontier();
         match store.pending_snapshot(frontier) {
@@ -105,7 +105,7 @@ impl Snapshots {
                 committer.handle(Input::SnapshotHeld(snapshot.begun().donor));
                 self.joining = Joining::Due(Box::new(snapshot));
             }
-            // One that is not is taken up when its donor is asked again.
+            // An incomplete snapshot is resumed with the next request to its donor.
             Ok(_) => {}
             Err(error) => warn!(%error, "cannot read a previously fetched snapshot; fetching a new one"),
         }
@@ -141,11 +141,11 @@ impl Snapshots {
         })
     }
 
-    /// Does what waits for a moment at which nothing is staged.
+    /// Runs the steps that require that nothing is staged.
     pub(super) fn go_on_with_snapshots(&mut self, committer: &mut Committer, is_checkpointing: bool) {
         let is_wanted = !self.pins.is_empty() || matches!(self.joining, Joining::Due(_) | Joining::Done(_));
         if !is_wanted || committer.failed {
-            // Whoever waits for a pin hears that there is none.
+            // Dropping the senders notifies the tasks that wait for a pin.
             return self.pins.clear();
         }
         if committer.is_staged() && !committer.sync() {
@@ -154,7 +154,7 @@ impl Snapshots {
         let (store, frontier) = committer.replica.storage_and_frontier();
         for sender in std::mem::take(&mut self.pins) {
             match store.pin(frontier) {
-                // The walk may have been given up.
+                // The scan may have been abandoned.
                 Some(pin) => drop(sender.send(Pinned { pin })),
                 None => self.pins.push(sender),
             }
@@ -170,7 +170,7 @@ impl Snapshots {
         let (store, frontier) = committer.replica.storage_and_frontier();
         let job = match store.begin_join(snapshot, frontier) {
             Ok(job) => job,
-            // Something is staged, or the one before is not over.
+            // Something is staged, or the previous merge has not finished.
             Err(snapshot) => {
                 self.joining = Joining::Due(Box::new(snapshot));
                 return;
@@ -203,7 +203,7 @@ impl Snapshots {
 
     fn join_failed(&mut self, committer: &mut Committer, error: &JoinError) {
         self.joining = Joining::No;
-        // To join it again would fail again.
+        // Another merge of this snapshot would fail again.
         let is_of_no_use =
             error.is_of_the_snapshot() || matches!(error, JoinError::Abandoned(_) | JoinError::Storage(_));
         if is_of_no_use
@@ -215,7 +215,7 @@ impl Snapshots {
         committer.handle(Input::SnapshotFailed(error.to_string()));
     }
 
-    /// Takes the joined state in the place of the present one, if nothing is staged and no checkpoint runs.
+    /// Replaces the current state with the merged state, if nothing is staged and no checkpoint is running.
     fn adopt(&mut self, committer: &mut Committer, joined: Joined, is_checkpointing: bool) {
         if is_checkpointing || !committer.replica.storage().may_adopt() {
             self.joining = Joining::Done(Box::new(joined));
@@ -230,7 +230,7 @@ impl Snapshots {
         };
         match committer.replica.adopt(frontier, now) {
             Ok(()) => {
-                // What had waited for what the snapshot brought is staged now.
+                // The write sets that were waiting for the snapshot's data are staged now.
                 let is_shown_unsynced = committer.durability == Durability::Interval;
                 if !is_shown_unsynced && committer.is_staged() && !committer.sync() {
                     return;
@@ -242,7 +242,7 @@ impl Snapshots {
         }
     }
 
-    /// Removes the state that was current before, once its last reader is gone.
+    /// Removes the previous state store once its last reader is gone.
     pub(super) fn remove_retired(committer: &mut Committer) {
         let Some(mut retired) = committer.replica.storage_mut().take_retired() else { return };
         let remove = move || {

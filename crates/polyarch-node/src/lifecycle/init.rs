@@ -29,14 +29,14 @@ pub(crate) const RESTORING_FILE: &str = "restoring.toml";
 const FIRST_FORMAT: u32 = 1;
 /// The format of a directory whose cluster has finished its upgrade to this release.
 const NEWEST_FORMAT: u32 = Level::NEWEST.data_format();
-/// How long one address may take to answer who it is.
+/// How long a peer may take to report its identity.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 /// How long `join` waits for a peer whose port is closed: the peer may be starting.
 const STARTING_MAX: Duration = Duration::from_secs(5);
 /// The pause between two dials of a peer.
 const REDIAL_PAUSE: Duration = Duration::from_millis(200);
 
-/// `identity.toml`: whose data a directory holds. Written by `init`, `join` or `restore`.
+/// `identity.toml`: the node that owns a data directory. Written by `init`, `join` or `restore`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeIdentity {
@@ -44,7 +44,7 @@ pub struct NodeIdentity {
     pub format: u32,
     /// The cluster's name, as in its certificates.
     pub cluster: String,
-    /// The cluster's id, 32 hex digits, drawn at its founding.
+    /// The cluster's id: 32 hexadecimal digits, generated at its initialization.
     pub cluster_id: String,
     /// This node's server id, as in its certificate.
     pub server_id: u32,
@@ -54,7 +54,7 @@ impl NodeIdentity {
     /// Reads the identity of a data directory; `None` when it has none yet.
     ///
     /// # Errors
-    /// When the file is there and cannot be understood.
+    /// When the file exists and is invalid.
     pub fn read(directory: &Path) -> Result<Option<Self>, StartError> {
         let path = directory.join(IDENTITY_FILE);
         let text = match std::fs::read_to_string(&path) {
@@ -68,7 +68,7 @@ impl NodeIdentity {
     /// Reads the text of the file.
     ///
     /// # Errors
-    /// Says what is wrong when it cannot be understood.
+    /// A description of the problem, if the text is invalid.
     pub fn parse(text: &str) -> Result<Self, String> {
         match toml::from_str::<Self>(text) {
             Ok(identity) if identity.format > NEWEST_FORMAT => Err(format!(
@@ -99,22 +99,23 @@ impl NodeIdentity {
     }
 }
 
-/// What [`init`] did.
+/// The result of [`init`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Founded {
-    /// Whose the directory is now.
+    /// The directory's new identity.
     pub identity: NodeIdentity,
-    /// The configured peers, none of which said that it belongs to a cluster, each with the reason. If one of them does
-    /// and was only out of reach, there are two clusters now.
+    /// The configured peers, none of which reported a cluster, each with the reason. If one of them belongs to a
+    /// cluster and was only unreachable, there are now two clusters.
     pub unanswered: Vec<String>,
 }
 
-/// Founds a cluster in an empty data directory. The founder takes writes at once.
+/// Initializes a cluster in an empty data directory. This first node accepts writes immediately.
 ///
-/// The configured peers are asked first: whoever lost the data of a member must join, and not found a second cluster.
+/// The configured peers are queried first, because a member that lost its data must join instead of creating a second
+/// cluster.
 ///
 /// # Errors
-/// When the directory is not empty, or one of the configured peers is founded already.
+/// When the directory is not empty, or a configured peer already belongs to a cluster.
 pub async fn init(config: &NodeConfig) -> Result<Founded, StartError> {
     let (credentials, cluster, server_id) = credentials(config)?;
     check_vacant(&config.data_dir)?;
@@ -142,17 +143,17 @@ pub async fn init(config: &NodeConfig) -> Result<Founded, StartError> {
     if let Some(refusal) = replica.writes_refused() {
         return Err(StartError::Storage(StorageError::Failed(refusal.to_string())));
     }
-    // Last, so that a directory with an identity is a founded one.
+    // Written last, so that a directory with an identity is completely initialized.
     let identity = NodeIdentity { format: NEWEST_FORMAT, ..identity(cluster, cluster_id, server_id) };
     identity.write(&config.data_dir)?;
     Ok(Founded { identity, unanswered })
 }
 
-/// Makes an empty data directory a member's: asks one of the configured peers which cluster it is.
-/// The node takes writes once it has been fed.
+/// Initializes an empty data directory as a new member, with the cluster id of a configured peer. The node accepts
+/// writes once it has received the cluster's data.
 ///
 /// # Errors
-/// When the directory is not empty or no peer answers.
+/// When the directory is not empty or no peer responds.
 pub async fn join(config: &NodeConfig) -> Result<NodeIdentity, StartError> {
     let (credentials, cluster, server_id) = credentials(config)?;
     check_vacant(&config.data_dir)?;
@@ -160,7 +161,7 @@ pub async fn join(config: &NodeConfig) -> Result<NodeIdentity, StartError> {
     if peers.is_empty() {
         return Err(StartError::NoPeers);
     }
-    // A member that is only about to start is waited for.
+    // This waits for a member that is still starting.
     let asked = ask_any(&credentials, &peers, Patience::Full).await;
     let (_, cluster_id) = asked.map_err(|problems| no_answer(&problems))?;
     create_directory(&config.data_dir)?;
@@ -181,10 +182,10 @@ pub(crate) fn credentials(config: &NodeConfig) -> Result<(Credentials, String, u
     Ok((credentials, cluster, server_id))
 }
 
-/// The credentials of a node, and whose its data directory is: its own.
+/// The credentials of a node, and the matching identity of its data directory.
 ///
 /// # Errors
-/// When either cannot be read, or they do not fit together.
+/// When either cannot be read, or they do not match.
 pub(crate) fn identified(config: &NodeConfig) -> Result<(Credentials, NodeIdentity), StartError> {
     let (credentials, cluster, server_id) = credentials(config)?;
     let directory = config.data_dir.clone();
@@ -232,13 +233,13 @@ pub(crate) fn check_vacant(directory: &Path) -> Result<(), StartError> {
     }
 }
 
-/// Whether a restore into this directory was begun and did not end.
+/// Whether a restore into this directory was started and did not finish.
 ///
 /// # Errors
-/// When `identity.toml` is there and cannot be understood.
+/// When `identity.toml` exists and is invalid.
 pub fn restore_is_unfinished(directory: &Path) -> Result<bool, StartError> {
     let is_there = |name: &str| directory.join(name).exists();
-    // The second is that of a crash within writing the first.
+    // A crash while the file is written leaves the temporary file.
     let is_begun = is_there(RESTORING_FILE) || is_there(&format!("{RESTORING_FILE}.tmp"));
     Ok(is_begun && NodeIdentity::read(directory)?.is_none())
 }
@@ -252,20 +253,20 @@ pub(crate) fn create_directory(directory: &Path) -> Result<(), StartError> {
     builder.create(directory).map_err(failed(directory.to_owned()))
 }
 
-/// Why a peer did not say which cluster it belongs to.
+/// Why a peer did not report its cluster.
 #[derive(Debug)]
 struct Problem {
-    /// Begins with its address.
+    /// The message, which contains the peer's address.
     text: String,
     obstacle: Obstacle,
 }
 
-/// How long a peer is waited for.
+/// How long to wait for a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Patience {
     /// [`ANSWER_MAX`], or [`STARTING_MAX`] if its port is closed.
     Full,
-    /// The same, but no longer than until its machine says that nobody listens there.
+    /// [`ANSWER_MAX`], but only until its host reports that the port is closed.
     WhileSomebodyMayListen,
 }
 
@@ -277,8 +278,8 @@ fn no_answer(problems: &[Problem]) -> StartError {
     }
 }
 
-/// The first of the peers to say which cluster it belongs to; or what was wrong with each. All are asked at once: one
-/// that is not there takes all of its time.
+/// The first peer that reports its cluster, or the error of each peer. All are queried concurrently, because an absent
+/// peer uses its entire timeout.
 async fn ask_any(
     credentials: &Credentials,
     peers: &[String],
@@ -306,7 +307,7 @@ async fn ask_any(
     Err(problems)
 }
 
-/// Asks a member which cluster it belongs to: a hello without a cluster is answered with one.
+/// Queries a member's cluster. The response to a hello without a cluster id is a hello with one.
 async fn ask_cluster_id(
     credentials: Credentials,
     address: &str,

@@ -16,52 +16,53 @@ use crate::error::StartError;
 use crate::host::descriptors;
 use crate::lifecycle::init::identified;
 
-/// Bytes of write sets that are read at once.
+/// Bytes of write sets that are read at a time.
 const BYTES_AT_ONCE: usize = 1 << 20;
 
-/// Why a data directory was not repaired, or what waits in it was not taken out.
+/// Why a data directory was not repaired, or its salvage was not abandoned.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RepairDataError {
-    /// The configuration, the certificate and the data directory do not fit together.
+    /// The configuration, the certificate and the data directory do not match.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// It could not be verified.
+    /// The directory could not be verified.
     #[error(transparent)]
     Verify(#[from] VerifyError),
-    /// See there.
+    /// The repair failed.
     #[error(transparent)]
     Repair(#[from] RepairError),
-    /// The data do not open.
+    /// The data cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// What waits cannot be read.
+    /// The salvage cannot be opened.
     #[error("cannot read the recovered write sets: {0}")]
     Salvage(#[from] LogError),
-    /// What waits cannot be read.
+    /// The salvage cannot be read.
     #[error("cannot read the recovered write sets: {0}")]
     SalvageRead(#[from] LogReadError),
-    /// Nobody has looked yet whether others have what they follow on.
+    /// A write set can be applied now, so the node has not yet checked whether other members have the missing
+    /// dependencies.
     #[error(
         "{0} is waiting but can be applied now; start the node, and use --abandon only after an alarm reports that \
          no linked member has the missing dependencies"
     )]
     Due(Dot),
-    /// What waits is of a newer version.
+    /// A write set in the salvage has a newer version.
     #[error("a recovered write set cannot be read, so none was abandoned: {0}")]
     WriteSet(#[from] WriteSetError),
-    /// The caller did not take it. It still waits.
+    /// The caller could not store the write sets. The salvage is kept.
     #[error("cannot write the abandoned write sets: {0}")]
     LeftOut(io::Error),
-    /// It was taken, and cannot be removed. It still waits.
+    /// The caller stored the write sets, but the salvage cannot be removed and is kept.
     #[error("cannot remove the abandoned write sets: {0}")]
     Remove(io::Error),
 }
 
-/// Verifies the data directory of a node, and that it is the node's.
+/// Verifies a node's data directory, and that it belongs to the node.
 ///
 /// # Errors
-/// When it could not be verified, or is not the node's; whatever else is wrong with it is in the report.
+/// When the directory could not be verified, or belongs to another node. All other problems are in the report.
 pub fn survey(config: &NodeConfig) -> Result<VerifyReport, RepairDataError> {
     descriptors::ensure_enough()?;
     identified(config)?;
@@ -72,7 +73,7 @@ pub fn survey(config: &NodeConfig) -> Result<VerifyReport, RepairDataError> {
     Ok(verify(&config.data_dir, &verification)?)
 }
 
-/// Repairs the data directory of a node, or takes one side of a fork in it: see [`polyarch_store::repair()`].
+/// Repairs the data directory of a node, or chooses one side of a fork: see [`polyarch_store::repair()`].
 ///
 /// # Errors
 /// See [`RepairDataError`].
@@ -87,7 +88,7 @@ pub fn repair(
     Ok(polyarch_store::repair(&config.data_dir, &store_config(config), parting, goes_on)?)
 }
 
-/// Ends a repair of a node's data directory that was cut short when all was made; `None` when there is none.
+/// Finishes a repair that was interrupted after it had written all its data; `None` if there is no such repair.
 ///
 /// # Errors
 /// See [`RepairDataError`].
@@ -96,8 +97,8 @@ pub fn resume_repair(config: &NodeConfig) -> Result<Option<RepairReport>, Repair
     Ok(polyarch_store::resume_repair(&config.data_dir, &store_config(config))?)
 }
 
-/// Gives away the write sets that a repair left waiting and that are not applied, and removes them: nobody
-/// has what they follow on. `None` when nothing waits; else how many were given.
+/// Passes the unapplied write sets of the salvage to `left_out` and removes them, because no member has their
+/// dependencies. Returns their number, or `None` if there is no salvage.
 ///
 /// # Errors
 /// See [`RepairDataError`].

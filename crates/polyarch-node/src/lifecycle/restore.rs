@@ -1,8 +1,8 @@
 //! Restores a backup into a data directory.
 //!
-//! `restoring.toml` is written before anything else, and is `identity.toml` as it will be: to give it
-//! that name is the last step. So a directory that a crash left half restored is known as one, by the
-//! next `restore`, which does it anew, and by `serve`, which refuses it.
+//! `restoring.toml` is written first, with the future contents of `identity.toml`, and renaming it is the last step. A
+//! directory that a crash left half restored is therefore recognizable: the next `restore` starts over, and `serve`
+//! rejects it.
 
 use std::fs;
 use std::io;
@@ -24,26 +24,26 @@ use crate::lifecycle::init::{
     restore_is_unfinished,
 };
 
-/// What [`restore`] did.
+/// The result of [`restore`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
-    /// Whose the directory is now.
+    /// The directory's new identity.
     pub identity: NodeIdentity,
-    /// What it was made of.
+    /// The manifest of the backup.
     pub manifest: BackupManifest,
 }
 
-/// Why nothing was restored. The backup is as it was in every case.
+/// Why nothing was restored. The backup is never changed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RestoreError {
-    /// The configuration, the certificate or the data directory is of no use.
+    /// The configuration, the certificate or the data directory cannot be used.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// The backup cannot be read, or is none.
+    /// The backup cannot be read, or the directory is not a backup.
     #[error(transparent)]
     Verify(#[from] VerifyError),
-    /// The backup is not well. The data directory is as it was.
+    /// The backup is damaged. The data directory is unchanged.
     #[error("{} failed verification, and nothing was restored: {problems}", backup.display())]
     Backup {
         /// Its directory.
@@ -51,17 +51,17 @@ pub enum RestoreError {
         /// What is wrong with it.
         problems: String,
     },
-    /// The backup is another cluster's. The data directory is as it was.
+    /// The backup belongs to another cluster. The data directory is unchanged.
     #[error("{} is a backup of cluster {found}, but the certificate is for cluster {wanted}", backup.display())]
     OtherCluster {
         /// Its directory.
         backup: PathBuf,
-        /// Whose it is.
+        /// The cluster of the backup.
         found: String,
-        /// Whose certificate it is.
+        /// The cluster in the certificate.
         wanted: String,
     },
-    /// The backup is of a cluster of the same name with another authority. The data directory is as it was.
+    /// The backup belongs to a cluster with the same name but another CA. The data directory is unchanged.
     #[error(
         "{} is a backup of a cluster {cluster} whose CA has the fingerprint {found}, but the configured `ca` has \
          {wanted}: either the backup is of another cluster with the same name, or the CA was replaced", backup.display()
@@ -73,7 +73,7 @@ pub enum RestoreError {
         cluster: String,
         /// The fingerprint in the backup.
         found: String,
-        /// That of the configuration.
+        /// The fingerprint of the configured CA.
         wanted: String,
     },
     /// The data directory cannot be written. It is not restored.
@@ -81,52 +81,51 @@ pub enum RestoreError {
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// Another process has the data directory.
+    /// Another process has locked the data directory.
     #[error(transparent)]
     Locked(#[from] LockError),
-    /// The store in the data directory does not open. It is not restored.
+    /// The store in the data directory cannot be opened. The directory is not restored.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// The backup's file cannot be read any more. The data directory is not restored.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// It was told to stop, or the data could not be written. The data directory is not restored.
+    /// The restore was stopped, or the data could not be written. The data directory is not restored.
     #[error(transparent)]
     Join(#[from] JoinError),
-    /// The data were written, and not made current. The data directory is not restored.
+    /// The data was written but not installed. The data directory is not restored.
     #[error(transparent)]
     Adopt(#[from] AdoptError),
 }
 
 impl RestoreError {
-    /// Whether it was told to stop.
+    /// Whether the caller stopped the restore.
     pub fn is_stopped(&self) -> bool {
         matches!(self, Self::Join(JoinError::Stopped))
     }
 }
 
-/// What is restored.
+/// The source of a restore.
 #[derive(Debug, Clone)]
 pub struct RestoreSource {
     /// The directory of a backup.
     pub backup: PathBuf,
-    /// Whether it may have been made while the cluster had another authority than in the configuration.
+    /// Whether to accept a backup that was made while the cluster had another CA than the configured one.
     pub of_any_authority: bool,
 }
 
-/// Makes the empty or missing data directory of `config` that of its node, with all that the backup in
-/// `source` holds: for the server id of the certificate, whatever node the backup was made of. The backup
-/// is verified first. Asks `goes_on` every few thousand records. Takes as long as to read the backup a
-/// few times and write it once; memory as for a join.
+/// Restores the backup in `source` into the empty or missing data directory of `config`. The directory gets the server
+/// id of the certificate, whichever node the backup was taken from. The backup is verified first. `goes_on` is called
+/// every few thousand records. The restore reads the backup a few times and writes it once, and needs as much memory as
+/// a snapshot merge.
 ///
-/// A directory in which an earlier restore did not end is emptied first.
+/// A directory with an unfinished earlier restore is emptied first.
 ///
 /// # Errors
-/// See [`RestoreError`]. A directory that is not restored is refused by a start, and by everything else
-/// but another `restore`.
+/// See [`RestoreError`]. A start, and every operation except another `restore`, rejects a partly restored directory.
 pub fn restore(
     config: &NodeConfig,
     source: &RestoreSource,
@@ -154,7 +153,7 @@ pub fn restore(
     Ok(Restored { identity, manifest })
 }
 
-/// Checks the backup, and whose it is.
+/// Verifies the backup, and that it belongs to the cluster.
 fn verified(backup: &Path, cluster: &str) -> Result<(BackupManifest, ClusterId), RestoreError> {
     let BackupReport { manifest, survey, problems, .. } = verify_backup(backup)?;
     match (manifest, survey) {
@@ -173,7 +172,7 @@ fn verified(backup: &Path, cluster: &str) -> Result<(BackupManifest, ClusterId),
     }
 }
 
-/// A cluster's name is no more than a word, and its id is a random number that no certificate has.
+/// Checks the CA, because a cluster's name need not be unique, and its random id is in no certificate.
 fn check_authority(backup: &Path, manifest: &BackupManifest, credentials: &Credentials) -> Result<(), RestoreError> {
     match &manifest.authority {
         Some(found) if !credentials.trusted_sha256().contains(found) => Err(RestoreError::OtherAuthority {
@@ -186,7 +185,7 @@ fn check_authority(backup: &Path, manifest: &BackupManifest, credentials: &Crede
     }
 }
 
-/// Removes what an earlier restore left, but for the file that says so, and the lock.
+/// Removes the files of an earlier restore, except its marker file and the lock.
 fn clear(directory: &Path) -> Result<(), RestoreError> {
     let _lock = DirectoryLock::acquire(directory)?;
     let io = |path: &Path| {
@@ -208,7 +207,7 @@ fn clear(directory: &Path) -> Result<(), RestoreError> {
     Ok(())
 }
 
-/// An empty store becomes what the backup is, by the way that a snapshot of a peer's comes into a store.
+/// Loads the backup into an empty store, in the same way as a peer's snapshot.
 fn build(
     config: &NodeConfig,
     backup: &Path,
@@ -233,7 +232,7 @@ fn build(
     Ok(())
 }
 
-/// The step behind which the directory is restored.
+/// The step after which the directory counts as restored.
 fn commit(directory: &Path) -> Result<(), RestoreError> {
     let io = |source| RestoreError::Io { path: directory.join(IDENTITY_FILE), source };
     let files = Directory::existing(directory).map_err(io)?;

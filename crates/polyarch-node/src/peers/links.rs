@@ -31,22 +31,21 @@ use crate::peers::feed_reader::FeedReader;
 use crate::peers::snapshots::{Donor, give_up};
 use crate::{CompressionConfig, LogReader, random_u64};
 
-/// Beside links that are up the configured addresses are dialled again after so many times the longest backoff.
+/// While links are up, the configured addresses are dialled again after this multiple of the maximum backoff.
 const SEEDS_PAUSE_TIMES: u32 = 3;
 /// The time between dials from or to a removed node.
 const REMOVED_DIAL_INTERVAL: Duration = Duration::from_millis(REMOVED_DIAL_INTERVAL_MS);
-/// Control messages that may wait for a link; a peer that lets more of them wait loses the link.
+/// The most control messages that may be queued for a link. A peer that lets more accumulate loses the link.
 const CONTROL_MESSAGES_MAX: usize = 256;
 /// Control messages of a link that may be on their way into the replica.
 const CONTROL_SAID_MAX: usize = 16;
 /// Groups of a feed that may be on their way into the replica.
 const FEED_GROUPS_MAX: usize = 4;
-/// How long a feed whose origins are silent leaves the rest of the log unread: what it has to skip
-/// then stays small.
+/// How long a feed whose origins are idle leaves the rest of the log unread. This bounds how much it has to skip later.
 const FEED_SILENT_MAX: Duration = Duration::from_secs(5);
-/// Groups of fewer bytes are sent as they are.
+/// Smaller groups are sent uncompressed.
 const COMPRESSED_BYTES_MIN: usize = 1 << 10;
-/// How long a peer may take to receive what is said to it before its link is closed, on a LAN.
+/// How long a peer may take to receive its last messages before its link is closed, on a LAN.
 const LAST_MESSAGES_MAX: Duration = Duration::from_millis(500);
 /// How long a peer may take to open the control stream, on a LAN.
 const CONTROL_OPEN_MAX: Duration = Duration::from_secs(5);
@@ -54,21 +53,21 @@ const CONTROL_OPEN_MAX: Duration = Duration::from_secs(5);
 /// How dials are spaced.
 #[derive(Debug, Clone)]
 pub(crate) struct DialConfig {
-    /// Addresses from the configuration, for when nobody is linked, or not all members are in sight.
+    /// The configured addresses, which are dialled while there is no link or a member is unreachable.
     pub(crate) seeds: Vec<String>,
     pub(crate) backoff_min: Duration,
     pub(crate) backoff_max: Duration,
     /// Bytes of write sets a feed reads and sends at a time.
     pub(crate) feed_group_bytes: usize,
-    /// How long a feed rests after a group when more comes soon.
+    /// How long a feed pauses after a group if more write sets follow soon.
     pub(crate) feed_coalesce: Duration,
     /// How often the replica learns that an incomplete group is still arriving.
     pub(crate) feed_progress_interval: Duration,
-    /// For whom write sets are compressed.
+    /// Which peers receive compressed write sets.
     pub(crate) compression: CompressionConfig,
 }
 
-/// All that links share.
+/// The state that all links share.
 pub(crate) struct Links {
     pub(crate) endpoint: Endpoint,
     pub(crate) server_id: u32,
@@ -79,7 +78,7 @@ pub(crate) struct Links {
     pub(crate) donor: Arc<Donor>,
     dial_log: Arc<DialLog>,
     next_link: AtomicU64,
-    /// The members that have links, each with how many, and a signal for each change.
+    /// The number of links to each linked member, and a signal for each change.
     linked: Mutex<BTreeMap<u32, usize>>,
     changed: watch::Sender<()>,
 }
@@ -110,8 +109,8 @@ impl Links {
         }
     }
 
-    /// Keeps dialling whom the replica names, and the configured addresses while there is no link, no member is
-    /// known, or one is out of sight.
+    /// Keeps dialling the members that the replica lists. It also dials the configured addresses while there is no
+    /// link, no member is known, or a member is unreachable.
     pub(crate) async fn dial(self: Arc<Self>) {
         let mut tasks = JoinSet::new();
         tasks.spawn(self.clone().dial_seeds());
@@ -130,8 +129,8 @@ impl Links {
         }
     }
 
-    /// Dials one member whenever it is named and there is no link to it. Of two members the one
-    /// with the smaller server id dials first, so that they rarely meet half-way.
+    /// Dials one member whenever it is listed and not linked. Of two members, the one with the smaller server id dials
+    /// first, so that their dials rarely cross.
     async fn dial_member(self: Arc<Self>, server_id: u32) {
         let mut backoff = Backoff::new(&self.config);
         let mut targets = self.targets.clone();
@@ -186,12 +185,12 @@ impl Links {
                     if self.targets.borrow().removed.contains(&id) {
                         paused.insert(seed, Instant::now() + REMOVED_DIAL_INTERVAL);
                     }
-                    // Whoever it is may know no more than this node does: its end is not waited for.
+                    // The peer may know no more than this node, so dialling continues while its link runs.
                     running.spawn(self.clone().run_dialed(connection, id));
                 }
                 None => {
                     backoff.grow();
-                    // A member that is dead is out of sight for long, and all others may be linked.
+                    // A dead member stays unreachable for a long time, while all others may be linked.
                     if !self.linked.lock().is_empty() {
                         sleep(self.config.backoff_max * SEEDS_PAUSE_TIMES).await;
                     }
@@ -205,7 +204,7 @@ impl Links {
         }
     }
 
-    /// Waits until nobody is linked, or those who are do not lead to all members.
+    /// Waits until there is no link, or the links do not reach all members.
     async fn until_seeds_are_wanted(&self) {
         let (mut changed, mut targets) = (self.changed.subscribe(), self.targets.clone());
         while !targets.borrow_and_update().wants_seeds && !self.linked.lock().is_empty() {
@@ -219,8 +218,8 @@ impl Links {
         }
     }
 
-    /// Dials the configured addresses until one is that of a member who is wanted: neither this
-    /// node, which may be among them, nor one that links lead to or whose link is cut.
+    /// Dials the configured addresses until it finds a useful member. That excludes this node, whose address may be
+    /// listed, members that are already reachable, and members whose link is cut.
     async fn connect_seed(&self, paused: &BTreeMap<String, Instant>) -> Option<(Connection, u32, String)> {
         let dial = |seed: &String| {
             let (endpoint, targets, seed) = (self.endpoint.clone(), self.targets.clone(), seed.clone());
@@ -254,10 +253,10 @@ impl Links {
         first_success(addresses.iter().take(wire::ADDRESSES_MAX).map(dial)).await.ok()
     }
 
-    /// Runs a link that was dialled, unless the member has dialled meanwhile: to change from a link that is
-    /// in use to a new one loses what is on its way. The two never give up each the link that the other relies on: an
-    /// accepted link counts once its dialler has opened the control stream, and by then that one has decided to run it.
-    /// Where both have decided so, both choose alike.
+    /// Runs a dialled link, unless the member has dialled meanwhile: replacing a link that is in use loses the data in
+    /// flight. The two ends never each drop the link that the other relies on. An accepted link counts once its dialler
+    /// has opened the control stream, and by then the dialler has decided to run it. If both ends have decided so, both
+    /// keep the same link.
     async fn run_dialed(self: Arc<Self>, connection: Connection, server_id: u32) -> Duration {
         if self.is_linked(server_id) {
             connection.close(CloseCode::NONE, "the member is already linked");
@@ -266,11 +265,11 @@ impl Links {
         self.run(connection, server_id, true).await
     }
 
-    /// Runs a link until it is lost; says how long it lived.
+    /// Runs a link until it is lost, and returns its lifetime.
     pub(crate) async fn run(self: Arc<Self>, connection: Connection, server_id: u32, dialed: bool) -> Duration {
         let since = Instant::now();
         let Some(version) = PeerVersion::of(connection.version()) else {
-            // The transport agrees to none but those that are known here.
+            // The transport negotiates only versions that are known here.
             connection.close(CloseCode::NONE, "unsupported protocol version");
             return since.elapsed();
         };
@@ -309,7 +308,7 @@ impl Links {
         self.changed.send_replace(());
 
         let mut tasks = JoinSet::new();
-        // Each says what the peer did wrong, if that ended it.
+        // Each task returns the peer's protocol violation, if that ended it.
         tasks.spawn(silent(write_control(connection.clone(), control_writer, control_queue)));
         tasks.spawn(silent(write_calls(connection.clone(), call_queue)));
         tasks.spawn(read_control(link, control_reader, self.driver.clone()));
@@ -403,13 +402,13 @@ impl Links {
         }
     }
 
-    /// Waits until there may be more for a feed. After a group the feed rests, so that writes in quick succession go out
-    /// together: the peer would otherwise receive and sync each alone.
+    /// Waits until there may be more for a feed. After a group the feed pauses, so that writes in quick succession are
+    /// sent together. The peer would otherwise receive and sync each separately.
     async fn until_more_to_feed(&self, more: &Notify, rests_until: Instant) {
         let _ = timeout(FEED_SILENT_MAX, more.notified()).await;
         let rest = rests_until.saturating_duration_since(Instant::now());
-        // Not for less than half: a short sleep takes a millisecond longer than it should, and a client that reads each
-        // write at the peer before it makes the next one here would wait every time.
+        // No pause of less than half the interval: a short sleep overshoots by a millisecond, and a client that reads
+        // each write at the peer before it makes the next one here would wait every time.
         if rest > self.config.feed_coalesce / 2 {
             sleep(rest).await;
         }
@@ -419,7 +418,7 @@ impl Links {
         self.linked.lock().contains_key(&server_id)
     }
 
-    /// Waits until what is linked is as wanted.
+    /// Waits until the linked members satisfy `wanted`.
     async fn until(&self, wanted: impl Fn(&BTreeMap<u32, usize>) -> bool) {
         let mut changed = self.changed.subscribe();
         while !wanted(&self.linked.lock()) {
@@ -434,7 +433,7 @@ impl Links {
 async fn serve_streams(link: LinkId, connection: Connection, donor: Arc<Donor>, server_id: u32) {
     while let Ok((mut writer, mut reader)) = connection.accept_bi().await {
         let (donor, request_max) = (donor.clone(), CONTROL_OPEN_MAX + connection.delay_max());
-        // Not ended with the link: what it had pinned is then held for a while.
+        // The task outlives the link, so that an interrupted snapshot keeps its pin for a while.
         tokio::spawn(async move {
             if let Ok(Ok(Some(frame))) = timeout(request_max, reader.next(wire::CONTROL_BYTES_MAX)).await {
                 if frame[..] == CALL_STREAM_HEADER {
@@ -472,7 +471,7 @@ async fn write_control(connection: Connection, mut writer: FrameWriter, mut queu
         };
         let flushed = writer.flush().await;
         if let Some(reason) = closes {
-            // So that it is told why; one that does not listen is not waited for.
+            // So that the peer learns the reason. A peer that does not read is not waited for.
             let _ = timeout(last_messages_max(&connection), deliver(&mut writer)).await;
             connection.close(CloseCode::NONE, &reason);
             return;
@@ -498,13 +497,13 @@ async fn deliver(writer: &mut FrameWriter) -> Result<(), StreamError> {
     writer.delivered().await
 }
 
-/// Says what the peer did wrong, if that ended it.
+/// Returns the peer's protocol violation, if that ended the stream.
 async fn read_control(link: LinkId, mut reader: FrameReader, driver: ToDriverSender) -> Option<String> {
     let said = Arc::new(Semaphore::new(CONTROL_SAID_MAX));
     while let Ok(permit) = said.clone().acquire_owned().await {
         let frame = match reader.next(wire::CONTROL_BYTES_MAX).await {
             Ok(Some(frame)) => frame,
-            // The peer closes the link, and is about to say why.
+            // The peer is closing the link, and is about to send the reason.
             Ok(None) => {
                 sleep(2 * last_messages_max(reader.connection())).await;
                 return None;
@@ -522,18 +521,18 @@ async fn read_control(link: LinkId, mut reader: FrameReader, driver: ToDriverSen
     None
 }
 
-/// Of a task that has nothing to say.
+/// Wraps a task that never reports a protocol violation.
 async fn silent(task: impl Future<Output = ()>) -> Option<String> {
     task.await;
     None
 }
 
-/// Of all that can end a stream, what only a peer does that keeps to no limits.
+/// An oversized frame is the only stream error that is a protocol violation.
 pub(crate) fn too_large(error: &StreamError) -> Option<String> {
     matches!(error, StreamError::Frame(FrameError::TooLarge { .. })).then(|| error.to_string())
 }
 
-/// Leaves it to the replica to close a link that brought what is not known here, and to say why.
+/// Lets the replica close a link that delivered an unknown message, and send the reason.
 pub(crate) async fn unreadable(link: LinkId, error: CodecError, driver: &ToDriverSender) -> Option<String> {
     if driver.send(Input::Unreadable(link, error).into()).is_ok() {
         sleep(2 * LAST_MESSAGES_MAX).await;
@@ -541,7 +540,7 @@ pub(crate) async fn unreadable(link: LinkId, error: CodecError, driver: &ToDrive
     None
 }
 
-/// Queues a group, compressed where that pays.
+/// Queues a group, compressed if that is worthwhile.
 fn queue_group(writer: &mut FrameWriter, group: &FeedGroup, compresses: bool) {
     let is_long = compresses && group.write_set_bytes() >= COMPRESSED_BYTES_MIN;
     match is_long.then(|| group.encode_compressed()).flatten() {
@@ -555,7 +554,7 @@ fn addresses_of(targets: &Targets, server_id: u32) -> Vec<String> {
     member.map(|member| member.addresses.clone()).unwrap_or_default()
 }
 
-/// Waits that double, with jitter, from one bound to the other.
+/// Exponential backoff with jitter, between two bounds.
 struct Backoff {
     next: Duration,
     min: Duration,
@@ -571,7 +570,7 @@ impl Backoff {
         self.next = (self.next * 2).min(self.max);
     }
 
-    /// A link that lived for a while was a success; one that was closed at once was not.
+    /// A link that lasted a while resets the backoff; a link that was closed immediately increases it.
     fn after_link(&mut self, lived: Duration) {
         match lived > Duration::from_secs(1) {
             true => self.next = self.min,

@@ -18,7 +18,7 @@ use crate::channels::{Pinned, ToDriver, ToDriverSender};
 use crate::view::View;
 use crate::{CompressionConfig, LogReader, random_u128};
 
-/// Walks that run at one time. A member that is turned away asks again.
+/// The most concurrent snapshot scans. A member that is rejected retries.
 pub(super) const WALKS_MAX: usize = 4;
 /// Parts that are read before they are sent.
 const PARTS_AHEAD: usize = 4;
@@ -53,7 +53,7 @@ impl Donor {
         Self { view, log, driver, cluster_id, server_id, compression, transfers, walks }
     }
 
-    /// Answers a request for a snapshot on the stream that it came on. `to` says to whom, in words.
+    /// Serves a snapshot request on the stream that it arrived on. `to` describes the receiver, for the log.
     pub(crate) async fn serve(self: Arc<Self>, frame: &[u8], mut writer: FrameWriter, to: String) {
         let (request, accepts_compression) = match SnapshotFetch::decode(frame) {
             Ok(request) => request,
@@ -82,7 +82,7 @@ impl Donor {
         }
     }
 
-    /// The walk that is asked for, if it is still held, or a new one.
+    /// The requested scan, if it is still held, or else a new scan.
     async fn walk(&self, request: SnapshotFetch) -> Result<(Arc<Walk>, SnapshotSource), String> {
         if let Some((walk, resume)) = self.walks.resume(&request).zip(request.resume) {
             let source = SnapshotSource::resumed(walk.begin.clone(), walk.pin.position(), resume.keys);
@@ -96,7 +96,7 @@ impl Donor {
         Ok((self.walks.begin(begin, pin), source))
     }
 
-    /// Whether the member on this link has said who it is, and is one to whom this node speaks.
+    /// Whether the member on this link has sent its hello and was accepted.
     pub(crate) async fn knows(&self, link: LinkId) -> bool {
         let (sender, known) = oneshot::channel();
         let _ = self.driver.send(ToDriver::IsEstablished(link, sender));
@@ -110,8 +110,7 @@ impl Donor {
         pinned.await.map_err(|_| "the donor's log no longer accepts writes".to_owned())
     }
 
-    /// Reads on a thread of its own and sends what comes, at the receiver's pace. Says how many
-    /// records there were.
+    /// Reads on its own thread and sends the parts at the receiver's pace. Returns the number of records.
     async fn send(
         self: Arc<Self>,
         walk: Arc<Walk>,

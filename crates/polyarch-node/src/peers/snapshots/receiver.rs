@@ -15,12 +15,12 @@ use tracing::warn;
 
 use crate::channels::{FetchError, Incoming};
 
-/// Frames that are read before they are on their way to the disk.
+/// The most frames that are read ahead of the disk writes.
 const FRAMES_AHEAD: usize = 8;
 /// How long a donor may send no byte, on a LAN.
 const SILENT_MAX: Duration = Duration::from_secs(30);
 
-/// How far a fetch is, for whoever asks.
+/// The progress of a fetch, for status requests.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotProgress {
     pub(crate) records: AtomicU64,
@@ -34,18 +34,18 @@ pub(crate) struct Fetch {
     pub(crate) donor: u32,
     pub(crate) cluster_id: ClusterId,
     pub(crate) files: Directory,
-    /// What stays free on the disk, for the log and the checkpoints.
+    /// The disk space that stays free for the log and the checkpoints.
     pub(crate) floor_bytes: u64,
     pub(crate) progress: Arc<SnapshotProgress>,
 }
 
 impl Fetch {
-    /// Fetches it whole, or goes on with what an earlier fetch left.
+    /// Fetches the complete snapshot, or resumes an earlier fetch.
     pub(crate) async fn run(self) -> Result<Incoming, FetchError> {
         let Self { connection, donor, cluster_id, files, floor_bytes, progress } = self;
         let opened = files.clone();
         let held = tokio::task::spawn_blocking(move || Incoming::open(opened)).await;
-        // One that cannot be read is begun anew.
+        // An unreadable partial snapshot is fetched from the start.
         let held = held.map_err(|error| error.to_string())?.unwrap_or_else(|error| {
             warn!(%error, "cannot resume a partially received snapshot");
             None
@@ -70,7 +70,7 @@ impl Fetch {
         let broken = loop {
             match reader.next_unless_stalled(wire::FRAME_BYTES_MAX, SILENT_MAX + connection.delay_max()).await {
                 Ok(Some(frame)) => {
-                    // It takes no more once it has met an error, and says which.
+                    // After an error the writer accepts no more frames, and returns that error.
                     if frames.send(frame).await.is_err() {
                         break None;
                     }
@@ -88,7 +88,7 @@ impl Fetch {
     }
 }
 
-/// What takes frames to the disk, on a thread of its own.
+/// Writes frames to the disk, on its own thread.
 struct Taking {
     held: Option<Incoming>,
     files: Directory,
@@ -110,7 +110,7 @@ impl Taking {
         let begun_at = receiver.fetch_rest();
         while let Some(frame) = incoming.blocking_recv() {
             if let Some(free) = self.files.free_bytes().filter(|free| *free < self.floor_bytes) {
-                // What is there would take that room for as long as nobody makes more.
+                // The partial snapshot would otherwise occupy that space until an operator frees more.
                 receiver.remove().map_err(|error| error.to_string())?;
                 return Err(format!(
                     "the snapshot leaves {free} bytes of free disk space, below the minimum of {}",
@@ -130,7 +130,7 @@ impl Taking {
         }
     }
 
-    /// The first part says whether it goes on with what is held.
+    /// The first part shows whether the donor resumes the stored transfer.
     fn begin(&mut self, frame: &Bytes) -> Result<Incoming, String> {
         match SnapshotPart::decode(frame).map_err(|error| error.to_string())? {
             SnapshotPart::Begin(begin) if begin.cluster_id != self.cluster_id || begin.donor != self.donor => {
