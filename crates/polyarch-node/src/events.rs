@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn events_outlive_a_restart_and_a_line_that_was_cut_short() {
+    fn events_survive_a_restart_and_a_truncated_line() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut ledger = EventLog::open(directory.path());
         ledger.tell(&linked(2));
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ledger_without_names_is_read() {
+    fn an_event_log_without_names_is_read() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let line = r#"{"time_ms":17,"alarm":true,"text":"the disk is full"}"#;
         std::fs::write(directory.path().join("events.jsonl"), line).expect("it is written");
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn an_alarm_has_the_time_at_which_it_was_told_and_is_none_once_it_is_over() {
+    fn an_alarm_has_the_time_of_its_event_and_is_not_listed_after_it_ends() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut ledger = EventLog::open(directory.path());
         let off = |server_id, offset_ms| Event::ClockOffset { server_id, offset_ms };
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn an_alarm_of_a_moment_is_shown_for_a_day() {
+    fn a_one_time_alarm_is_listed_for_a_day() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut ledger = EventLog::open(directory.path());
         let (origin, text) = (Origin::new(1, 7), || "so".to_owned());
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_event_is_noted_once_a_minute_and_memory_and_disk_are_bounded() {
+    fn a_repeated_event_is_recorded_once_a_minute_and_memory_and_disk_are_bounded() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut ledger = EventLog::open(directory.path());
         for _ in 0..5 {

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_time_is_in_the_first_bucket_that_holds_it() {
+    fn each_duration_is_in_the_first_bucket_that_holds_it() {
         let histogram = Histogram::default();
         let times = [0, 100_000, 100_001, 1_000_000, 9_999_999_999, 10_000_000_000, 10_000_000_001, 60_000_000_000];
         for nanos in times {
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_rise() {
+    fn bounds_increase() {
         assert!(BOUNDS.is_sorted());
     }
 }

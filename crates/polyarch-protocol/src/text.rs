@@ -23,7 +23,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_one_line_whatever_the_cause_said() {
+    fn a_message_is_one_line_whatever_its_cause_contains() {
         assert_eq!(one_line("TOML error\n  |\n1 | x\r\n\n"), "TOML error | 1 | x");
         assert_eq!(one_line(""), "");
     }

@@ -129,7 +129,7 @@ proptest! {
 }
 
 #[test]
-fn a_claim_of_2_to_the_60_items_costs_nothing_wherever_it_stands() {
+fn a_claim_of_2_to_the_60_items_costs_nothing_at_any_position() {
     for at in 0..40 {
         for fill in [0, 1, 2, 3] {
             let bytes = [&[0, 1], &vec![fill; at][..], &postcard_number(1 << 60)].concat();
@@ -190,7 +190,7 @@ fn many_small_items_cost_a_small_multiple_of_what_was_sent() {
 
 /// More changes than a write may have are rejected unread. The maximum number needs no more memory than a frame.
 #[test]
-fn the_most_changes_of_the_fewest_bytes_take_no_more_than_a_frame() {
+fn the_maximum_number_of_minimal_changes_needs_no_more_memory_than_a_frame() {
     let changes =
         |head: &[u8], len: usize, item: usize| [head, &postcard_number(len as u64), &vec![0; len * item]].concat();
     for (head, item) in [(&[b'Q', 1, 1, 0, 0, 1][..], 4), (&[b'W', 1, 1, 1, 2, 0, 1, 0], 8)] {
@@ -203,7 +203,7 @@ fn the_most_changes_of_the_fewest_bytes_take_no_more_than_a_frame() {
 
 /// Link states, hubs and links beyond their limits are rejected unread.
 #[test]
-fn lists_of_the_cluster_beyond_their_bounds_are_refused_unread() {
+fn lists_of_the_cluster_beyond_their_bounds_are_rejected_unread() {
     let long =
         |head: &[u8], len: usize, item: usize| [head, &postcard_number(len as u64), &vec![1; len * item]].concat();
     let lists: [(&[u8], usize, usize); 10] = [
@@ -234,7 +234,7 @@ fn lists_of_the_cluster_beyond_their_bounds_are_refused_unread() {
 }
 
 #[test]
-fn a_compressed_group_takes_no_more_than_its_block_can_become() {
+fn a_compressed_group_allocates_no_more_than_its_block_can_expand_to() {
     let claim = |len: usize, block: &[u8]| {
         let frame: Bytes = [&[b'Z', 1][..], &(len as u32).to_le_bytes(), block].concat().into();
         (FeedGroup::decode(&frame).is_ok(), peak(|| FeedGroup::decode(&frame)))
@@ -254,7 +254,7 @@ fn a_compressed_group_takes_no_more_than_its_block_can_become() {
 }
 
 #[test]
-fn the_watch_sees_what_an_honest_reader_allocates() {
+fn the_counting_allocator_sees_what_an_honest_reader_allocates() {
     let write_set = samples::write_set_samples().swap_remove(0).1;
     let bytes = write_set.encode();
     assert!(peak(|| WriteSet::decode(&bytes)) >= bytes.len() / 2);

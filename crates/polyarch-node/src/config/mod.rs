@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_key_is_refused_with_the_nearest_known_one() {
+    fn an_unknown_key_is_rejected_with_the_nearest_known_one() {
         let error = parse("[storage]\ndurabilty = 'sync'").unwrap_err().to_string();
         assert_eq!(error, "node.toml: unknown setting `storage.durabilty`; did you mean `storage.durability`?");
         let error = parse("peer = []").unwrap_err().to_string();
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_state_is_kept_in_sled_unless_the_file_asks_for_another_backend_that_the_program_has() {
+    fn the_state_backend_is_sled_unless_the_file_selects_another_that_the_binary_has() {
         assert_eq!(parse("").unwrap().storage.state_backend, StateBackend::Sled);
         let asked = parse("[storage]\nstate_backend = 'fjall'");
         match StateBackend::Fjall.is_built() {
@@ -287,14 +287,14 @@ mod tests {
     }
 
     #[test]
-    fn a_value_out_of_range_is_refused_with_its_range() {
+    fn a_value_out_of_range_is_rejected_with_its_range() {
         let error = parse("[storage]\nsegment_mib = 0").unwrap_err().to_string();
         assert_eq!(error, "node.toml: `storage.segment_mib` is 0; it must be from 1 to 1024");
         assert!(parse("peers = ['nowhere']").unwrap_err().to_string().contains("HOST:PORT"));
     }
 
     #[test]
-    fn a_value_that_no_write_set_could_hold_is_refused_with_the_longest_that_one_can() {
+    fn a_value_limit_that_no_write_set_could_hold_is_rejected_with_the_maximum() {
         let of = |value: usize| parse(&format!("[limits]\nwrite_set_bytes_max = 8192\nvalue_bytes_max = {value}"));
         let error = of(8_192).unwrap_err().to_string();
         assert_eq!(error, "node.toml: `limits.value_bytes_max` is 8192; it must be from 1 to 7680");
@@ -304,14 +304,14 @@ mod tests {
     }
 
     #[test]
-    fn port_0_is_refused() {
+    fn port_0_is_rejected() {
         let text = MINIMAL.replace("7401", "0");
         let error = NodeConfig::parse(&text, Path::new("node.toml")).unwrap_err().to_string();
         assert!(error.starts_with("node.toml: `listen` has port 0"), "{error}");
     }
 
     #[test]
-    fn a_node_is_monitored_only_where_its_file_says() {
+    fn metrics_are_served_only_at_the_configured_address() {
         assert_eq!(parse("").unwrap().metrics.listen, None);
         let at = |address: &str| parse(&format!("[metrics]\nlisten = '{address}'"));
         assert_eq!(at("127.0.0.1:7401").unwrap().metrics.listen, Some(SocketAddr::from(([127, 0, 0, 1], 7401))));
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn the_conflict_rate_is_a_share_with_decimals_or_none() {
+    fn the_conflict_rate_limit_is_a_decimal_percentage_or_disabled() {
         let of = |percent: &str| parse(&format!("[conflicts]\nrate_percent_max = {percent}"));
         assert_eq!(parse("").unwrap().conflicts_per_million_max(), 1_000);
         for (percent, per_million) in [("0", 0), ("0.25", 2_500), ("2", 20_000), ("0.0001", 1), ("100.0", 1_000_000)] {
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_file_is_refused_in_one_line_that_says_where() {
+    fn a_malformed_file_is_rejected_in_one_line_with_the_location() {
         let error = parse("[storage]\nsegment_mib = 'big'").unwrap_err().to_string();
         assert!(error.starts_with("node.toml: line 7: invalid type"), "{error}");
         assert!(!error.contains('\n'), "{error}");
@@ -362,7 +362,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn arbitrary_text_never_panics_and_is_refused_in_words(text in "\\PC{0,200}", at in 0usize..120, cut in 0usize..120) {
+        fn arbitrary_text_never_panics_and_is_rejected_with_a_message(text in "\\PC{0,200}", at in 0usize..120, cut in 0usize..120) {
             let whole = format!("{MINIMAL}[storage]\nsegment_mib = 64\n");
             let head: String = whole.chars().take(cut).collect();
             let mutated: String = whole.chars().take(at).chain(text.chars()).chain(whole.chars().skip(at + 1)).collect();

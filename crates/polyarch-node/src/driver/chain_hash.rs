@@ -119,7 +119,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_hash_is_found_behind_the_first_mark_and_nowhere_else() {
+    fn a_hash_is_found_only_after_the_first_seek_point() {
         let (mut log, mut hashes) = (Log::default(), Vec::new());
         for number in 0..20 {
             if [6, 13].contains(&number) {
@@ -139,7 +139,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_a_snapshot_brought_is_not_looked_for_in_all_that_came_since() {
+    fn the_search_for_a_write_set_from_a_snapshot_does_not_read_the_rest_of_the_log() {
         let mut log = Log::default();
         log.mark();
         log.append(OTHER);

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_is_kept_whole_or_within_bounds() {
+    fn the_log_is_kept_completely_or_within_limits() {
         let of = |settings: &str| Retention::of(&toml::from_str(settings).unwrap());
         let bounds = "log_mib_max = 3\nlog_hours_max = 2";
         assert_eq!(of(""), Retention::Members { bytes_max: Some(4 << 30), age_max: None });
@@ -213,12 +213,12 @@ mod tests {
     }
 
     #[test]
-    fn all_is_kept_whatever_the_bounds() {
+    fn retention_all_ignores_the_limits() {
         assert_eq!(Retention::All.floor(end(3), &segments([9, 9, 9, 9])), None);
     }
 
     #[test]
-    fn what_every_member_has_goes_and_without_bounds_nothing_else() {
+    fn without_limits_only_segments_that_every_member_has_are_removed() {
         let retention = members(None, None);
         assert_eq!(retention.floor(end(2), &segments([9, 9, 9, 9])), Some(end(2)));
         assert_eq!(retention.floor(NOBODY, &segments([9, 9, 9, 9])), Some(NOBODY));
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_go_until_the_rest_is_within_the_bytes() {
+    fn the_oldest_segments_are_removed_until_the_size_limit_holds() {
         let floors = [(400, NOBODY), (399, end(1)), (300, end(1)), (299, end(2)), (1, end(3)), (0, end(3))];
         for (max, floor) in floors {
             assert_eq!(members(Some(max), None).floor(NOBODY, &segments([1; 4])), Some(floor), "{max}");
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_old_goes_and_the_segment_that_is_written_to_stays() {
+    fn expired_segments_are_removed_except_the_active_one() {
         assert_eq!(members(None, Some(5)).floor(NOBODY, &segments([9, 6, 5, 1])), Some(end(2)));
         assert_eq!(members(None, Some(5)).floor(NOBODY, &segments([9, 9, 9, 9])), Some(end(3)));
         let unknown = Segment { end: end(1), age: None };
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_goes_before_what_is_older_than_it() {
+    fn no_segment_is_removed_before_an_older_one() {
         // A clock that was set back made the first look newer.
         assert_eq!(members(None, Some(5)).floor(NOBODY, &segments([1, 9, 9, 0])), Some(NOBODY));
         assert_eq!(members(Some(250), Some(5)).floor(NOBODY, &segments([9, 1, 9, 0])), Some(end(3)));

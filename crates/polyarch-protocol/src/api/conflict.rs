@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_are_not_known_are_not_taken_for_the_same() {
+    fn unknown_values_do_not_count_as_equal() {
         let state = |texts: [Option<&'static str>; 2]| ConflictState::of_settled(&texts.map(known_as));
         assert_eq!(state([Some("a"), Some("a")]), ConflictState::Benign);
         for texts in [[Some("a"), Some("b")], [Some("a"), None], [None, None]] {

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_chain_comes_first_and_then_the_greatest_name_in_whatever_order_bases_came() {
+    fn the_longest_chain_and_then_the_greatest_name_come_first_in_any_order_of_arrival() {
         let parent = base(2, None, 1);
         let bases = [base(1, Some(&parent), 2), base(3, None, 3), parent].map(Arc::new);
         for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {

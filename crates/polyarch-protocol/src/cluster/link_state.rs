@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_told_on_once() {
+    fn an_entry_is_forwarded_once() {
         let mut states = LinkStates::new(1, 100);
         assert_eq!(states.take(&entry(2, 7, 3, &[1])), Taken::Newer);
         let changes = states.changes();
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_beyond_their_bounds_are_left_alone() {
+    fn invalid_entries_are_ignored() {
         let mut states = LinkStates::new(1, 100);
         let many: Vec<u32> = (10..10 + LinkState::LINKED_MAX as u32 + 1).collect();
         let version = LinkState::VERSION_MAX + 1;
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_of_removed_members_go_and_those_of_newcomers_wait_for_their_record() {
+    fn entries_of_removed_members_are_dropped_and_those_of_joining_members_wait_for_their_record() {
         let mut states = states(&[2, 9], &[(2, &[1]), (3, &[2]), (9, &[1])]);
         states.retain(&[1, 2, 3].into());
         assert_eq!(states.component(1), [1, 2, 9].into(), "9 is joining");
@@ -348,7 +348,7 @@ mod tests {
     /// The record of a member's removal may arrive after the entry that it issued since its readmission, and that entry
     /// is not sent again.
     #[test]
-    fn what_a_member_said_counts_again_when_it_is_taken_back() {
+    fn the_entry_of_a_member_counts_again_after_its_readmission() {
         let mut states = states(&[2], &[(2, &[1, 4]), (4, &[2])]);
         states.retain(&[1, 2, 4].into());
         let before = states.changes();
@@ -361,7 +361,7 @@ mod tests {
 
     /// Entries of a terminated process do not indicate a duplicate server id, even in several parts of the cluster.
     #[test]
-    fn a_process_started_anew_goes_beyond_its_old_entries_without_an_alarm() {
+    fn a_restarted_process_supersedes_its_old_entries_without_an_alarm() {
         let mut states = LinkStates::new(1, 100);
         for version in [5, 9, 9, 20] {
             let taken = states.take(&entry(1, 77, version, &[2]));
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn two_processes_of_one_server_id_notice_each_other_while_both_live() {
+    fn two_running_processes_of_one_server_id_detect_each_other() {
         let mut twins = [LinkStates::new(1, 100), LinkStates::new(1, 200)];
         let mut told = [0; 2];
         let mut sent = twins[0].own().clone();

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_of_each_server_is_kept_and_told_on_once() {
+    fn the_newest_entry_of_each_server_is_kept_and_forwarded_once() {
         let mut progress = Progress::new(1, 100, &applied(1));
         assert_eq!(progress.take(&entry(2, 7, 3, 5)), ProgressTaken::Newer);
         assert_eq!(progress.take(&entry(2, 7, 3, 5)), ProgressTaken::Nothing);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn ones_own_is_told_when_it_says_something_new() {
+    fn the_own_entry_is_sent_when_it_has_changed() {
         let mut progress = Progress::new(1, 100, &applied(1));
         assert_eq!(progress.tell(&applied(1)), Some(entry(1, 100, 1, 1)), "nobody has heard it yet");
         assert_eq!(progress.tell(&applied(1)), None);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_started_anew_goes_beyond_its_old_entry() {
+    fn a_restarted_process_supersedes_its_old_entry() {
         let mut progress = Progress::new(1, 100, &applied(1));
         let _ = progress.tell(&applied(1));
         assert_eq!(progress.take(&entry(1, 77, 9, 4)), ProgressTaken::Nothing);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_beyond_their_bounds_are_left_alone_and_strangers_are_few() {
+    fn invalid_entries_are_ignored_and_unknown_servers_are_limited() {
         let mut progress = Progress::new(1, 100, &applied(1));
         let many =
             MemberProgress { applied: BasedSet::from(&origins(MemberProgress::ORIGINS_MAX + 1)), ..entry(2, 1, 1, 1) };
@@ -227,14 +227,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_long_for_an_entry_is_not_told() {
+    fn a_set_that_is_too_large_for_an_entry_is_not_sent() {
         let mut progress = Progress::new(1, 100, &origins(MemberProgress::ORIGINS_MAX + 1));
         assert_eq!(progress.tell(&origins(MemberProgress::ORIGINS_MAX + 1)).map(|own| own.applied.rest.len()), Some(0));
         assert_eq!(progress.tell(&origins(MemberProgress::ORIGINS_MAX + 1)), None);
     }
 
     #[test]
-    fn all_entries_go_in_messages_that_fit_a_frame() {
+    fn all_entries_are_sent_in_messages_that_fit_a_frame() {
         let mut progress = Progress::new(1, 100, &origins(MemberProgress::ORIGINS_MAX));
         progress.retain(&(1..100).collect());
         for id in 2..10 {

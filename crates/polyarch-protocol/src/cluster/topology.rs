@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn each_topology_plans_its_links_over_those_that_are_live() {
+    fn each_topology_plans_its_links_between_the_live_members() {
         for (topology, live, links) in [
             ("mesh", &[][..], ""),
             ("mesh", &[7], ""),
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topology_that_cannot_serve_its_members_is_refused_in_plain_words() {
+    fn an_invalid_topology_is_rejected_with_a_clear_message() {
         for (topology, words) in [
             ("star:9", "9 is not a member of this cluster"),
             ("star:1,2,1", "hub 1 is given twice"),
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topology_that_serves_its_members_is_accepted() {
+    fn a_valid_topology_is_accepted() {
         for topology in ["mesh", "ring", "star", "star:2", "star:4,1", "custom:1-2,3-4,4-1"] {
             let topology: Topology = topology.parse().expect("it is one");
             assert_eq!(topology.validate(&set(&[1, 2, 3, 4])), Ok(()), "{topology}");
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn members_lost_sight_of_are_tried_in_the_order_in_which_they_would_become_neighbours() {
+    fn unreachable_members_are_dialled_in_the_order_in_which_they_would_become_neighbours() {
         let members = set(&[1, 2, 3, 4, 5, 6]);
         let order = |topology: &str, me| topology.parse::<Topology>().expect("it is one").preference(me, &members);
         assert_eq!(order("ring", 3), [4, 2, 5, 1, 6], "ahead, back, ahead, back");

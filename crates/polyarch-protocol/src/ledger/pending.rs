@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_stay_as_they_were_through_a_cut_an_append_and_being_taken() {
+    fn copies_are_unchanged_by_truncate_append_and_take() {
         for value_len in [0, 9, ROOM_KEPT_BYTES] {
             let (mut fields, mut others) = (SettledFields::default(), SettledFields::default());
             [0, 1, 9].into_iter().for_each(|number| push(&mut fields, number, value_len));

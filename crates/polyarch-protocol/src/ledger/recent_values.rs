@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_values_are_remembered_and_no_more_than_twice_as_many() {
+    fn the_last_values_are_cached_and_no_more_than_twice_as_many() {
         for (len, kept) in [(0, VALUES_MIN), (100, VALUES_MIN), (COPIED_BYTES_MAX + 1, VALUES_MIN), (BYTES_MIN / 4, 4)]
         {
             let (mut replaced, key, field) = (RecentValues::default(), key("k"), FieldPath::opaque());
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn it_rests_only_while_many_changes_come_and_none_is_of_a_conflict() {
+    fn the_cache_is_off_only_during_many_changes_without_a_conflict() {
         let (mut replaced, mut now_us) = (RecentValues::default(), 0);
         let mut wanted_of_last = |per_s: u64, conflict_every: u64| {
             let wanted = (1..=3 * per_s).map(|number| {
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn many_new_keys_begin_no_rest() {
+    fn many_new_keys_do_not_turn_the_cache_off() {
         let (mut replaced, key, field) = (RecentValues::default(), key("k"), FieldPath::opaque());
         (0..3 * CALM_VALUES).for_each(|_| replaced.count(Hlc::new(5_000, 0), 0, false));
         replaced.remember(&key, &field, &value(1, 9));
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_one_chain_are_told_apart_by_their_dots() {
+    fn values_of_one_chain_are_distinguished_by_their_dots() {
         let (mut replaced, key, field) = (RecentValues::default(), key("k"), FieldPath::opaque());
         let values = [1, 1 + CHAINS, 1 + 2 * CHAINS].map(|seq| value(seq, seq));
         values[..2].iter().for_each(|value| replaced.remember(&key, &field, value));
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_one_write_set_are_told_apart_by_key_and_field() {
+    fn values_of_one_write_set_are_distinguished_by_key_and_field() {
         let places = [("a", "/b", 1), ("a/b", "", 2), ("a", "", 3)];
         let mut replaced = RecentValues::default();
         places.iter().for_each(|(of, field, len)| replaced.remember(&key(of), &(*field).into(), &value(1, *len)));

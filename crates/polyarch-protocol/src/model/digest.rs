@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_digest_whose_sums_do_not_fit_together_is_not_consistent() {
+    fn a_digest_whose_sums_do_not_match_is_not_consistent() {
         let (key, path) = (RecordKey::new(KeyspaceId::SYSTEM, b"k"), FieldPath::opaque());
         let mut digest = Digest::default();
         digest.add(&key, &path, &sibling(1));
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn buckets_are_counted_for_people() {
+    fn bucket_counts_are_formatted_readably() {
         assert_eq!(of_all_buckets(7), "7 of 4,096 buckets");
         assert_eq!(of_all_buckets(1_005), "1,005 of 4,096 buckets");
     }

@@ -328,7 +328,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn elements_lie_with_their_sets_in_order(
+        fn elements_are_adjacent_and_in_the_order_of_their_sets(
             one in prop::collection::vec(0..3_u8, 1..5),
             two in prop::collection::vec(0..3_u8, 1..5),
             element in prop::collection::vec(any::<u8>(), 0..5),

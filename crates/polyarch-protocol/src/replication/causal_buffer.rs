@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn an_origin_that_has_to_wait_holds_up_no_other_and_keeps_its_order() {
+    fn a_waiting_origin_blocks_no_other_and_keeps_its_order() {
         let mut waiting = waiting(vec![sent(A, 1, &[(C, 1)], 1), sent(A, 2, &[], 1), sent(B, 1, &[], 1)]);
         assert_eq!((waiting.last_seq(A), waiting.last_seq(B), waiting.last_seq(C)), (Some(2), Some(1), None));
         assert_eq!(due(&mut waiting, &[]), Some(Dot::new(B, 1)));
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_another_way_meanwhile_is_dropped() {
+    fn a_write_set_that_arrived_from_another_source_is_dropped() {
         let mut waiting = waiting(vec![sent(A, 1, &[(C, 1)], 1), sent(A, 2, &[(C, 1)], 1), sent(A, 3, &[(C, 2)], 1)]);
         assert_eq!(due(&mut waiting, &[(A, 2), (C, 1)]), None);
         assert_eq!(due(&mut waiting, &[(A, 3), (C, 2)]), None);
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_waited_for_is_told_once_that_took_long_or_is_stopped() {
+    fn an_awaited_origin_is_reported_after_a_long_wait_or_its_quarantine() {
         let waiting = waiting(vec![sent(A, 1, &[(B, 1), (C, 2)], 1), sent(A, 2, &[(B, 9)], 1)]);
         let awaited = |last, since_ms| waiting.awaited(&applied(last), since_ms).collect::<Vec<_>>();
         assert_eq!(awaited(&[(B, 1)], 99), []);

@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_one_side_lacks_or_holds_otherwise_are_found() {
+    fn keys_that_are_missing_or_different_on_one_side_are_found() {
         let ours = held(&[("a", 1), ("b", 2), ("d", 4)], false);
         let theirs = held(&[("a", 1), ("b", 3), ("c", 3), ("e", 5)], false);
         let first = vec![(key("b"), HeldBy::Both), (key("c"), HeldBy::There)];
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_cut_short_is_compared_up_to_its_end_only() {
+    fn a_truncated_list_is_compared_only_up_to_its_end() {
         let ours = held(&[("a", 1), ("b", 2)], true);
         let theirs = held(&[("a", 1), ("c", 3), ("d", 4)], false);
         assert_eq!(found(&ours, &theirs), (vec![(key("b"), HeldBy::Here)], 1, false));
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_takes_the_keys_of_its_buckets_until_there_is_no_room() {
+    fn a_reader_collects_the_keys_of_its_buckets_until_it_is_full() {
         let bucket = Digest::bucket_of(&key("k")) as u16;
         let wanted = BucketsWanted { applied: AppliedSet::new(), buckets: vec![bucket] };
         let mut reader = BucketReader::new(wanted.clone());
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_shown_without_anything_that_moves_a_cursor() {
+    fn a_key_is_displayed_without_control_characters() {
         let shown = |key: &[u8], held_by| {
             DifferingKey { keyspace: "k".to_owned(), key: Bytes::copy_from_slice(key), held_by }.to_string()
         };

@@ -15,7 +15,7 @@ fn assert_alarms(node: &Node, names: &[&str]) {
 }
 
 #[test]
-fn a_full_disk_is_an_alarm_until_there_is_room_and_a_failed_one_for_good() {
+fn a_full_disk_is_an_alarm_until_there_is_space_and_a_failed_disk_permanently() {
     let mut node = Node::founded(1);
     assert_alarms(&node, &[]);
     node.replica.storage_mut().is_full = true;
@@ -31,7 +31,7 @@ fn a_full_disk_is_an_alarm_until_there_is_room_and_a_failed_one_for_good() {
 }
 
 #[test]
-fn a_stopped_feed_is_an_alarm_until_it_goes_on() {
+fn a_quarantined_feed_is_an_alarm_until_it_resumes() {
     let [one, two] = [11, 12].map(|server_id| Dot::new(Origin::new(server_id, 9), 1));
     let mut node = Node::founded(1);
     node.meet(1, 11);
@@ -49,7 +49,7 @@ fn a_stopped_feed_is_an_alarm_until_it_goes_on() {
 }
 
 #[test]
-fn a_member_that_differs_is_an_alarm_until_it_is_equal_and_so_is_its_clock() {
+fn a_different_digest_or_clock_is_an_alarm_until_it_is_equal_again() {
     let mut node = Cluster::of(2).nodes.remove(0);
     node.meet(902, 2);
     let applied: Vec<Dot> = node.applied().iter().collect();
@@ -67,7 +67,7 @@ fn a_member_that_differs_is_an_alarm_until_it_is_equal_and_so_is_its_clock() {
 }
 
 #[test]
-fn a_server_that_lacks_its_own_writes_has_an_alarm() {
+fn a_server_that_is_missing_its_own_writes_has_an_alarm() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     node.hear_applied(1, &[Dot::new(Origin::new(1, 77), 5)]);

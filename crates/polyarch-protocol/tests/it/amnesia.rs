@@ -42,7 +42,7 @@ fn restored() -> (Cluster, Origin, u64) {
 }
 
 #[test]
-fn what_was_lost_is_told_once_and_told_again_when_it_is_back() {
+fn a_loss_is_logged_once_and_so_is_its_recovery() {
     let (mut cluster, origin, had) = restored();
     cluster.link(0, 1);
     cluster.run_ms(2_000);
@@ -69,7 +69,7 @@ fn what_was_lost_is_told_once_and_told_again_when_it_is_back() {
 }
 
 #[test]
-fn it_is_back_only_once_it_is_durable() {
+fn a_lost_write_is_recovered_only_once_it_is_durable() {
     let (mut cluster, origin, had) = restored();
     cluster.nodes.truncate(1);
     let mut node = cluster.nodes.remove(0);
@@ -88,7 +88,7 @@ fn it_is_back_only_once_it_is_durable() {
 }
 
 #[test]
-fn an_epoch_is_one_alarm_however_much_of_it_turns_up_later() {
+fn an_epoch_is_one_alarm_however_much_of_it_appears_later() {
     let (mut cluster, origin, had) = restored();
     let mut node = cluster.nodes.remove(0);
     node.meet(900, 2);
@@ -120,7 +120,7 @@ fn an_epoch_is_one_alarm_however_much_of_it_turns_up_later() {
 
 /// A member that is catching up forwards write sets that its heartbeats have not reported yet.
 #[test]
-fn what_a_feed_brings_before_any_heartbeat_shows_it_is_told_too() {
+fn a_loss_that_a_feed_reveals_before_any_heartbeat_is_also_logged() {
     let (mut cluster, origin, had) = restored();
     let mut node = cluster.nodes.remove(0);
     node.meet(900, 2);
@@ -133,7 +133,7 @@ fn what_a_feed_brings_before_any_heartbeat_shows_it_is_told_too() {
 }
 
 #[test]
-fn an_empty_directory_with_a_used_server_id_is_told_in_one_alarm_of_all_epochs() {
+fn an_empty_directory_with_a_used_server_id_raises_one_alarm_for_all_epochs() {
     let mut cluster = Cluster::of(2);
     cluster.link(0, 1);
     let epochs_before = cluster.nodes[1].applied().iter().filter(|dot| dot.origin.server_id == 2).count();
@@ -159,7 +159,7 @@ fn an_empty_directory_with_a_used_server_id_is_told_in_one_alarm_of_all_epochs()
 }
 
 #[test]
-fn a_process_that_goes_on_writing_is_told_of_earlier_epochs_only() {
+fn a_process_that_keeps_writing_reports_only_earlier_epochs() {
     let mut node = Node::founded(1);
     let own = node.last_own().dot;
     node.meet(1, 2);

@@ -179,7 +179,7 @@ fn feed_all(node: &mut Node, from: u32, write_sets: &[WriteSet]) {
 }
 
 #[test]
-fn ten_thousand_closed_epochs_are_said_in_as_little_as_ten() {
+fn ten_thousand_closed_epochs_need_as_few_bytes_as_ten() {
     const EPOCHS: usize = 10_000;
     let mut cluster = Cluster::of(5);
     cluster.link(0, 1);
@@ -278,7 +278,7 @@ fn a_node_restarted_many_times_leaves_as_little_as_one_restarted_ten_times() {
 }
 
 #[test]
-fn two_bases_published_at_once_become_one() {
+fn two_concurrently_published_bases_become_one() {
     let mut cluster = Cluster::of(2);
     cluster.nodes.iter_mut().for_each(|node| publish_soon(node, 2));
     for (at, times) in [(0, 4), (1, 7)] {
@@ -307,7 +307,7 @@ fn two_bases_published_at_once_become_one() {
 }
 
 #[test]
-fn more_of_a_closed_epoch_that_turns_up_later_is_taken_in() {
+fn more_of_a_closed_epoch_that_appears_later_is_applied() {
     let mut cluster = Cluster::of(3);
     cluster.nodes.iter_mut().for_each(|node| publish_soon(node, 2));
     // Node 3 writes alone, is reverted to before its last write, and continues from there.
@@ -341,7 +341,7 @@ fn more_of_a_closed_epoch_that_turns_up_later_is_taken_in() {
 }
 
 #[test]
-fn a_base_is_named_to_those_who_have_it_and_to_no_others() {
+fn a_base_is_named_only_to_peers_that_have_it() {
     let mut node = with_base();
     let name = newest(&node).expect("it published one").name();
     let based = |node: &Node, link: u64| {
@@ -377,7 +377,7 @@ fn a_base_is_named_to_those_who_have_it_and_to_no_others() {
 }
 
 #[test]
-fn a_heartbeat_says_the_same_by_a_base_and_one_that_is_unknown_ends_the_link() {
+fn a_based_heartbeat_is_equivalent_and_an_unknown_base_closes_the_link() {
     let mut node = with_base();
     let base = newest(&node).expect("it published one").clone();
     node.meet(1, 2);
@@ -398,7 +398,7 @@ fn a_heartbeat_says_the_same_by_a_base_and_one_that_is_unknown_ends_the_link() {
 }
 
 #[test]
-fn progress_by_an_unknown_base_is_sent_on_and_counts_for_what_goes_beyond() {
+fn progress_with_an_unknown_base_is_forwarded_and_counts_only_beyond_the_base() {
     let mut node = with_base();
     let base = newest(&node).expect("it published one").clone();
     node.meet(1, 2);
@@ -433,7 +433,7 @@ fn more_of_an_epoch_of_the_base_is_fed() {
 }
 
 #[test]
-fn a_base_that_holds_what_its_server_had_not_applied_stops_that_epoch_and_no_other() {
+fn a_base_with_write_sets_that_its_server_had_not_applied_quarantines_only_that_epoch() {
     let mut node = Node::founded(1);
     let held = foreign(Dot::new(Origin::new(3, 1), 1), &[], "held");
     let origin = Origin::new(2, 7);
@@ -469,7 +469,7 @@ fn a_base_that_holds_what_its_server_had_not_applied_stops_that_epoch_and_no_oth
 }
 
 #[test]
-fn a_token_names_what_goes_beyond_the_base_and_with_it_the_base() {
+fn a_token_lists_the_write_sets_beyond_the_base_and_implies_the_base() {
     let mut node = with_base();
     let base = newest(&node).expect("it published one").clone();
     let nothing = node.write(vec![change("nothing", None, Supersede::Held)]).expect("it takes writes");
@@ -483,7 +483,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn chain_heads_answer_alike_by_whatever_base_they_are_expressed(
+    fn chain_heads_give_the_same_results_with_any_base(
         heads in prop::collection::btree_map(1..8_u32, (1..5_u64, 0..3_u8), 0..6),
         closed in prop::collection::btree_map(1..8_u32, (1..4_u64, 0..3_u8), 1..5),
         next in 1..9_u32,

@@ -96,7 +96,7 @@ fn a_probe_is_answered_with_its_number_and_the_wall_clock() {
 }
 
 #[test]
-fn a_clock_far_ahead_of_a_majority_stamps_no_writes_until_it_is_right() {
+fn a_node_whose_clock_is_far_ahead_of_a_majority_rejects_writes_until_it_is_corrected() {
     let mut node = among(5);
     for server_id in [2, 3] {
         hear_clock(&mut node, server_id, 2 * HOUR_MS);
@@ -116,7 +116,7 @@ fn a_clock_far_ahead_of_a_majority_stamps_no_writes_until_it_is_right() {
 }
 
 #[test]
-fn members_without_a_link_count_as_right_and_removed_ones_not_at_all() {
+fn unlinked_members_count_as_correct_and_removed_members_do_not_count() {
     let mut node = among(3);
     hear_clock(&mut node, 2, 2 * HOUR_MS);
     node.put("k", "1").expect("nothing is known of 3");
@@ -128,7 +128,7 @@ fn members_without_a_link_count_as_right_and_removed_ones_not_at_all() {
 }
 
 #[test]
-fn a_member_whose_clock_is_behind_takes_writes() {
+fn a_member_whose_clock_is_behind_accepts_writes() {
     let mut node = among(3);
     node.now.wall_ms -= 4 * HOUR_MS;
     for link in [902, 903] {
@@ -138,7 +138,7 @@ fn a_member_whose_clock_is_behind_takes_writes() {
 }
 
 #[test]
-fn a_process_goes_on_from_the_stamps_of_the_one_before_and_says_that_they_are_ahead() {
+fn a_process_continues_from_its_predecessors_timestamps_and_reports_that_they_are_ahead() {
     let mut node = Node::founded(1);
     node.now.wall_ms += 3 * HOUR_MS;
     node.put("k", "1").expect("it is writable");
@@ -153,7 +153,7 @@ fn a_process_goes_on_from_the_stamps_of_the_one_before_and_says_that_they_are_ah
 }
 
 #[test]
-fn an_absurd_stamp_of_another_hides_neither_ones_own_nor_those_that_are_not() {
+fn an_absurd_timestamp_of_another_server_hides_neither_own_nor_plausible_timestamps() {
     let mut node = Node::founded(1);
     let origin = |server_id| Origin::new(server_id, 9);
     node.meet(1, 11);
@@ -173,7 +173,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
     /// Clocks that stop, jump and oscillate, by milliseconds and by hours, with restarts in between.
     #[test]
-    fn no_stamp_of_one_server_is_given_out_twice(
+    fn no_timestamp_of_one_server_is_issued_twice(
         steps in prop::collection::vec((prop_oneof![Just(0_i64), -5..5_i64, -20_000_000..20_000_000_i64], any::<bool>()), 1..20)
     ) {
         let mut node = Node::founded(1);

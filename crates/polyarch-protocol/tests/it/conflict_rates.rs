@@ -89,7 +89,7 @@ fn one_write_of_five_hundred_in_conflict_is_an_alarm_within_a_minute_until_a_min
 }
 
 #[test]
-fn one_write_of_two_thousand_in_conflict_is_none() {
+fn one_conflict_in_two_thousand_writes_is_no_alarm() {
     let mut node = Node::founded(1);
     for _ in 0..2 {
         drive(&mut node, 100_000, 50);
@@ -101,7 +101,7 @@ fn one_write_of_two_thousand_in_conflict_is_none() {
 }
 
 #[test]
-fn a_few_conflicts_of_a_few_writes_are_none() {
+fn a_few_conflicts_in_a_few_writes_are_no_alarm() {
     let mut node = Node::founded(1);
     drive(&mut node, 60, 9);
     node.run_ms(100);
@@ -133,7 +133,7 @@ fn a_clock_that_is_ahead_and_wins_is_named_where_the_later_value_counts() {
 }
 
 #[test]
-fn a_client_with_an_old_context_is_told_from_one_without() {
+fn a_stale_context_is_distinguished_from_a_missing_one() {
     let mut node = Node::founded(1);
     for number in 0..12 {
         let key = format!("k{number}");
@@ -146,7 +146,7 @@ fn a_client_with_an_old_context_is_told_from_one_without() {
 }
 
 #[test]
-fn of_another_members_client_it_is_known_that_it_did_not_say_what_its_node_held() {
+fn a_faulty_context_is_detected_for_the_client_of_another_member() {
     let mut node = linked();
     both_write(&mut node, &["k0".to_owned()], 0);
     for seq in 2..=20 {
@@ -162,7 +162,7 @@ fn of_another_members_client_it_is_known_that_it_did_not_say_what_its_node_held(
 }
 
 #[test]
-fn what_another_member_held_is_known_by_its_writes_before_any_heartbeat_says_it() {
+fn the_dependencies_of_a_write_show_what_its_member_had_before_any_heartbeat_does() {
     let mut cluster = Cluster::of(3);
     cluster.live_ms(2_000);
     // No time passes. Of the blind writes only the first names what its node had, and the last meets one of that node.
@@ -178,7 +178,7 @@ fn what_another_member_held_is_known_by_its_writes_before_any_heartbeat_says_it(
 }
 
 #[test]
-fn a_document_needs_a_rule_for_its_contested_field_and_with_one_nothing_is_in_conflict() {
+fn a_conflicting_document_field_needs_a_rule_and_with_one_nothing_conflicts() {
     let mut node = linked();
     node.create_keyspace("d", KeyspaceKind::Doc).expect("it is new");
     node.hear_applied(1, &[Dot::new(THEIRS, 40)]);

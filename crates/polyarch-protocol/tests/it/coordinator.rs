@@ -26,7 +26,7 @@ fn limited() -> Node {
 }
 
 #[test]
-fn what_breaks_a_limit_is_refused_and_changes_nothing() {
+fn a_write_that_exceeds_a_limit_is_rejected_and_changes_nothing() {
     let mut node = limited();
     let before = node.applied();
     let long_key = node.put("123456789", "v");
@@ -44,7 +44,7 @@ fn what_breaks_a_limit_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn a_write_that_would_not_fit_its_write_set_is_refused() {
+fn a_write_that_would_not_fit_its_write_set_is_rejected() {
     let mut config = config(1, 1);
     config.limits.write_set_bytes_max = 240;
     let mut node = Node::with(config);
@@ -56,7 +56,7 @@ fn a_write_that_would_not_fit_its_write_set_is_refused() {
 /// The superseded dots count towards the size. A write set beyond the format's limit would stop this node's log
 /// permanently, and quarantine the origin on all other nodes.
 #[test]
-fn what_a_write_supersedes_counts_towards_its_length() {
+fn superseded_dots_count_towards_the_length_of_a_write() {
     let mut config = config(1, 1);
     config.limits.write_set_bytes_max = 2_000;
     config.limits.siblings_max = 1_000;
@@ -89,7 +89,7 @@ fn limits_beyond_the_wire_format_do_not_count() {
 }
 
 #[test]
-fn a_key_has_at_most_so_many_siblings_and_they_can_be_settled() {
+fn the_siblings_of_a_key_are_limited_and_can_be_resolved() {
     let mut node = limited();
     node.put_over("k", "1", Supersede::Nothing).expect("the first");
     node.put_over("k", "2", Supersede::Nothing).expect("the second");
@@ -101,7 +101,7 @@ fn a_key_has_at_most_so_many_siblings_and_they_can_be_settled() {
 }
 
 #[test]
-fn a_context_is_refused_when_it_was_not_issued_for_this_key_here() {
+fn a_context_is_rejected_when_it_was_not_issued_for_this_key_here() {
     let mut node = limited();
     node.put("k", "1").expect("it is writable");
     let context = node.context("k");
@@ -118,7 +118,7 @@ fn a_context_is_refused_when_it_was_not_issued_for_this_key_here() {
 }
 
 #[test]
-fn a_context_ahead_of_this_node_is_taken_unless_it_is_ahead_of_its_own_epoch() {
+fn a_context_ahead_of_this_node_is_accepted_unless_it_is_ahead_of_its_own_epoch() {
     let mut node = Node::founded(1);
     let written = node.put("k", "1").expect("it is writable").dot.expect("it wrote");
     let ahead = Dot::new(written.origin, written.seq + 2);
@@ -133,7 +133,7 @@ fn a_context_ahead_of_this_node_is_taken_unless_it_is_ahead_of_its_own_epoch() {
 
 /// After a restart the last epoch's dots may be unknown here: synced nowhere, or lost with a disk.
 #[test]
-fn a_context_ahead_of_an_earlier_epoch_of_this_server_is_taken() {
+fn a_context_ahead_of_an_earlier_epoch_of_this_server_is_accepted() {
     let mut node = Node::founded(1);
     let lost = node.put("k", "1").expect("it is writable").dot.expect("it wrote");
     let context = node.context_of("k", &[Dot::new(lost.origin, lost.seq + 5)]);
@@ -142,7 +142,7 @@ fn a_context_ahead_of_an_earlier_epoch_of_this_server_is_taken() {
 }
 
 #[test]
-fn a_node_that_has_not_heard_of_its_cluster_takes_no_writes() {
+fn a_node_that_has_not_received_its_clusters_data_rejects_writes() {
     let mut node = Node::new(2);
     assert_eq!(node.put("k", "v"), Err(Refusal::NotJoined));
     assert_eq!(node.create_keyspace("m", KeyspaceKind::Mv), Err(Refusal::NotJoined));
@@ -160,7 +160,7 @@ fn a_keyspace_has_a_name_of_its_own() {
 }
 
 #[test]
-fn a_record_that_cannot_be_read_is_refused_and_the_node_goes_on() {
+fn an_unreadable_record_is_an_error_and_the_node_continues() {
     let mut node = Node::founded(1);
     node.replica.storage_mut().fails_records = true;
     assert!(matches!(node.put("k", "v"), Err(Refusal::Unreadable(_))));
@@ -169,7 +169,7 @@ fn a_record_that_cannot_be_read_is_refused_and_the_node_goes_on() {
 }
 
 #[test]
-fn pipelined_writes_supersede_one_another_before_any_sync_and_nothing_is_said_of_them() {
+fn pipelined_writes_supersede_one_another_and_nothing_is_sent_before_the_sync() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     node.hear_applied(1, &[]);
@@ -208,7 +208,7 @@ fn write_sets_in(step: &polyarch_protocol::FeedStep) -> usize {
 }
 
 #[test]
-fn with_interval_durability_answers_do_not_wait_for_the_disk_but_peers_do() {
+fn with_interval_durability_responses_do_not_wait_for_the_disk_but_peers_do() {
     let mut config = config(1, 1);
     config.durability = Durability::Interval;
     let mut node = Node::with(config);
@@ -230,7 +230,7 @@ fn with_interval_durability_answers_do_not_wait_for_the_disk_but_peers_do() {
 }
 
 #[test]
-fn a_batch_is_one_write_set_without_the_deletes_of_nothing() {
+fn a_batch_is_one_write_set_without_the_deletes_of_absent_keys() {
     let mut node = Node::founded(1);
     node.put("i", "1").expect("it is writable");
     let batch = vec![
@@ -252,7 +252,7 @@ fn a_batch_is_one_write_set_without_the_deletes_of_nothing() {
 }
 
 #[test]
-fn of_two_keyspaces_created_under_one_name_at_once_the_older_answers_to_it() {
+fn a_name_refers_to_the_older_of_two_concurrently_created_keyspaces() {
     let mut cluster = Cluster::of(2);
     let older = cluster.nodes[0].create_keyspace("n", KeyspaceKind::Mv).expect("it is new");
     cluster.nodes[1].advance(5);
@@ -275,7 +275,7 @@ fn of_two_keyspaces_created_under_one_name_at_once_the_older_answers_to_it() {
 }
 
 #[test]
-fn an_epoch_begins_with_all_that_was_applied_and_goes_on_with_what_changed() {
+fn an_epoch_begins_with_the_full_applied_set_and_continues_with_its_changes() {
     let mut node = Node::founded(1);
     let first = node.replica.storage().write_sets().swap_remove(0);
     assert!(matches!(&first.dependencies, Dependencies::Whole { predecessor: None, applied } if applied.is_empty()));
@@ -300,7 +300,7 @@ fn an_epoch_begins_with_all_that_was_applied_and_goes_on_with_what_changed() {
 }
 
 #[test]
-fn an_epoch_is_closed_when_a_peer_has_more_of_it_and_what_the_peer_has_is_taken_in() {
+fn an_epoch_is_closed_when_a_peer_has_more_of_it_and_those_write_sets_are_applied() {
     let mut node = Node::founded(1);
     let last = node.put("k", "1").expect("it is writable").dot.expect("it wrote");
     node.meet(1, 2);
@@ -338,7 +338,7 @@ fn an_epoch_that_a_peer_knows_is_never_opened() {
 }
 
 #[test]
-fn a_failed_disk_is_told_to_all_who_wait_and_nothing_else_leaves() {
+fn a_disk_failure_is_returned_to_all_waiting_clients_and_nothing_else_is_sent() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     node.hear_applied(1, &[Dot::new(Origin::new(2, 9), 3)]);
@@ -367,7 +367,7 @@ fn a_failed_disk_is_told_to_all_who_wait_and_nothing_else_leaves() {
 }
 
 #[test]
-fn a_log_that_takes_no_more_stops_the_node() {
+fn a_failed_log_append_stops_the_node() {
     let mut node = Node::founded(1);
     node.replica.storage_mut().fails_appends = true;
     assert_eq!(node.put("k", "1"), Err(Refusal::StorageFailed("the disk does not answer".to_owned())));
@@ -432,7 +432,7 @@ fn a_system_record_counts_only_under_the_key_that_names_it() {
 }
 
 #[test]
-fn a_founders_records_are_read_again_after_a_restart() {
+fn the_first_nodes_records_are_read_again_after_a_restart() {
     let mut node = Node::founded(1);
     node.put("k", "1").expect("it is writable");
     let catalog = node.replica.catalog().clone();

@@ -79,7 +79,7 @@ fn named(keys: &[&str], held_by: HeldBy) -> (Vec<(String, HeldBy)>, u64) {
 }
 
 #[test]
-fn both_name_the_buckets_and_keys_once_and_say_when_they_are_equal_again() {
+fn both_members_log_the_buckets_and_keys_once_and_log_when_they_are_equal_again() {
     let mut cluster = pair();
     let lost = ["m/k3", "m/k7"];
     lose(&mut cluster, 1, &lost, true);
@@ -106,7 +106,7 @@ fn both_name_the_buckets_and_keys_once_and_say_when_they_are_equal_again() {
 }
 
 #[test]
-fn a_difference_in_another_bucket_is_told_anew_and_a_lost_link_is_not() {
+fn a_difference_in_another_bucket_is_logged_again_and_a_lost_link_repeats_nothing() {
     let mut cluster = pair();
     lose(&mut cluster, 1, &["m/k3"], true);
     cluster.link(0, 1);
@@ -132,7 +132,7 @@ fn a_difference_in_another_bucket_is_told_anew_and_a_lost_link_is_not() {
 }
 
 #[test]
-fn what_was_lost_without_the_digest_is_found_by_the_node_itself_once_it_is_overwritten() {
+fn a_record_lost_without_its_digest_is_detected_by_the_node_itself_once_it_is_overwritten() {
     let mut cluster = pair();
     lose(&mut cluster, 1, &["m/k3"], false);
     cluster.link(0, 1);
@@ -148,7 +148,7 @@ fn what_was_lost_without_the_digest_is_found_by_the_node_itself_once_it_is_overw
 }
 
 #[test]
-fn records_that_do_not_stand_still_are_read_again_later() {
+fn records_that_change_during_the_scan_are_read_again_later() {
     let mut cluster = pair();
     lose(&mut cluster, 1, &["m/k3"], true);
     cluster.nodes[1].scans = false;
@@ -176,7 +176,7 @@ fn of_many_keys_a_few_are_named_and_all_are_counted() {
 }
 
 #[test]
-fn a_member_of_version_1_is_told_nothing_that_it_cannot_read() {
+fn a_member_of_version_1_is_sent_nothing_that_it_cannot_read() {
     let mut node = Node::founded(1);
     node.link_up_of(1, 2, true, PeerVersion::V1);
     node.hello(1, 2, 2);

@@ -32,7 +32,7 @@ fn fed(write_sets: u64) -> Node {
 }
 
 #[test]
-fn a_write_without_room_is_refused_and_nothing_of_the_epoch_is_used_up() {
+fn a_write_on_a_full_disk_is_rejected_and_uses_no_seq_of_the_epoch() {
     let mut node = fed(2);
     let before = node.put("k", "1").expect("it is writable").dot.expect("it wrote");
     node.feed(1, &[foreign(Dot::new(OTHER, 1), &[], "x")]);
@@ -53,7 +53,7 @@ fn a_write_without_room_is_refused_and_nothing_of_the_epoch_is_used_up() {
 }
 
 #[test]
-fn the_first_write_of_an_epoch_may_find_no_room() {
+fn the_first_write_of_an_epoch_may_find_the_disk_full() {
     let mut node = fed(1);
     node.crash();
     set_full(&mut node, true);
@@ -68,7 +68,7 @@ fn the_first_write_of_an_epoch_may_find_no_room() {
 }
 
 #[test]
-fn what_a_peer_sends_meanwhile_is_neither_taken_nor_lost() {
+fn a_peers_write_sets_are_neither_applied_nor_lost_while_the_disk_is_full() {
     let mut node = fed(3);
     node.feed(1, &[foreign(Dot::new(OTHER, 1), &[], "x")]);
     set_full(&mut node, true);
@@ -95,7 +95,7 @@ fn what_a_peer_sends_meanwhile_is_neither_taken_nor_lost() {
 }
 
 #[test]
-fn what_waited_for_another_origin_is_asked_for_again() {
+fn write_sets_that_waited_for_another_origin_are_requested_again() {
     let (awaited, waiting) = (Dot::new(Origin::new(3, 9), 1), Dot::new(OTHER, 1));
     let mut node = fed(1);
     node.hear_applied(1, &[waiting, awaited]);
@@ -112,7 +112,7 @@ fn what_waited_for_another_origin_is_asked_for_again() {
 }
 
 #[test]
-fn what_was_staged_before_is_synced_and_answered() {
+fn previously_staged_writes_are_synced_and_acknowledged() {
     let mut node = Node::founded(1);
     node.syncs = false;
     let changes = vec![change("k", Some("1"), polyarch_protocol::client::Supersede::Held)];

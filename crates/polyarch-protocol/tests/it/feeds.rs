@@ -65,7 +65,7 @@ fn refused(origin: Origin, reason: RefuseReason) -> Refuse {
 }
 
 #[test]
-fn a_feed_serves_what_was_subscribed_from_where_the_receiver_is_in_log_order() {
+fn a_feed_serves_the_subscribed_origins_from_the_receivers_position_in_log_order() {
     let node = sender(20);
     for bytes_max in [1, 100, 1_000, 1 << 20] {
         for from in [0, 1, 3, 4, 19, 20] {
@@ -83,7 +83,7 @@ fn a_feed_serves_what_was_subscribed_from_where_the_receiver_is_in_log_order() {
 }
 
 #[test]
-fn a_feed_that_caught_up_goes_on_with_what_comes_once_it_is_durable() {
+fn a_feed_that_caught_up_continues_with_new_write_sets_once_they_are_durable() {
     let mut node = sender(3);
     let own = node.last_own().dot;
     let mut feed = Feed::new(subscribe(&[(own.origin, head(&node, own.origin, own.seq))]));
@@ -131,7 +131,7 @@ fn a_receiver_that_is_ahead_is_fed_once_there_is_more() {
 }
 
 #[test]
-fn a_forked_origin_is_refused_and_the_others_go_on() {
+fn a_forked_origin_is_refused_and_the_others_continue() {
     let node = sender(20);
     let forked = |seq| ChainHead { seq, hash: ChainHash([9; 32]) };
     // Within a segment, at its boundary, and where neither side has more.
@@ -161,7 +161,7 @@ fn only_the_origins_whose_log_is_gone_are_refused() {
 }
 
 #[test]
-fn a_feed_that_the_removal_of_the_log_overtakes_goes_on_or_says_so() {
+fn a_feed_that_log_removal_overtakes_continues_or_refuses() {
     let mut node = sender(20);
     let mut slow = Feed::new(subscribe(&[(TWO, ChainHead::NONE)]));
     let first = loop {

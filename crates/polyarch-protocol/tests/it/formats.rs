@@ -81,7 +81,7 @@ fn client_requests() {
 }
 
 #[test]
-fn the_number_of_a_request_is_read_also_where_nothing_behind_it_is() {
+fn the_number_of_a_request_is_read_even_if_the_rest_is_unreadable() {
     for (name, request) in request_samples() {
         let frame = request.encode();
         // Kind, version, and the number in two bytes: what follows may be of a later version.
@@ -198,7 +198,7 @@ fn an_older_snapshot_request_is_a_fetch_without_compression() {
 }
 
 #[test]
-fn another_version_and_another_kind_are_told_apart() {
+fn a_wrong_version_and_a_wrong_kind_are_different_errors() {
     let [mut bytes, request] = [peer_samples()[0].1.encode(), request_samples()[0].1.encode()];
     assert_eq!(PeerMessage::decode(&request), Err(CodecError::Kind(b'Q')));
     bytes[1] = 2;

@@ -129,7 +129,7 @@ fn prefer_accepts_only_plain_writes_without_the_owner() {
 }
 
 #[test]
-fn a_batch_with_several_owners_is_rejected_whole() {
+fn a_batch_with_several_owners_is_rejected_entirely() {
     let mut cluster = pinned(RoutingPolicy::Route);
     cluster.command(0, move_of("m", "n-", 3, false)).expect("the owner is reachable");
     assert_eq!(cluster.commit(0, both("m/a", "m/z")), Err(Refusal::SeveralOwners { owners: vec![2, 3] }));

@@ -69,7 +69,7 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_are_read_or_refused(
+    fn random_bytes_are_read_or_rejected(
         kind in prop::sample::select(&b"PFZQASWRN"[..]), version in 0..3_u8, body in vec(any::<u8>(), 0..80),
     ) {
         check_all(&[&[kind, version], &body[..]].concat())?;
@@ -77,7 +77,7 @@ proptest! {
     }
 
     #[test]
-    fn mutated_messages_are_read_or_refused(
+    fn mutated_messages_are_read_or_rejected(
         peer in mutated(peer_message().prop_map(|m| m.encode())),
         group in mutated(feed_group().prop_map(|g| g.encode())),
         write_set in mutated(write_set().prop_map(|w| w.encode().to_vec())),
@@ -93,7 +93,7 @@ proptest! {
     }
 
     #[test]
-    fn compressed_groups_are_read_as_they_were_written_and_mutated_ones_read_or_refused(
+    fn compressed_groups_are_read_as_they_were_written_and_mutated_ones_read_or_rejected(
         (group, bytes) in (feed_group(), vec(1..200_usize, 1..4)).prop_flat_map(|(mut group, lens)| {
             group.write_sets.extend(lens.into_iter().map(|len| Bytes::from(vec![b'x'; len + 100])));
             let frame = group.encode_compressed().expect("it becomes shorter");
@@ -106,7 +106,7 @@ proptest! {
 }
 
 #[test]
-fn a_write_set_beyond_a_rule_of_the_format_is_refused() {
+fn a_write_set_that_breaks_a_rule_of_the_format_is_rejected() {
     let good = foreign(Dot::new(Origin::new(2, 9), 2), &[], "x");
     assert_eq!(WriteSet::decode(&good.encode()).as_ref(), Ok(&good));
     type Break = fn(&mut WriteSet);
@@ -143,7 +143,7 @@ fn a_write_set_beyond_a_rule_of_the_format_is_refused() {
 }
 
 #[test]
-fn a_part_of_a_snapshot_beyond_a_rule_of_the_format_is_refused() {
+fn a_snapshot_part_that_breaks_a_rule_of_the_format_is_rejected() {
     let record = |key: &[u8]| {
         let SnapshotPart::Records { records, .. } = crate::samples::snapshot_part_samples().swap_remove(2).1 else {
             panic!("that sample has records")
@@ -193,7 +193,7 @@ fn lengths_of_a_feed_group_must_add_up() {
 }
 
 #[test]
-fn a_request_with_an_absurd_token_is_refused() {
+fn a_request_with_an_absurd_token_is_rejected() {
     let mut request = crate::samples::request_samples().swap_remove(0).1;
     request.token = Some(vec![1; wire::TOKEN_BYTES_MAX].into());
     assert!(ClientRequest::decode(&request.encode()).is_ok());
@@ -298,7 +298,7 @@ proptest! {
     #![proptest_config(cases(300))]
 
     #[test]
-    fn a_replica_outlives_a_hostile_member(blows in vec(blow(), 1..60)) {
+    fn a_replica_survives_a_hostile_member(blows in vec(blow(), 1..60)) {
         let mut node = Node::founded(1);
         for blow in blows {
             strike(&mut node, blow);
@@ -329,7 +329,7 @@ proptest! {
 }
 
 #[test]
-fn a_claim_of_absurd_length_is_refused() {
+fn a_claim_of_absurd_length_is_rejected() {
     for number in [1 << 20, 1 << 32, 1 << 60, u64::MAX] {
         for kind in b"PZQASW" {
             for at in 0..12 {

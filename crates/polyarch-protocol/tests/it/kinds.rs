@@ -51,7 +51,7 @@ fn ten_thousand_edits_of_disjoint_fields_under_partitions_never_conflict() {
 }
 
 #[test]
-fn on_one_field_those_values_stay_that_no_writer_saw() {
+fn a_field_keeps_the_values_that_no_writer_saw() {
     let mut cluster = cluster(3);
     let mut writes: Vec<(Written, BTreeSet<polyarch_crdt::Dot>)> = Vec::new();
     for number in 0..600_usize {
@@ -82,7 +82,7 @@ fn on_one_field_those_values_stay_that_no_writer_saw() {
 }
 
 #[test]
-fn ten_thousand_conflicts_are_merged_alike_on_five_nodes_and_nobody_writes_them_back() {
+fn ten_thousand_conflicts_are_merged_alike_on_five_nodes_and_no_node_writes_them_back() {
     let mut cluster = cluster(5);
     cluster.unlink_all();
     for number in 0..2_500 {
@@ -208,7 +208,7 @@ fn a_field_of_fifty_costs_what_a_small_write_costs() {
 }
 
 #[test]
-fn what_a_keyspace_does_not_take_is_refused_in_words() {
+fn an_action_that_a_keyspace_does_not_support_is_rejected_with_a_message() {
     let mut node = founded();
     for (key, action) in [
         ("l/k", Action::Increment(1)),
@@ -239,7 +239,7 @@ fn what_a_keyspace_does_not_take_is_refused_in_words() {
 }
 
 #[test]
-fn a_rule_of_a_program_is_applied_once_every_member_has_it() {
+fn a_custom_rule_is_applied_once_every_member_has_it() {
     let mut nodes: Vec<Node> = (1..=2)
         .map(|server_id| {
             let merge_rules = vec![("stock".to_owned(), server_id)];

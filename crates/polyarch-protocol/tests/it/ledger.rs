@@ -151,7 +151,7 @@ fn feed(sites: &mut [Site], from: usize, to: usize, count: usize) {
 
 proptest! {
     #[test]
-    fn whoever_has_applied_the_same_tells_the_same_conflicts(steps in prop::collection::vec(step(), 1..60)) {
+    fn nodes_with_equal_applied_sets_list_the_same_conflicts(steps in prop::collection::vec(step(), 1..60)) {
         let mut sites: Vec<Site> = (0..SITES).map(|_| Site::default()).collect();
         for step in steps {
             match step {
@@ -184,7 +184,7 @@ proptest! {
 
 /// Neither node has either value any more when the other's resolving write arrives.
 #[test]
-fn a_conflict_that_two_settle_at_once_is_settled_twice_on_both() {
+fn a_conflict_that_two_nodes_resolve_concurrently_is_resolved_twice_on_both() {
     let mut sites: Vec<Site> = (0..2).map(|_| Site::default()).collect();
     let exchange = |sites: &mut [Site]| {
         feed(sites, 0, 1, usize::MAX);
@@ -202,7 +202,7 @@ fn a_conflict_that_two_settle_at_once_is_settled_twice_on_both() {
 }
 
 #[test]
-fn what_a_context_names_is_in_no_conflict_with_what_took_its_place() {
+fn a_value_in_a_context_does_not_conflict_with_the_value_that_replaced_it() {
     let mut node = Node::founded(1);
     // The client read at another node, whose value has not arrived.
     let context = node.context_of("l/k", &[Dot::new(Origin::new(9, 9), 4)]);
@@ -214,7 +214,7 @@ fn what_a_context_names_is_in_no_conflict_with_what_took_its_place() {
 
 /// Otherwise the order in which the two writes arrive would determine whether the conflict is listed.
 #[test]
-fn a_conflict_that_was_shown_is_settled_also_where_its_values_were_replaced_since() {
+fn a_conflict_that_was_read_is_resolved_even_if_its_values_were_replaced_since() {
     for replaced in 0..=2 {
         let mut node = Node::founded(1);
         let mut put = |value| node.put_over("k", value, Supersede::Nothing).expect("it is writable").dot;
@@ -233,7 +233,7 @@ fn a_conflict_that_was_shown_is_settled_also_where_its_values_were_replaced_sinc
 
 /// Otherwise a client that keeps retrying would push everything else out of the ledger.
 #[test]
-fn a_context_that_is_used_again_settles_nothing_anew() {
+fn a_reused_context_resolves_nothing_again() {
     let mut node = Node::founded(1);
     let mut put = |value| node.put_over("k", value, Supersede::Nothing).expect("it is writable").dot;
     let shown = ["x", "y"].map(|value| put(value).expect("it is written"));
@@ -251,7 +251,7 @@ fn with_documents() -> Node {
 }
 
 #[test]
-fn so_it_is_with_shapes_of_a_document() {
+fn document_shapes_that_were_read_are_resolved_even_if_they_were_replaced_since() {
     let mut node = with_documents();
     let [alone, both] = [r#"{"a": 1}"#, r#"{"a": {"b": 2}}"#].map(|document| {
         node.put_over("d/k", document, Supersede::Nothing).expect("it is writable");
@@ -268,7 +268,7 @@ fn so_it_is_with_shapes_of_a_document() {
 
 /// This also holds if the other shape is from the same write.
 #[test]
-fn what_is_replaced_in_order_is_in_no_entry() {
+fn values_that_are_replaced_in_order_are_in_no_entry() {
     let mut node = with_documents();
     for document in [r#"{"a": 1}"#, r#"{"a": {"b": 2}}"#, r#"{"a": 3}"#, r#"{"a": 4}"#] {
         node.put_over("d/k", document, Supersede::Held).expect("it is writable");
@@ -277,7 +277,7 @@ fn what_is_replaced_in_order_is_in_no_entry() {
 }
 
 #[test]
-fn values_that_leave_a_conflict_one_by_one_are_kept_for_whoever_was_shown_it() {
+fn values_that_leave_a_conflict_one_by_one_are_kept_for_clients_that_read_it() {
     // After a delete the other is alone when it is replaced.
     for puts in [true, false] {
         let mut site = Site::default();
@@ -294,7 +294,7 @@ fn values_that_leave_a_conflict_one_by_one_are_kept_for_whoever_was_shown_it() {
 }
 
 #[test]
-fn an_empty_value_is_one_like_any_other() {
+fn an_empty_value_is_treated_like_any_other() {
     let mut node = Node::founded(1);
     for supersede in [Supersede::Nothing, Supersede::Nothing, Supersede::Held] {
         node.put_over("k", "", supersede).expect("it is writable");
@@ -304,7 +304,7 @@ fn an_empty_value_is_one_like_any_other() {
 
 /// A snapshot merge needs this, because it finds such values without applying their write sets.
 #[test]
-fn a_value_that_comes_late_is_noted_under_its_own_gtid_where_it_was_in_a_conflict() {
+fn a_late_value_is_recorded_under_its_own_gtid_if_it_was_in_a_conflict() {
     let (key, path) = (RecordKey::new(KEYSPACE, b"k"), FieldPath::opaque());
     let value = Sibling { dot: Dot::new(Origin::new(1, 7), 3), hlc: Hlc::new(5, 1), value: "v".into() };
     let hlc = Hlc::new(9, 0);
@@ -320,7 +320,7 @@ fn a_value_that_comes_late_is_noted_under_its_own_gtid_where_it_was_in_a_conflic
 
 proptest! {
     #[test]
-    fn entries_of_a_key_come_the_newest_first(
+    fn entries_of_a_key_are_ordered_newest_first(
         stamps in prop::collection::btree_set((0..600_u64, any::<u16>()).prop_map(|(ms, n)| Hlc::new(1 << 40 | ms, n)), 1..60),
     ) {
         let (of, dot) = (RecordKey::new(KEYSPACE, b"k\0k"), Dot::new(Origin::new(1, 7), 3));
@@ -333,7 +333,7 @@ proptest! {
 
 /// No node writes this, but the format allows it.
 #[test]
-fn a_write_that_names_another_twice_settles_it_once_with_its_value() {
+fn a_write_that_names_another_twice_resolves_it_once_with_its_value() {
     let mut site = Site::default();
     site.write(0, 1, 0, true);
     site.write(0, 1, 0, true);
@@ -358,7 +358,7 @@ fn a_write_that_names_another_twice_settles_it_once_with_its_value() {
 
 /// Documents have thousands of fields, and one write may supersede all of them.
 #[test]
-fn a_write_that_settles_every_field_of_a_document_looks_at_each_once() {
+fn a_write_that_resolves_every_field_of_a_document_visits_each_once() {
     const FIELDS: usize = 30_000;
     let (key, supersedes) = (Bytes::from("k"), [1, 2].map(|server_id| Dot::new(Origin::new(server_id, 7), 1)));
     let change = |field: usize| Change {
@@ -382,7 +382,7 @@ fn a_write_that_settles_every_field_of_a_document_looks_at_each_once() {
 
 /// A member may send what no correct node writes. A quadratic comparison would block a node for minutes.
 #[test]
-fn a_write_set_that_names_very_many_writes_in_any_order_holds_nobody_up() {
+fn a_write_set_that_names_very_many_writes_in_any_order_does_not_block_the_node() {
     const LIVE: u64 = 300_000;
     let (origin, field, value) = (Origin::new(1, 7), FieldPath::opaque(), Bytes::from_static(b"v"));
     let mut site = Site::default();
@@ -409,7 +409,7 @@ fn a_write_set_that_names_very_many_writes_in_any_order_holds_nobody_up() {
 
 /// A feed delivers thousands of such writes before the next publication.
 #[test]
-fn short_writes_that_settle_the_same_long_values_again_and_again_take_bounded_memory() {
+fn short_writes_that_repeatedly_resolve_the_same_long_values_use_bounded_memory() {
     let mut site = Site::default();
     let long = [0, 1].map(|writer| {
         let mut write_set = site.next_write_set(writer, 0, Vec::new(), true);

@@ -54,7 +54,7 @@ fn a_member_joins_and_is_active_by_itself() {
 }
 
 #[test]
-fn a_drained_member_takes_no_writes_and_the_others_do() {
+fn a_drained_member_rejects_writes_and_the_others_accept_them() {
     let mut cluster = linked(3);
     cluster.nodes[1].put("k", "before").expect("it is active");
     cluster.nodes[0].change_member(2, DRAIN).expect("it is active");
@@ -85,7 +85,7 @@ fn a_member_that_is_cut_off_stays_draining() {
 }
 
 #[test]
-fn the_last_member_that_takes_writes_is_neither_drained_nor_removed() {
+fn the_last_writable_member_is_neither_drained_nor_removed() {
     let mut cluster = Cluster::of(2);
     let refused = |cluster: &mut Cluster, server_id, change| {
         let refusal = cluster.nodes[0].change_member(server_id, change).expect_err("it is the last").to_string();
@@ -117,7 +117,7 @@ fn a_drained_member_whose_neighbours_are_drained_hands_over_to_one_that_stays() 
 }
 
 #[test]
-fn members_that_go_together_are_not_each_others_heirs() {
+fn members_that_leave_together_do_not_hand_over_to_each_other() {
     let mut cluster = Cluster::of(3);
     cluster.part(&[0]);
     cluster.live_ms(1_000);
@@ -136,7 +136,7 @@ fn members_that_go_together_are_not_each_others_heirs() {
 }
 
 #[test]
-fn a_drained_member_hands_over_what_it_has_of_others_too() {
+fn a_drained_member_also_hands_over_the_write_sets_of_other_origins() {
     let mut cluster = Cluster::of(3);
     let node = &mut cluster.nodes[0];
     let only = Dot::new(Origin::new(2, 77), 1);
@@ -156,7 +156,7 @@ fn a_drained_member_hands_over_what_it_has_of_others_too() {
 }
 
 #[test]
-fn an_heir_that_may_be_about_to_go_is_none_until_it_is_known_what_it_knew() {
+fn a_handoff_target_that_may_be_leaving_counts_only_once_its_write_sets_are_applied() {
     let mut cluster = Cluster::of(3);
     let node = &mut cluster.nodes[0];
     node.meet(902, 3);
@@ -172,7 +172,7 @@ fn an_heir_that_may_be_about_to_go_is_none_until_it_is_known_what_it_knew() {
 }
 
 #[test]
-fn a_change_that_leads_nowhere_is_refused_with_what_to_do_instead() {
+fn an_invalid_member_change_is_rejected_with_the_alternative() {
     let mut cluster = Cluster::of(2);
     let refused = |cluster: &mut Cluster, status: &str, changes: &[(MemberChange, &str)]| {
         for (change, words) in changes {
@@ -203,7 +203,7 @@ fn a_change_that_leads_nowhere_is_refused_with_what_to_do_instead() {
 }
 
 #[test]
-fn a_removed_member_is_told_and_loses_nothing_when_it_comes_back() {
+fn a_removed_member_is_notified_and_loses_nothing_when_it_rejoins() {
     let mut cluster = linked(3);
     cluster.part(&[1]);
     cluster.nodes[1].put("unseen", "u").expect("it does not know yet");
@@ -237,7 +237,7 @@ fn a_removed_member_is_told_and_loses_nothing_when_it_comes_back() {
 }
 
 #[test]
-fn who_knows_only_of_a_removal_hears_of_the_return_from_the_member_itself() {
+fn a_member_that_knows_only_of_a_removal_learns_of_the_readmission_from_the_member_itself() {
     let mut cluster = linked(3);
     cluster.nodes[0].change_member(2, FORCE).expect("by force");
     cluster.live_ms(1_000);
@@ -294,7 +294,7 @@ fn announced_apart(changes: &[MemberChange]) -> Cluster {
 }
 
 #[test]
-fn what_a_member_says_of_itself_undoes_no_change_of_an_operator() {
+fn a_members_own_announcement_undoes_no_change_of_an_operator() {
     let drained = announced_apart(&[DRAIN]);
     assert_seen(&drained, 2, MemberStatus::Down);
     drained.assert_equal();
@@ -311,7 +311,7 @@ fn what_a_member_says_of_itself_undoes_no_change_of_an_operator() {
 }
 
 #[test]
-fn a_drain_that_is_taken_back_while_the_member_goes_down_is_taken_back() {
+fn a_drain_that_is_cancelled_while_the_member_goes_down_stays_cancelled() {
     let mut cluster = linked(3);
     cluster.part(&[0]);
     cluster.nodes[1].advance(60_000);
@@ -334,7 +334,7 @@ fn a_drain_that_is_taken_back_while_the_member_goes_down_is_taken_back() {
 }
 
 #[test]
-fn changes_by_two_operators_at_the_same_time_end_the_same_everywhere() {
+fn concurrent_changes_by_two_operators_converge() {
     for (one, other) in [(DRAIN, FORCE), (FORCE, DRAIN)] {
         let mut cluster = linked(4);
         cluster.part(&[0, 1]);
@@ -366,7 +366,7 @@ fn a_member_that_was_removed_leaves_the_graph() {
 }
 
 #[test]
-fn who_was_taken_back_does_not_heed_one_that_knows_only_of_the_removal() {
+fn a_readmitted_member_ignores_an_outdated_report_of_its_removal() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     node.put("k", "1").expect("it is writable");

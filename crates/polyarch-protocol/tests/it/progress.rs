@@ -37,7 +37,7 @@ fn applied_of(node: &Node, server_id: u32) -> Option<AppliedSet> {
 }
 
 #[test]
-fn every_member_learns_how_far_those_are_that_it_has_no_link_to() {
+fn every_member_learns_the_progress_of_members_that_it_has_no_link_to() {
     let mut cluster = line(5);
     cluster.link(4, 0);
     cluster.nodes[2].put("k", "1").expect("it is writable");
@@ -55,7 +55,7 @@ fn every_member_learns_how_far_those_are_that_it_has_no_link_to() {
 }
 
 #[test]
-fn an_idle_cluster_says_nothing_of_it_and_a_busy_one_little() {
+fn an_idle_cluster_sends_no_progress_and_a_busy_one_little() {
     let mut cluster = line(4);
     cluster.run_ms(11_000);
     cluster.nodes.iter_mut().for_each(Node::forget);
@@ -71,7 +71,7 @@ fn an_idle_cluster_says_nothing_of_it_and_a_busy_one_little() {
 }
 
 #[test]
-fn whoever_has_links_to_all_says_it_seldom_and_soon_once_one_is_lost() {
+fn a_member_linked_to_all_sends_progress_rarely_and_soon_after_it_loses_a_link() {
     let mut cluster = line(3);
     cluster.link(2, 0);
     cluster.run_ms(11_000);
@@ -116,7 +116,7 @@ fn a_member_that_is_down_keeps_the_log_until_it_is_back_or_removed() {
 }
 
 #[test]
-fn of_a_linked_member_its_heartbeat_counts() {
+fn the_progress_of_a_linked_member_comes_from_its_heartbeat() {
     let mut cluster = Cluster::of(2);
     let node = &mut cluster.nodes[0];
     node.meet(100, 2);
@@ -127,7 +127,7 @@ fn of_a_linked_member_its_heartbeat_counts() {
 }
 
 #[test]
-fn what_goes_on_links_of_version_1_is_as_it_was() {
+fn messages_on_links_of_version_1_are_unchanged() {
     let mut cluster = line(3);
     cluster.unlink_all();
     cluster.older.insert(1);
@@ -150,7 +150,7 @@ fn what_goes_on_links_of_version_1_is_as_it_was() {
 }
 
 #[test]
-fn a_message_that_was_not_agreed_for_a_link_ends_it() {
+fn a_message_that_a_link_did_not_negotiate_closes_it() {
     let mut cluster = Cluster::of(2);
     let node = &mut cluster.nodes[0];
     node.link_up_of(100, 2, false, PeerVersion::V1);
@@ -163,7 +163,7 @@ fn a_message_that_was_not_agreed_for_a_link_ends_it() {
 }
 
 #[test]
-fn progress_that_cannot_be_ends_the_link_and_says_nothing() {
+fn invalid_progress_closes_the_link_and_is_ignored() {
     let many: AppliedSet =
         (0..=MemberProgress::ORIGINS_MAX as u32).map(|epoch| Dot::new(Origin::new(9, epoch + 1), 1)).collect();
     for hostile in [entry(3, 0, &far(1)), entry(3, u64::MAX, &far(1)), entry(3, 1, &many)] {

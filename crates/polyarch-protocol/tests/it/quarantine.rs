@@ -37,7 +37,7 @@ fn feed_poison(node: &mut Node, at: Dot) {
 }
 
 #[test]
-fn it_is_told_why_and_since_when_a_feed_is_stopped() {
+fn the_cause_and_start_of_a_quarantine_are_reported() {
     let mut node = fed();
     let since_ms = node.now.wall_ms;
     feed_poison(&mut node, dot(ONE, 1));
@@ -68,7 +68,7 @@ fn it_is_told_why_and_since_when_a_feed_is_stopped() {
 }
 
 #[test]
-fn a_retried_feed_goes_on_from_where_it_stood_with_all_that_waited_for_it() {
+fn a_retried_feed_resumes_at_its_position_with_all_feeds_that_waited_for_it() {
     let mut node = fed();
     node.feed(1, &[foreign(dot(ONE, 1), &[], "x")]);
     feed_poison(&mut node, dot(ONE, 2));
@@ -89,7 +89,7 @@ fn a_retried_feed_goes_on_from_where_it_stood_with_all_that_waited_for_it() {
 }
 
 #[test]
-fn a_feed_whose_cause_is_still_there_stops_again_with_an_alarm() {
+fn a_feed_whose_cause_persists_is_quarantined_again_with_an_alarm() {
     let mut node = fed();
     refuse_as_forked(&mut node, 1, dot(ONE, 4));
     feed_poison(&mut node, dot(TWO, 1));
@@ -105,7 +105,7 @@ fn a_feed_whose_cause_is_still_there_stops_again_with_an_alarm() {
 }
 
 #[test]
-fn only_what_is_stopped_can_be_retried() {
+fn only_a_quarantined_feed_can_be_retried() {
     let mut node = fed();
     assert_eq!(node.retry(Some(ONE)), Err(Refusal::NotPaused(ONE)));
     assert_eq!(node.retry(None), Ok(vec![]));
@@ -114,7 +114,7 @@ fn only_what_is_stopped_can_be_retried() {
 
 /// A ring of four: 3 would be fed the origin of 1 by 2 or 4, each one link from it.
 #[test]
-fn others_go_round_a_node_that_has_stopped_an_origin() {
+fn other_members_bypass_a_node_that_has_quarantined_an_origin() {
     let mut cluster = Cluster::of(4);
     let links: Vec<LinkId> = [(0, 1), (1, 2), (2, 3), (3, 0)].map(|(one, other)| cluster.link(one, other)).into();
     cluster.nodes[0].put("k", "1").expect("it is writable");

@@ -104,7 +104,7 @@ fn a_receipt_follows_its_range() {
 }
 
 #[test]
-fn an_owner_that_has_not_heard_of_its_successor_repeats_no_write() {
+fn an_owner_that_has_not_learned_of_its_successor_repeats_no_write() {
     for takeover in [move_of("c", "-", 1, true), pin("c", 1), Command::Pin { keyspace: "c".into(), to: None }] {
         let mut cluster = cluster();
         cluster.command(0, pin("c", 2)).expect("it is a member");
@@ -199,7 +199,7 @@ fn a_sweeper_with_a_fast_clock_causes_no_second_effect() {
 }
 
 #[test]
-fn a_member_that_no_owner_has_heard_of_repeats_no_write() {
+fn a_member_that_no_owner_knows_repeats_no_write() {
     let mut cluster = cluster();
     cluster.nodes.push(Node::new(4));
     cluster.stalled.insert(3);

@@ -28,7 +28,7 @@ fn assert_is_of(holder: &str, answer: &Result<Written, Refusal>) {
 }
 
 #[test]
-fn a_claim_keeps_others_away_until_it_ends_or_is_taken_over_or_back() {
+fn a_claim_excludes_others_until_it_expires_or_is_taken_over_or_released() {
     let mut node = Node::founded(1);
     review(&mut node, "ada", b"k", claim(false)).expect("nobody has claimed it");
     let settle = ReviewAction::Resolve { action: Action::Put("v".into()), supersede: Supersede::Held };
@@ -44,7 +44,7 @@ fn a_claim_keeps_others_away_until_it_ends_or_is_taken_over_or_back() {
 }
 
 #[test]
-fn who_settles_a_conflict_is_noted_by_each_node_and_leaves_no_record() {
+fn the_resolving_reviewer_is_recorded_by_each_node_and_leaves_no_record() {
     let mut node = Node::founded(1);
     for value in ["a", "b"] {
         node.put_over("k", value, Supersede::Nothing).expect("it is writable");
@@ -63,7 +63,7 @@ fn who_settles_a_conflict_is_noted_by_each_node_and_leaves_no_record() {
 }
 
 #[test]
-fn a_key_that_has_no_room_behind_its_keyspace_is_not_claimed() {
+fn a_key_that_is_too_long_for_a_review_record_is_not_claimed() {
     let mut config = config(1, 1);
     config.limits.key_bytes_max = wire::KEY_BYTES_MAX;
     let mut node = Node::with(config);
@@ -77,7 +77,7 @@ fn a_key_that_has_no_room_behind_its_keyspace_is_not_claimed() {
 }
 
 #[test]
-fn what_is_written_to_an_lww_key_while_somebody_decides_is_not_replaced_by_the_decision() {
+fn a_write_to_an_lww_key_during_a_review_is_not_replaced_by_the_resolution() {
     let mut node = Node::founded(1);
     let [read, meanwhile] =
         ["read", "meanwhile"].map(|value| node.put_over("l/k", value, Supersede::Held).unwrap().dot);

@@ -27,7 +27,7 @@ fn seqs(node: &Node) -> [u64; 2] {
 }
 
 #[test]
-fn what_a_repair_found_is_applied_when_it_is_its_turn() {
+fn a_salvaged_write_set_is_applied_when_it_is_due() {
     let mut node = Node::founded(1);
     let found = [
         foreign(dot(ONE, 1), &[], "1"),
@@ -47,7 +47,7 @@ fn what_a_repair_found_is_applied_when_it_is_its_turn() {
 }
 
 #[test]
-fn one_that_cannot_be_read_holds_up_no_other() {
+fn an_unreadable_salvaged_write_set_blocks_no_other() {
     let mut node = Node::founded(1);
     let found = vec![Bytes::from_static(b"W\x09of the future"), foreign(dot(ONE, 1), &[], "1").encode()];
     node.handle(Input::Salvaged(found));
@@ -55,7 +55,7 @@ fn one_that_cannot_be_read_holds_up_no_other() {
 }
 
 #[test]
-fn what_waits_on_a_link_goes_on_with_what_a_repair_found() {
+fn write_sets_that_wait_on_a_link_are_applied_after_their_salvaged_dependencies() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
     node.hear_applied(1, &[dot(ONE, 1), dot(TWO, 1)]);
@@ -66,7 +66,7 @@ fn what_waits_on_a_link_goes_on_with_what_a_repair_found() {
 }
 
 #[test]
-fn a_stopped_origin_is_not_taken_from_a_repair_either() {
+fn a_quarantined_origin_is_not_applied_from_a_salvage_either() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
     node.hear_applied(1, &[dot(ONE, 1), dot(TWO, 1)]);
@@ -82,7 +82,7 @@ fn a_stopped_origin_is_not_taken_from_a_repair_either() {
 }
 
 #[test]
-fn nothing_is_taken_from_a_repair_without_room_and_all_of_it_later() {
+fn a_salvage_is_not_applied_on_a_full_disk_and_is_applied_completely_later() {
     let mut node = Node::founded(1);
     let found = [foreign(dot(ONE, 1), &[], "1"), foreign(dot(ONE, 2), &[], "2")];
     node.replica.storage_mut().is_full = true;
@@ -97,7 +97,7 @@ fn nothing_is_taken_from_a_repair_without_room_and_all_of_it_later() {
 }
 
 #[test]
-fn a_drained_member_hands_over_only_once_nothing_of_a_repair_waits() {
+fn a_drained_member_hands_over_only_once_no_salvage_waits() {
     let mut cluster = Cluster::of(3);
     let node = &mut cluster.nodes[0];
     node.replica.set_salvage_waits(true);
@@ -128,7 +128,7 @@ fn whether_others_could_bring_more_is_known_from_linked_members_alone() {
 }
 
 #[test]
-fn configured_addresses_are_dialled_while_a_member_is_out_of_sight_that_nobody_cut_off() {
+fn configured_addresses_are_dialled_while_a_member_is_unreachable_and_not_cut_off() {
     assert!(Node::new(1).replica.wants_seeds() && Node::founded(1).replica.wants_seeds(), "no other is known");
     let mut cluster = Cluster::of(3);
     assert!(cluster.nodes[0].replica.wants_seeds());

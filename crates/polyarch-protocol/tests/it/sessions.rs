@@ -27,7 +27,7 @@ fn refuse(node: &Node, link: u64, origin: Origin, reason: RefuseReason) -> PeerM
 // Handshake.
 
 #[test]
-fn a_hello_must_be_of_this_cluster_and_of_whom_the_certificate_names() {
+fn a_hello_must_match_the_cluster_and_the_certificate() {
     let hellos = [(2, Some(ClusterId(1)), 2), (2, Some(CLUSTER), 3)];
     for (certified, cluster_id, server_id) in hellos {
         let mut node = Node::founded(1);
@@ -41,7 +41,7 @@ fn a_hello_must_be_of_this_cluster_and_of_whom_the_certificate_names() {
 }
 
 #[test]
-fn nothing_is_heard_before_a_hello() {
+fn no_message_is_accepted_before_a_hello() {
     let mut node = Node::founded(1);
     node.link_up(1, 2, false);
     node.feed_bytes(1, vec![foreign(dot(TWO, 1), &[], "x").encode(), Bytes::from_static(b"junk")]);
@@ -64,7 +64,7 @@ fn a_node_about_to_join_only_learns_the_cluster() {
 }
 
 #[test]
-fn a_second_hello_ends_the_link_and_the_operator_is_told_that_it_did() {
+fn a_second_hello_closes_the_link_and_is_logged() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     node.hello(1, 2, 2);
@@ -124,7 +124,7 @@ fn a_link_of_a_newer_process_replaces_that_of_the_older() {
 }
 
 #[test]
-fn a_cut_link_goes_down_stays_down_without_a_word_and_can_be_healed() {
+fn a_cut_link_goes_down_stays_down_without_a_message_and_can_be_healed() {
     let mut cluster = Cluster::of(2);
     cluster.link(0, 1);
     let ask = |cluster: &mut Cluster, cuts: bool, server_id| {
@@ -160,7 +160,7 @@ fn a_cut_link_goes_down_stays_down_without_a_word_and_can_be_healed() {
 }
 
 #[test]
-fn a_write_set_that_comes_home_is_counted_and_skipped() {
+fn a_write_set_that_returns_to_its_server_is_counted_and_skipped() {
     let mut node = Node::founded(1);
     node.put("k", "v").expect("it is writable");
     node.meet(1, 2);
@@ -206,7 +206,7 @@ fn an_idle_node_sends_a_heartbeat_a_second_and_a_busy_one_ten() {
 
 /// Wakeups are most of an idle node's cost.
 #[test]
-fn idle_nodes_wake_three_times_a_second_and_speak_at_the_same_moment() {
+fn idle_nodes_wake_three_times_a_second_and_send_at_the_same_moment() {
     let mut cluster = Cluster::of(3);
     for (one, other) in [(0, 1), (1, 2), (0, 2)] {
         cluster.link(one, other);
@@ -232,7 +232,7 @@ fn idle_nodes_wake_three_times_a_second_and_speak_at_the_same_moment() {
 }
 
 #[test]
-fn a_new_origin_is_told_at_once_and_only_when_it_is_durable() {
+fn a_new_origin_is_announced_immediately_and_only_when_it_is_durable() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     node.hear_applied(1, &[dot(TWO, 2)]);
@@ -313,7 +313,7 @@ fn a_clock_that_is_off_is_an_alarm_once_until_it_was_right() {
 }
 
 #[test]
-fn stamps_far_ahead_are_applied_not_merged_and_alarmed_once_an_origin() {
+fn timestamps_far_ahead_are_applied_not_merged_and_raise_one_alarm_per_origin() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     node.hear_applied(1, &[dot(TWO, 20)]);
@@ -351,7 +351,7 @@ fn each_origin_has_one_feed_and_another_when_its_link_is_lost() {
 }
 
 #[test]
-fn an_origin_that_its_own_server_refuses_is_taken_elsewhere_and_not_asked_for_in_a_loop() {
+fn an_origin_that_its_own_server_refuses_is_fed_by_another_and_not_requested_in_a_loop() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
     node.meet(2, 12);
@@ -371,7 +371,7 @@ fn an_origin_that_its_own_server_refuses_is_taken_elsewhere_and_not_asked_for_in
 }
 
 #[test]
-fn what_a_write_set_waits_for_is_not_asked_for_in_a_loop_where_it_was_refused() {
+fn an_awaited_origin_is_not_requested_in_a_loop_from_the_peer_that_refused_it() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
     node.meet(2, 12);
@@ -393,7 +393,7 @@ fn what_a_write_set_waits_for_is_not_asked_for_in_a_loop_where_it_was_refused() 
 }
 
 #[test]
-fn a_refusal_is_void_once_this_node_got_further_or_after_a_while() {
+fn a_refusal_expires_once_this_node_has_advanced_or_after_a_while() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
     node.hear_applied(1, &[dot(ONE, 3)]);
@@ -417,7 +417,7 @@ fn a_refusal_is_void_once_this_node_got_further_or_after_a_while() {
 }
 
 #[test]
-fn a_refusal_is_of_what_was_asked_for_and_not_of_what_came_since() {
+fn a_refusal_applies_to_the_subscribed_position_and_not_to_later_write_sets() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
     node.hear_applied(1, &[dot(ONE, 3)]);
@@ -455,7 +455,7 @@ fn a_peer_that_promises_and_does_not_deliver_cannot_starve_an_origin() {
 
 /// A feed that catches up through a long log delivers nothing of most origins for a long time. That is not a stall.
 #[test]
-fn a_feed_that_delivers_is_not_begun_anew_for_origins_that_come_later() {
+fn a_feed_that_delivers_is_not_restarted_for_origins_that_come_later() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
     let origins: Vec<Origin> = (0..30).map(|epoch| Origin::new(11, epoch)).collect();
@@ -474,7 +474,7 @@ fn a_feed_that_delivers_is_not_begun_anew_for_origins_that_come_later() {
 }
 
 #[test]
-fn a_feed_that_is_busy_with_others_is_left_for_an_origin_that_its_peer_lacks() {
+fn an_origin_leaves_a_feed_that_is_busy_with_others_if_its_peer_is_missing_it() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
     node.meet(2, 12);
@@ -491,7 +491,7 @@ fn a_feed_that_is_busy_with_others_is_left_for_an_origin_that_its_peer_lacks() {
 // Incoming write sets.
 
 #[test]
-fn two_streams_that_wait_for_each_other_both_go_on() {
+fn two_streams_that_wait_for_each_other_both_continue() {
     let from_p = [foreign(dot(ONE, 1), &[dot(THREE, 1)], "p"), foreign(dot(TWO, 1), &[], "p")];
     let from_q = [foreign(dot(FOUR, 1), &[dot(TWO, 1)], "q"), foreign(dot(THREE, 1), &[], "q")];
     for (first, second) in [(1, 2), (2, 1)] {
@@ -523,7 +523,7 @@ fn assert_in_causal_order(node: &Node) {
 
 /// The same, but so much precedes each awaited write set that both links stop reading.
 #[test]
-fn two_streams_that_wait_beyond_their_bounds_are_untangled() {
+fn two_streams_that_wait_beyond_their_limits_do_not_deadlock() {
     let mut config = config(1, 1);
     config.limits.feed_waiting_bytes_max = 1_000;
     let mut node = Node::with(config);
@@ -573,7 +573,7 @@ fn two_streams_that_wait_beyond_their_bounds_are_untangled() {
 }
 
 #[test]
-fn groups_are_owed_while_too_much_waits_and_paid_when_it_no_longer_does() {
+fn group_credit_is_withheld_while_too_much_waits_and_returned_afterwards() {
     let mut config = config(1, 1);
     config.limits.feed_waiting_bytes_max = 3_000;
     let mut node = Node::with(config);
@@ -609,7 +609,7 @@ fn a_gap_ends_the_link_and_repeats_do_not() {
 }
 
 #[test]
-fn groups_of_an_older_subscription_are_taken_and_void() {
+fn groups_of_an_older_subscription_are_credited_and_discarded() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
     node.hear_applied(1, &[dot(ONE, 9)]);
@@ -625,7 +625,7 @@ fn groups_of_an_older_subscription_are_taken_and_void() {
 }
 
 #[test]
-fn a_fork_stops_one_origin_with_an_alarm_and_the_others_go_on() {
+fn a_fork_quarantines_one_origin_with_an_alarm_and_the_others_continue() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
     node.hear_applied(1, &[dot(ONE, 9), dot(TWO, 9)]);
@@ -674,7 +674,7 @@ fn a_fork_between_real_nodes_is_an_alarm_even_while_neither_has_more() {
 }
 
 #[test]
-fn a_write_set_that_cannot_be_read_stops_one_origin_and_the_others_go_on() {
+fn an_unreadable_write_set_quarantines_one_origin_and_the_others_continue() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
     node.hear_applied(1, &[dot(ONE, 9), dot(TWO, 9)]);
@@ -701,7 +701,7 @@ fn of_the_future(dot: Dot) -> [Bytes; 2] {
 }
 
 #[test]
-fn a_write_set_of_the_future_pauses_its_origin_drops_nothing_and_an_upgrade_goes_on_from_there() {
+fn a_write_set_of_a_later_version_quarantines_its_origin_drops_nothing_and_an_upgrade_resumes_it() {
     for unknown in of_the_future(dot(ONE, 2)) {
         let mut node = Node::founded(1);
         node.meet(1, 11);
@@ -726,7 +726,7 @@ fn a_write_set_of_the_future_pauses_its_origin_drops_nothing_and_an_upgrade_goes
 }
 
 #[test]
-fn a_message_unknown_here_is_told_once_and_its_sender_left_alone_for_a_while() {
+fn an_unknown_message_is_logged_once_and_its_sender_is_rejected_for_a_while() {
     let mut cluster = Cluster::of(2);
     let node = &mut cluster.nodes[0];
     let told = |node: &Node| node.count(|e| matches!(e, Event::Unreadable { server_id: 2, .. }));
@@ -750,7 +750,7 @@ fn a_message_unknown_here_is_told_once_and_its_sender_left_alone_for_a_while() {
 }
 
 #[test]
-fn who_sends_what_is_unknown_here_is_not_dialled_for_a_while() {
+fn the_sender_of_an_unknown_message_is_not_dialled_for_a_while() {
     let mut cluster = Cluster::of(2);
     let link = cluster.link(0, 1);
     let node = &mut cluster.nodes[0];
@@ -765,7 +765,7 @@ fn who_sends_what_is_unknown_here_is_not_dialled_for_a_while() {
 }
 
 #[test]
-fn a_peer_can_poison_only_what_it_was_asked_for() {
+fn a_peer_can_poison_only_the_origins_that_it_was_asked_for() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
     node.meet(2, 12);
@@ -786,7 +786,7 @@ fn a_peer_can_poison_only_what_it_was_asked_for() {
 
 /// Write sets that depend on a quarantined origin wait forever, and must not fill the buffer that others need.
 #[test]
-fn what_depends_on_a_stopped_origin_does_not_hold_up_the_others() {
+fn write_sets_that_depend_on_a_quarantined_origin_do_not_block_the_others() {
     let mut config = config(1, 1);
     config.limits.feed_waiting_bytes_max = 2_000;
     let mut node = Node::with(config);
@@ -819,7 +819,7 @@ fn what_depends_on_a_stopped_origin_does_not_hold_up_the_others() {
 
 /// One small write set that waits must not keep the whole frame it came in.
 #[test]
-fn what_waits_does_not_hold_on_to_its_frame() {
+fn a_waiting_write_set_does_not_retain_its_frame() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
     node.hear_applied(1, &[dot(ONE, 1), dot(TWO, 1), dot(THREE, 1)]);
@@ -830,7 +830,7 @@ fn what_waits_does_not_hold_on_to_its_frame() {
 }
 
 #[test]
-fn own_write_sets_from_before_a_restore_come_back() {
+fn own_write_sets_from_before_a_restore_are_recovered() {
     let mut cluster = Cluster::of(2);
     cluster.link(0, 1);
     cluster.nodes[0].put("k", "before").expect("it is writable");
@@ -853,7 +853,7 @@ fn own_write_sets_from_before_a_restore_come_back() {
 }
 
 #[test]
-fn a_node_without_the_log_that_another_needs_says_so_once_and_feeds_the_rest() {
+fn a_node_without_the_log_that_another_needs_refuses_once_and_feeds_the_rest() {
     let mut cluster = Cluster::of(2);
     let heads = cluster.nodes[0].replica.frontier().heads.clone();
     let _ = heads;

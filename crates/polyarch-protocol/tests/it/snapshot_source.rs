@@ -119,7 +119,7 @@ fn walk_stored(storage: &MemoryStorage) -> Vec<SnapshotPart> {
 }
 
 #[test]
-fn a_snapshot_of_nothing_is_its_beginning_and_its_end() {
+fn an_empty_snapshot_has_only_its_beginning_and_its_end() {
     let storage = MemoryStorage::default();
     let parts = walk_stored(&storage);
     let [SnapshotPart::Begin(_), SnapshotPart::LogEnd(end), SnapshotPart::End(heads)] = &parts[..] else {
@@ -129,7 +129,7 @@ fn a_snapshot_of_nothing_is_its_beginning_and_its_end() {
 }
 
 #[test]
-fn a_part_takes_no_more_records_than_a_receiver_reads() {
+fn a_part_has_no_more_records_than_a_receiver_reads() {
     let key = |i: u32| i.to_be_bytes().to_vec();
     for (count, value) in [(30_000, 0), (30_000, 20), (5_000, 100), (65, 1), (64, 1), (1, 1)] {
         let parts = walk_stored(&stored((0..count).map(|i| (key(i), vec![value]))));
@@ -143,7 +143,7 @@ fn a_part_takes_no_more_records_than_a_receiver_reads() {
 }
 
 #[test]
-fn records_of_all_lengths_come_in_parts_of_one() {
+fn records_of_all_lengths_come_in_bounded_parts() {
     let lens = [0, 1, 100, 10_000, 200_000, PART_BYTES - 100, PART_BYTES, PART_BYTES + 1, 1 << 20];
     let mut records = Vec::new();
     for (one, two) in lens.iter().flat_map(|one| lens.iter().map(move |two| (*one, *two))) {
@@ -194,7 +194,7 @@ fn donor() -> Node {
 }
 
 #[test]
-fn parts_are_as_short_as_is_asked_for_and_their_records_are_counted() {
+fn parts_have_the_requested_size_and_their_records_are_counted() {
     let mut donor = Node::founded(1);
     let pad: Vec<_> = (0..150).map(|i| change(&format!("k{i:03}"), Some("pad"), Supersede::Held)).collect();
     donor.write(pad).expect("it takes writes");
@@ -211,7 +211,7 @@ fn parts_are_as_short_as_is_asked_for_and_their_records_are_counted() {
 }
 
 #[test]
-fn a_walk_while_nothing_happens_is_all_of_the_donor() {
+fn a_scan_without_concurrent_writes_has_all_data_of_the_donor() {
     let mut donor = donor();
     let parts = whole(&mut donor);
     assert!(parts.len() > 6);
@@ -219,7 +219,7 @@ fn a_walk_while_nothing_happens_is_all_of_the_donor() {
 }
 
 #[test]
-fn what_is_written_during_the_walk_before_and_behind_its_place_is_in_it() {
+fn a_scan_includes_concurrent_writes_before_and_after_its_position() {
     let mut donor = donor();
     let (begin, position) = begin(&mut donor);
     let mut written = 0;
@@ -244,7 +244,7 @@ fn what_is_written_during_the_walk_before_and_behind_its_place_is_in_it() {
 }
 
 #[test]
-fn a_walk_resumed_after_any_part_and_more_writes_is_whole() {
+fn a_scan_resumed_after_any_part_and_more_writes_is_complete() {
     let mut first = donor();
     let count = whole(&mut first).len();
     for taken in 1..count {
@@ -264,7 +264,7 @@ fn a_walk_resumed_after_any_part_and_more_writes_is_whole() {
 }
 
 #[test]
-fn a_walk_resumed_again_and_again_is_whole() {
+fn a_repeatedly_resumed_scan_is_complete() {
     let mut donor = donor();
     let (begin, position) = begin(&mut donor);
     let mut fetched = Fetched::default();
@@ -291,7 +291,7 @@ fn a_walk_resumed_again_and_again_is_whole() {
 }
 
 #[test]
-fn a_key_to_go_on_from_that_is_none_is_refused() {
+fn an_invalid_resume_key_is_rejected() {
     let mut donor = Node::founded(1);
     let (begin, position) = begin(&mut donor);
     let keys = KeysHeld::Through(Some(Bytes::from_static(b"x")));
@@ -300,7 +300,7 @@ fn a_key_to_go_on_from_that_is_none_is_refused() {
 }
 
 #[test]
-fn what_was_read_ahead_of_the_disk_is_sent_with_the_log_once_it_is_durable() {
+fn records_read_ahead_of_the_disk_are_sent_with_the_log_once_it_is_durable() {
     let mut donor = donor();
     let (begin, position) = begin(&mut donor);
     donor.syncs = false;
@@ -347,7 +347,7 @@ fn after_records(mut donor: Node, happens: impl FnOnce(&mut Node)) -> SnapshotSt
 }
 
 #[test]
-fn a_log_that_is_gone_unreadable_or_has_a_gap_ends_the_walk() {
+fn a_log_that_is_gone_unreadable_or_has_a_gap_ends_the_scan() {
     let failed = |step: SnapshotStep| match step {
         SnapshotStep::Failed(reason) => reason,
         other => panic!("{other:?}"),
@@ -377,7 +377,7 @@ fn a_log_that_is_gone_unreadable_or_has_a_gap_ends_the_walk() {
 }
 
 #[test]
-fn each_key_comes_once_and_none_that_holds_nothing() {
+fn each_key_is_sent_once_and_empty_records_are_omitted() {
     let mut donor = donor();
     let fetched = fetched(&whole(&mut donor));
     let keys: BTreeSet<&[u8]> = fetched.records.keys().map(RecordKey::key).collect();

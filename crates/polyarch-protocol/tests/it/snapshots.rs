@@ -96,7 +96,7 @@ fn one_was_away() -> Cluster {
 }
 
 #[test]
-fn a_node_whose_log_nobody_has_any_more_returns_by_a_snapshot_with_its_own_writes() {
+fn a_node_whose_missing_log_no_member_has_recovers_by_a_snapshot_with_its_own_writes() {
     let mut cluster = one_was_away();
     cluster.parts_at_once = 1;
     let mut oracle = Oracle::default();
@@ -134,7 +134,7 @@ fn a_node_whose_log_nobody_has_any_more_returns_by_a_snapshot_with_its_own_write
 }
 
 #[test]
-fn a_new_member_without_anything_gets_all_of_a_cluster_whose_logs_are_cut() {
+fn an_empty_new_member_receives_all_data_of_a_cluster_whose_logs_are_cut() {
     let mut cluster = one_was_away();
     cluster.nodes[2] = Node::with(config(3, 77));
     cluster.nodes[2].now = cluster.nodes[0].now;
@@ -156,7 +156,7 @@ fn a_new_member_without_anything_gets_all_of_a_cluster_whose_logs_are_cut() {
 }
 
 #[test]
-fn what_a_snapshot_brought_counts_as_received() {
+fn the_write_sets_of_a_snapshot_count_as_received() {
     let mut cluster = one_was_away();
     let before = (cluster.nodes[2].applied(), cluster.nodes[2].status().counters.received);
     mesh(&mut cluster);
@@ -169,7 +169,7 @@ fn what_a_snapshot_brought_counts_as_received() {
 }
 
 #[test]
-fn a_donor_that_crashes_in_the_walk_is_asked_again_or_another_is() {
+fn after_a_donor_crashes_during_the_scan_the_same_or_another_donor_is_asked() {
     for parts in 1..5 {
         let mut cluster = one_was_away();
         cluster.parts_at_once = 0;
@@ -196,7 +196,7 @@ fn a_donor_that_crashes_in_the_walk_is_asked_again_or_another_is() {
 }
 
 #[test]
-fn a_receiver_that_crashes_or_loses_its_link_goes_on_where_it_was() {
+fn a_receiver_that_crashes_or_loses_its_link_resumes_at_its_position() {
     for parts in 1..4 {
         for crashes in [true, false] {
             let mut cluster = one_was_away();
@@ -231,7 +231,7 @@ fn a_receiver_that_crashes_or_loses_its_link_goes_on_where_it_was() {
 }
 
 #[test]
-fn a_snapshot_that_was_whole_before_a_crash_is_joined_and_no_other_is_fetched() {
+fn a_snapshot_that_was_complete_before_a_crash_is_merged_and_no_other_is_fetched() {
     let mut cluster = one_was_away();
     let mut whole = Fetched::default();
     let (donor, receiver) = (0, 2);
@@ -298,7 +298,7 @@ fn two_nodes_that_each_need_the_others_snapshot_end_equal() {
 }
 
 #[test]
-fn a_donor_that_joins_a_snapshot_itself_ends_its_walks() {
+fn a_donor_that_merges_a_snapshot_itself_ends_its_scans() {
     let mut cluster = padded(2);
     for at in [0, 1] {
         (0..15).for_each(|i| put(&mut cluster, at, &format!("k{i:03}"), &at.to_string()));
@@ -330,7 +330,7 @@ fn a_donor_that_joins_a_snapshot_itself_ends_its_walks() {
 
 /// Its next write set depends on the snapshot's data, so a node that is missing that data buffers it.
 #[test]
-fn the_open_epoch_goes_on_and_its_next_write_set_depends_on_what_was_gained() {
+fn the_open_epoch_continues_and_its_next_write_set_depends_on_the_snapshot() {
     let mut cluster = one_was_away();
     cluster.unlink_all();
     let epoch = cluster.nodes[2].last_own().dot;
@@ -362,7 +362,7 @@ fn the_open_epoch_goes_on_and_its_next_write_set_depends_on_what_was_gained() {
 }
 
 #[test]
-fn an_epoch_that_the_snapshot_shows_further_is_closed() {
+fn an_epoch_of_which_the_snapshot_has_more_is_closed() {
     let mut node = Node::founded(1);
     node.put("k", "1").expect("it is writable");
     let own = node.last_own().dot;
@@ -388,7 +388,7 @@ fn an_epoch_that_the_snapshot_shows_further_is_closed() {
 }
 
 #[test]
-fn two_histories_of_one_origin_are_not_joined() {
+fn two_histories_of_one_origin_are_not_merged() {
     let mut node = Node::founded(1);
     node.put("k", "1").expect("it is writable");
     let own = node.last_own().dot;
@@ -405,7 +405,7 @@ fn two_histories_of_one_origin_are_not_joined() {
 }
 
 #[test]
-fn what_a_snapshot_says_of_members_topology_and_keyspaces_is_followed() {
+fn the_members_topology_and_keyspaces_of_a_snapshot_take_effect() {
     let mut cluster = padded(3);
     mesh(&mut cluster);
     cluster.run_ms(5_000);
@@ -473,7 +473,7 @@ fn no_snapshot_is_fetched_while_a_linked_member_can_still_feed() {
 }
 
 #[test]
-fn a_link_to_one_that_feeds_ends_the_patience() {
+fn a_link_to_a_member_that_can_feed_cancels_the_pending_fetch() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     refusing(&mut node, &[(1, RefuseReason::LogRemoved)], &[dot(TWO, 9)], STALL_MS - 300);
@@ -486,7 +486,7 @@ fn a_link_to_one_that_feeds_ends_the_patience() {
 }
 
 #[test]
-fn a_log_that_cannot_be_read_is_as_good_as_removed() {
+fn an_unreadable_log_counts_as_removed() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     refusing(&mut node, &[(1, RefuseReason::LogUnreadable)], &[dot(TWO, 9)], 3 * STALL_MS);
@@ -620,7 +620,7 @@ fn the_donor_of_an_interrupted_snapshot_is_awaited_as_long_as_the_transfer_took(
 
 /// The log of a node that merged a snapshot does not have the snapshot's write sets.
 #[test]
-fn a_feed_across_a_joined_snapshot_is_refused_and_skips_nothing() {
+fn a_feed_across_a_merged_snapshot_is_refused_and_skips_nothing() {
     let mut cluster = one_was_away();
     cluster.unlink_all();
     let before = cluster.nodes[2].applied();
@@ -684,7 +684,7 @@ fn head_at(node: &Node, origin: Origin, seq: u64) -> ChainHead {
 /// A feed is at the end of the log while its node merges a snapshot. It delivers none of the gained write sets, and the
 /// receiver's next subscription is refused.
 #[test]
-fn a_feed_that_a_snapshot_overtakes_says_so_when_it_is_asked_again() {
+fn a_feed_that_a_snapshot_overtakes_refuses_the_next_subscription() {
     let mut cluster = one_was_away();
     cluster.unlink_all();
     // Another node has the same progress as the one that was offline, and is linked only with it.
@@ -800,7 +800,7 @@ fn run(seed: u64, start: &dyn Fn(u32) -> Cluster) -> Seen {
 /// Writes with arbitrary contexts, link changes, log removal, crashes, and snapshots fetched part by part. At every
 /// step, each node returns exactly the writes that no applied write superseded.
 #[test]
-fn whatever_happens_each_node_shows_what_no_applied_write_superseded_and_all_end_equal() {
+fn under_any_events_each_node_returns_the_unsuperseded_writes_and_all_converge() {
     let asked = std::env::var("POLYARCH_SEEDS").ok().and_then(|seeds| seeds.parse().ok());
     let (mut all, seeds) = (Seen::default(), asked.unwrap_or(40));
     for seed in 0..seeds {

@@ -83,7 +83,7 @@ fn own_is_at_the_end(states: &LinkStates) -> bool {
 
 proptest! {
     #[test]
-    fn no_entry_breaks_anything_or_takes_more_room_than_there_is(
+    fn no_entry_breaks_an_invariant_or_exceeds_the_limits(
         steps in vec(step(), 0..60),
         topology in topology(),
         now_ms in vec(any::<u64>(), 3),
@@ -125,7 +125,7 @@ proptest! {
 
     /// All nodes reach the same state, in whatever order the entries arrive.
     #[test]
-    fn entries_end_the_same_in_every_order(
+    fn entries_converge_in_every_order(
         (entries, shuffled) in vec(entry(), 0..40).prop_flat_map(|all| (Just(all.clone()), Just(all).prop_shuffle())),
     ) {
         let known = |entries: &[LinkState]| {
@@ -139,7 +139,7 @@ proptest! {
     }
 
     #[test]
-    fn a_topology_is_read_as_it_was_printed_and_plans_nothing_for_those_who_are_not_there(
+    fn a_topology_is_parsed_as_it_was_printed_and_plans_no_link_to_absent_members(
         topology in topology(),
         live in btree_set(server_id(), 0..8),
     ) {
@@ -157,7 +157,7 @@ proptest! {
 /// P's log is `1:10 (needs 3:7), 2:9`, Q's is `4:5 (needs 2:9), 3:7`. If a waiting write set blocked its stream, both
 /// streams would deadlock.
 #[test]
-fn two_streams_that_wait_for_each_other_go_on_without_a_stall() {
+fn two_streams_that_wait_for_each_other_continue_without_a_stall() {
     let [one, two, three, four] = [11, 12, 13, 14].map(|id| Origin::new(id, 9));
     let dots = |seqs: [u64; 4]| -> Vec<Dot> {
         [one, two, three, four].into_iter().zip(seqs).map(|(origin, seq)| Dot::new(origin, seq)).collect()

@@ -28,7 +28,7 @@ fn addresses_of_twins(node: &mut Node) -> Vec<String> {
 }
 
 #[test]
-fn two_processes_at_one_neighbour_both_hold_still_until_one_is_gone() {
+fn two_processes_at_one_neighbour_both_reject_writes_until_one_is_gone() {
     let mut cluster = Cluster::of(2);
     let twin = twin_of(&cluster.nodes[1]);
     cluster.nodes.push(twin);
@@ -54,7 +54,7 @@ fn two_processes_at_one_neighbour_both_hold_still_until_one_is_gone() {
 }
 
 #[test]
-fn two_processes_at_different_neighbours_both_hold_still_until_one_is_gone() {
+fn two_processes_at_different_neighbours_both_reject_writes_until_one_is_gone() {
     let mut cluster = Cluster::of(3);
     let twin = twin_of(&cluster.nodes[1]);
     cluster.nodes.push(twin);
@@ -83,7 +83,7 @@ enum Step {
 }
 
 #[test]
-fn a_restarted_process_is_no_twin_in_whatever_order_its_links_come_and_go() {
+fn a_restarted_process_is_no_duplicate_in_any_order_of_link_changes() {
     use Step::{Connect, Hello, Lost, Wait};
     const OLD: u128 = 1;
     const NEW: u128 = 2;
@@ -130,7 +130,7 @@ fn a_restarted_process_is_no_twin_in_whatever_order_its_links_come_and_go() {
 }
 
 #[test]
-fn a_killed_node_that_starts_again_is_no_twin() {
+fn a_killed_node_that_starts_again_is_no_duplicate() {
     for loses_links_first in [true, false] {
         let mut cluster = Cluster::of(3);
         cluster.live_ms(2_000);
@@ -156,7 +156,7 @@ fn a_killed_node_that_starts_again_is_no_twin() {
 }
 
 #[test]
-fn what_a_member_says_of_twins_is_kept_short() {
+fn a_members_report_of_duplicate_processes_is_truncated() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     let addresses = vec!["x".repeat(100_000); 1_000];

@@ -89,7 +89,7 @@ fn a_topology_that_is_switched_under_writes_loses_nothing() {
 }
 
 #[test]
-fn of_topologies_set_on_two_sides_one_holds_and_the_other_is_told_once() {
+fn of_topologies_set_on_two_sides_one_wins_and_the_other_is_logged_once() {
     let mut cluster = settled(4, "mesh");
     cluster.part(&[0, 1]);
     cluster.live_ms(1_000);
@@ -132,7 +132,7 @@ fn one_topology_set_on_two_sides_is_no_alarm() {
 }
 
 #[test]
-fn a_topology_that_cannot_serve_its_members_is_refused_and_nothing_is_written() {
+fn an_invalid_topology_is_rejected_and_nothing_is_written() {
     let mut cluster = Cluster::of(3);
     let node = &mut cluster.nodes[0];
     let before = node.applied();

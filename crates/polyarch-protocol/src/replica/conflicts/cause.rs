@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_is_to_blame_where_it_decides_and_one_side_wins() {
+    fn a_clock_is_the_cause_if_it_decides_and_one_side_wins() {
         let won = |by_clock: u64| evidence(move |number| (number, None, number < by_clock));
         let SkewedClocks { ahead, behind, ahead_ms } = CLOCKS;
         let skewed = ConflictCause::SkewedClock { ahead, behind, ahead_ms, conflicts: 15 };
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_clients_did_not_say_goes_before_all_else() {
+    fn a_faulty_context_takes_precedence_over_all_other_causes() {
         use ContextFault::{Either, Missing, Stale};
         let conflicts = 11;
         for (faults, cause) in [
@@ -163,14 +163,14 @@ mod tests {
     }
 
     #[test]
-    fn fields_of_documents_without_a_rule_are_a_cause_where_nothing_else_is() {
+    fn document_fields_without_a_rule_are_the_cause_if_no_other_applies() {
         let everywhere = evidence(|number| (number, None, false));
         assert_eq!(everywhere.cause(KeyspaceKind::Doc), ConflictCause::MissingRule { field: "/stock".into() });
         assert_eq!(everywhere.cause(KeyspaceKind::Mv), ConflictCause::Unclear);
     }
 
     #[test]
-    fn a_few_conflicts_say_nothing_of_keys_and_clocks() {
+    fn a_few_conflicts_identify_no_key_or_clock() {
         let mut few = Evidence::default();
         let key = RecordKey::new(KeyspaceId::SYSTEM, b"k");
         let field = ContestedField { key, field: FieldPath::opaque(), replaces: false, others: Vec::new() };

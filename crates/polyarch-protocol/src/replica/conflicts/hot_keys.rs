@@ -70,14 +70,14 @@ mod tests {
     }
 
     #[test]
-    fn one_that_becomes_hot_late_is_found_and_counted_at_most_as_often_as_it_came() {
+    fn a_key_that_becomes_hot_late_is_found_and_not_overcounted() {
         let keys = (0..1_000).map(|number| if number < 800 { format!("k{}", number % 100) } else { "late".to_owned() });
         let most = noted(keys);
         assert_eq!((&most[0].key[..], most[0].conflicts), (&b"late"[..], 200));
     }
 
     #[test]
-    fn a_key_that_is_too_long_is_nowhere() {
+    fn a_key_that_is_too_long_is_not_counted() {
         assert_eq!(noted(["k".repeat(KEY_BYTES_MAX + 1)]), []);
     }
 }

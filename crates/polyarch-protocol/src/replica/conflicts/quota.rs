@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_gives_a_burst_and_then_as_much_as_time_goes_by() {
+    fn the_quota_allows_a_burst_and_then_refills_over_time() {
         let mut quota = Quota::default();
         let taken = [7, 7, 1_007, 9_000_000].map(|mono_ms| (0..10_000).filter(|_| quota.take(mono_ms)).count());
         assert_eq!(taken, [4_096, 0, 250, 4_096]);

@@ -335,14 +335,14 @@ mod tests {
     }
 
     #[test]
-    fn a_share_counts_only_with_enough_conflicts_and_a_limit() {
+    fn a_rate_counts_only_with_enough_conflicts_and_a_limit() {
         let has = |conflicts, writes, max| has_too_many(WriteCounts { writes, conflicts, benign: 0 }, max);
         assert!(has(40, 20_000, 1_000) && !has(20, 20_000, 1_000) && !has(50, 100_000, 1_000));
         assert!(has(CONFLICTS_MIN, 100, 1_000) && !has(CONFLICTS_MIN - 1, 100, 1_000) && !has(40, 40, 0));
     }
 
     #[test]
-    fn keyspaces_are_counted_apart_and_so_many_at_most() {
+    fn keyspaces_are_counted_separately_up_to_a_maximum_number() {
         let mut rates = ConflictRates::new(Now { wall_ms: 0, mono_ms: 0 });
         let counted = |rates: &ConflictRates| rates.keyspaces.iter().map(|rate| rate.running.writes).sum::<u64>();
         for number in (0..CONFLICT_RATES_MAX as u64).rev().chain([3, 3, 7]) {

@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_feed_that_stands_still_is_left_and_one_that_advances_is_kept() {
+    fn a_stalled_feed_is_replaced_and_an_advancing_feed_is_kept() {
         let mut plan = FeedPlan::default();
         let peers = [(10, 3, 9), (11, 2, 5)];
         assert_eq!(fed_by(&look(&mut plan, 1, &peers, &[], 0)), Some(11));
@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn the_right_feed_is_restarted_when_it_stands_still() {
+    fn the_right_feed_is_restarted_when_it_stalls() {
         let mut plan = FeedPlan::default();
         look(&mut plan, 1, &[(11, 2, 5)], &[], 1_000);
         let wishes = look(&mut plan, 1, &[(11, 2, 5)], &[], 2_000);
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_link_to_an_origins_own_server_is_taken_at_once_if_that_has_more() {
+    fn a_new_link_to_an_origins_own_server_is_used_immediately_if_that_has_more() {
         let mut plan = FeedPlan::default();
         assert_eq!(fed_by(&look(&mut plan, 4, &[(10, 3, 4)], &[], 0)), Some(10));
         assert_eq!(fed_by(&look(&mut plan, 4, &[(10, 3, 4), (11, 2, 9)], &[], 1)), Some(11));
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn a_feed_goes_back_once_the_preferred_peer_has_been_as_far_for_a_while() {
+    fn a_feed_returns_once_the_preferred_peer_has_been_caught_up_for_a_while() {
         let mut plan = FeedPlan::default();
         assert_eq!(fed_by(&look(&mut plan, 4, &[(10, 3, 4)], &[], 0)), Some(10));
         let peers = [(10, 3, 4), (11, 2, 4)];
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn a_feed_goes_back_under_load_though_heartbeats_lag() {
+    fn a_feed_returns_under_load_although_heartbeats_lag() {
         let mut plan = FeedPlan::default();
         look(&mut plan, 0, &[(10, 3, 4)], &[], 0);
         let mut back_ms = None;
@@ -488,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_write_set_has_waited_for_is_taken_where_that_write_set_came_from() {
+    fn an_awaited_origin_is_fed_by_the_link_of_the_waiting_write_set() {
         let mut plan = FeedPlan::default();
         let peers = [(10, 3, 4), (11, 2, 4)];
         look(&mut plan, 4, &peers, &[], 0);
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn an_origin_is_fed_the_shortest_way_and_the_feed_stays_where_two_are_equally_short() {
+    fn an_origin_is_fed_over_the_shortest_path_and_a_tie_keeps_the_current_feed() {
         let mut plan = FeedPlan::default();
         let short_by_both = distances(&[(1, 3), (1, 4), (1, 5), (3, 2), (5, 2), (4, 6)]);
         let short_by_five = distances(&[(1, 3), (1, 4), (1, 5), (3, 6), (5, 2), (4, 6)]);
@@ -514,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn a_feed_does_not_go_back_to_one_that_is_only_as_near() {
+    fn a_feed_does_not_return_to_an_equally_near_peer() {
         let mut plan = FeedPlan::default();
         let short_by_five = distances(&[(1, 3), (1, 5), (3, 6), (5, 2)]);
         let short_by_both = distances(&[(1, 3), (1, 5), (3, 2), (5, 2)]);
@@ -527,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_becomes_the_nearest_is_taken_at_once_if_it_has_more_and_once_only() {
+    fn a_peer_that_becomes_the_nearest_is_used_immediately_if_it_has_more_and_only_once() {
         let mut plan = FeedPlan::default();
         let one_way = distances(&[(1, 3), (1, 4), (3, 2), (4, 5)]);
         let other_way = distances(&[(1, 3), (1, 4), (3, 6), (4, 2)]);
@@ -555,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_epoch_of_ones_own_is_taken_from_whoever_has_most() {
+    fn an_earlier_own_epoch_is_fed_by_the_peer_that_has_the_most() {
         let mut plan = FeedPlan::default();
         let own = Origin::new(ME, 3);
         let sets: Vec<AppliedSet> = [4, 9, 9].iter().map(|seq| [Dot::new(own, *seq)].into_iter().collect()).collect();

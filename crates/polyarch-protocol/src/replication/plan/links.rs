@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn planned_neighbours_are_dialled_at_once_and_the_others_one_by_one_until_they_are_seen() {
+    fn planned_neighbours_are_dialled_immediately_and_the_others_one_by_one_until_they_are_reachable() {
         let mut node = Node::in_a("ring");
         assert_eq!(node.at(0).0, [2, 4, 5], "two neighbours, and the first of the others");
         assert_eq!(node.at(249).0, [2, 4, 5]);
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_was_needed_in_between_is_given_its_time_anew() {
+    fn the_hold_time_restarts_when_a_link_is_needed_in_between() {
         let mut node = Node::in_a("ring");
         let ring = [(1, 2), (2, 3), (3, 4), (4, 5), (5, 6), (6, 1), (3, 5)];
         node.see(&ring);
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn of_unplanned_links_those_are_kept_that_hold_the_parts_together() {
+    fn unplanned_links_are_kept_if_they_connect_components() {
         // The ring is broken at 2-3 and 5-6; 3-6 and 4-6 both repair it.
         let mut node = Node::in_a("ring");
         node.see(&[(1, 2), (3, 4), (4, 5), (6, 1), (3, 6), (4, 6), (3, 5)]);
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newcomer_is_not_dropped_before_everybody_knows_it() {
+    fn a_joining_member_is_not_dropped_before_all_members_know_it() {
         let mut node = Node::in_a("star:1");
         node.see(&[(1, 2), (1, 3), (1, 4), (1, 5), (1, 6), (3, 9)]);
         let _ = node.states.set_own(&[1, 4, 9].into());

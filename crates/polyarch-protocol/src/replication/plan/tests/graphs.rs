@@ -83,7 +83,7 @@ impl Seeded {
 }
 
 #[test]
-fn there_are_as_many_graphs_as_others_have_counted() {
+fn the_number_of_graphs_matches_the_published_counts() {
     // OEIS A000088, and A000666: graphs with one node fixed, or with loops on one node less.
     let counts: Vec<usize> = (2..=6).map(|n| graphs(n, &permutations(1, n)).len()).collect();
     assert_eq!(counts, [2, 4, 11, 34, 156]);

@@ -32,7 +32,7 @@ fn unfed_ms(cluster: &mut Cluster, happens: impl FnOnce(&mut Cluster)) -> u64 {
 }
 
 #[test]
-fn where_all_links_work_those_are_up_that_are_planned_and_no_others() {
+fn if_all_links_work_exactly_the_planned_links_are_up() {
     for n in 1..=7 {
         let all = n as usize - 1;
         for (topology, links) in [("mesh", vec![all; n as usize]), ("ring", vec![all.min(2); n as usize])] {
@@ -50,7 +50,7 @@ fn where_all_links_work_those_are_up_that_are_planned_and_no_others() {
 }
 
 #[test]
-fn a_dead_member_is_bypassed_within_a_second_and_has_its_place_when_it_returns() {
+fn a_dead_member_is_bypassed_within_a_second_and_linked_as_planned_when_it_returns() {
     let ring = (1..=5).map(|dead| (5, "ring", dead));
     let others = [(5, "star", 1), (5, "star:3,5", 3), (5, "star", 2), (6, "mesh", 4), (5, "custom:1-2,2-3,3-4,4-5", 3)];
     for (n, topology, dead) in ring.chain(others) {
@@ -86,7 +86,7 @@ fn a_ring_of_four_with_one_broken_link_between_live_members_feeds_all() {
 /// Half of the feeds have to reverse. The link state takes 0.8 s to reach the last node, whose requested data takes 1.5
 /// s around the ring. One stall per node, in sequence, would take 8 s.
 #[test]
-fn the_feeds_of_a_long_ring_turn_round_without_a_stall_for_each() {
+fn the_feeds_of_a_long_ring_reverse_without_a_stall_for_each() {
     let mut cluster = settled(16, "ring");
     let unfed = unfed_ms(&mut cluster, |cluster| _ = cluster.works.remove(&Edge::new(1, 16)));
     assert!(unfed <= 2_500, "{unfed} ms");
@@ -95,7 +95,7 @@ fn the_feeds_of_a_long_ring_turn_round_without_a_stall_for_each() {
 /// Two neighbours whose path to an idle origin was cut may feed each other. That cycle must end before the origin
 /// writes again.
 #[test]
-fn feeds_turn_round_also_while_nobody_writes() {
+fn feeds_also_reverse_without_writes() {
     for n in [4, 5, 6, 9] {
         let mut cluster = settled(n, "ring");
         cluster.writes = false;
@@ -109,7 +109,7 @@ fn feeds_turn_round_also_while_nobody_writes() {
 
 /// The spokes have failed over to two hubs, each of which sees a complete star.
 #[test]
-fn two_halves_of_a_star_that_are_complete_by_themselves_find_each_other() {
+fn two_halves_of_a_star_that_are_each_complete_reconnect() {
     let mut cluster = Cluster::of(6, &"star:1,4".parse().expect("it is one"));
     let bridge = Edge::new(3, 6);
     let crosses = |edge: &Edge| edge.ends()[0] < 4 && edge.ends()[1] >= 4;
@@ -145,7 +145,7 @@ fn a_topology_can_be_switched_under_load() {
 
 /// Two masters set different topologies concurrently, and for a while the members do not learn which has won.
 #[test]
-fn members_that_plan_different_topologies_all_the_same_feed_each_other() {
+fn members_that_plan_different_topologies_still_feed_each_other() {
     let mut cluster = settled(6, "mesh");
     for (node, topology) in cluster.nodes.values_mut().zip(["ring", "star", "star:5", "ring", "star", "mesh"]) {
         node.topology = topology.parse().expect("it is one");
@@ -161,7 +161,7 @@ fn members_that_plan_different_topologies_all_the_same_feed_each_other() {
 }
 
 #[test]
-fn a_newcomer_whose_record_has_not_reached_everybody_stays_linked() {
+fn a_joining_member_whose_record_has_not_reached_all_members_stays_linked() {
     let mut cluster = settled(5, "ring");
     let six: BTreeSet<u32> = (1..=6).collect();
     cluster.works = Topology::Mesh.edges(&six);
@@ -178,7 +178,7 @@ fn a_newcomer_whose_record_has_not_reached_everybody_stays_linked() {
 }
 
 #[test]
-fn a_link_that_an_operator_cut_is_gone_round_and_comes_back_when_it_is_healed() {
+fn a_link_that_an_operator_cut_is_bypassed_and_returns_when_it_is_healed() {
     for topology in ["mesh", "ring", "star"] {
         let mut cluster = settled(4, topology);
         let first = shape(&cluster);
