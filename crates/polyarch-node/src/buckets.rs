@@ -66,7 +66,7 @@ pub(crate) fn page(view: &View, scan: &BucketScan) -> Result<BucketPage, Refusal
             return Ok(page);
         }
         page.examined += 1;
-        page.next = (!is_last).then(|| behind(&key));
+        page.next = (!is_last).then(|| successor(&key));
         if !wanted.has(Digest::bucket_of(&key)) || record.is_deleted() {
             continue;
         }
@@ -92,7 +92,7 @@ fn range_of(scan: &BucketScan) -> Result<ScanRange, Refusal> {
 }
 
 /// The smallest key after `key`.
-fn behind(key: &RecordKey) -> Bytes {
+fn successor(key: &RecordKey) -> Bytes {
     let mut bytes = BytesMut::with_capacity(key.as_bytes().len() + 1);
     bytes.extend_from_slice(key.as_bytes());
     bytes.put_u8(0);

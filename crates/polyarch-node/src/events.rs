@@ -31,7 +31,7 @@ const TEXT_CHARS_MAX: usize = 4_096;
 /// The number of recent events that are searched for a repeat.
 const REPEATS_AMONG: usize = 32;
 /// One-time alarms. They leave no state that shows whether an operator has dealt with them.
-const OF_A_MOMENT: [&str; 9] = [
+const ONE_TIME_ALARMS: [&str; 9] = [
     "refused",
     "epoch-closed",
     "rule-failed",
@@ -43,7 +43,7 @@ const OF_A_MOMENT: [&str; 9] = [
     "certified-branch",
 ];
 /// How long a one-time alarm is listed among the alarms.
-const MOMENT_SHOWN_MS: u64 = 24 * 60 * 60 * 1_000;
+const ONE_TIME_LISTED_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// One line of the file.
 #[derive(Debug, Serialize, Deserialize)]
@@ -70,12 +70,12 @@ impl EventLog {
     /// Reads the events that earlier processes recorded in this directory.
     pub(crate) fn open(data_dir: &Path) -> Self {
         let path = data_dir.join("events.jsonl");
-        let mut ledger = Self { recent: VecDeque::new(), path, file: None, bytes: 0, alarm_count: Arc::default() };
-        let opened = ledger.read_back().and_then(|()| ledger.open_file());
+        let mut event_log = Self { recent: VecDeque::new(), path, file: None, bytes: 0, alarm_count: Arc::default() };
+        let opened = event_log.read_back().and_then(|()| event_log.open_file());
         if let Err(error) = opened {
-            warn!(path = %ledger.path.display(), %error, "events are kept in memory only");
+            warn!(path = %event_log.path.display(), %error, "events are kept in memory only");
         }
-        ledger
+        event_log
     }
 
     /// Records an event and logs it.
@@ -87,7 +87,7 @@ impl EventLog {
         }
         let text = shortened(text);
         let time_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
-        let is_repeat = |told: &Line| told.text == text && time_ms.saturating_sub(told.time_ms) < REPEAT_MS;
+        let is_repeat = |logged: &Line| logged.text == text && time_ms.saturating_sub(logged.time_ms) < REPEAT_MS;
         if alarm && self.recent.iter().rev().take(REPEATS_AMONG).any(is_repeat) {
             return;
         }
@@ -115,23 +115,23 @@ impl EventLog {
     pub(crate) fn alarms(&self, holding: &[Event], now_ms: u64) -> Vec<AlarmView> {
         let view = |event: &Event| {
             let text = shortened(event.to_string());
-            let since_ms = self.told_ms(event.name(), &text);
+            let since_ms = self.logged_ms(event.name(), &text);
             AlarmView { name: event.name().to_owned(), since_ms, text, holds: true }
         };
-        let is_shown = |line: &&Line| now_ms.saturating_sub(line.time_ms) < MOMENT_SHOWN_MS;
-        let of_a_moment = OF_A_MOMENT.iter().filter_map(|name| self.alarms_of(name).next()).filter(is_shown);
-        let moment = |line: &Line| {
+        let is_listed = |line: &&Line| now_ms.saturating_sub(line.time_ms) < ONE_TIME_LISTED_MS;
+        let one_time = ONE_TIME_ALARMS.iter().filter_map(|name| self.alarms_of(name).next()).filter(is_listed);
+        let one_time_view = |line: &Line| {
             let (name, text) = (line.name.clone(), line.text.clone());
             AlarmView { name, since_ms: Some(line.time_ms), text, holds: false }
         };
-        holding.iter().map(view).chain(of_a_moment.map(moment)).collect()
+        holding.iter().map(view).chain(one_time.map(one_time_view)).collect()
     }
 
     /// When an alarm was last logged. Without an exact match it uses the alarm's name, because numbers in the text
     /// change.
-    fn told_ms(&self, name: &str, text: &str) -> Option<u64> {
-        let told = self.alarms_of(name).find(|line| line.text == text);
-        told.or_else(|| self.alarms_of(name).next()).map(|line| line.time_ms)
+    fn logged_ms(&self, name: &str, text: &str) -> Option<u64> {
+        let logged = self.alarms_of(name).find(|line| line.text == text);
+        logged.or_else(|| self.alarms_of(name).next()).map(|line| line.time_ms)
     }
 
     /// The alarms of a name, newest first.
@@ -222,21 +222,21 @@ mod tests {
     #[test]
     fn events_survive_a_restart_and_a_truncated_line() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let mut ledger = EventLog::open(directory.path());
-        ledger.tell(&linked(2));
-        ledger.tell(&Event::StorageFailed { reason: "no space".to_owned() });
-        let told = ledger.last(10);
-        assert_eq!(told.len(), 2);
+        let mut event_log = EventLog::open(directory.path());
+        event_log.tell(&linked(2));
+        event_log.tell(&Event::StorageFailed { reason: "no space".to_owned() });
+        let logged = event_log.last(10);
+        assert_eq!(logged.len(), 2);
         let mut file =
             OpenOptions::new().append(true).open(directory.path().join("events.jsonl")).expect("it is there");
         file.write_all(b"\xff{\"time_ms\":17").expect("it is written");
-        let mut ledger = EventLog::open(directory.path());
-        assert_eq!(ledger.last(10), told);
-        assert_eq!(ledger.last(1), told[1..]);
-        ledger.tell(&linked(3));
-        let ledger = EventLog::open(directory.path());
-        assert_eq!(ledger.last(10).len(), 3, "what came behind it is read");
-        assert_eq!([told[0].alarm, told[1].alarm], [false, true]);
+        let mut event_log = EventLog::open(directory.path());
+        assert_eq!(event_log.last(10), logged);
+        assert_eq!(event_log.last(1), logged[1..]);
+        event_log.tell(&linked(3));
+        let event_log = EventLog::open(directory.path());
+        assert_eq!(event_log.last(10).len(), 3, "what came behind it is read");
+        assert_eq!([logged[0].alarm, logged[1].alarm], [false, true]);
     }
 
     #[test]
@@ -244,28 +244,28 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let line = r#"{"time_ms":17,"alarm":true,"text":"the disk is full"}"#;
         std::fs::write(directory.path().join("events.jsonl"), line).expect("it is written");
-        let told = EventLog::open(directory.path()).last(10);
-        assert_eq!(told, [EventView { time_ms: 17, alarm: true, text: "the disk is full".to_owned() }]);
+        let logged = EventLog::open(directory.path()).last(10);
+        assert_eq!(logged, [EventView { time_ms: 17, alarm: true, text: "the disk is full".to_owned() }]);
     }
 
     #[test]
     fn an_alarm_has_the_time_of_its_event_and_is_not_listed_after_it_ends() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let mut ledger = EventLog::open(directory.path());
+        let mut event_log = EventLog::open(directory.path());
         let off = |server_id, offset_ms| Event::ClockOffset { server_id, offset_ms };
-        ledger.tell(&off(2, 700));
-        let told_ms = ledger.last(1)[0].time_ms;
-        let alarms = ledger.alarms(&[off(2, 712), Event::Twin { server_id: 1, addresses: Vec::new() }], told_ms);
+        event_log.tell(&off(2, 700));
+        let logged_ms = event_log.last(1)[0].time_ms;
+        let alarms = event_log.alarms(&[off(2, 712), Event::Twin { server_id: 1, addresses: Vec::new() }], logged_ms);
         let seen: Vec<_> = alarms.iter().map(|alarm| (alarm.name.as_str(), alarm.since_ms, alarm.holds)).collect();
-        assert_eq!(seen, [("clock-offset", Some(told_ms), true), ("twin", None, true)]);
+        assert_eq!(seen, [("clock-offset", Some(logged_ms), true), ("twin", None, true)]);
         assert!(alarms[0].text.contains("712"), "{alarms:?}");
-        assert_eq!(ledger.alarms(&[], told_ms), []);
+        assert_eq!(event_log.alarms(&[], logged_ms), []);
     }
 
     #[test]
     fn a_one_time_alarm_is_listed_for_a_day() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let mut ledger = EventLog::open(directory.path());
+        let mut event_log = EventLog::open(directory.path());
         let (origin, text) = (Origin::new(1, 7), || "so".to_owned());
         let moments = [
             Event::Refused { server_id: 2, reason: text() },
@@ -278,29 +278,29 @@ mod tests {
             Event::CreationRenamed { keyspace: text(), name: text(), dot: Dot::new(origin, 1) },
             Event::CertifiedBranch { dot: Dot::new(origin, 1) },
         ];
-        assert_eq!(moments.each_ref().map(Event::name), OF_A_MOMENT);
-        moments.iter().for_each(|event| ledger.tell(event));
-        let told_ms = ledger.last(1)[0].time_ms;
-        let shown = ledger.alarms(&[], told_ms);
+        assert_eq!(moments.each_ref().map(Event::name), ONE_TIME_ALARMS);
+        moments.iter().for_each(|event| event_log.tell(event));
+        let logged_ms = event_log.last(1)[0].time_ms;
+        let shown = event_log.alarms(&[], logged_ms);
         assert!(shown.len() == moments.len() && shown.iter().all(|alarm| !alarm.holds), "{shown:?}");
-        assert_eq!(ledger.alarms(&[], told_ms + MOMENT_SHOWN_MS), []);
+        assert_eq!(event_log.alarms(&[], logged_ms + ONE_TIME_LISTED_MS), []);
     }
 
     #[test]
     fn a_repeated_event_is_recorded_once_a_minute_and_memory_and_disk_are_bounded() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let mut ledger = EventLog::open(directory.path());
+        let mut event_log = EventLog::open(directory.path());
         for _ in 0..5 {
-            ledger.tell(&Event::StorageFailed { reason: "no space".to_owned() });
-            ledger.tell(&linked(2));
+            event_log.tell(&Event::StorageFailed { reason: "no space".to_owned() });
+            event_log.tell(&linked(2));
         }
-        assert_eq!(ledger.last(10).len(), 6, "an alarm once, and each time that a link is up");
-        assert_eq!(ledger.alarm_count().load(Ordering::Relaxed), 1);
+        assert_eq!(event_log.last(10).len(), 6, "an alarm once, and each time that a link is up");
+        assert_eq!(event_log.alarm_count().load(Ordering::Relaxed), 1);
         let reason = "x".repeat(500);
         for server_id in 0..6_000 {
-            ledger.tell(&Event::Refused { server_id, reason: reason.clone() });
+            event_log.tell(&Event::Refused { server_id, reason: reason.clone() });
         }
-        assert_eq!(ledger.last(usize::MAX).len(), EVENTS_MAX);
+        assert_eq!(event_log.last(usize::MAX).len(), EVENTS_MAX);
         let bytes = |name| std::fs::metadata(directory.path().join(name)).expect("it is there").len();
         assert!(bytes("events.jsonl") + bytes("events.1.jsonl") < 3 * FILE_BYTES_MAX);
     }

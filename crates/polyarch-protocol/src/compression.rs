@@ -9,9 +9,9 @@ const LENGTH_BYTES: usize = 4;
 pub fn compress<'a>(header: &[u8], plain: &[u8], buffer: &'a mut Vec<u8>) -> Option<&'a [u8]> {
     let len = u32::try_from(plain.len()).ok()?;
     let start = header.len() + LENGTH_BYTES;
-    let room = start + lz4_flex::block::get_maximum_output_size(plain.len());
-    if buffer.len() < room {
-        buffer.resize(room, 0);
+    let space = start + lz4_flex::block::get_maximum_output_size(plain.len());
+    if buffer.len() < space {
+        buffer.resize(space, 0);
     }
     buffer[..header.len()].copy_from_slice(header);
     buffer[header.len()..start].copy_from_slice(&len.to_le_bytes());

@@ -4,7 +4,7 @@ use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use crate::ledger::{self, Noted, can_differ, is_element};
+use crate::ledger::{self, AppliedChange, can_differ, is_element};
 use crate::limits::SIBLINGS_TOLD;
 use crate::model::chain::ChainHeads;
 use crate::model::digest::Digest;
@@ -108,12 +108,12 @@ impl Frontier {
         write_set: &WriteSet,
         bytes: &[u8],
     ) -> Result<ApplySummary, StorageError> {
-        self.apply_sparing(records, write_set, bytes, || true)
+        self.apply_with_quota(records, write_set, bytes, || true)
     }
 
     /// Like [`Frontier::apply`], but `keeps_lone_value` decides whether the ledger keeps each singly superseded
     /// sibling.
-    pub(crate) fn apply_sparing(
+    pub(crate) fn apply_with_quota(
         &mut self,
         records: &mut impl Records,
         write_set: &WriteSet,
@@ -150,7 +150,7 @@ impl Frontier {
             summary.absorbed += usize::from(outcome.absorbed);
             summary.system_changed |= change.keyspace == KeyspaceId::SYSTEM;
             self.digest_change(&key, &field_change, &outcome, write_set);
-            let noted = Noted {
+            let applied_change = AppliedChange {
                 key: &key,
                 write_set,
                 change,
@@ -162,7 +162,9 @@ impl Frontier {
                 increments: &increments,
             };
             let has_increments = hid_increments || hides_increments;
-            if records.ledger().is_some_and(|notes| noted.write(notes, &mut keeps_lone_value) || has_increments)
+            if records
+                .ledger()
+                .is_some_and(|notes| applied_change.write(notes, &mut keeps_lone_value) || has_increments)
                 && in_conflict.last() != Some(&key)
             {
                 in_conflict.push(key);

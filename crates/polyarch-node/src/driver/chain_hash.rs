@@ -4,7 +4,7 @@ use polyarch_crdt::Dot;
 use polyarch_protocol::{ChainHash, ChainHead, LogReadError, LogSource, WriteSet};
 
 /// Bytes of the log that are read at a time.
-const BYTES_AT_ONCE: usize = 1 << 20;
+const BATCH_BYTES: usize = 1 << 20;
 
 /// The hash of the origin's chain up to `dot`; `None` if the log ends before it or begins after it. It starts at the
 /// last seek point before `dot`, so it reads at most one segment, or the log between two seek points.
@@ -12,7 +12,7 @@ pub(crate) fn chain_hash(log: &impl LogSource, dot: Dot) -> Result<Option<ChainH
     let Some(mark) = log.last_mark(&|heads| heads.applied().seq(dot.origin) <= dot.seq) else { return Ok(None) };
     let (mut head, mut position) = (mark.heads.head(dot.origin), mark.position);
     while head.seq < dot.seq {
-        let batch = log.read(position, BYTES_AT_ONCE)?;
+        let batch = log.read(position, BATCH_BYTES)?;
         if batch.write_sets.is_empty() {
             return Ok(None);
         }

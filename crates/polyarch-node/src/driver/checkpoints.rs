@@ -12,7 +12,7 @@ use super::committer::Committer;
 use crate::channels::ToDriver;
 
 /// The delay after a checkpoint that failed on a full disk, and between checkpoints that may free log on a full disk.
-const NO_ROOM_RETRY: Duration = Duration::from_secs(1);
+const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 
 /// The driver's checkpoints. One runs at a time.
 pub(super) struct Checkpoints {
@@ -83,17 +83,17 @@ impl Checkpoints {
         if self.running.is_some() || committer.failed || too_soon || committer.is_staged() || awaits_adoption {
             return;
         }
-        let lacks_room = committer.replica.is_full();
+        let is_disk_full = committer.replica.is_full();
         let (store, frontier) = committer.replica.storage_and_frontier();
         // The log before the second-last checkpoint can be deleted. On a full disk, a checkpoint therefore does not
         // wait for more writes.
-        let job = match lacks_room && self.may_free_log && store.checkpoint_may_free_log() {
+        let job = match is_disk_full && self.may_free_log && store.checkpoint_may_free_log() {
             true => store.begin_checkpoint_now(frontier),
             false => store.begin_checkpoint(frontier),
         };
         let Some(job) = job else { return };
-        if lacks_room {
-            self.not_before = Some(Instant::now() + NO_ROOM_RETRY);
+        if is_disk_full {
+            self.not_before = Some(Instant::now() + DISK_FULL_RETRY);
         }
         let inbox = committer.inbox.clone();
         let (sender, result) = mpsc::channel();
@@ -133,7 +133,7 @@ impl Checkpoints {
         let reason = format!("the memtable is full and checkpoints are failing: {error}");
         let is_memory_full = committer.replica.storage().is_memtable_full();
         if error.is_full() {
-            self.not_before = Some(Instant::now() + NO_ROOM_RETRY);
+            self.not_before = Some(Instant::now() + DISK_FULL_RETRY);
             if is_memory_full {
                 committer.replica.storage_mut().hold_until_checkpoint(reason);
             }

@@ -53,7 +53,7 @@ impl LogPruner {
             Ok(removed) if removed.is_empty() => {}
             Ok(removed) => {
                 info!(?removed, "removed log segments");
-                self.tell_left_behind(committer);
+                self.log_left_behind(committer);
             }
             // Tried again with the next tick.
             Err(LogError::Full { .. }) => {}
@@ -79,19 +79,19 @@ impl LogPruner {
             .iter()
             .map(|segment| Segment {
                 end: segment.end,
-                age: self.policy.asks_for_age().then(|| age(segment.number)).flatten(),
+                age: self.policy.needs_age().then(|| age(segment.number)).flatten(),
             })
             .collect();
         self.policy.floor(members_have.min(before_newest(self.watch_bytes, &segments)), &segments)
     }
 
     /// Logs an alarm once for each member that the log no longer reaches back to.
-    fn tell_left_behind(&mut self, committer: &mut Committer) {
-        let lacking = behind_the_log(committer);
-        for server_id in lacking.difference(&self.left_behind) {
+    fn log_left_behind(&mut self, committer: &mut Committer) {
+        let lagging = behind_the_log(committer);
+        for server_id in lagging.difference(&self.left_behind) {
             committer.events.tell(&Event::LeftBehind { server_id: *server_id });
         }
-        self.left_behind = lacking;
+        self.left_behind = lagging;
     }
 }
 
@@ -154,7 +154,7 @@ impl Retention {
     }
 
     /// Whether the policy needs the ages of segments.
-    pub(crate) fn asks_for_age(&self) -> bool {
+    pub(crate) fn needs_age(&self) -> bool {
         matches!(self, Self::Members { age_max: Some(_), .. })
     }
 

@@ -18,7 +18,7 @@ use super::committer::Committer;
 use crate::events::EventLog;
 
 /// Bytes of write sets that are passed to the replica at a time, which bounds the work of one sync.
-const BYTES_AT_ONCE: usize = 1 << 20;
+const BATCH_BYTES: usize = 1 << 20;
 /// The minimum delay between two passes, as a duration and as a multiple of the last pass's duration.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_TIMES: u32 = 10;
@@ -53,7 +53,7 @@ impl SalvageReplay {
 
     /// Whether a pass is in progress and can continue immediately.
     pub(super) fn is_due(&self, committer: &Committer) -> bool {
-        Self::may_go_on_with_salvage(committer) && self.pending.as_ref().is_some_and(Salvaging::is_in_a_pass)
+        Self::may_continue(committer) && self.pending.as_ref().is_some_and(Salvaging::is_in_a_pass)
     }
 
     pub(super) fn view(&self) -> Option<SalvageView> {
@@ -65,13 +65,13 @@ impl SalvageReplay {
     }
 
     /// The salvage is removed only when all of it is durable in the log.
-    fn may_go_on_with_salvage(committer: &Committer) -> bool {
+    fn may_continue(committer: &Committer) -> bool {
         !committer.failed && !committer.replica.is_full() && !committer.is_staged()
     }
 
     /// Passes the next part to the replica, if any write set may be due. Returns whether it did.
     pub(super) fn go_on_with_salvage(&mut self, committer: &mut Committer) -> bool {
-        if !Self::may_go_on_with_salvage(committer) {
+        if !Self::may_continue(committer) {
             return false;
         }
         let Some(mut salvaging) = self.pending.take() else { return false };
@@ -80,7 +80,7 @@ impl SalvageReplay {
             Pass::Nothing => {}
             Pass::WriteSets(write_sets) => {
                 committer.handle(Input::Salvaged(write_sets.clone()));
-                salvaging.note_left(&write_sets, committer.replica.frontier().heads.applied());
+                salvaging.note_unapplied(&write_sets, committer.replica.frontier().heads.applied());
                 is_handed_over = true;
             }
             Pass::Done => {
@@ -95,7 +95,7 @@ impl SalvageReplay {
             }
         }
         if !salvaging.is_in_a_pass() {
-            salvaging.tell_if_stuck(committer.replica.has_all_that_is_known(), &mut committer.events);
+            salvaging.log_if_stuck(committer.replica.has_all_that_is_known(), &mut committer.events);
         }
         self.pending = Some(salvaging);
         is_handed_over
@@ -113,24 +113,24 @@ pub(crate) struct Salvaging {
     salvage: Salvage,
     pass: Option<PassState>,
     /// The write sets that were waiting when the last pass ended.
-    left: Left,
+    unapplied: Unapplied,
     next_pass: Instant,
     /// The delay before the next pass.
     pause: Duration,
-    level_since: Option<Instant>,
-    is_told: bool,
+    caught_up_since: Option<Instant>,
+    is_logged: bool,
 }
 
 /// A pass that is in progress.
 struct PassState {
     began: Instant,
     at: LogPosition,
-    left: Left,
+    unapplied: Unapplied,
 }
 
 /// The write sets that were not due.
 #[derive(Default)]
-struct Left {
+struct Unapplied {
     write_sets: u64,
     /// The first write set of each origin, with its dependencies.
     first: BTreeMap<Origin, (Dot, AppliedSet)>,
@@ -154,11 +154,11 @@ impl Salvaging {
         Self {
             salvage,
             pass: Some(PassState::begin()),
-            left: Left::default(),
+            unapplied: Unapplied::default(),
             next_pass: Instant::now(),
             pause: PAUSE_MIN,
-            level_since: None,
-            is_told: false,
+            caught_up_since: None,
+            is_logged: false,
         }
     }
 
@@ -169,13 +169,13 @@ impl Salvaging {
     /// The next step at this applied-set.
     pub(crate) fn next(&mut self, applied: &AppliedSet) -> Pass {
         if self.pass.is_none() {
-            if Instant::now() < self.next_pass || !self.left.may_be_due(applied) {
+            if Instant::now() < self.next_pass || !self.unapplied.may_be_due(applied) {
                 return Pass::Nothing;
             }
             self.pass = Some(PassState::begin());
         }
         let Some(pass) = &mut self.pass else { return Pass::Nothing };
-        match self.salvage.read(pass.at, BYTES_AT_ONCE) {
+        match self.salvage.read(pass.at, BATCH_BYTES) {
             Err(error) => Pass::Unreadable(error.to_string()),
             Ok((write_sets, _)) if write_sets.is_empty() => self.end_pass(),
             Ok((write_sets, next)) => {
@@ -189,43 +189,43 @@ impl Salvaging {
         let Some(pass) = self.pass.take() else { return Pass::Nothing };
         // A write set may be due and still not be applied, for example if its origin is quarantined. Its retries back
         // off.
-        let is_vain = pass.left.write_sets == self.left.write_sets;
-        self.pause = if is_vain { (self.pause * 2).min(PAUSE_MAX) } else { PAUSE_MIN };
+        let is_unchanged = pass.unapplied.write_sets == self.unapplied.write_sets;
+        self.pause = if is_unchanged { (self.pause * 2).min(PAUSE_MAX) } else { PAUSE_MIN };
         self.next_pass = Instant::now() + self.pause.max(pass.began.elapsed() * PAUSE_TIMES);
-        self.left = pass.left;
-        match self.left.write_sets {
+        self.unapplied = pass.unapplied;
+        match self.unapplied.write_sets {
             0 => Pass::Done,
             _ => Pass::Nothing,
         }
     }
 
     /// Records the write sets of a part that are still not applied.
-    pub(crate) fn note_left(&mut self, write_sets: &[Bytes], applied: &AppliedSet) {
+    pub(crate) fn note_unapplied(&mut self, write_sets: &[Bytes], applied: &AppliedSet) {
         let Some(pass) = &mut self.pass else { return };
-        write_sets.iter().for_each(|bytes| pass.left.note(bytes, applied));
+        write_sets.iter().for_each(|bytes| pass.unapplied.note(bytes, applied));
     }
 
     pub(crate) fn view(&self) -> SalvageView {
-        let left = match &self.pass {
-            Some(pass) if self.left.write_sets == 0 => &pass.left,
-            _ => &self.left,
+        let unapplied = match &self.pass {
+            Some(pass) if self.unapplied.write_sets == 0 => &pass.unapplied,
+            _ => &self.unapplied,
         };
-        SalvageView { write_sets: left.write_sets, first: left.dots().take(NAMED_MAX).collect() }
+        SalvageView { write_sets: unapplied.write_sets, first: unapplied.dots().take(NAMED_MAX).collect() }
     }
 
     /// Logs that no member can supply the missing dependencies. The alarm repeats only after a member has had more
     /// again.
-    pub(crate) fn tell_if_stuck(&mut self, has_all_that_is_known: bool, events: &mut EventLog) {
+    pub(crate) fn log_if_stuck(&mut self, has_all_that_is_known: bool, events: &mut EventLog) {
         if !has_all_that_is_known {
-            (self.level_since, self.is_told) = (None, false);
+            (self.caught_up_since, self.is_logged) = (None, false);
             return;
         }
-        if self.is_told {
+        if self.is_logged {
             return;
         }
-        let since = *self.level_since.get_or_insert_with(Instant::now);
+        let since = *self.caught_up_since.get_or_insert_with(Instant::now);
         if since.elapsed() >= STUCK_AFTER {
-            self.is_told = true;
+            self.is_logged = true;
             if let Some(alarm) = self.stuck() {
                 events.tell(&alarm);
             }
@@ -234,8 +234,8 @@ impl Salvaging {
 
     /// The alarm that no member can supply the missing dependencies, once it has been logged.
     pub(crate) fn stuck(&self) -> Option<Event> {
-        let first = self.left.dots().collect();
-        self.is_told.then_some(Event::SalvageStuck { write_sets: self.left.write_sets, first })
+        let first = self.unapplied.dots().collect();
+        self.is_logged.then_some(Event::SalvageStuck { write_sets: self.unapplied.write_sets, first })
     }
 
     /// Removes the salvage after all of it is durably applied.
@@ -249,11 +249,11 @@ impl Salvaging {
 
 impl PassState {
     fn begin() -> Self {
-        Self { began: Instant::now(), at: LogPosition::default(), left: Left::default() }
+        Self { began: Instant::now(), at: LogPosition::default(), unapplied: Unapplied::default() }
     }
 }
 
-impl Left {
+impl Unapplied {
     fn note(&mut self, bytes: &Bytes, applied: &AppliedSet) {
         // A write set without a dot can never be applied.
         let Ok(dot) = WriteSet::peek_dot(bytes) else { return };

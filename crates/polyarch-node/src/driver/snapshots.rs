@@ -180,10 +180,10 @@ impl Snapshots {
         let (inbox, stop) = (committer.inbox.clone(), Arc::new(AtomicBool::new(false)));
         let stopped = stop.clone();
         let (files, floor_bytes) = (committer.replica.storage().snapshot_files().clone(), self.floor_bytes);
-        let has_room = move || files.free_bytes().is_none_or(|free| free >= floor_bytes);
+        let has_space = move || files.free_bytes().is_none_or(|free| free >= floor_bytes);
         let run = move || {
             // The driver may have stopped; the snapshot stays in its file.
-            let _ = sender.send(job.run(|_| !stopped.load(Ordering::Relaxed) && has_room()));
+            let _ = sender.send(job.run(|_| !stopped.load(Ordering::Relaxed) && has_space()));
             let _ = inbox.send(ToDriver::Joined);
         };
         match std::thread::Builder::new().name("join".to_owned()).spawn(run) {
@@ -204,9 +204,9 @@ impl Snapshots {
     fn join_failed(&mut self, committer: &mut Committer, error: &JoinError) {
         self.joining = Joining::No;
         // Another merge of this snapshot would fail again.
-        let is_of_no_use =
+        let is_unusable =
             error.is_of_the_snapshot() || matches!(error, JoinError::Abandoned(_) | JoinError::Storage(_));
-        if is_of_no_use
+        if is_unusable
             && let Ok(Some(snapshot)) = Incoming::open(committer.replica.storage().snapshot_files().clone())
             && let Err(error) = snapshot.remove()
         {
@@ -231,8 +231,8 @@ impl Snapshots {
         match committer.replica.adopt(frontier, now) {
             Ok(()) => {
                 // The write sets that were waiting for the snapshot's data are staged now.
-                let is_shown_unsynced = committer.durability == Durability::Interval;
-                if !is_shown_unsynced && committer.is_staged() && !committer.sync() {
+                let publishes_unsynced = committer.durability == Durability::Interval;
+                if !publishes_unsynced && committer.is_staged() && !committer.sync() {
                     return;
                 }
                 committer.publish();

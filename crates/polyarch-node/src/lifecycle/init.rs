@@ -30,7 +30,7 @@ const FIRST_FORMAT: u32 = 1;
 /// The format of a directory whose cluster has finished its upgrade to this release.
 const NEWEST_FORMAT: u32 = Level::NEWEST.data_format();
 /// How long a peer may take to report its identity.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long `join` waits for a peer whose port is closed: the peer may be starting.
 const STARTING_MAX: Duration = Duration::from_secs(5);
 /// The pause between two dials of a peer.
@@ -119,7 +119,7 @@ pub struct Founded {
 pub async fn init(config: &NodeConfig) -> Result<Founded, StartError> {
     let (credentials, cluster, server_id) = credentials(config)?;
     check_vacant(&config.data_dir)?;
-    let unanswered = match ask_any(&credentials, &config.other_peers(), Patience::WhileSomebodyMayListen).await {
+    let unanswered = match ask_any(&credentials, &config.other_peers(), Wait::UntilPortClosed).await {
         Ok((address, cluster_id)) => {
             return Err(StartError::AlreadyFounded { address, cluster_id: cluster_id.to_string() });
         }
@@ -162,7 +162,7 @@ pub async fn join(config: &NodeConfig) -> Result<NodeIdentity, StartError> {
         return Err(StartError::NoPeers);
     }
     // This waits for a member that is still starting.
-    let asked = ask_any(&credentials, &peers, Patience::Full).await;
+    let asked = ask_any(&credentials, &peers, Wait::Full).await;
     let (_, cluster_id) = asked.map_err(|problems| no_answer(&problems))?;
     create_directory(&config.data_dir)?;
     let identity = identity(cluster, cluster_id, server_id);
@@ -263,11 +263,11 @@ struct Problem {
 
 /// How long to wait for a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Patience {
-    /// [`ANSWER_MAX`], or [`STARTING_MAX`] if its port is closed.
+enum Wait {
+    /// [`RESPONSE_TIMEOUT`], or [`STARTING_MAX`] if its port is closed.
     Full,
-    /// [`ANSWER_MAX`], but only until its host reports that the port is closed.
-    WhileSomebodyMayListen,
+    /// [`RESPONSE_TIMEOUT`], but only until its host reports that the port is closed.
+    UntilPortClosed,
 }
 
 fn no_answer(problems: &[Problem]) -> StartError {
@@ -280,16 +280,12 @@ fn no_answer(problems: &[Problem]) -> StartError {
 
 /// The first peer that reports its cluster, or the error of each peer. All are queried concurrently, because an absent
 /// peer uses its entire timeout.
-async fn ask_any(
-    credentials: &Credentials,
-    peers: &[String],
-    patience: Patience,
-) -> Result<(String, ClusterId), Vec<Problem>> {
+async fn ask_any(credentials: &Credentials, peers: &[String], wait: Wait) -> Result<(String, ClusterId), Vec<Problem>> {
     let mut asking = JoinSet::new();
     for address in peers {
         let (credentials, address) = (credentials.clone(), address.clone());
         asking.spawn(async move {
-            match ask_cluster_id(credentials, &address, patience).await {
+            match ask_cluster_id(credentials, &address, wait).await {
                 Ok(cluster_id) => Ok((address, cluster_id)),
                 Err((text, obstacle)) if text.contains(&address) => Err(Problem { text, obstacle }),
                 Err((text, obstacle)) => Err(Problem { text: format!("{address}: {text}"), obstacle }),
@@ -308,20 +304,18 @@ async fn ask_any(
 }
 
 /// Queries a member's cluster. The response to a hello without a cluster id is a hello with one.
-async fn ask_cluster_id(
-    credentials: Credentials,
-    address: &str,
-    patience: Patience,
-) -> Result<ClusterId, (String, Obstacle)> {
+async fn ask_cluster_id(credentials: Credentials, address: &str, wait: Wait) -> Result<ClusterId, (String, Obstacle)> {
     let endpoint = Endpoint::client(credentials, TransportConfig::default()).map_err(unanswered)?;
     let closed = async {
-        if patience == Patience::Full {
+        if wait == Wait::Full {
             sleep(STARTING_MAX).await;
         }
         nobody_listens(address).await;
     };
     let answer = tokio::select! {
-        answer = timeout(ANSWER_MAX, ask(&endpoint, address)) => answer.unwrap_or_else(|_| Err(unanswered("no response"))),
+        answer = timeout(RESPONSE_TIMEOUT, ask(&endpoint, address)) => {
+            answer.unwrap_or_else(|_| Err(unanswered("no response")))
+        }
         () = closed => Err(unanswered("nothing is listening at this address")),
     };
     endpoint.close(CloseCode::NONE, "asked").await;

@@ -17,7 +17,7 @@ use crate::host::descriptors;
 use crate::lifecycle::init::identified;
 
 /// Bytes of write sets that are read at a time.
-const BYTES_AT_ONCE: usize = 1 << 20;
+const BATCH_BYTES: usize = 1 << 20;
 
 /// Why a data directory was not repaired, or its salvage was not abandoned.
 #[derive(Debug, thiserror::Error)]
@@ -80,12 +80,12 @@ pub fn survey(config: &NodeConfig) -> Result<VerifyReport, RepairDataError> {
 pub fn repair(
     config: &NodeConfig,
     parting: Option<Parting<'_>>,
-    goes_on: impl FnMut(u64) -> bool,
+    may_continue: impl FnMut(u64) -> bool,
 ) -> Result<RepairReport, RepairDataError> {
     descriptors::ensure_enough()?;
     identified(config)?;
     super::markers::discard_confirmation(&config.data_dir)?;
-    Ok(polyarch_store::repair(&config.data_dir, &store_config(config), parting, goes_on)?)
+    Ok(polyarch_store::repair(&config.data_dir, &store_config(config), parting, may_continue)?)
 }
 
 /// Finishes a repair that was interrupted after it had written all its data; `None` if there is no such repair.
@@ -108,7 +108,7 @@ pub fn abandon_salvage(config: &NodeConfig, left_out: &mut dyn LeftOut) -> Resul
     let Some(salvage) = Salvage::open(&config.data_dir)? else { return Ok(None) };
     let (mut at, mut given) = (LogPosition::default(), 0);
     loop {
-        let (write_sets, next) = salvage.read(at, BYTES_AT_ONCE)?;
+        let (write_sets, next) = salvage.read(at, BATCH_BYTES)?;
         if write_sets.is_empty() {
             break;
         }

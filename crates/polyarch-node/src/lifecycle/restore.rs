@@ -118,9 +118,9 @@ pub struct RestoreSource {
 }
 
 /// Restores the backup in `source` into the empty or missing data directory of `config`. The directory gets the server
-/// id of the certificate, whichever node the backup was taken from. The backup is verified first. `goes_on` is called
-/// every few thousand records. The restore reads the backup a few times and writes it once, and needs as much memory as
-/// a snapshot merge.
+/// id of the certificate, whichever node the backup was taken from. The backup is verified first. `may_continue` is
+/// called every few thousand records. The restore reads the backup a few times and writes it once, and needs as much
+/// memory as a snapshot merge.
 ///
 /// A directory with an unfinished earlier restore is emptied first.
 ///
@@ -129,7 +129,7 @@ pub struct RestoreSource {
 pub fn restore(
     config: &NodeConfig,
     source: &RestoreSource,
-    mut goes_on: impl FnMut(&JoinProgress) -> bool,
+    mut may_continue: impl FnMut(&JoinProgress) -> bool,
 ) -> Result<Restored, RestoreError> {
     let (credentials, cluster, server_id) = credentials(config)?;
     let directory = &config.data_dir;
@@ -148,7 +148,7 @@ pub fn restore(
         false => create_directory(directory)?,
     }
     identity.write_as(RESTORING_FILE, directory)?;
-    build(config, &source.backup, &mut goes_on)?;
+    build(config, &source.backup, &mut may_continue)?;
     commit(directory)?;
     Ok(Restored { identity, manifest })
 }
@@ -211,7 +211,7 @@ fn clear(directory: &Path) -> Result<(), RestoreError> {
 fn build(
     config: &NodeConfig,
     backup: &Path,
-    goes_on: &mut dyn FnMut(&JoinProgress) -> bool,
+    may_continue: &mut dyn FnMut(&JoinProgress) -> bool,
 ) -> Result<(), RestoreError> {
     let io = |source| RestoreError::Io { path: backup.to_owned(), source };
     let files = Directory::existing(backup).map_err(io)?;
@@ -223,7 +223,7 @@ fn build(
     let (mut store, frontier, _) = DiskStore::open_directory(&config.data_dir, &store_config(config))?;
     store.sync().map_err(OpenError::Log)?;
     let job = store.begin_join(snapshot, &frontier).map_err(|_| no_longer())?;
-    let joined = job.run(goes_on)?;
+    let joined = job.run(may_continue)?;
     let _restored = store.adopt(joined, &frontier)?;
     store.publish_staged();
     if let Some(Err(error)) = store.take_retired().map(polyarch_store::RetiredState::remove) {

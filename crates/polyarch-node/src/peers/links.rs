@@ -38,7 +38,7 @@ const REMOVED_DIAL_INTERVAL: Duration = Duration::from_millis(REMOVED_DIAL_INTER
 /// The most control messages that may be queued for a link. A peer that lets more accumulate loses the link.
 const CONTROL_MESSAGES_MAX: usize = 256;
 /// Control messages of a link that may be on their way into the replica.
-const CONTROL_SAID_MAX: usize = 16;
+const CONTROL_IN_FLIGHT_MAX: usize = 16;
 /// Groups of a feed that may be on their way into the replica.
 const FEED_GROUPS_MAX: usize = 4;
 /// How long a feed whose origins are idle leaves the rest of the log unread. This bounds how much it has to skip later.
@@ -373,7 +373,7 @@ impl Links {
                     continue;
                 }
             };
-            let mut rests_until = Instant::now();
+            let mut paused_until = Instant::now();
             newer = loop {
                 match feed.poll(&self.log, self.config.feed_group_bytes) {
                     FeedStep::Group(group) => {
@@ -382,7 +382,7 @@ impl Links {
                             flushed = writer.flush() => if flushed.is_err() { return },
                             newer = feeds.take() => break newer,
                         }
-                        rests_until = Instant::now() + self.config.feed_coalesce;
+                        paused_until = Instant::now() + self.config.feed_coalesce;
                     }
                     FeedStep::Refused(refusals) => {
                         for refuse in refusals {
@@ -393,7 +393,7 @@ impl Links {
                     }
                     FeedStep::Again => tokio::task::yield_now().await,
                     FeedStep::Idle => tokio::select! {
-                        () = self.until_more_to_feed(&more, rests_until) => {}
+                        () = self.until_more_to_feed(&more, paused_until) => {}
                         newer = feeds.take() => break newer,
                     },
                 }
@@ -404,13 +404,13 @@ impl Links {
 
     /// Waits until there may be more for a feed. After a group the feed pauses, so that writes in quick succession are
     /// sent together. The peer would otherwise receive and sync each separately.
-    async fn until_more_to_feed(&self, more: &Notify, rests_until: Instant) {
+    async fn until_more_to_feed(&self, more: &Notify, paused_until: Instant) {
         let _ = timeout(FEED_SILENT_MAX, more.notified()).await;
-        let rest = rests_until.saturating_duration_since(Instant::now());
+        let pause = paused_until.saturating_duration_since(Instant::now());
         // No pause of less than half the interval: a short sleep overshoots by a millisecond, and a client that reads
         // each write at the peer before it makes the next one here would wait every time.
-        if rest > self.config.feed_coalesce / 2 {
-            sleep(rest).await;
+        if pause > self.config.feed_coalesce / 2 {
+            sleep(pause).await;
         }
     }
 
@@ -499,8 +499,8 @@ async fn deliver(writer: &mut FrameWriter) -> Result<(), StreamError> {
 
 /// Returns the peer's protocol violation, if that ended the stream.
 async fn read_control(link: LinkId, mut reader: FrameReader, driver: ToDriverSender) -> Option<String> {
-    let said = Arc::new(Semaphore::new(CONTROL_SAID_MAX));
-    while let Ok(permit) = said.clone().acquire_owned().await {
+    let in_flight = Arc::new(Semaphore::new(CONTROL_IN_FLIGHT_MAX));
+    while let Ok(permit) = in_flight.clone().acquire_owned().await {
         let frame = match reader.next(wire::CONTROL_BYTES_MAX).await {
             Ok(Some(frame)) => frame,
             // The peer is closing the link, and is about to send the reason.

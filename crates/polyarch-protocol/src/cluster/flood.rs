@@ -7,15 +7,15 @@
 //! last one it issued, it floods its entry with the next higher version.
 //!
 //! Flooding is reliable if the caller does two things. It immediately forwards an entry that [`Flooded::take`] reports
-//! as [`Found::Newer`] on all other links. It also sends all [`Flooded::entries`] on each new link, in both directions.
-//! Without the second step, changes during a partition would never reach the other side, and a restarted node would
-//! never learn of its old entry.
+//! as [`FloodUpdate::Newer`] on all other links. It also sends all [`Flooded::entries`] on each new link, in both
+//! directions. Without the second step, changes during a partition would never reach the other side, and a restarted
+//! node would never learn of its old entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most entries of servers that are not known as members; further entries are dropped. A joining server is linked
 /// before all members have its record.
-pub(crate) const STRANGERS_MAX: usize = 64;
+pub(crate) const UNKNOWN_SERVERS_MAX: usize = 64;
 
 /// The highest version that is accepted. The maximum integer could never be superseded, and counting never approaches
 /// this limit.
@@ -32,7 +32,7 @@ pub(crate) trait Entry: Clone + PartialEq {
     /// Sets the version.
     fn set_version(&mut self, version: u64);
     /// Whether the entry is within its limits and well-formed. The version is not checked.
-    fn is_sound(&self) -> bool;
+    fn is_valid(&self) -> bool;
 
     /// Compares two entries of one server. If two processes used the same version, the boot id decides, so that all
     /// nodes keep the same entry.
@@ -44,7 +44,7 @@ pub(crate) trait Entry: Clone + PartialEq {
 /// The result of receiving an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
-pub(crate) enum Found {
+pub(crate) enum FloodUpdate {
     /// The entry is newer than the known one and was stored. Forward it on all other links.
     Newer,
     /// The entry contains nothing new.
@@ -52,7 +52,7 @@ pub(crate) enum Found {
     /// The entry is this server's, and not older than the last that this process issued. Supersede it.
     OwnOutdated,
     /// The entry is invalid and was ignored.
-    Unsound,
+    Invalid,
 }
 
 /// The newest entry of each server, including this server.
@@ -63,14 +63,14 @@ pub(crate) struct Flooded<E> {
     members: BTreeSet<u32>,
     /// The entries of removed members, which count again after readmission. They are kept because a readmitted member's
     /// entry can arrive before the records of its removal and readmission, and is not sent again.
-    gone: BTreeMap<u32, E>,
+    removed: BTreeMap<u32, E>,
 }
 
 impl<E: Entry> Flooded<E> {
     /// The initial state of a process: its own entry, as version 1.
     pub(crate) fn new(mut own: E) -> Self {
         own.set_version(1);
-        Self { own, others: BTreeMap::new(), members: BTreeSet::new(), gone: BTreeMap::new() }
+        Self { own, others: BTreeMap::new(), members: BTreeSet::new(), removed: BTreeMap::new() }
     }
 
     /// This server's entry.
@@ -95,30 +95,32 @@ impl<E: Entry> Flooded<E> {
 
     /// Changes this server's entry.
     pub(crate) fn revise(&mut self, change: impl FnOnce(&mut E)) {
-        self.go_beyond(self.own.version(), change);
+        self.supersede(self.own.version(), change);
     }
 
     /// Handles an entry that a peer issued or forwarded.
-    pub(crate) fn take(&mut self, entry: &E) -> Found {
-        if !entry.is_sound() || !(1..=VERSION_MAX).contains(&entry.version()) {
-            return Found::Unsound;
+    pub(crate) fn take(&mut self, entry: &E) -> FloodUpdate {
+        if !entry.is_valid() || !(1..=VERSION_MAX).contains(&entry.version()) {
+            return FloodUpdate::Invalid;
         }
         if entry.server_id() == self.own.server_id() {
             let is_older = entry.version() < self.own.version() || *entry == self.own;
-            return if is_older { Found::Stale } else { Found::OwnOutdated };
+            return if is_older { FloodUpdate::Stale } else { FloodUpdate::OwnOutdated };
         }
         let known = self.others.get(&entry.server_id());
-        let full = known.is_none() && !self.members.contains(&entry.server_id()) && self.strangers() >= STRANGERS_MAX;
+        let full = known.is_none()
+            && !self.members.contains(&entry.server_id())
+            && self.unknown_servers() >= UNKNOWN_SERVERS_MAX;
         if full || known.is_some_and(|known| !entry.is_newer_than(known)) {
-            return Found::Stale;
+            return FloodUpdate::Stale;
         }
         self.others.insert(entry.server_id(), entry.clone());
-        Found::Newer
+        FloodUpdate::Newer
     }
 
     /// Sets this server's entry to the version after `version`, up to the maximum. Only a forged entry reaches the
     /// maximum, and flooding has no defence against forgeries by members.
-    pub(crate) fn go_beyond(&mut self, version: u64, change: impl FnOnce(&mut E)) {
+    pub(crate) fn supersede(&mut self, version: u64, change: impl FnOnce(&mut E)) {
         change(&mut self.own);
         self.own.set_version(version.saturating_add(1).min(VERSION_MAX));
     }
@@ -134,11 +136,12 @@ impl<E: Entry> Flooded<E> {
         for id in self.members.difference(members) {
             let entry = self.others.remove(id);
             has_changed |= entry.is_some();
-            self.gone.extend(entry.map(|entry| (*id, entry)));
+            self.removed.extend(entry.map(|entry| (*id, entry)));
         }
         for id in members.difference(&self.members) {
             let known = self.others.get(id);
-            let newer = self.gone.remove(id).filter(|gone| known.is_none_or(|known| gone.is_newer_than(known)));
+            let newer =
+                self.removed.remove(id).filter(|removed| known.is_none_or(|known| removed.is_newer_than(known)));
             has_changed |= newer.is_some();
             self.others.extend(newer.map(|entry| (*id, entry)));
         }
@@ -146,7 +149,7 @@ impl<E: Entry> Flooded<E> {
         has_changed
     }
 
-    fn strangers(&self) -> usize {
+    fn unknown_servers(&self) -> usize {
         self.others.keys().filter(|id| !self.members.contains(id)).count()
     }
 }

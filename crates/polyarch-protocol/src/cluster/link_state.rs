@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::flood::{self, Entry, Flooded, Found};
+use crate::cluster::flood::{self, Entry, FloodUpdate, Flooded};
 use crate::cluster::topology::{self, Edge};
 
 /// The members that one server reports links to.
@@ -69,7 +69,7 @@ impl Entry for LinkState {
         self.version = version;
     }
 
-    fn is_sound(&self) -> bool {
+    fn is_valid(&self) -> bool {
         let ascends = self.linked.is_sorted_by(|one, two| one < two);
         ascends && self.linked.len() <= Self::LINKED_MAX && !self.names(self.server_id)
     }
@@ -144,13 +144,13 @@ impl LinkStates {
     /// Handles an entry that a peer issued or forwarded.
     pub fn take(&mut self, entry: &LinkState) -> Taken {
         match self.entries.take(entry) {
-            Found::Newer => {
+            FloodUpdate::Newer => {
                 self.changes += 1;
                 Taken::Newer
             }
-            Found::Stale => Taken::Stale,
-            Found::OwnOutdated => self.outdate(entry),
-            Found::Unsound => Taken::Unsound,
+            FloodUpdate::Stale => Taken::Stale,
+            FloodUpdate::OwnOutdated => self.outdate(entry),
+            FloodUpdate::Invalid => Taken::Unsound,
         }
     }
 
@@ -159,7 +159,7 @@ impl LinkStates {
     fn outdate(&mut self, entry: &LinkState) -> Taken {
         let boot_id = self.own().boot_id;
         let foreign = entry.boot_id != boot_id;
-        self.entries.go_beyond(entry.version, |own| {
+        self.entries.supersede(entry.version, |own| {
             if foreign {
                 own.outdates = Some(entry.boot_id);
             }
@@ -214,9 +214,9 @@ impl Distances {
         let edges = states.edges();
         let ids: BTreeSet<u32> = edges.iter().flat_map(|edge| edge.ends()).collect();
         let ids: Vec<u32> = ids.into_iter().collect();
-        let place = |id: u32| ids.binary_search(&id).expect("every end is among them");
+        let index = |id: u32| ids.binary_search(&id).expect("every end is among them");
         let mut neighbours = vec![Vec::new(); ids.len()];
-        for [one, two] in edges.iter().map(|edge| edge.ends().map(place)) {
+        for [one, two] in edges.iter().map(|edge| edge.ends().map(index)) {
             neighbours[one].push(two);
             neighbours[two].push(one);
         }
@@ -230,8 +230,8 @@ impl Distances {
         if from == to {
             return Some(0);
         }
-        let place = |id: u32| self.ids.binary_search(&id).ok();
-        let hops = self.hops[place(from)? * self.ids.len() + place(to)?];
+        let index = |id: u32| self.ids.binary_search(&id).ok();
+        let hops = self.hops[index(from)? * self.ids.len() + index(to)?];
         (hops != UNREACHED).then_some(hops)
     }
 
@@ -261,7 +261,7 @@ fn breadth_first(from: usize, neighbours: &[Vec<usize>]) -> Vec<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::flood::STRANGERS_MAX;
+    use crate::cluster::flood::UNKNOWN_SERVERS_MAX;
 
     fn entry(server_id: u32, boot_id: u128, version: u64, linked: &[u32]) -> LinkState {
         LinkState { server_id, boot_id, version, outdates: None, linked: linked.to_vec() }
@@ -340,7 +340,7 @@ mod tests {
         for id in 1_000..2_000 {
             let _ = states.take(&entry(id, 1, 1, &[]));
         }
-        assert_eq!(states.entries().count(), 3 + STRANGERS_MAX);
+        assert_eq!(states.entries().count(), 3 + UNKNOWN_SERVERS_MAX);
         states.retain(&(1..=2_000).collect());
         assert_eq!(states.take(&entry(1_999, 1, 1, &[])), Taken::Newer, "a member has its place");
     }
@@ -384,23 +384,23 @@ mod tests {
     #[test]
     fn two_running_processes_of_one_server_id_detect_each_other() {
         let mut twins = [LinkStates::new(1, 100), LinkStates::new(1, 200)];
-        let mut told = [0; 2];
+        let mut forwarded = [0; 2];
         let mut sent = twins[0].own().clone();
         for turn in 1..=10 {
             let to = turn % 2;
             match twins[to].take(&sent) {
                 Taken::OwnOutdated { own, twin } => {
                     sent = own;
-                    told[to] += usize::from(twin);
+                    forwarded[to] += usize::from(twin);
                 }
                 taken => assert_eq!((turn, taken), (1, Taken::Stale)),
             }
         }
-        assert_eq!(told, [5, 4], "each time but the first, when it might be a process that is gone");
+        assert_eq!(forwarded, [5, 4], "each time but the first, when it might be a process that is gone");
         // One process is stopped. The restart of the other is not a duplicate.
-        let mut anew = LinkStates::new(1, 300);
+        let mut restarted = LinkStates::new(1, 300);
         for old in &twins {
-            let taken = anew.take(old.own());
+            let taken = restarted.take(old.own());
             assert!(!matches!(taken, Taken::OwnOutdated { twin: true, .. }));
         }
     }

@@ -16,7 +16,7 @@ use polyarch_crdt::AppliedSet;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::bases::{BasedSet, Bases};
-use crate::cluster::flood::{self, Entry, Flooded, Found};
+use crate::cluster::flood::{self, Entry, FloodUpdate, Flooded};
 use crate::limits::wire;
 
 /// What one server reports that it has durably applied.
@@ -59,7 +59,7 @@ impl Entry for MemberProgress {
         self.version = version;
     }
 
-    fn is_sound(&self) -> bool {
+    fn is_valid(&self) -> bool {
         self.applied.rest.len() <= Self::ORIGINS_MAX
     }
 }
@@ -81,14 +81,14 @@ pub enum ProgressTaken {
 pub struct Progress {
     entries: Flooded<MemberProgress>,
     /// Whether this server's entry has changed since it was last sent.
-    is_untold: bool,
+    is_unsent: bool,
 }
 
 impl Progress {
     /// The initial state of a process: what its own disk has.
     pub fn new(server_id: u32, boot_id: u128, applied: &AppliedSet) -> Self {
         let own = MemberProgress { server_id, boot_id, version: 1, applied: bounded(applied) };
-        Self { entries: Flooded::new(own), is_untold: true }
+        Self { entries: Flooded::new(own), is_unsent: true }
     }
 
     /// All entries, starting with this server's, in messages that each fit a frame. They are sent on each new link.
@@ -111,26 +111,26 @@ impl Progress {
     }
 
     /// Sets what this process has durably applied. Returns the entry to send on all links, unless it was already sent.
-    pub fn tell(&mut self, applied: &AppliedSet) -> Option<MemberProgress> {
+    pub fn update_own(&mut self, applied: &AppliedSet) -> Option<MemberProgress> {
         let own = &self.entries.own().applied;
         if applied.len_beyond_base() <= MemberProgress::ORIGINS_MAX && !own.is_of(applied) {
             self.entries.revise(|own| own.applied = BasedSet::from(applied));
-            self.is_untold = true;
+            self.is_unsent = true;
         }
-        std::mem::take(&mut self.is_untold).then(|| self.entries.own().clone())
+        std::mem::take(&mut self.is_unsent).then(|| self.entries.own().clone())
     }
 
     /// Handles an entry that a peer issued or forwarded.
     pub fn take(&mut self, entry: &MemberProgress) -> ProgressTaken {
         match self.entries.take(entry) {
-            Found::Newer => ProgressTaken::Newer,
-            Found::Stale => ProgressTaken::Nothing,
-            Found::OwnOutdated => {
-                self.entries.go_beyond(entry.version, |_| {});
-                self.is_untold = true;
+            FloodUpdate::Newer => ProgressTaken::Newer,
+            FloodUpdate::Stale => ProgressTaken::Nothing,
+            FloodUpdate::OwnOutdated => {
+                self.entries.supersede(entry.version, |_| {});
+                self.is_unsent = true;
                 ProgressTaken::Nothing
             }
-            Found::Unsound => ProgressTaken::Unsound,
+            FloodUpdate::Invalid => ProgressTaken::Unsound,
         }
     }
 
@@ -191,20 +191,20 @@ mod tests {
     #[test]
     fn the_own_entry_is_sent_when_it_has_changed() {
         let mut progress = Progress::new(1, 100, &applied(1));
-        assert_eq!(progress.tell(&applied(1)), Some(entry(1, 100, 1, 1)), "nobody has heard it yet");
-        assert_eq!(progress.tell(&applied(1)), None);
-        assert_eq!(progress.tell(&applied(2)), Some(entry(1, 100, 2, 2)));
-        assert_eq!(progress.tell(&applied(2)), None);
+        assert_eq!(progress.update_own(&applied(1)), Some(entry(1, 100, 1, 1)), "nobody has heard it yet");
+        assert_eq!(progress.update_own(&applied(1)), None);
+        assert_eq!(progress.update_own(&applied(2)), Some(entry(1, 100, 2, 2)));
+        assert_eq!(progress.update_own(&applied(2)), None);
     }
 
     #[test]
     fn a_restarted_process_supersedes_its_old_entry() {
         let mut progress = Progress::new(1, 100, &applied(1));
-        let _ = progress.tell(&applied(1));
+        let _ = progress.update_own(&applied(1));
         assert_eq!(progress.take(&entry(1, 77, 9, 4)), ProgressTaken::Nothing);
-        assert_eq!(progress.tell(&applied(1)), Some(entry(1, 100, 10, 1)));
+        assert_eq!(progress.update_own(&applied(1)), Some(entry(1, 100, 10, 1)));
         assert_eq!(progress.take(&entry(1, 77, 9, 4)), ProgressTaken::Nothing);
-        assert_eq!(progress.tell(&applied(1)), None);
+        assert_eq!(progress.update_own(&applied(1)), None);
     }
 
     #[test]
@@ -229,8 +229,11 @@ mod tests {
     #[test]
     fn a_set_that_is_too_large_for_an_entry_is_not_sent() {
         let mut progress = Progress::new(1, 100, &origins(MemberProgress::ORIGINS_MAX + 1));
-        assert_eq!(progress.tell(&origins(MemberProgress::ORIGINS_MAX + 1)).map(|own| own.applied.rest.len()), Some(0));
-        assert_eq!(progress.tell(&origins(MemberProgress::ORIGINS_MAX + 1)), None);
+        assert_eq!(
+            progress.update_own(&origins(MemberProgress::ORIGINS_MAX + 1)).map(|own| own.applied.rest.len()),
+            Some(0)
+        );
+        assert_eq!(progress.update_own(&origins(MemberProgress::ORIGINS_MAX + 1)), None);
     }
 
     #[test]

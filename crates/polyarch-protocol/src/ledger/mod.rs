@@ -50,7 +50,7 @@ const REVIEWER: &str = "reviewer";
 const UNKNOWN: Hlc = Hlc::new(0, 0);
 /// Above this size of unpublished entries, previously superseded values are recorded by GTID only. Any number of short
 /// write sets may refer to the same long values.
-const NOTED_BYTES_MAX: usize = 16 << 20;
+const PENDING_BYTES_MAX: usize = 16 << 20;
 
 /// An entry: the values of one record that one write superseded together.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,8 +78,9 @@ impl Settled {
     /// The entry that keeps a value under its own GTID, for other entries that refer to it. It is pruned with the
     /// conflicts that were resolved at `hlc`. `None` if the value cannot be part of a conflict.
     pub fn of_value(key: &RecordKey, path: &FieldPath, value: &Sibling, hlc: Hlc) -> Option<Self> {
-        let is_told = key.keyspace().is_of_clients() && path.is_of_the_application() && !is_element(key, &value.value);
-        is_told.then(|| {
+        let can_conflict =
+            key.keyspace().is_of_clients() && path.is_of_the_application() && !is_element(key, &value.value);
+        can_conflict.then(|| {
             let mut values = Record::default();
             values.add_siblings(path, [value.clone()]);
             Self { key: key.clone(), dot: value.dot, hlc, values }
@@ -138,8 +139,8 @@ impl Settled {
 
     /// The inverse of [`Settled::key_with_rest`]; `None` for any other key.
     pub fn split_key(ledger_key: &RecordKey) -> Option<(RecordKey, Hlc, &[u8])> {
-        let (of, behind) = split_element(ledger_key.key()).filter(|_| ledger_key.keyspace() == KeyspaceId::SETTLED)?;
-        let (stamp, rest) = behind.split_first_chunk()?;
+        let (of, suffix) = split_element(ledger_key.key()).filter(|_| ledger_key.keyspace() == KeyspaceId::SETTLED)?;
+        let (stamp, rest) = suffix.split_first_chunk()?;
         Some((RecordKey::from_bytes(of)?, Self::read_falling(*stamp), rest))
     }
 
@@ -262,7 +263,7 @@ pub(crate) fn can_differ(change: &Change) -> bool {
 }
 
 /// The effect of a change on a record, as far as it concerns the ledger.
-pub(crate) struct Noted<'a> {
+pub(crate) struct AppliedChange<'a> {
     pub(crate) key: &'a RecordKey,
     pub(crate) write_set: &'a WriteSet,
     pub(crate) change: &'a Change,
@@ -279,7 +280,7 @@ pub(crate) struct Noted<'a> {
     pub(crate) increments: &'a [Sibling],
 }
 
-impl Noted<'_> {
+impl AppliedChange<'_> {
     /// Records the change's ledger entries. Returns whether the record may have entered or left a conflict.
     pub(crate) fn write(&self, notes: &mut LedgerNotes, keeps_lone_value: impl FnMut() -> bool) -> bool {
         if self.change.keyspace == KeyspaceId::REVIEWS {
@@ -318,7 +319,7 @@ impl Noted<'_> {
         let late = change.effect.value().filter(|value| self.outcome.absorbed && !is_element(key, value));
         let mut values = Values::new();
         if self.settles() {
-            self.add_settled((settled.filled_bytes() < NOTED_BYTES_MAX).then_some(replaced), &mut values);
+            self.add_settled((settled.filled_bytes() < PENDING_BYTES_MAX).then_some(replaced), &mut values);
         }
         let is_without_value = |sibling: &SiblingRef<'_>| is_element(key, sibling.value) && sibling.hlc != UNKNOWN;
         if late.is_none() && values.iter().all(is_without_value) {

@@ -12,7 +12,7 @@ use crate::ledger::recent_values::RecentValues;
 use crate::model::keyspace::RecordKey;
 
 /// The most capacity that is retained after the entries are removed.
-const ROOM_KEPT_BYTES: usize = 1 << 20;
+const RETAINED_CAPACITY_BYTES: usize = 1 << 20;
 /// The size of a CPU cache line, and how much of a field's values is worth prefetching.
 const CACHE_LINE_BYTES: usize = 64;
 const PREFETCHED_BYTES_MAX: usize = 512;
@@ -51,7 +51,7 @@ pub(crate) type Values<'a> = SmallVec<[SiblingRef<'a>; 6]>;
 /// numbers, so the list is copied in bulk and freed without visiting its items.
 #[derive(Debug, Clone, Default)]
 pub struct SettledFields {
-    places: Vec<Place>,
+    index: Vec<IndexEntry>,
     keys: Vec<u8>,
     /// For each field: its write set with the path as the value, then its values. Each of those starts with a
     /// [`Header`].
@@ -60,7 +60,7 @@ pub struct SettledFields {
 
 /// A field's HLC timestamp, and the end offsets of its key and body.
 #[derive(Debug, Clone, Copy, Default)]
-struct Place {
+struct IndexEntry {
     hlc: Hlc,
     key_end: usize,
     body_end: usize,
@@ -85,13 +85,13 @@ impl SettledFields {
         self.keys.extend_from_slice(key.as_bytes());
         self.push_value(SiblingRef { dot, hlc, value: path.as_str().as_bytes() });
         values.iter().for_each(|value| self.push_value(*value));
-        self.places.push(Place { hlc, key_end: self.keys.len(), body_end: self.bodies.len() });
+        self.index.push(IndexEntry { hlc, key_end: self.keys.len(), body_end: self.bodies.len() });
     }
 
     /// Moves all fields of `others` to the end of this list.
     pub fn append(&mut self, others: &mut Self) {
         let (key_start, body_start) = (self.keys.len(), self.bodies.len());
-        self.places.extend(others.places.iter().map(|&Place { hlc, key_end, body_end }| Place {
+        self.index.extend(others.index.iter().map(|&IndexEntry { hlc, key_end, body_end }| IndexEntry {
             hlc,
             key_end: key_start + key_end,
             body_end: body_start + body_end,
@@ -107,9 +107,9 @@ impl SettledFields {
     /// push then has several cache misses.)
     #[must_use]
     pub fn take(&mut self) -> Self {
-        if self.memory_bytes() > ROOM_KEPT_BYTES {
+        if self.memory_bytes() > RETAINED_CAPACITY_BYTES {
             let mut taken = mem::take(self);
-            taken.places.shrink_to_fit();
+            taken.index.shrink_to_fit();
             taken.keys.shrink_to_fit();
             taken.bodies.shrink_to_fit();
             return taken;
@@ -121,11 +121,11 @@ impl SettledFields {
 
     /// Keeps only the first `len` fields. If none remain, a large allocation is freed.
     pub fn truncate(&mut self, len: usize) {
-        if len == 0 && self.memory_bytes() > ROOM_KEPT_BYTES {
+        if len == 0 && self.memory_bytes() > RETAINED_CAPACITY_BYTES {
             *self = Self::default();
         }
-        self.places.truncate(len);
-        let last = self.places.last().copied().unwrap_or_default();
+        self.index.truncate(len);
+        let last = self.index.last().copied().unwrap_or_default();
         self.keys.truncate(last.key_end);
         self.bodies.truncate(last.body_end);
     }
@@ -141,29 +141,29 @@ impl SettledFields {
     /// When the index is out of bounds.
     #[inline]
     pub fn at(&self, at: usize) -> SettledCopy<'_> {
-        let before = at.checked_sub(1).map(|before| self.places[before]).unwrap_or_default();
-        let Place { hlc, key_end, body_end } = self.places[at];
+        let before = at.checked_sub(1).map(|before| self.index[before]).unwrap_or_default();
+        let IndexEntry { hlc, key_end, body_end } = self.index[at];
         SettledCopy { key: &self.keys[before.key_end..key_end], hlc, body: &self.bodies[before.body_end..body_end] }
     }
 
     /// The bytes of memory in use.
     pub fn filled_bytes(&self) -> usize {
-        self.places.len() * size_of::<Place>() + self.keys.len() + self.bodies.len()
+        self.index.len() * size_of::<IndexEntry>() + self.keys.len() + self.bodies.len()
     }
 
     /// The bytes of memory allocated, including spare capacity.
     pub fn memory_bytes(&self) -> usize {
-        self.places.capacity() * size_of::<Place>() + self.keys.capacity() + self.bodies.capacity()
+        self.index.capacity() * size_of::<IndexEntry>() + self.keys.capacity() + self.bodies.capacity()
     }
 
     /// The number of fields.
     pub fn len(&self) -> usize {
-        self.places.len()
+        self.index.len()
     }
 
     /// Whether there are no fields.
     pub fn is_empty(&self) -> bool {
-        self.places.is_empty()
+        self.index.is_empty()
     }
 
     #[inline]
@@ -252,7 +252,7 @@ mod tests {
 
     #[test]
     fn copies_are_unchanged_by_truncate_append_and_take() {
-        for value_len in [0, 9, ROOM_KEPT_BYTES] {
+        for value_len in [0, 9, RETAINED_CAPACITY_BYTES] {
             let (mut fields, mut others) = (SettledFields::default(), SettledFields::default());
             [0, 1, 9].into_iter().for_each(|number| push(&mut fields, number, value_len));
             [2, 3].into_iter().for_each(|number| push(&mut others, number, value_len));
@@ -260,7 +260,7 @@ mod tests {
             fields.append(&mut others);
             let taken = fields.take();
             assert_eq!([others.filled_bytes(), fields.filled_bytes()], [0, 0]);
-            assert!(fields.memory_bytes().max(others.memory_bytes()) <= ROOM_KEPT_BYTES);
+            assert!(fields.memory_bytes().max(others.memory_bytes()) <= RETAINED_CAPACITY_BYTES);
             assert_eq!(taken.memory_bytes(), taken.filled_bytes());
             let read = taken.iter().map(|copy| {
                 let [known, named] = copy.values().collect::<Vec<_>>()[..] else { panic!("it had two") };

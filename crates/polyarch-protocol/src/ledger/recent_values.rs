@@ -18,8 +18,8 @@ const _: () = assert!(VALUES_MIN <= u8::MAX as usize, "a place in a chain is a b
 /// A longer value is not copied.
 const COPIED_BYTES_MAX: usize = 512;
 /// The cache turns off, or stays off, when this many values are overwritten without a conflict within this time.
-const CALM_VALUES: usize = 4_096;
-const CALM_MS: u64 = 1_000;
+const CONFLICT_FREE_VALUES: usize = 4_096;
+const CONFLICT_FREE_MS: u64 = 1_000;
 
 /// The most recently overwritten values, in memory. A write that resolves a conflict with one of them may be in flight.
 ///
@@ -34,9 +34,9 @@ pub(crate) struct RecentValues {
     newer: Half,
     older: Half,
     /// The number of values overwritten without a conflict, and the HLC time at which that count began.
-    calm_values: usize,
-    calm_since_ms: u64,
-    rests: bool,
+    conflict_free_values: usize,
+    conflict_free_since_ms: u64,
+    is_off: bool,
 }
 
 /// Values in the order in which they were replaced.
@@ -44,7 +44,7 @@ pub(crate) struct RecentValues {
 struct Half {
     /// For each result of [`chain_of`], the index of the chain's last entry.
     chains: [Option<u8>; CHAINS],
-    places: Vec<Place>,
+    entries: Vec<Entry>,
     /// Each entry's key, field and, if it is short, value.
     copied: Vec<u8>,
     long: Vec<Bytes>,
@@ -53,36 +53,36 @@ struct Half {
 
 impl Default for Half {
     fn default() -> Self {
-        Self { chains: [None; CHAINS], places: Vec::new(), copied: Vec::new(), long: Vec::new(), long_bytes: 0 }
+        Self { chains: [None; CHAINS], entries: Vec::new(), copied: Vec::new(), long: Vec::new(), long_bytes: 0 }
     }
 }
 
 /// A value's dot and HLC timestamp, and the location of its bytes in its [`Half`].
 #[derive(Debug)]
-struct Place {
+struct Entry {
     dot: Dot,
     hlc: Hlc,
     /// The previous entry in the chain.
     before: Option<u8>,
     /// The start offsets of the key, the field and the value in the copied bytes, and the end offset.
-    borders: [u32; 4],
+    offsets: [u32; 4],
     long: Option<u32>,
 }
 
 impl RecentValues {
     /// Counts a change with this HLC timestamp that overwrote `values` values. This may turn the cache off or on.
     pub(crate) fn count(&mut self, hlc: Hlc, values: usize, is_of_a_conflict: bool) {
-        let is_busy = hlc.millis().abs_diff(self.calm_since_ms) < CALM_MS;
-        self.calm_values += values;
-        if is_of_a_conflict || !is_busy || self.calm_values >= CALM_VALUES {
-            self.rests = is_busy && !is_of_a_conflict;
-            (self.calm_values, self.calm_since_ms) = (0, hlc.millis());
+        let is_busy = hlc.millis().abs_diff(self.conflict_free_since_ms) < CONFLICT_FREE_MS;
+        self.conflict_free_values += values;
+        if is_of_a_conflict || !is_busy || self.conflict_free_values >= CONFLICT_FREE_VALUES {
+            self.is_off = is_busy && !is_of_a_conflict;
+            (self.conflict_free_values, self.conflict_free_since_ms) = (0, hlc.millis());
         }
     }
 
     /// Stores a value that a change superseded, unless the cache is off.
     pub(crate) fn remember(&mut self, key: &RecordKey, field: &FieldPath, value: &Sibling) {
-        if self.rests {
+        if self.is_off {
             return;
         }
         if self.newer.is_full() {
@@ -100,7 +100,7 @@ impl RecentValues {
 
 impl Half {
     fn is_full(&self) -> bool {
-        self.places.len() >= VALUES_MIN || self.copied.len() + self.long_bytes >= BYTES_MIN
+        self.entries.len() >= VALUES_MIN || self.copied.len() + self.long_bytes >= BYTES_MIN
     }
 
     fn push(&mut self, key: &RecordKey, field: &FieldPath, Sibling { dot, hlc, value }: &Sibling) {
@@ -116,17 +116,17 @@ impl Half {
             self.copied.len() as u32
         };
         let short = if long.is_some() { &[] } else { &value[..] };
-        let borders = [start, copy(key.as_bytes()), copy(field.as_str().as_bytes()), copy(short)];
-        let before = self.chains[chain_of(*dot)].replace(self.places.len() as u8);
-        self.places.push(Place { dot: *dot, hlc: *hlc, before, borders, long });
+        let offsets = [start, copy(key.as_bytes()), copy(field.as_str().as_bytes()), copy(short)];
+        let before = self.chains[chain_of(*dot)].replace(self.entries.len() as u8);
+        self.entries.push(Entry { dot: *dot, hlc: *hlc, before, offsets, long });
     }
 
     fn find(&self, dot: Dot, key: &RecordKey, field: &FieldPath) -> Option<SiblingRef<'_>> {
-        let place = |at: Option<u8>| at.map(|at| &self.places[usize::from(at)]);
-        let chain = successors(place(self.chains[chain_of(dot)]), |last| place(last.before));
+        let entry = |at: Option<u8>| at.map(|at| &self.entries[usize::from(at)]);
+        let chain = successors(entry(self.chains[chain_of(dot)]), |last| entry(last.before));
         // One write set may have had values in several records.
-        chain.filter(|place| place.dot == dot).find_map(|Place { hlc, borders, long, .. }| {
-            let part = |at: usize| &self.copied[borders[at] as usize..borders[at + 1] as usize];
+        chain.filter(|entry| entry.dot == dot).find_map(|Entry { hlc, offsets, long, .. }| {
+            let part = |at: usize| &self.copied[offsets[at] as usize..offsets[at + 1] as usize];
             let value = long.map_or(part(2), |at| &self.long[at as usize]);
             let is_it = part(0) == key.as_bytes() && part(1) == field.as_str().as_bytes();
             is_it.then_some(SiblingRef { dot, hlc: *hlc, value })
@@ -135,7 +135,7 @@ impl Half {
 
     fn clear(&mut self) {
         self.chains.fill(None);
-        self.places.clear();
+        self.entries.clear();
         self.copied.clear();
         self.long.clear();
         self.long_bytes = 0;
@@ -184,7 +184,7 @@ mod tests {
             let wanted = (1..=3 * per_s).map(|number| {
                 now_us += 1_000_000 / per_s;
                 replaced.count(Hlc::new(now_us / 1_000, 0), 1, number.is_multiple_of(conflict_every));
-                !replaced.rests
+                !replaced.is_off
             });
             wanted.collect::<Vec<_>>()[2 * per_s as usize..].iter().filter(|is_wanted| **is_wanted).count()
         };
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn many_new_keys_do_not_turn_the_cache_off() {
         let (mut replaced, key, field) = (RecentValues::default(), key("k"), FieldPath::opaque());
-        (0..3 * CALM_VALUES).for_each(|_| replaced.count(Hlc::new(5_000, 0), 0, false));
+        (0..3 * CONFLICT_FREE_VALUES).for_each(|_| replaced.count(Hlc::new(5_000, 0), 0, false));
         replaced.remember(&key, &field, &value(1, 9));
         assert!(replaced.find(value(1, 9).dot, &key, &field).is_some());
     }
@@ -214,11 +214,11 @@ mod tests {
 
     #[test]
     fn values_of_one_write_set_are_distinguished_by_key_and_field() {
-        let places = [("a", "/b", 1), ("a/b", "", 2), ("a", "", 3)];
+        let entries = [("a", "/b", 1), ("a/b", "", 2), ("a", "", 3)];
         let mut replaced = RecentValues::default();
-        places.iter().for_each(|(of, field, len)| replaced.remember(&key(of), &(*field).into(), &value(1, *len)));
+        entries.iter().for_each(|(of, field, len)| replaced.remember(&key(of), &(*field).into(), &value(1, *len)));
         let found = |of, field: &str| replaced.find(value(1, 0).dot, &key(of), &field.into()).map(Sibling::from);
-        places.iter().for_each(|(of, field, len)| assert_eq!(found(of, field), Some(value(1, *len))));
+        entries.iter().for_each(|(of, field, len)| assert_eq!(found(of, field), Some(value(1, *len))));
         assert_eq!(found("b", ""), None);
     }
 }

@@ -39,8 +39,8 @@ impl Review {
 
     /// The claims that hold at `now_ms`, Unix milliseconds.
     pub fn claims(record: &Record, now_ms: u64) -> Vec<Claim> {
-        let said = record.siblings(&FieldPath::opaque()).iter().filter_map(|sibling| Self::decode(&sibling.value));
-        said.map(|Self::Claimed(claim)| claim).filter(|claim| claim.until_ms > now_ms).collect()
+        let reviews = record.siblings(&FieldPath::opaque()).iter().filter_map(|sibling| Self::decode(&sibling.value));
+        reviews.map(|Self::Claimed(claim)| claim).filter(|claim| claim.until_ms > now_ms).collect()
     }
 
     /// The change that identifies the client that resolves a record's conflicts. `key` is the record's [`Review::key`].

@@ -123,8 +123,8 @@ const GATHERED_BYTES_MAX: usize = 256;
 fn hash(key: &RecordKey, field: &FieldPath, sibling: &Sibling) -> u128 {
     let (mut gathered, mut len) = ([0; GATHERED_BYTES_MAX], 0);
     for_each_part(key, field, sibling, |part| {
-        if let Some(room) = gathered.get_mut(len..len + part.len()) {
-            room.copy_from_slice(part);
+        if let Some(space) = gathered.get_mut(len..len + part.len()) {
+            space.copy_from_slice(part);
         }
         len += part.len();
     });

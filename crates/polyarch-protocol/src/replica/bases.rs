@@ -30,8 +30,8 @@ impl<S: Storage> Replica<S> {
         let heads = self.frontier.heads.rebased(&base);
         let durable = self.durable.applied.rebased(&base);
         let (Some(heads), Some(durable)) = (heads, durable) else {
-            // The base came in a snapshot, because `unfit_base_of` checks those from feeds. This node continues without
-            // it, and publishes no base on top of it.
+            // The base came in a snapshot, because `invalid_base_reason` checks those from feeds. This node continues
+            // without it, and publishes no base on top of it.
             self.unfit_base = Some(base.name());
             return;
         };
@@ -45,7 +45,7 @@ impl<S: Storage> Replica<S> {
     /// Why a due write set that publishes a base must not be applied. Sets and tokens that name a base rely on this
     /// rule: a node that has applied the base's write set has applied everything in the base. A correct publisher had
     /// applied all of that, so it is also applied here.
-    pub(super) fn unfit_base_of(&self, write_set: &WriteSet) -> Option<String> {
+    pub(super) fn invalid_base_reason(&self, write_set: &WriteSet) -> Option<String> {
         let changes = write_set.changes.iter().filter(|change| change.keyspace == KeyspaceId::SYSTEM);
         let records = changes.filter_map(|change| SystemRecord::decode(change.effect.value()?).ok());
         let applied = self.frontier.heads.applied();
@@ -85,7 +85,7 @@ impl<S: Storage> Replica<S> {
 
     fn base_due(&self) -> Option<BaseDefinition> {
         let reachable = self.reachable();
-        if !self.is_to_publish(&reachable) {
+        if !self.is_publisher(&reachable) {
             return None;
         }
         let beyond = self.durable.applied.beyond_base();
@@ -109,7 +109,7 @@ impl<S: Storage> Replica<S> {
 
     /// Whether this node does the cluster's background work: it publishes bases and sweeps.
     pub(super) fn is_caretaker(&self) -> bool {
-        self.is_to_publish(&self.reachable())
+        self.is_publisher(&self.reachable())
     }
 
     /// The members that are reachable over any links, including this node.
@@ -123,7 +123,7 @@ impl<S: Storage> Replica<S> {
     /// Whether this node publishes the next base. The publisher is the reachable, writable member with the smallest
     /// server id. It must have caught up with its peers, and publishes one base at a time. Both sides of a partition
     /// may publish a base; the next base then includes the epochs of the loser.
-    fn is_to_publish(&self, reachable: &BTreeSet<u32>) -> bool {
+    fn is_publisher(&self, reachable: &BTreeSet<u32>) -> bool {
         let takes_writes = |member: &&Member| member.status.takes_writes() && reachable.contains(&member.server_id);
         let first = self.catalog.members().find(takes_writes).map(|member| member.server_id);
         let status = self.catalog.member(self.config.server_id).map(|member| member.status);

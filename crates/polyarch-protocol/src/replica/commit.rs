@@ -35,7 +35,7 @@ impl<S: Storage> Replica<S> {
     ) -> Result<ApplySummary, StorageError> {
         let end = self.storage.append(bytes, &self.frontier.heads)?;
         let keeps_lone_value = || self.conflicts.keeps_lone_value(now);
-        let summary = self.frontier.apply_sparing(&mut self.storage, write_set, bytes, keeps_lone_value)?;
+        let summary = self.frontier.apply_with_quota(&mut self.storage, write_set, bytes, keeps_lone_value)?;
         self.durable.staged.push_back((end, write_set.dot));
         self.durable.digest = None;
         self.counters.conflicts += summary.conflicts as u64;

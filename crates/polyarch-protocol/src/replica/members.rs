@@ -29,7 +29,7 @@ const REMOVED_HOLD_MS: u64 = 5 * REMOVED_DIAL_INTERVAL_MS;
 
 /// Another member's report that this member was removed.
 #[derive(Debug)]
-struct ToldRemoved {
+struct RemovalReport {
     /// The member that reported it last.
     by: u32,
     /// The write sets that recorded the removal.
@@ -38,7 +38,7 @@ struct ToldRemoved {
     until_ms: u64,
 }
 
-impl ToldRemoved {
+impl RemovalReport {
     /// Whether all write sets that the report is based on are applied here.
     fn is_known(&self, applied: &AppliedSet) -> bool {
         !self.because.is_empty() && applied.includes_all(&self.because)
@@ -51,7 +51,7 @@ struct Drain {
     /// This member's applied-set when it learned of the drain.
     had: AppliedSet,
     /// The members that reported all of those write sets, each with its applied-set in the first such report.
-    heirs: BTreeMap<u32, AppliedSet>,
+    handoff_targets: BTreeMap<u32, AppliedSet>,
 }
 
 /// This node's membership state that the catalog does not hold.
@@ -60,7 +60,7 @@ pub(super) struct Membership {
     /// The catalog before the write sets of this event, if they changed it.
     catalog_before: Option<Arc<Catalog>>,
     /// A member's report that this server was removed.
-    told_removed: Option<ToldRemoved>,
+    removal_report: Option<RemovalReport>,
     /// Members that consider this member removed and have not learned of its readmission, each with the write sets of
     /// the removal.
     unaware: BTreeMap<u32, AppliedSet>,
@@ -84,7 +84,7 @@ impl Membership {
 
     /// The member that last reported this node's removal, while that report is valid.
     pub(super) fn removal_reported_by(&self) -> Option<u32> {
-        self.told_removed.as_ref().map(|told| told.by)
+        self.removal_report.as_ref().map(|report| report.by)
     }
 
     /// The write sets by which a member considers this node removed, if this node was readmitted since.
@@ -95,7 +95,8 @@ impl Membership {
     /// Drops reports of removal that are no longer valid. `is_removed`: whether this node's own record shows its
     /// removal.
     pub(super) fn expire(&mut self, catalog: &Catalog, applied: &AppliedSet, is_removed: bool, now: Now) {
-        self.told_removed.take_if(|told| told.until_ms <= now.mono_ms || (!is_removed && told.is_known(applied)));
+        self.removal_report
+            .take_if(|report| report.until_ms <= now.mono_ms || (!is_removed && report.is_known(applied)));
         self.unaware.retain(|server_id, _| catalog.member(*server_id).is_some());
     }
 }
@@ -188,12 +189,14 @@ impl<S: Storage> Replica<S> {
             return false;
         }
         for (_, session) in self.peers.established() {
-            if let Some(heard) = session.heartbeat.as_ref().filter(|heard| heard.applied.includes_all(&drain.had)) {
-                drain.heirs.entry(session.server_id).or_insert_with(|| heard.applied.clone());
+            if let Some(heartbeat) =
+                session.heartbeat.as_ref().filter(|heartbeat| heartbeat.applied.includes_all(&drain.had))
+            {
+                drain.handoff_targets.entry(session.server_id).or_insert_with(|| heartbeat.applied.clone());
             }
         }
         let applied = self.frontier.heads.applied();
-        drain.heirs.iter().any(|(server_id, had)| {
+        drain.handoff_targets.iter().any(|(server_id, had)| {
             let stays = self.catalog.member(*server_id).is_some_and(|member| member.status.takes_writes());
             stays && applied.includes_all(had)
         })
@@ -231,7 +234,7 @@ impl<S: Storage> Replica<S> {
         let Some(before) = self.membership.catalog_before.take() else { return };
         let after = self.catalog.clone();
         self.follow_own_record(&before);
-        self.tell_of_catalog(&before, &after);
+        self.log_catalog_changes(&before, &after);
         self.tell_of_rules(&before, &after);
         self.log_schema_changes(&before, &after);
         self.follow_schema(&before, &after);
@@ -256,7 +259,7 @@ impl<S: Storage> Replica<S> {
         // Only a rejoin changes an existing record to this status. The member that reported the removal had not learned
         // of the rejoin.
         if before.is_some() && after == Some(MemberStatus::Joining) {
-            self.membership.told_removed = None;
+            self.membership.removal_report = None;
         }
     }
 
@@ -265,7 +268,7 @@ impl<S: Storage> Replica<S> {
         let status = self.catalog.member(self.config.server_id).map(|member| member.status);
         let had = || self.frontier.heads.applied().clone();
         self.membership.drain =
-            (status == Some(MemberStatus::Draining)).then(|| Drain { had: had(), heirs: BTreeMap::new() });
+            (status == Some(MemberStatus::Draining)).then(|| Drain { had: had(), handoff_targets: BTreeMap::new() });
     }
 
     /// If the server on a link was removed, notifies it and closes the link. Returns whether the link was rejected. A
@@ -286,7 +289,7 @@ impl<S: Storage> Replica<S> {
         true
     }
 
-    fn tell_of_catalog(&mut self, before: &Catalog, after: &Catalog) {
+    fn log_catalog_changes(&mut self, before: &Catalog, after: &Catalog) {
         for member in after.members() {
             let from = before.member(member.server_id).map(|member| member.status);
             if from != Some(member.status) {
@@ -310,7 +313,7 @@ impl<S: Storage> Replica<S> {
 
     /// This member's status, including a reported removal; `None` until it has announced its membership.
     pub(super) fn own_status(&self) -> Option<MemberStatus> {
-        match &self.membership.told_removed {
+        match &self.membership.removal_report {
             Some(_) => Some(MemberStatus::Removed),
             None => self.catalog.member(self.config.server_id).map(|member| member.status),
         }
@@ -323,8 +326,8 @@ impl<S: Storage> Replica<S> {
     /// Handles a member's report that this server was removed. That member may know more than this node's catalog.
     pub(super) fn hold_as_removed(&mut self, by: u32, because: &AppliedSet, now: Now) {
         let until_ms = now.mono_ms.saturating_add(REMOVED_HOLD_MS);
-        let told = ToldRemoved { by, because: because.clone(), until_ms };
-        if !self.own_record_is(MemberStatus::Removed) && told.is_known(self.frontier.heads.applied()) {
+        let report = RemovalReport { by, because: because.clone(), until_ms };
+        if !self.own_record_is(MemberStatus::Removed) && report.is_known(self.frontier.heads.applied()) {
             // This node was readmitted since, which that member has not learned. The next link informs it.
             self.membership.unaware.insert(by, because.clone());
             return;
@@ -332,7 +335,7 @@ impl<S: Storage> Replica<S> {
         if self.own_status() != Some(MemberStatus::Removed) {
             self.event(Event::ToldRemoved { by });
         }
-        self.membership.told_removed = Some(told);
+        self.membership.removal_report = Some(report);
         self.lose_confirmation();
     }
 

@@ -17,14 +17,14 @@ pub(super) struct OutputQueue {
     /// Outputs in order, each with the log position that must be durable first.
     waiting: VecDeque<(LogPosition, Output)>,
     /// Outputs that wait neither for a sync nor for earlier outputs.
-    at_once: VecDeque<Output>,
+    immediate: VecDeque<Output>,
     /// Whether a client or a member waits for the next sync, also with `durability = "interval"`.
     pub(super) is_sync_requested: bool,
 }
 
 impl OutputQueue {
     fn pop(&mut self, durable: LogPosition) -> Option<Output> {
-        if let Some(output) = self.at_once.pop_front() {
+        if let Some(output) = self.immediate.pop_front() {
             return Some(output);
         }
         match self.waiting.front() {
@@ -37,14 +37,14 @@ impl OutputQueue {
 
     /// Queues outputs that wait for no sync.
     pub(super) fn extend_at_once(&mut self, outputs: impl Iterator<Item = Output>) {
-        self.at_once.extend(outputs);
+        self.immediate.extend(outputs);
     }
 
     /// Handles a storage failure. Of the outputs that need more than `durable`, responses become errors, events stay, and
     /// the others are dropped.
     pub(super) fn fail(&mut self, reason: &str, durable: LogPosition, staged_end: LogPosition) {
         // With "interval", the writes of this group that already have a response are not published either.
-        let unpublished = std::mem::take(&mut self.at_once).into_iter().map(|output| (staged_end, output));
+        let unpublished = std::mem::take(&mut self.immediate).into_iter().map(|output| (staged_end, output));
         let waiting: Vec<_> = unpublished.chain(std::mem::take(&mut self.waiting)).collect();
         for (needs, output) in waiting {
             match output {
@@ -72,7 +72,7 @@ impl<S: Storage> Replica<S> {
         }
         let answer = Output::Answer(tag, result);
         match self.config.durability {
-            Durability::Interval => self.outputs.at_once.push_back(answer),
+            Durability::Interval => self.outputs.immediate.push_back(answer),
             Durability::Sync => self.output(answer),
         }
     }
@@ -140,18 +140,18 @@ impl<S: Storage> Replica<S> {
         if matches!(&output, Output::Voter(_))
             || matches!(&output, Output::Send(_, PeerMessage::Call(call)) if call.is_raft())
         {
-            return self.outputs.at_once.push_back(output);
+            return self.outputs.immediate.push_back(output);
         }
-        let speaks_of_staged =
+        let refers_to_staged =
             matches!(output, Output::Answer(..) | Output::Send(_, PeerMessage::Subscribe(_) | PeerMessage::Refuse(_)));
         // With "interval" the disk may lag for a long time, and links must not stall meanwhile. An output that refers
         // only to durable state, or to no state, need not wait for the sync.
         let needs = match self.config.durability {
-            Durability::Interval if !speaks_of_staged => LogPosition::default(),
+            Durability::Interval if !refers_to_staged => LogPosition::default(),
             _ => self.position_needed(),
         };
         match needs == LogPosition::default() && self.config.durability == Durability::Interval {
-            true => self.outputs.at_once.push_back(output),
+            true => self.outputs.immediate.push_back(output),
             false => self.outputs.waiting.push_back((needs, output)),
         }
     }

@@ -52,9 +52,9 @@ impl<S: Storage> Replica<S> {
         let (known, held) = (self.peers.known_of_others(), self.frontier.heads.applied());
         let current = self.writes.open_origin();
         // No member is known to have more of the epochs in the base.
-        let lacking = known.beyond(held.base());
+        let beyond_base = known.beyond(held.base());
         let origins: BTreeSet<Origin> =
-            lacking.iter().map(|dot| dot.origin).chain(self.peers.paused_origins()).collect();
+            beyond_base.iter().map(|dot| dot.origin).chain(self.peers.paused_origins()).collect();
         let of = |origin: Origin| {
             let behind = known.seq(origin).saturating_sub(held.seq(origin));
             let lag_since_ms = self.peers.lag_since_ms(origin).filter(|_| behind > 0);

@@ -141,8 +141,9 @@ impl Feed {
                 Err(reason) => refused.push(self.refuse(dot.origin, reason)),
             }
         }
-        for origin in
-            joined.filter(|_| !seeded_bug("feeds-across-a-join")).map_or_else(Vec::new, |heads| self.fallen_into(heads))
+        for origin in joined
+            .filter(|_| !seeded_bug("feeds-across-a-join"))
+            .map_or_else(Vec::new, |heads| self.origins_in_gap(heads))
         {
             refused.push(self.refuse(origin, RefuseReason::LogRemoved));
         }
@@ -160,7 +161,7 @@ impl Feed {
 
     /// The origins whose next due write set is in `heads`, with which the log continues. A merged snapshot brought that
     /// write set, so it is never in the log.
-    fn fallen_into(&self, heads: &ChainHeads) -> Vec<Origin> {
+    fn origins_in_gap(&self, heads: &ChainHeads) -> Vec<Origin> {
         let is_due = |origin: Origin, wanted: &Wanted| wanted.due() <= heads.head(origin).seq;
         self.wanted.iter().filter(|(origin, wanted)| is_due(**origin, wanted)).map(|(origin, _)| *origin).collect()
     }

@@ -271,7 +271,7 @@ pub enum SnapshotStep {
 
 /// The position of a scan.
 #[derive(Debug)]
-enum Place {
+enum Phase {
     Beginning,
     /// After this record.
     Records(Option<RecordKey>),
@@ -297,7 +297,7 @@ pub struct SnapshotSource {
     /// The position of V in the donor's log.
     position: LogPosition,
     resumes: bool,
-    place: Place,
+    phase: Phase,
     /// Where the scan continues after the first part.
     from: KeysHeld,
     /// Write sets of the log that the receiver has already.
@@ -320,7 +320,7 @@ impl SnapshotSource {
             begin,
             position,
             resumes: false,
-            place: Place::Beginning,
+            phase: Phase::Beginning,
             from,
             log_held,
             part_bytes: PART_BYTES,
@@ -352,39 +352,39 @@ impl SnapshotSource {
 
     /// The next step. It reads about as much as one part holds.
     pub fn poll(&mut self, donor: &impl SnapshotRecords) -> SnapshotStep {
-        let (step, place) = match std::mem::replace(&mut self.place, Place::Done) {
-            Place::Beginning => self.begin(donor),
-            Place::Records(after) => self.page(donor, after),
-            Place::Pieces(key, pieces) => self.piece(key, pieces),
-            Place::RecordsRead(end) if donor.durable_end() < end => {
-                (SnapshotStep::AwaitDurable, Place::RecordsRead(end))
+        let (step, phase) = match std::mem::replace(&mut self.phase, Phase::Done) {
+            Phase::Beginning => self.begin(donor),
+            Phase::Records(after) => self.page(donor, after),
+            Phase::Pieces(key, pieces) => self.piece(key, pieces),
+            Phase::RecordsRead(end) if donor.durable_end() < end => {
+                (SnapshotStep::AwaitDurable, Phase::RecordsRead(end))
             }
-            Place::RecordsRead(end) => {
+            Phase::RecordsRead(end) => {
                 let heads = self.begin.start.heads.clone();
                 self.log(donor, self.position, end, heads)
             }
-            Place::Log { next, end, heads } => self.log(donor, next, end, heads),
-            Place::End(heads) => (SnapshotStep::Part(SnapshotPart::End(heads).encode()), Place::Done),
-            Place::Done => (SnapshotStep::Done, Place::Done),
+            Phase::Log { next, end, heads } => self.log(donor, next, end, heads),
+            Phase::End(heads) => (SnapshotStep::Part(SnapshotPart::End(heads).encode()), Phase::Done),
+            Phase::Done => (SnapshotStep::Done, Phase::Done),
         };
-        self.place = place;
+        self.phase = phase;
         step
     }
 
-    fn begin(&mut self, donor: &impl SnapshotRecords) -> (SnapshotStep, Place) {
-        let place = match std::mem::replace(&mut self.from, KeysHeld::All) {
-            KeysHeld::Through(None) => Place::Records(None),
+    fn begin(&mut self, donor: &impl SnapshotRecords) -> (SnapshotStep, Phase) {
+        let phase = match std::mem::replace(&mut self.from, KeysHeld::All) {
+            KeysHeld::Through(None) => Phase::Records(None),
             KeysHeld::Through(Some(key)) => match RecordKey::from_bytes(key) {
-                Some(key) => Place::Records(Some(key)),
-                None => return (SnapshotStep::Failed("invalid resume key".to_owned()), Place::Done),
+                Some(key) => Phase::Records(Some(key)),
+                None => return (SnapshotStep::Failed("invalid resume key".to_owned()), Phase::Done),
             },
-            KeysHeld::All => Place::RecordsRead(self.log_end(donor)),
+            KeysHeld::All => Phase::RecordsRead(self.log_end(donor)),
         };
         let part = match self.resumes {
             true => SnapshotPart::Resumed(self.begin.id),
             false => SnapshotPart::Begin(self.begin.clone()),
         };
-        (SnapshotStep::Part(part.encode()), place)
+        (SnapshotStep::Part(part.encode()), phase)
     }
 
     /// The position up to which the log is sent once all records are read. The records may include everything that was
@@ -396,10 +396,10 @@ impl SnapshotSource {
         }
     }
 
-    fn page(&mut self, donor: &impl SnapshotRecords, after: Option<RecordKey>) -> (SnapshotStep, Place) {
+    fn page(&mut self, donor: &impl SnapshotRecords, after: Option<RecordKey>) -> (SnapshotStep, Phase) {
         let read = match donor.records(after.as_ref(), ScanBudget::new(PART_RECORDS_MAX, self.part_bytes)) {
             Ok(read) => read,
-            Err(reason) => return (SnapshotStep::Failed(reason), Place::Done),
+            Err(reason) => return (SnapshotStep::Failed(reason), Phase::Done),
         };
         let (mut records, mut bytes, mut taken) = (Vec::new(), 0, 0);
         for (key, record) in &read.records {
@@ -416,30 +416,30 @@ impl SnapshotSource {
             records.push(SnapshotRecord { key: key.clone(), record: Record::clone(record) });
         }
         self.records += taken as u64;
-        let place = match !read.is_full() && taken == read.records.len() {
-            true => Place::RecordsRead(self.log_end(donor)),
-            false => Place::Records(records.last().map(|last| last.key.clone()).or(after)),
+        let phase = match !read.is_full() && taken == read.records.len() {
+            true => Phase::RecordsRead(self.log_end(donor)),
+            false => Phase::Records(records.last().map(|last| last.key.clone()).or(after)),
         };
-        match (records.is_empty(), place) {
-            (false, place) => (SnapshotStep::Part(SnapshotPart::Records { records, cut: false }.encode()), place),
-            (true, place) => {
-                self.place = place;
+        match (records.is_empty(), phase) {
+            (false, phase) => (SnapshotStep::Part(SnapshotPart::Records { records, cut: false }.encode()), phase),
+            (true, phase) => {
+                self.phase = phase;
                 let step = self.poll(donor);
-                (step, std::mem::replace(&mut self.place, Place::Done))
+                (step, std::mem::replace(&mut self.phase, Phase::Done))
             }
         }
     }
 
-    fn piece(&mut self, key: RecordKey, mut pieces: std::vec::IntoIter<Record>) -> (SnapshotStep, Place) {
+    fn piece(&mut self, key: RecordKey, mut pieces: std::vec::IntoIter<Record>) -> (SnapshotStep, Phase) {
         let Some(piece) = pieces.next() else {
-            return (SnapshotStep::Failed("parts of a record are missing".to_owned()), Place::Done);
+            return (SnapshotStep::Failed("parts of a record are missing".to_owned()), Phase::Done);
         };
         let cut = pieces.len() > 0;
-        let place = match cut {
-            true => Place::Pieces(key.clone(), pieces),
-            false => Place::Records(Some(key.clone())),
+        let phase = match cut {
+            true => Phase::Pieces(key.clone(), pieces),
+            false => Phase::Records(Some(key.clone())),
         };
-        (SnapshotStep::Part(of_record(key, piece, cut).encode()), place)
+        (SnapshotStep::Part(of_record(key, piece, cut).encode()), phase)
     }
 
     fn log(
@@ -448,19 +448,19 @@ impl SnapshotSource {
         mut next: LogPosition,
         end: LogPosition,
         mut heads: ChainHeads,
-    ) -> (SnapshotStep, Place) {
+    ) -> (SnapshotStep, Phase) {
         while next < end {
             let mut write_sets = Vec::new();
             next = match self.read_log(donor, next, &mut heads, &mut write_sets) {
                 Ok(after) if after > next => after,
-                Ok(_) => return (SnapshotStep::Failed(format!("the log ends before {end}")), Place::Done),
-                Err(reason) => return (SnapshotStep::Failed(reason), Place::Done),
+                Ok(_) => return (SnapshotStep::Failed(format!("the log ends before {end}")), Phase::Done),
+                Err(reason) => return (SnapshotStep::Failed(reason), Phase::Done),
             };
             if !write_sets.is_empty() {
-                return (SnapshotStep::Part(SnapshotPart::Log(write_sets).encode()), Place::Log { next, end, heads });
+                return (SnapshotStep::Part(SnapshotPart::Log(write_sets).encode()), Phase::Log { next, end, heads });
             }
         }
-        (SnapshotStep::Part(SnapshotPart::LogEnd(next).encode()), Place::End(heads))
+        (SnapshotStep::Part(SnapshotPart::LogEnd(next).encode()), Phase::End(heads))
     }
 
     /// Reads about one part of the log, adds it to `heads`, and collects the write sets that the receiver is missing.

@@ -150,10 +150,10 @@ fn an_empty_directory_with_a_used_server_id_raises_one_alarm_for_all_epochs() {
     cluster.nodes[1].now = now;
     cluster.link(0, 1);
     cluster.run_ms(2_000);
-    let told = losses(&cluster.nodes[1]);
-    assert_eq!(told.len(), 1, "{told:?}");
-    assert!(told[0].1.iter().all(|epoch| epoch.had == 0));
-    assert_eq!(told[0].1.len(), epochs_before + 3);
+    let reported = losses(&cluster.nodes[1]);
+    assert_eq!(reported.len(), 1, "{reported:?}");
+    assert!(reported[0].1.iter().all(|epoch| epoch.had == 0));
+    assert_eq!(reported[0].1.len(), epochs_before + 3);
     assert_eq!(regained(&cluster.nodes[1]).len(), 1);
     cluster.assert_equal();
 }

@@ -54,7 +54,7 @@ fn both_write(node: &mut Node, keys: &[String], ahead_ms: u64) {
     }
 }
 
-fn told(node: &Node) -> Vec<&Event> {
+fn reported(node: &Node) -> Vec<&Event> {
     node.events.iter().filter(|event| event.name().starts_with("conflict-rate")).collect()
 }
 
@@ -72,7 +72,7 @@ fn one_write_of_five_hundred_in_conflict_is_an_alarm_within_a_minute_until_a_min
     assert!(node.alarms().is_empty());
     drive(&mut node, 20_000, 40);
     assert_eq!(node.alarms(), ["conflict-rate"]);
-    let events = told(&node);
+    let events = reported(&node);
     let [alarm] = events[..] else { panic!("{events:?}") };
     let Event::ConflictRate { keyspace, conflicts, writes, cause } = alarm else { panic!("{alarm}") };
     assert!(keyspace == "m" && *conflicts >= 20 && *writes < 20_000, "nobody waits for the minute's end: {alarm}");
@@ -84,7 +84,7 @@ fn one_write_of_five_hundred_in_conflict_is_an_alarm_within_a_minute_until_a_min
     drive(&mut node, 20_000, 10);
     node.run_ms(100);
     assert!(node.alarms().is_empty());
-    let names: Vec<&str> = told(&node).into_iter().map(Event::name).collect();
+    let names: Vec<&str> = reported(&node).into_iter().map(Event::name).collect();
     assert_eq!(names, ["conflict-rate", "conflict-rate-normal"]);
 }
 
@@ -95,7 +95,7 @@ fn one_conflict_in_two_thousand_writes_is_no_alarm() {
         drive(&mut node, 100_000, 50);
     }
     node.run_ms(100);
-    assert!(told(&node).is_empty(), "{:?}", told(&node));
+    assert!(reported(&node).is_empty(), "{:?}", reported(&node));
     let WriteCounts { writes, conflicts, .. } = rate(&mut node, "m").total;
     assert!(writes > 199_000 && conflicts == 100, "{conflicts} of {writes}");
 }
@@ -105,7 +105,7 @@ fn a_few_conflicts_in_a_few_writes_are_no_alarm() {
     let mut node = Node::founded(1);
     drive(&mut node, 60, 9);
     node.run_ms(100);
-    assert!(told(&node).is_empty(), "{:?}", told(&node));
+    assert!(reported(&node).is_empty(), "{:?}", reported(&node));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::support::{Cluster, Node, heartbeat};
 
 /// The differences that a node has logged.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Told {
+struct Reported {
     mismatches: usize,
     /// Each alarm about buckets.
     buckets: Vec<Vec<u16>>,
@@ -19,23 +19,23 @@ struct Told {
     equal: usize,
 }
 
-fn told(node: &Node) -> Told {
-    let mut told = Told::default();
+fn reported(node: &Node) -> Reported {
+    let mut reported = Reported::default();
     for event in &node.events {
         match event {
-            Event::DigestMismatch { .. } => told.mismatches += 1,
-            Event::BucketsDiffer { buckets, .. } => told.buckets.push(buckets.clone()),
+            Event::DigestMismatch { .. } => reported.mismatches += 1,
+            Event::BucketsDiffer { buckets, .. } => reported.buckets.push(buckets.clone()),
             Event::KeysDiffer { keys, count, .. } => {
                 let name = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
                 let keys = keys.iter().map(|k| (format!("{}/{}", k.keyspace, name(&k.key)), k.held_by));
-                told.keys.push((keys.collect(), *count));
+                reported.keys.push((keys.collect(), *count));
             }
-            Event::RecordsAltered { buckets } => told.own.push(buckets.clone()),
-            Event::DigestsEqual { .. } => told.equal += 1,
+            Event::RecordsAltered { buckets } => reported.own.push(buckets.clone()),
+            Event::DigestsEqual { .. } => reported.equal += 1,
             _ => {}
         }
     }
-    told
+    reported
 }
 
 /// Two linked nodes that are equal, with keys `m/k0` to `m/k9`.
@@ -87,13 +87,13 @@ fn both_members_log_the_buckets_and_keys_once_and_log_when_they_are_equal_again(
     cluster.run_ms(200_000);
     let buckets = buckets_of(&cluster.nodes[0], &lost);
     for (at, held_by) in [(0, HeldBy::Here), (1, HeldBy::There)] {
-        let expected = Told {
+        let expected = Reported {
             mismatches: 1,
             buckets: vec![buckets.clone()],
             keys: vec![named(&lost, held_by)],
-            ..Told::default()
+            ..Reported::default()
         };
-        assert_eq!(told(&cluster.nodes[at]), expected, "at {at}");
+        assert_eq!(reported(&cluster.nodes[at]), expected, "at {at}");
     }
     let digests_sent = |node: &Node| node.sent.iter().filter(|(_, m)| matches!(m, PeerMessage::Digest(_))).count();
     assert!(digests_sent(&cluster.nodes[0]) <= 12, "each minute in the long run: {}", digests_sent(&cluster.nodes[0]));
@@ -102,7 +102,7 @@ fn both_members_log_the_buckets_and_keys_once_and_log_when_they_are_equal_again(
     lost.iter().for_each(|key| _ = cluster.nodes[0].put(key, "new").expect("it takes writes"));
     cluster.run_ms(5_000);
     cluster.assert_equal();
-    assert_eq!(cluster.nodes.iter().map(|node| told(node).equal).collect::<Vec<_>>(), [1, 1]);
+    assert_eq!(cluster.nodes.iter().map(|node| reported(node).equal).collect::<Vec<_>>(), [1, 1]);
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn a_difference_in_another_bucket_is_logged_again_and_a_lost_link_repeats_nothin
     lose(&mut cluster, 1, &["m/k3", "m/k5"], true);
     cluster.link(0, 1);
     cluster.run_ms(3_000);
-    let all = told(&cluster.nodes[0]);
+    let all = reported(&cluster.nodes[0]);
     // Removed from the state that the log produces: `k3` once more, and `k5`.
     assert_eq!(all.buckets, [buckets_of(&cluster.nodes[0], &["m/k3", "m/k5"])]);
     assert_eq!((all.mismatches, all.keys), (0, vec![named(&["m/k3", "m/k5"], HeldBy::Here)]));
@@ -122,13 +122,13 @@ fn a_difference_in_another_bucket_is_logged_again_and_a_lost_link_repeats_nothin
     cluster.nodes.iter_mut().for_each(Node::forget);
     cluster.link(0, 1);
     cluster.run_ms(3_000);
-    assert_eq!(told(&cluster.nodes[0]), Told::default());
+    assert_eq!(reported(&cluster.nodes[0]), Reported::default());
     // A new process has logged nothing yet, and receives the keys from the member that has.
     lose(&mut cluster, 1, &["m/k3", "m/k5"], true);
     cluster.link(0, 1);
     cluster.run_ms(3_000);
-    assert_eq!(told(&cluster.nodes[1]).keys, [named(&["m/k3", "m/k5"], HeldBy::There)]);
-    assert_eq!(told(&cluster.nodes[0]), Told::default());
+    assert_eq!(reported(&cluster.nodes[1]).keys, [named(&["m/k3", "m/k5"], HeldBy::There)]);
+    assert_eq!(reported(&cluster.nodes[0]), Reported::default());
 }
 
 #[test]
@@ -137,11 +137,11 @@ fn a_record_lost_without_its_digest_is_detected_by_the_node_itself_once_it_is_ov
     lose(&mut cluster, 1, &["m/k3"], false);
     cluster.link(0, 1);
     cluster.run_ms(3_000);
-    assert_eq!(told(&cluster.nodes[0]), Told::default(), "a digest that is kept up does not see it");
+    assert_eq!(reported(&cluster.nodes[0]), Reported::default(), "a digest that is kept up does not see it");
     cluster.nodes[0].put("m/k3", "new").expect("it takes writes");
     cluster.run_ms(5_000);
     let buckets = buckets_of(&cluster.nodes[0], &["m/k3"]);
-    let [one, other] = [told(&cluster.nodes[0]), told(&cluster.nodes[1])];
+    let [one, other] = [reported(&cluster.nodes[0]), reported(&cluster.nodes[1])];
     assert_eq!((one.mismatches, &one.buckets, &one.own), (1, &vec![buckets.clone()], &Vec::new()));
     assert_eq!((other.mismatches, &other.own), (1, &vec![buckets]));
     assert_eq!([one.keys, other.keys], [vec![(Vec::new(), 0)], vec![(Vec::new(), 0)]], "the records are the same");
@@ -155,12 +155,12 @@ fn records_that_change_during_the_scan_are_read_again_later() {
     cluster.link(0, 1);
     cluster.run_ms(10_000);
     for node in &cluster.nodes {
-        assert_eq!((told(node).mismatches, told(node).buckets.len(), told(node).keys.len()), (1, 1, 0));
+        assert_eq!((reported(node).mismatches, reported(node).buckets.len(), reported(node).keys.len()), (1, 1, 0));
     }
     cluster.nodes[1].scans = true;
     cluster.run_ms(20_000);
-    assert_eq!(told(&cluster.nodes[0]).keys, [named(&["m/k3"], HeldBy::Here)]);
-    assert_eq!(told(&cluster.nodes[1]).keys, [named(&["m/k3"], HeldBy::There)]);
+    assert_eq!(reported(&cluster.nodes[0]).keys, [named(&["m/k3"], HeldBy::Here)]);
+    assert_eq!(reported(&cluster.nodes[1]).keys, [named(&["m/k3"], HeldBy::There)]);
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn of_many_keys_a_few_are_named_and_all_are_counted() {
     lose(&mut cluster, 0, &keys, true);
     cluster.link(0, 1);
     cluster.run_ms(3_000);
-    let [(named, count)] = &told(&cluster.nodes[1]).keys[..] else { panic!("keys are told once") };
+    let [(named, count)] = &reported(&cluster.nodes[1]).keys[..] else { panic!("keys are told once") };
     assert_eq!((named.len(), *count), (8, 10));
 }
 
@@ -184,6 +184,6 @@ fn a_member_of_version_1_is_sent_nothing_that_it_cannot_read() {
     let mut beat = heartbeat(&applied, node.now.wall_ms);
     beat.digest = Some(node.replica.frontier().digest.total() ^ 1);
     node.hear(1, PeerMessage::Heartbeat(beat));
-    assert_eq!(told(&node).mismatches, 1);
+    assert_eq!(reported(&node).mismatches, 1);
     assert!(node.sent.iter().all(|(_, message)| message.since() == PeerVersion::V1), "{:?}", node.sent);
 }

@@ -16,7 +16,7 @@ fn set_full(node: &mut Node, is_full: bool) {
     node.replica.storage_mut().is_full = is_full;
 }
 
-fn told(node: &Node) -> (usize, usize) {
+fn reported(node: &Node) -> (usize, usize) {
     (
         node.count(|event| matches!(event, Event::DiskFull { .. })),
         node.count(|event| matches!(event, Event::DiskHasRoom)),
@@ -49,7 +49,7 @@ fn a_write_on_a_full_disk_is_rejected_and_uses_no_seq_of_the_epoch() {
     assert_eq!(after, Dot::new(before.origin, before.seq + 1));
     let seen = [Dot::new(OTHER, 1)].into_iter().collect();
     assert_eq!(node.last_own().dependencies, Dependencies::Changed(seen));
-    assert_eq!((told(&node), node.status().writes_refused), ((1, 1), None));
+    assert_eq!((reported(&node), node.status().writes_refused), ((1, 1), None));
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn a_peers_write_sets_are_neither_applied_nor_lost_while_the_disk_is_full() {
         "the link is not held up"
     );
     node.run_ms(3_000);
-    assert_eq!((node.fed_on(1), told(&node)), (Vec::new(), (1, 0)));
+    assert_eq!((node.fed_on(1), reported(&node)), (Vec::new(), (1, 0)));
     assert!(node.heartbeats_sent(1).len() > heartbeats + 1, "it goes on saying what it has");
     assert_eq!(node.closed, [], "and keeps its links");
 
@@ -91,7 +91,7 @@ fn a_peers_write_sets_are_neither_applied_nor_lost_while_the_disk_is_full() {
     let subscription = node.subscription(1).expect("it asks again");
     assert_eq!(subscription.origins.iter().map(|(origin, head)| (*origin, head.seq)).collect::<Vec<_>>(), [(OTHER, 1)]);
     node.feed(1, &rest);
-    assert_eq!((node.applied().seq(OTHER), told(&node)), (3, (1, 1)));
+    assert_eq!((node.applied().seq(OTHER), reported(&node)), (3, (1, 1)));
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn write_sets_that_waited_for_another_origin_are_requested_again() {
     node.feed(1, &write_sets[..1]);
     set_full(&mut node, true);
     node.feed(1, &write_sets[1..]);
-    assert_eq!((node.applied().includes(awaited), told(&node)), (false, (1, 0)));
+    assert_eq!((node.applied().includes(awaited), reported(&node)), (false, (1, 0)));
     set_full(&mut node, false);
     node.run_ms(100);
     assert_eq!(node.fed_on(1).len(), 2);

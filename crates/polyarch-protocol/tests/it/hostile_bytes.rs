@@ -203,11 +203,11 @@ fn a_request_with_an_absurd_token_is_rejected() {
 
 /// An action of a hostile member that has a valid certificate.
 #[derive(Debug, Clone)]
-enum Blow {
+enum Attack {
     Meet(u64, u32),
     Hello(u64, u32, u128),
     Lost(u64),
-    Say(u64, PeerMessage),
+    Send(u64, PeerMessage),
     Claim(u64, AppliedSet),
     Feed(u64, Vec<Vec<u8>>),
     FeedNext(u64, Origin, u8),
@@ -219,24 +219,26 @@ enum Blow {
     Wait(u8),
 }
 
-fn blow() -> impl Strategy<Value = Blow> {
+fn attack() -> impl Strategy<Value = Attack> {
     let link = 1..4_u64;
     let member = 1..5_u32;
     let write_sets = || vec(mutated(write_set().prop_map(|w| w.encode().to_vec())), 0..4);
     prop_oneof![
-        3 => (link.clone(), member.clone()).prop_map(|(link, id)| Blow::Meet(link, id)),
-        1 => (link.clone(), member.clone(), 0..4_u128).prop_map(|(link, id, boot_id)| Blow::Hello(link, id, boot_id)),
-        1 => link.clone().prop_map(Blow::Lost),
-        4 => (link.clone(), peer_message()).prop_map(|(link, message)| Blow::Say(link, message)),
-        4 => (link.clone(), applied()).prop_map(|(link, applied)| Blow::Claim(link, applied)),
-        4 => (link.clone(), write_sets()).prop_map(|(link, bytes)| Blow::Feed(link, bytes)),
-        6 => (link.clone(), crate::messages::origin(), any::<u8>()).prop_map(|(link, origin, with)| Blow::FeedNext(link, origin, with)),
-        3 => (link, crate::messages::origin(), decree()).prop_map(|(link, origin, record)| Blow::Decree(link, origin, record)),
-        1 => topology().prop_map(Blow::Set),
-        1 => (member, member_change()).prop_map(|(id, change)| Blow::Change(id, change)),
-        2 => any::<u8>().prop_map(Blow::Write),
-        2 => Just(Blow::Sync),
-        2 => any::<u8>().prop_map(Blow::Wait),
+        3 => (link.clone(), member.clone()).prop_map(|(link, id)| Attack::Meet(link, id)),
+        1 => (link.clone(), member.clone(), 0..4_u128).prop_map(|(link, id, boot_id)| Attack::Hello(link, id, boot_id)),
+        1 => link.clone().prop_map(Attack::Lost),
+        4 => (link.clone(), peer_message()).prop_map(|(link, message)| Attack::Send(link, message)),
+        4 => (link.clone(), applied()).prop_map(|(link, applied)| Attack::Claim(link, applied)),
+        4 => (link.clone(), write_sets()).prop_map(|(link, bytes)| Attack::Feed(link, bytes)),
+        6 => (link.clone(), crate::messages::origin(), any::<u8>())
+            .prop_map(|(link, origin, with)| Attack::FeedNext(link, origin, with)),
+        3 => (link, crate::messages::origin(), decree())
+            .prop_map(|(link, origin, record)| Attack::Decree(link, origin, record)),
+        1 => topology().prop_map(Attack::Set),
+        1 => (member, member_change()).prop_map(|(id, change)| Attack::Change(id, change)),
+        2 => any::<u8>().prop_map(Attack::Write),
+        2 => Just(Attack::Sync),
+        2 => any::<u8>().prop_map(Attack::Wait),
     ]
 }
 
@@ -244,27 +246,27 @@ fn decree() -> impl Strategy<Value = SystemRecord> {
     prop_oneof![member(1..5_u32).prop_map(SystemRecord::Member), topology().prop_map(SystemRecord::Topology)]
 }
 
-fn strike(node: &mut Node, blow: Blow) {
-    match blow {
-        Blow::Meet(link, server_id) => {
+fn strike(node: &mut Node, attack: Attack) {
+    match attack {
+        Attack::Meet(link, server_id) => {
             // A driver never uses a link's number again.
             node.handle(Input::LinkDown(LinkId(link)));
             node.meet(link, server_id);
         }
-        Blow::Hello(link, server_id, boot_id) => {
+        Attack::Hello(link, server_id, boot_id) => {
             node.hear(link, PeerMessage::Hello(Hello { cluster_id: Some(CLUSTER), server_id, boot_id }));
         }
-        Blow::Lost(link) => node.handle(Input::LinkDown(LinkId(link))),
-        Blow::Say(link, message) => node.hear(link, message),
-        Blow::Claim(link, applied) => node.hear_applied(link, &applied.iter().collect::<Vec<_>>()),
-        Blow::Feed(link, bytes) => node.feed_bytes(link, bytes.into_iter().map(Bytes::from).collect()),
-        Blow::FeedNext(link, origin, with) => {
+        Attack::Lost(link) => node.handle(Input::LinkDown(LinkId(link))),
+        Attack::Send(link, message) => node.hear(link, message),
+        Attack::Claim(link, applied) => node.hear_applied(link, &applied.iter().collect::<Vec<_>>()),
+        Attack::Feed(link, bytes) => node.feed_bytes(link, bytes.into_iter().map(Bytes::from).collect()),
+        Attack::FeedNext(link, origin, with) => {
             let next = Dot::new(origin, node.applied().seq(origin) + 1 + u64::from(with % 16 == 0));
             let other = Dot::new(Origin::new(1 + u32::from(with % 4), 1 + u32::from(with % 3)), u64::from(with % 5));
             let needs: Vec<Dot> = Some(other).into_iter().filter(|d| d.origin != origin && d.seq > 0).collect();
             node.feed(link, &[foreign(next, &needs, "x")]);
         }
-        Blow::Decree(link, origin, record) => {
+        Attack::Decree(link, origin, record) => {
             let next = Dot::new(origin, node.applied().seq(origin) + 1);
             let key = match &record {
                 SystemRecord::Member(member) => catalog::member_key(member.server_id),
@@ -276,13 +278,13 @@ fn strike(node: &mut Node, blow: Blow) {
             node.hear_applied(link, &[next]);
             node.feed(link, &[WriteSet { changes, ..foreign(next, &[], "") }]);
         }
-        Blow::Set(topology) => _ = node.ask(|tag| Input::SetTopology(tag, topology)),
-        Blow::Change(server_id, change) => _ = node.ask(|tag| Input::ChangeMember(tag, server_id, change)),
-        Blow::Write(key) => {
+        Attack::Set(topology) => _ = node.ask(|tag| Input::SetTopology(tag, topology)),
+        Attack::Change(server_id, change) => _ = node.ask(|tag| Input::ChangeMember(tag, server_id, change)),
+        Attack::Write(key) => {
             let _ = node.put_over(&format!("k{}", key % 3), "v", Supersede::Held);
         }
-        Blow::Sync => node.sync(),
-        Blow::Wait(times) => node.run_ms(u64::from(times) * 20),
+        Attack::Sync => node.sync(),
+        Attack::Wait(times) => node.run_ms(u64::from(times) * 20),
     }
     // Every subscription is served, whatever it requests.
     for feed in node.feeds.values_mut() {
@@ -298,10 +300,10 @@ proptest! {
     #![proptest_config(cases(300))]
 
     #[test]
-    fn a_replica_survives_a_hostile_member(blows in vec(blow(), 1..60)) {
+    fn a_replica_survives_a_hostile_member(attacks in vec(attack(), 1..60)) {
         let mut node = Node::founded(1);
-        for blow in blows {
-            strike(&mut node, blow);
+        for attack in attacks {
+            strike(&mut node, attack);
         }
         node.settle();
         let mut log = AppliedSet::new();

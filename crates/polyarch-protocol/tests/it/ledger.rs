@@ -115,7 +115,7 @@ impl Site {
     }
 
     /// The contents of its ledger: the values by key and resolving write, and the keys with open conflicts.
-    fn told(&self) -> (SettledValues, BTreeSet<RecordKey>) {
+    fn reported(&self) -> (SettledValues, BTreeSet<RecordKey>) {
         let of = |part: KeyspaceId| {
             self.table.records.iter().filter(move |(key, record)| key.keyspace() == part && !record.is_empty())
         };
@@ -175,7 +175,7 @@ proptest! {
             (key.keyspace() == KEYSPACE && record.siblings(&FieldPath::opaque()).len() > 1).then(|| key.clone())
         };
         for site in &sites {
-            let (settled, open) = site.told();
+            let (settled, open) = site.reported();
             prop_assert_eq!(&settled, &expected);
             prop_assert_eq!(open, site.table.records.iter().filter_map(in_conflict).collect::<BTreeSet<_>>());
         }
@@ -195,7 +195,7 @@ fn a_conflict_that_two_nodes_resolve_concurrently_is_resolved_twice_on_both() {
     (0..2).for_each(|at| sites[at].write(at, 1, 2, false));
     exchange(&mut sites);
     for site in &sites {
-        let (settled, _) = site.told();
+        let (settled, _) = site.reported();
         assert_eq!(settled.len(), 2, "{settled:?}");
         assert!(settled.values().all(|values| values.len() == 2), "{settled:?}");
     }
@@ -226,8 +226,8 @@ fn a_conflict_that_was_read_is_resolved_even_if_its_values_were_replaced_since()
         let both = node.context_of("k", &shown);
         node.put_over("k", "over both", Supersede::Shown(both)).expect("it is writable");
         let settled = settled_in_log_of(&node);
-        let told = settled.iter().flat_map(Settled::fields).flat_map(|(_, values)| values);
-        assert_eq!(told.map(|value| &value.value).collect::<Vec<_>>(), ["x", "y"], "{replaced} were replaced");
+        let reported = settled.iter().flat_map(Settled::fields).flat_map(|(_, values)| values);
+        assert_eq!(reported.map(|value| &value.value).collect::<Vec<_>>(), ["x", "y"], "{replaced} were replaced");
     }
 }
 
@@ -262,8 +262,8 @@ fn document_shapes_that_were_read_are_resolved_even_if_they_were_replaced_since(
     assert_eq!(settled_in_log_of(&node).len(), 1, "the shape that was replaced alone is kept");
     node.put_over("d/k", r#"{"a": 4}"#, both).expect("it is writable");
     let settled = settled_in_log_of(&node);
-    let told = settled.iter().flat_map(Settled::fields).map(|(path, values)| (path.as_str(), &values[0].value[..]));
-    assert_eq!(told.collect::<Vec<_>>(), [("/a", &b"1"[..]), ("/a/b", b"2")]);
+    let reported = settled.iter().flat_map(Settled::fields).map(|(path, values)| (path.as_str(), &values[0].value[..]));
+    assert_eq!(reported.collect::<Vec<_>>(), [("/a", &b"1"[..]), ("/a/b", b"2")]);
 }
 
 /// This also holds if the other shape is from the same write.
@@ -284,12 +284,12 @@ fn values_that_leave_a_conflict_one_by_one_are_kept_for_clients_that_read_it() {
         (0..2).for_each(|_| site.write(0, 1, 0, true));
         let shown: Vec<Dot> = site.log.iter().map(|(write_set, _)| write_set.dot).collect();
         shown.iter().for_each(|dot| site.write_over(0, 1, vec![*dot], puts));
-        assert_eq!(site.told().0, BTreeMap::new(), "nobody has settled anything");
+        assert_eq!(site.reported().0, BTreeMap::new(), "nobody has settled anything");
         // As after a restart.
         site.table.notes = LedgerNotes::default();
         site.write_over(0, 1, shown.clone(), true);
         let values = shown.iter().map(|dot| (*dot, Bytes::from(dot.to_string()))).collect();
-        assert_eq!(site.told().0.into_values().collect::<Vec<_>>(), [values]);
+        assert_eq!(site.reported().0.into_values().collect::<Vec<_>>(), [values]);
     }
 }
 
@@ -351,7 +351,7 @@ fn a_write_that_names_another_twice_resolves_it_once_with_its_value() {
     let write_set = WriteSet { dot, hlc: Hlc::new(2_000, 0), dependencies, changes: vec![change] };
     let bytes = write_set.encode();
     site.apply(write_set, bytes);
-    let (settled, _) = site.told();
+    let (settled, _) = site.reported();
     let values = superseded.iter().map(|dot| (*dot, Bytes::from(dot.to_string()))).collect();
     assert_eq!(settled, BTreeMap::from([((RecordKey::new(KEYSPACE, &[1]), dot), values)]));
 }
@@ -425,7 +425,7 @@ fn short_writes_that_repeatedly_resolve_the_same_long_values_use_bounded_memory(
     let bytes = site.table.notes.settled.filled_bytes();
     assert!(bytes < 17 << 20, "{bytes}");
     site.table.publish();
-    let (settled, _) = site.told();
+    let (settled, _) = site.reported();
     assert_eq!(settled.len(), 100);
     assert!(settled.values().all(|values| values.values().map(Bytes::len).eq([400_000; 2])));
 }

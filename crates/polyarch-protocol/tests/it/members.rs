@@ -148,8 +148,8 @@ fn a_drained_member_also_hands_over_the_write_sets_of_other_origins() {
     node.change_member(1, DRAIN).expect("it is active");
     node.meet(902, 3);
     let all: Vec<Dot> = node.applied().iter().collect();
-    let lacking: Vec<Dot> = all.iter().copied().filter(|dot| *dot != only).collect();
-    node.hear_applied(902, &lacking);
+    let missing: Vec<Dot> = all.iter().copied().filter(|dot| *dot != only).collect();
+    node.hear_applied(902, &missing);
     assert_eq!(node.sees(1), MemberStatus::Draining);
     node.hear_applied(902, &all);
     assert_eq!(node.sees(1), MemberStatus::Down);

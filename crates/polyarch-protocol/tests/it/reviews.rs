@@ -53,8 +53,11 @@ fn the_resolving_reviewer_is_recorded_by_each_node_and_leaves_no_record() {
     let settle = ReviewAction::Resolve { action: Action::Put("c".into()), supersede: Supersede::Held };
     let settled = review(&mut node, "ada", b"k", settle).expect("it is her own");
     let storage = node.replica.storage();
-    let said = storage.all_records().iter().filter(|(key, _)| key.keyspace() == KeyspaceId::REVIEWS);
-    assert!(said.clone().count() > 0 && said.clone().all(|(_, record)| record.is_empty()), "the claim went with it");
+    let reviews = storage.all_records().iter().filter(|(key, _)| key.keyspace() == KeyspaceId::REVIEWS);
+    assert!(
+        reviews.clone().count() > 0 && reviews.clone().all(|(_, record)| record.is_empty()),
+        "the claim went with it"
+    );
 
     let entries = settled_in_log_of(&node);
     let noted: Vec<_> =

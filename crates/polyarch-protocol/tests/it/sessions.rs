@@ -729,13 +729,13 @@ fn a_write_set_of_a_later_version_quarantines_its_origin_drops_nothing_and_an_up
 fn an_unknown_message_is_logged_once_and_its_sender_is_rejected_for_a_while() {
     let mut cluster = Cluster::of(2);
     let node = &mut cluster.nodes[0];
-    let told = |node: &Node| node.count(|e| matches!(e, Event::Unreadable { server_id: 2, .. }));
+    let reported = |node: &Node| node.count(|e| matches!(e, Event::Unreadable { server_id: 2, .. }));
     for again in 0..3 {
         let (known, links) = (100 + 2 * again, node.closed.len());
         node.meet(known, 2);
         node.handle(Input::Unreadable(LinkId(known), CodecError::Malformed));
         node.settle();
-        assert_eq!((node.closed.len(), told(node)), (links + 1, 1));
+        assert_eq!((node.closed.len(), reported(node)), (links + 1, 1));
         node.forget_sent();
         node.link_up(known + 1, 2, false);
         assert_eq!((node.closed.len(), node.sent.len()), (links + 2, 0), "not even a hello");
@@ -746,7 +746,7 @@ fn an_unknown_message_is_logged_once_and_its_sender_is_rejected_for_a_while() {
     node.hello(150, 2, 77);
     node.handle(Input::Unreadable(LinkId(150), CodecError::Version(3)));
     node.settle();
-    assert_eq!(told(node), 2);
+    assert_eq!(reported(node), 2);
 }
 
 #[test]

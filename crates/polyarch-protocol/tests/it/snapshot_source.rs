@@ -86,7 +86,7 @@ fn fill(record: &mut Record, values: &[usize]) {
 }
 
 /// Scans a storage without a log, and checks that the parts are bounded, ordered and complete.
-fn walk_stored(storage: &MemoryStorage) -> Vec<SnapshotPart> {
+fn scan_stored(storage: &MemoryStorage) -> Vec<SnapshotPart> {
     let start = ChainHeads::default();
     let begin = SnapshotBegin {
         id: SnapshotId(7),
@@ -121,7 +121,7 @@ fn walk_stored(storage: &MemoryStorage) -> Vec<SnapshotPart> {
 #[test]
 fn an_empty_snapshot_has_only_its_beginning_and_its_end() {
     let storage = MemoryStorage::default();
-    let parts = walk_stored(&storage);
+    let parts = scan_stored(&storage);
     let [SnapshotPart::Begin(_), SnapshotPart::LogEnd(end), SnapshotPart::End(heads)] = &parts[..] else {
         panic!("{parts:?}");
     };
@@ -132,7 +132,7 @@ fn an_empty_snapshot_has_only_its_beginning_and_its_end() {
 fn a_part_has_no_more_records_than_a_receiver_reads() {
     let key = |i: u32| i.to_be_bytes().to_vec();
     for (count, value) in [(30_000, 0), (30_000, 20), (5_000, 100), (65, 1), (64, 1), (1, 1)] {
-        let parts = walk_stored(&stored((0..count).map(|i| (key(i), vec![value]))));
+        let parts = scan_stored(&stored((0..count).map(|i| (key(i), vec![value]))));
         let most = parts.iter().map(|part| match part {
             SnapshotPart::Records { records, .. } => records.len(),
             _ => 0,
@@ -150,13 +150,13 @@ fn records_of_all_lengths_come_in_bounded_parts() {
         records.push((format!("{:03}", records.len()).into_bytes(), vec![one]));
         records.push((format!("{:03}", records.len()).into_bytes(), vec![one, two, one]));
     }
-    walk_stored(&stored(records));
+    scan_stored(&stored(records));
 }
 
 #[test]
 fn a_record_longer_than_a_part_comes_in_pieces() {
     for siblings in [6, 7, 60] {
-        let parts = walk_stored(&stored([(vec![1], vec![9]), (vec![2], vec![50_000; siblings]), (vec![3], vec![9])]));
+        let parts = scan_stored(&stored([(vec![1], vec![9]), (vec![2], vec![50_000; siblings]), (vec![3], vec![9])]));
         let of_it = parts.iter().filter_map(|part| match part {
             SnapshotPart::Records { records, cut } if records[0].key.key() == [2] => Some((records.len(), *cut)),
             _ => None,
@@ -174,7 +174,7 @@ fn a_record_longer_than_a_part_comes_in_pieces() {
     let change = FieldChange { path: &FieldPath::opaque(), supersedes: &early, put: None };
     let record = storage.record_mut(&key).expect("it is in memory");
     let _ = record.apply(Dot::new(Origin::new(6, 1), 1), Hlc::default(), &change, &AppliedSet::new());
-    assert!(walk_stored(&storage).len() > 5);
+    assert!(scan_stored(&storage).len() > 5);
 }
 
 /// A node with keys before, among and after those that fill a page, one record in pieces, one long value, a delete and

@@ -65,9 +65,9 @@ fn cut_logs(cluster: &mut Cluster, at: &[usize]) {
     at.iter().for_each(|at| cluster.cut_log(*at));
 }
 
-fn judge(cluster: &Cluster, oracle: &mut Oracle) {
+fn verify(cluster: &Cluster, oracle: &mut Oracle) {
     cluster.nodes.iter().for_each(|node| oracle.note(node));
-    cluster.nodes.iter().for_each(|node| oracle.judge(node));
+    cluster.nodes.iter().for_each(|node| oracle.verify(node));
 }
 
 /// Three nodes of which the last was offline while the others wrote, deleted and cut their logs.
@@ -98,7 +98,7 @@ fn one_was_away() -> Cluster {
 #[test]
 fn a_node_whose_missing_log_no_member_has_recovers_by_a_snapshot_with_its_own_writes() {
     let mut cluster = one_was_away();
-    cluster.parts_at_once = 1;
+    cluster.parts_per_settle = 1;
     let mut oracle = Oracle::default();
     mesh(&mut cluster);
     let mut steps = 0;
@@ -107,7 +107,7 @@ fn a_node_whose_missing_log_no_member_has_recovers_by_a_snapshot_with_its_own_wr
         put(&mut cluster, 0, "of-donor", &steps.to_string());
         put(&mut cluster, 2, "of-receiver", &steps.to_string());
         cluster.run_ms(200);
-        judge(&cluster, &mut oracle);
+        verify(&cluster, &mut oracle);
         assert_eq!(cluster.nodes[0].shown("own"), ["1"], "own writes go to the others meanwhile");
         steps += 1;
         assert!(steps < 100, "a snapshot is fetched");
@@ -117,7 +117,7 @@ fn a_node_whose_missing_log_no_member_has_recovers_by_a_snapshot_with_its_own_wr
     assert_eq!(cluster.nodes[2].shown("zz-deleted-late"), Vec::<String>::new());
     cluster.run_ms(3_000);
     cluster.assert_equal();
-    judge(&cluster, &mut oracle);
+    verify(&cluster, &mut oracle);
     for node in &mut cluster.nodes {
         assert_eq!(node.shown("deleted-early"), Vec::<String>::new());
         assert_eq!(node.shown("zz-deleted-late"), Vec::<String>::new());
@@ -130,7 +130,7 @@ fn a_node_whose_missing_log_no_member_has_recovers_by_a_snapshot_with_its_own_wr
     // A later crash loses none of it.
     cluster.crash(2);
     assert_eq!(cluster.nodes[2].applied(), cluster.nodes[0].applied());
-    judge(&cluster, &mut oracle);
+    verify(&cluster, &mut oracle);
 }
 
 #[test]
@@ -172,26 +172,26 @@ fn the_write_sets_of_a_snapshot_count_as_received() {
 fn after_a_donor_crashes_during_the_scan_the_same_or_another_donor_is_asked() {
     for parts in 1..5 {
         let mut cluster = one_was_away();
-        cluster.parts_at_once = 0;
+        cluster.parts_per_settle = 0;
         mesh(&mut cluster);
         cluster.run_ms(STALL_MS * 3);
         let from = cluster.nodes[2].replica.fetches_snapshot_from().expect("it fetches") as usize - 1;
         for _ in 0..parts {
-            cluster.parts_at_once = 1;
+            cluster.parts_per_settle = 1;
             cluster.settle();
         }
-        cluster.parts_at_once = 0;
+        cluster.parts_per_settle = 0;
         put(&mut cluster, from, "of-donor", "1");
         cluster.crash(from);
         cluster.settle();
         assert_eq!(cluster.nodes[2].replica.fetches_snapshot_from(), None);
         assert_eq!(cluster.nodes[2].count(|e| matches!(e, Event::SnapshotFailed { .. })), 1);
-        cluster.parts_at_once = usize::MAX;
+        cluster.parts_per_settle = usize::MAX;
         mesh(&mut cluster);
         cluster.run_ms(STALL_MS * 8);
         cluster.assert_equal();
         assert_eq!((cluster.joins, cluster.resumes), (1, 0), "after {parts} parts");
-        judge(&cluster, &mut Oracle::default());
+        verify(&cluster, &mut Oracle::default());
     }
 }
 
@@ -200,15 +200,15 @@ fn a_receiver_that_crashes_or_loses_its_link_resumes_at_its_position() {
     for parts in 1..4 {
         for crashes in [true, false] {
             let mut cluster = one_was_away();
-            cluster.parts_at_once = 0;
+            cluster.parts_per_settle = 0;
             mesh(&mut cluster);
             cluster.run_ms(STALL_MS * 3);
             let from = cluster.nodes[2].replica.fetches_snapshot_from().expect("it fetches") as usize - 1;
             for _ in 0..parts {
-                cluster.parts_at_once = 1;
+                cluster.parts_per_settle = 1;
                 cluster.settle();
             }
-            cluster.parts_at_once = 0;
+            cluster.parts_per_settle = 0;
             put(&mut cluster, 2, "of-receiver", "1");
             put(&mut cluster, from, "of-donor", "1");
             match crashes {
@@ -216,7 +216,7 @@ fn a_receiver_that_crashes_or_loses_its_link_resumes_at_its_position() {
                 false => cluster.unlink_between(2, from),
             }
             cluster.cut_log(from);
-            cluster.parts_at_once = usize::MAX;
+            cluster.parts_per_settle = usize::MAX;
             let other = 1 - from;
             cluster.unlink_between(2, other);
             cluster.unlink_between(from, other);
@@ -225,7 +225,7 @@ fn a_receiver_that_crashes_or_loses_its_link_resumes_at_its_position() {
             cluster.run_ms(STALL_MS * 8);
             cluster.assert_equal();
             assert_eq!((cluster.joins, cluster.resumes), (1, 1), "after {parts} parts, crashes: {crashes}");
-            judge(&cluster, &mut Oracle::default());
+            verify(&cluster, &mut Oracle::default());
         }
     }
 }
@@ -261,12 +261,12 @@ fn a_snapshot_that_was_complete_before_a_crash_is_merged_and_no_other_is_fetched
     assert_eq!((from, begun(&cluster.nodes[receiver])), (None, 0));
     cluster.run_ms(STALL_MS * 3);
     cluster.assert_equal();
-    judge(&cluster, &mut Oracle::default());
+    verify(&cluster, &mut Oracle::default());
 }
 
 #[test]
 fn two_nodes_that_each_need_the_others_snapshot_end_equal() {
-    for parts_at_once in [1, 2, 3, usize::MAX] {
+    for parts_per_settle in [1, 2, 3, usize::MAX] {
         let mut cluster = padded(2);
         let mut oracle = Oracle::default();
         put(&mut cluster, 0, "shared", "base");
@@ -281,16 +281,16 @@ fn two_nodes_that_each_need_the_others_snapshot_end_equal() {
         }
         del(&mut cluster, 0, "k140");
         cut_logs(&mut cluster, &[0, 1]);
-        cluster.parts_at_once = parts_at_once;
+        cluster.parts_per_settle = parts_per_settle;
         cluster.link(0, 1);
         for i in 0..60 {
             put(&mut cluster, i % 2, &format!("k{i:03}"), "together");
             cluster.run_ms(200);
-            judge(&cluster, &mut oracle);
+            verify(&cluster, &mut oracle);
         }
-        cluster.parts_at_once = usize::MAX;
+        cluster.parts_per_settle = usize::MAX;
         cluster.run_ms(20_000);
-        judge(&cluster, &mut oracle);
+        verify(&cluster, &mut oracle);
         cluster.assert_equal();
         assert_eq!(cluster.nodes[0].shown("shared"), ["0", "1"]);
         assert!(cluster.joins >= 2, "each fetched one");
@@ -304,14 +304,14 @@ fn a_donor_that_merges_a_snapshot_itself_ends_its_scans() {
         (0..15).for_each(|i| put(&mut cluster, at, &format!("k{i:03}"), &at.to_string()));
     }
     cut_logs(&mut cluster, &[0, 1]);
-    cluster.parts_at_once = 0;
+    cluster.parts_per_settle = 0;
     cluster.link(0, 1);
     cluster.run_ms(STALL_MS * 3);
     assert!(cluster.is_fetching(0) && cluster.is_fetching(1));
-    cluster.parts_at_once = 1;
+    cluster.parts_per_settle = 1;
     cluster.settle();
     let frontier = cluster.nodes[0].replica.frontier().clone();
-    cluster.parts_at_once = 0;
+    cluster.parts_per_settle = 0;
     // Whatever the snapshot contains, this node's log has a gap after the merge.
     let mut held = Fetched::default();
     let begin = SnapshotBegin { id: SnapshotId(5), cluster_id: CLUSTER, donor: 9, start: FrontierOutline::default() };
@@ -322,10 +322,10 @@ fn a_donor_that_merges_a_snapshot_itself_ends_its_scans() {
     assert_eq!(cluster.nodes[0].replica.frontier(), &frontier, "it brought nothing");
     assert!(!cluster.is_fetching(1));
     assert_eq!(cluster.nodes[1].replica.fetches_snapshot_from(), None);
-    cluster.parts_at_once = usize::MAX;
+    cluster.parts_per_settle = usize::MAX;
     cluster.run_ms(20_000);
     cluster.assert_equal();
-    judge(&cluster, &mut Oracle::default());
+    verify(&cluster, &mut Oracle::default());
 }
 
 /// Its next write set depends on the snapshot's data, so a node that is missing that data buffers it.
@@ -707,13 +707,13 @@ fn a_feed_that_a_snapshot_overtakes_refuses_the_next_subscription() {
     cluster.unlink_all();
     assert_eq!(cluster.nodes[3].applied(), cluster.nodes[2].applied());
     assert_eq!(cluster.nodes[3].replica.frontier().digest.total(), cluster.nodes[2].replica.frontier().digest.total());
-    judge(&cluster, &mut Oracle::default());
+    verify(&cluster, &mut Oracle::default());
 }
 
 /// A seeded random number generator (SplitMix64).
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn roll(&mut self, sides: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -735,21 +735,21 @@ struct Seen {
 /// Keys before, among and after those that fill the parts of a snapshot.
 const KEYS: [&str; 5] = ["a", "b", "k070", "y", "z"];
 
-fn act(cluster: &mut Cluster, dice: &mut Dice, contexts: &mut Vec<(usize, SealedContext)>, seen: &mut Seen) {
+fn act(cluster: &mut Cluster, rng: &mut Rng, contexts: &mut Vec<(usize, SealedContext)>, seen: &mut Seen) {
     let n = cluster.nodes.len();
-    let (at, other, key) = (dice.roll(n), dice.roll(n), dice.roll(KEYS.len()));
-    match dice.roll(20) {
+    let (at, other, key) = (rng.roll(n), rng.roll(n), rng.roll(KEYS.len()));
+    match rng.roll(20) {
         0..=7 => {
             let known: Vec<_> = contexts.iter().filter(|(of, _)| *of == key).collect();
-            let supersede = match (dice.roll(6), known.len()) {
+            let supersede = match (rng.roll(6), known.len()) {
                 (0, _) => Supersede::Nothing,
-                (1 | 2, 1..) => Supersede::Shown(known[dice.roll(known.len())].1.clone()),
+                (1 | 2, 1..) => Supersede::Shown(known[rng.roll(known.len())].1.clone()),
                 _ => Supersede::Held,
             };
-            let value = dice.roll(1_000_000).to_string();
-            let first = change(KEYS[key], (dice.roll(3) > 0).then_some(&*value), supersede);
+            let value = rng.roll(1_000_000).to_string();
+            let first = change(KEYS[key], (rng.roll(3) > 0).then_some(&*value), supersede);
             let second = change(KEYS[(key + 1) % KEYS.len()], Some(&value), Supersede::Held);
-            let changes = if dice.roll(3) == 0 { vec![first, second] } else { vec![first] };
+            let changes = if rng.roll(3) == 0 { vec![first, second] } else { vec![first] };
             // A context may refer to writes that its own process lost in a crash, or to more values than a field
             // allows.
             let _ = cluster.nodes[at].write(changes);
@@ -770,28 +770,28 @@ fn act(cluster: &mut Cluster, dice: &mut Dice, contexts: &mut Vec<(usize, Sealed
                 cluster.join_fetched(at);
             }
         }
-        _ => cluster.run_ms(100 * (1 + dice.roll(15) as u64)),
+        _ => cluster.run_ms(100 * (1 + rng.roll(15) as u64)),
     }
 }
 
 fn run(seed: u64, start: &dyn Fn(u32) -> Cluster) -> Seen {
-    let mut dice = Dice(seed);
-    let mut cluster = start(2 + dice.roll(3) as u32);
+    let mut rng = Rng(seed);
+    let mut cluster = start(2 + rng.roll(3) as u32);
     let (mut contexts, mut seen, mut oracle) = (Vec::new(), Seen::default(), Oracle::default());
-    judge(&cluster, &mut oracle);
-    for _ in 0..60 + dice.roll(60) {
+    verify(&cluster, &mut oracle);
+    for _ in 0..60 + rng.roll(60) {
         // A part arrives only occasionally, so that scans take long.
-        cluster.parts_at_once = usize::from(dice.roll(4) == 0);
-        act(&mut cluster, &mut dice, &mut contexts, &mut seen);
+        cluster.parts_per_settle = usize::from(rng.roll(4) == 0);
+        act(&mut cluster, &mut rng, &mut contexts, &mut seen);
         cluster.settle();
-        judge(&cluster, &mut oracle);
+        verify(&cluster, &mut oracle);
     }
-    cluster.parts_at_once = usize::MAX;
+    cluster.parts_per_settle = usize::MAX;
     cluster.unlink_all();
     mesh(&mut cluster);
     for _ in 0..20 {
         cluster.run_ms(2_000);
-        judge(&cluster, &mut oracle);
+        verify(&cluster, &mut oracle);
     }
     cluster.assert_equal();
     Seen { joins: cluster.joins, resumes: cluster.resumes, ..seen }

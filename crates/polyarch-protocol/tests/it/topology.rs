@@ -11,7 +11,7 @@ use crate::support::{Node, foreign};
 
 const OWN: u32 = 1;
 /// The number of entries of unknown servers that [`LinkStates`] keeps.
-const STRANGERS_MAX: usize = 64;
+const UNKNOWN_SERVERS_MAX: usize = 64;
 
 // Link states.
 
@@ -104,7 +104,7 @@ proptest! {
                 }
             }
             prop_assert!(states.edges() == edges || states.changes() > changes);
-            prop_assert!(states.entries().count() <= 1 + members.len() + STRANGERS_MAX);
+            prop_assert!(states.entries().count() <= 1 + members.len() + UNKNOWN_SERVERS_MAX);
             prop_assert!(states.entries().all(|entry| entry.linked.len() <= LinkState::LINKED_MAX));
         }
         prop_assert_eq!(states.own().server_id, OWN);
@@ -115,11 +115,11 @@ proptest! {
             prop_assert_eq!(distances.hops(OWN, id), distances.hops(id, OWN));
         }
         for now_ms in now_ms {
-            let sight = LinkSight { members: &members, cut: &cut, topology: &topology, states: &states, now_ms };
-            let wishes = plan.update(&sight, &LinkTimings::default());
+            let input = LinkSight { members: &members, cut: &cut, topology: &topology, states: &states, now_ms };
+            let actions = plan.update(&input, &LinkTimings::default());
             let own = &states.own().linked;
-            prop_assert!(wishes.drop.iter().all(|id| own.contains(id) && members.contains(id)));
-            prop_assert!(wishes.dial.iter().all(|id| *id != OWN && !own.contains(id) && !cut.contains(id)));
+            prop_assert!(actions.drop.iter().all(|id| own.contains(id) && members.contains(id)));
+            prop_assert!(actions.dial.iter().all(|id| *id != OWN && !own.contains(id) && !cut.contains(id)));
         }
     }
 

@@ -40,7 +40,7 @@ pub(crate) struct Cluster {
     /// The snapshot scans that hold a pin: those in progress, and those that may be resumed.
     walks: BTreeMap<SnapshotId, Walk>,
     /// The most parts of its snapshot that each receiver accepts each time the cluster settles.
-    pub(crate) parts_at_once: usize,
+    pub(crate) parts_per_settle: usize,
     /// The number of merged snapshots.
     pub(crate) joins: usize,
     /// The number of scans that resumed after an interruption.
@@ -100,7 +100,7 @@ impl Cluster {
             fetched: BTreeMap::new(),
             fetches: BTreeMap::new(),
             walks: BTreeMap::new(),
-            parts_at_once: usize::MAX,
+            parts_per_settle: usize::MAX,
             joins: 0,
             resumes: 0,
         }
@@ -168,7 +168,7 @@ impl Cluster {
 
     /// Delivers frames until none is in flight.
     pub(crate) fn settle(&mut self) {
-        let mut parts = vec![self.parts_at_once; self.nodes.len()];
+        let mut parts = vec![self.parts_per_settle; self.nodes.len()];
         for _ in 0..100_000 {
             let stepped = self.step();
             if !self.fetch(&mut parts) && !stepped {

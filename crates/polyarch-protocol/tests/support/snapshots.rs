@@ -154,7 +154,7 @@ impl Oracle {
     }
 
     /// Checks a node's records against everything that it has applied.
-    pub(crate) fn judge(&self, node: &Node) {
+    pub(crate) fn verify(&self, node: &Node) {
         let (applied, server_id) = (node.applied(), node.config.server_id);
         let of_it = || {
             self.written

@@ -64,9 +64,9 @@ impl Fetch {
         writer.flush().await.map_err(|error| error.to_string())?;
 
         let (frames, incoming) = mpsc::channel(FRAMES_AHEAD);
-        let mut taking =
-            Taking { held, files, floor_bytes, donor, cluster_id, progress, is_first, has_advanced: false };
-        let taken = tokio::task::spawn_blocking(move || (taking.all(incoming), taking.has_advanced));
+        let mut part_writer =
+            PartWriter { held, files, floor_bytes, donor, cluster_id, progress, is_first, has_advanced: false };
+        let written = tokio::task::spawn_blocking(move || (part_writer.all(incoming), part_writer.has_advanced));
         let broken = loop {
             match reader.next_unless_stalled(wire::FRAME_BYTES_MAX, SILENT_MAX + connection.delay_max()).await {
                 Ok(Some(frame)) => {
@@ -80,8 +80,8 @@ impl Fetch {
             }
         };
         drop(frames);
-        let (taken, has_advanced) = taken.await.map_err(|error| error.to_string())?;
-        taken.map_err(|reason| match broken {
+        let (written, has_advanced) = written.await.map_err(|error| error.to_string())?;
+        written.map_err(|reason| match broken {
             Some(broken) if has_advanced => FetchError::Interrupted(broken),
             broken => FetchError::Failed(broken.unwrap_or(reason)),
         })
@@ -89,7 +89,7 @@ impl Fetch {
 }
 
 /// Writes frames to the disk, on its own thread.
-struct Taking {
+struct PartWriter {
     held: Option<Incoming>,
     files: Directory,
     floor_bytes: u64,
@@ -102,7 +102,7 @@ struct Taking {
     has_advanced: bool,
 }
 
-impl Taking {
+impl PartWriter {
     fn all(&mut self, mut incoming: mpsc::Receiver<Bytes>) -> Result<Incoming, String> {
         let Some(first) = incoming.blocking_recv() else { return Err("the donor sent no data".to_owned()) };
         let held_id = self.held.as_ref().map(Incoming::id);

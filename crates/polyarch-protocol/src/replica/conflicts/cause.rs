@@ -19,7 +19,7 @@ const COUNTED_MIN: u64 = 4;
 
 /// What is known about one conflicting write.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Clues<'a> {
+pub(super) struct ConflictDetails<'a> {
     pub(super) field: &'a ContestedField,
     /// The writer's node held the other value.
     pub(super) fault: Option<ContextFault>,
@@ -62,15 +62,15 @@ pub(super) struct Evidence {
 }
 
 impl Evidence {
-    pub(super) fn note(&mut self, clues: Clues<'_>) {
+    pub(super) fn note(&mut self, details: ConflictDetails<'_>) {
         self.conflicts += 1;
-        self.keys.note(clues.field.key.logical_key().into_owned().into());
-        self.missing_contexts += u64::from(clues.fault == Some(ContextFault::Missing));
-        self.stale_contexts += u64::from(clues.fault == Some(ContextFault::Stale));
-        self.faulty_contexts += u64::from(clues.fault.is_some());
-        self.by_skewed_clocks += u64::from(clues.clocks.is_some());
-        self.clocks = clues.clocks.or(self.clocks);
-        self.field.get_or_insert_with(|| clues.field.field.clone());
+        self.keys.note(details.field.key.logical_key().into_owned().into());
+        self.missing_contexts += u64::from(details.fault == Some(ContextFault::Missing));
+        self.stale_contexts += u64::from(details.fault == Some(ContextFault::Stale));
+        self.faulty_contexts += u64::from(details.fault.is_some());
+        self.by_skewed_clocks += u64::from(details.clocks.is_some());
+        self.clocks = details.clocks.or(self.clocks);
+        self.field.get_or_insert_with(|| details.field.field.clone());
     }
 
     /// The likely cause, in a keyspace of this kind.
@@ -123,7 +123,7 @@ mod tests {
             let (key, fault, by_clock) = of(number);
             let key = RecordKey::new(KeyspaceId::SYSTEM, format!("k{key}").as_bytes());
             let field = ContestedField { key, field: "/stock".into(), replaces: false, others: Vec::new() };
-            evidence.note(Clues { field: &field, fault, clocks: by_clock.then_some(CLOCKS) });
+            evidence.note(ConflictDetails { field: &field, fault, clocks: by_clock.then_some(CLOCKS) });
         }
         evidence
     }
@@ -174,7 +174,7 @@ mod tests {
         let mut few = Evidence::default();
         let key = RecordKey::new(KeyspaceId::SYSTEM, b"k");
         let field = ContestedField { key, field: FieldPath::opaque(), replaces: false, others: Vec::new() };
-        (1..COUNTED_MIN).for_each(|_| few.note(Clues { field: &field, fault: None, clocks: Some(CLOCKS) }));
+        (1..COUNTED_MIN).for_each(|_| few.note(ConflictDetails { field: &field, fault: None, clocks: Some(CLOCKS) }));
         assert_eq!(few.cause(KeyspaceKind::Lww), ConflictCause::Unclear);
         assert_eq!(Evidence::default().cause(KeyspaceKind::Doc), ConflictCause::Unclear);
     }

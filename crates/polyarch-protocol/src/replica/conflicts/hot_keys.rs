@@ -21,7 +21,7 @@ struct Counted {
     key: Bytes,
     count: u64,
     /// The count that the key inherited.
-    taken_over: u64,
+    inherited: u64,
 }
 
 impl HotKeys {
@@ -34,16 +34,16 @@ impl HotKeys {
             return;
         }
         if self.keys.len() < HOT_KEYS_MAX {
-            return self.keys.push(Counted { key, count: 1, taken_over: 0 });
+            return self.keys.push(Counted { key, count: 1, inherited: 0 });
         }
         if let Some(least) = self.keys.iter_mut().min_by_key(|counted| counted.count) {
-            *least = Counted { key, count: least.count + 1, taken_over: least.count };
+            *least = Counted { key, count: least.count + 1, inherited: least.count };
         }
     }
 
     /// The keys with the lower bounds of their counts, in descending order.
     pub(super) fn most(&self) -> Vec<HotKey> {
-        let at_least = |counted: &Counted| counted.count - counted.taken_over;
+        let at_least = |counted: &Counted| counted.count - counted.inherited;
         let hot = |counted: &Counted| HotKey { key: counted.key.clone(), conflicts: at_least(counted) };
         let mut keys: Vec<HotKey> = self.keys.iter().map(hot).collect();
         keys.sort_by(|one, other| other.conflicts.cmp(&one.conflicts).then_with(|| one.key.cmp(&other.key)));

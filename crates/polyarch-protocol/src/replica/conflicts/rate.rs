@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use polyarch_crdt::{AppliedSet, Dot, Origin};
 
 use super::Conflicts;
-use super::cause::{Clues, ContextFault, Evidence, SkewedClocks};
+use super::cause::{ConflictDetails, ContextFault, Evidence, SkewedClocks};
 use crate::api::conflict_rate::{ConflictRateView, WriteCounts};
 use crate::api::event::Event;
 use crate::api::redis::DatabaseId;
@@ -83,7 +83,7 @@ impl<S: Storage> Replica<S> {
                 self.conflicts.rates.note_benign(field.key.keyspace());
             } else if !self.is_merged(field) {
                 let (fault, clocks) = (self.context_fault(write_set.dot, field), self.skewed_clocks(write_set, field));
-                self.conflicts.rates.note(Clues { field, fault, clocks });
+                self.conflicts.rates.note(ConflictDetails { field, fault, clocks });
             }
         }
     }
@@ -117,10 +117,11 @@ impl<S: Storage> Replica<S> {
             return Some(if is_stale { ContextFault::Stale } else { ContextFault::Missing });
         }
         let session = self.peers.established().find(|(_, session)| session.server_id == writer.origin.server_id);
-        let said = session.and_then(|(_, session)| session.heartbeat.as_ref()).map(|heartbeat| &heartbeat.applied);
-        let said = said.filter(|said| !said.includes(writer));
+        let reported = session.and_then(|(_, session)| session.heartbeat.as_ref()).map(|heartbeat| &heartbeat.applied);
+        let reported = reported.filter(|reported| !reported.includes(writer));
         let held = field.others.iter().any(|(_, other)| {
-            self.conflicts.rates.had_applied(writer.origin, *other) || said.is_some_and(|said| said.includes(*other))
+            self.conflicts.rates.had_applied(writer.origin, *other)
+                || reported.is_some_and(|reported| reported.includes(*other))
         });
         // A node may omit from a write the dots of a context that are no longer live, so a write that supersedes
         // nothing may still have had a context.
@@ -195,9 +196,9 @@ impl ConflictRates {
         }
     }
 
-    fn note(&mut self, clues: Clues<'_>) {
-        if let Some(rate) = self.rate_of(clues.field.key.keyspace()) {
-            rate.running.evidence.note(clues);
+    fn note(&mut self, details: ConflictDetails<'_>) {
+        if let Some(rate) = self.rate_of(details.field.key.keyspace()) {
+            rate.running.evidence.note(details);
         }
     }
 
@@ -223,11 +224,11 @@ impl ConflictRates {
 
     /// Ends the minute when it is due. Returns an event for each keyspace whose alarm begins or ends.
     fn watch(&mut self, now_ms: u64, per_million_max: u64, catalog: &Catalog) -> Vec<Event> {
-        let is_whole = now_ms.saturating_sub(self.began_ms) >= MINUTE_MS;
+        let is_minute_over = now_ms.saturating_sub(self.began_ms) >= MINUTE_MS;
         let mut events = Vec::new();
         for rate in &mut self.keyspaces {
             let mut counts = rate.running.counts();
-            if !is_whole {
+            if !is_minute_over {
                 counts.writes = counts.writes.max(rate.last.writes);
             }
             let is_cache = || self.caches.iter().any(|cache| cache.resolve(catalog) == Ok(Some(rate.keyspace)));
@@ -236,17 +237,17 @@ impl ConflictRates {
                     rate.alarm = rate.alarm_now(catalog);
                     events.extend(rate.alarm.clone());
                 }
-                (Some(Event::ConflictRate { keyspace, .. }), false) if is_whole => {
+                (Some(Event::ConflictRate { keyspace, .. }), false) if is_minute_over => {
                     events.push(Event::ConflictRateNormal { keyspace: keyspace.clone() });
                     rate.alarm = None;
                 }
                 _ => {}
             }
-            if is_whole {
+            if is_minute_over {
                 rate.end_minute();
             }
         }
-        if is_whole {
+        if is_minute_over {
             self.began_ms = now_ms;
             if self.keyspaces.len() == CONFLICT_RATES_MAX {
                 self.keyspaces.retain(|rate| rate.last.writes > 0);

@@ -31,7 +31,7 @@ use crate::storage::Storage;
 const PAUSE_MS_MIN: u64 = 1_000;
 const PAUSE_MS_MAX: u64 = 60_000;
 /// The most keys that an alarm lists.
-const KEYS_TOLD_MAX: usize = 8;
+const KEYS_LISTED_MAX: usize = 8;
 
 /// What this node knows about members with different digests.
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ pub(super) struct Differences {
     /// The buckets that the driver is reading.
     scanning: Option<BucketsWanted>,
     /// Buckets whose records were reported as not matching this node's own digest.
-    own_told: BTreeSet<u16>,
+    own_logged: BTreeSet<u16>,
 }
 
 /// A member whose digest differs.
@@ -56,9 +56,9 @@ struct Difference {
     /// How many buckets differed when they were compared last.
     buckets: Option<usize>,
     /// The buckets that an alarm has reported.
-    told: BTreeSet<u16>,
+    logged: BTreeSet<u16>,
     /// Whether an alarm has reported the keys in those buckets.
-    keys_told: bool,
+    keys_logged: bool,
     comparing: Option<Comparing>,
 }
 
@@ -129,7 +129,7 @@ impl<S: Storage> Replica<S> {
             let (ours, theirs) = difference.digests;
             Event::DigestMismatch { server_id: *server_id, ours, theirs }
         };
-        let own: Vec<u16> = self.peers.differences.own_told.iter().copied().collect();
+        let own: Vec<u16> = self.peers.differences.own_logged.iter().copied().collect();
         let altered = (!own.is_empty()).then_some(Event::RecordsAltered { buckets: own });
         members.map(mismatch).chain(altered).collect()
     }
@@ -179,17 +179,17 @@ impl<S: Storage> Replica<S> {
         if difference.sent.as_ref() != Some(&theirs.applied) {
             self.send_digest(link, server_id);
         }
-        self.tell_buckets(server_id, &differing);
+        self.log_buckets(server_id, &differing);
         self.begin_keys(link, server_id, &theirs.applied, &differing);
     }
 
-    fn tell_buckets(&mut self, server_id: u32, differing: &[u16]) {
+    fn log_buckets(&mut self, server_id: u32, differing: &[u16]) {
         let Some(difference) = self.peers.differences.members.get_mut(&server_id) else { return };
         difference.buckets = Some(differing.len());
-        let told_before = difference.told.len();
-        difference.told.extend(differing);
-        if difference.told.len() > told_before {
-            difference.keys_told = false;
+        let logged_before = difference.logged.len();
+        difference.logged.extend(differing);
+        if difference.logged.len() > logged_before {
+            difference.keys_logged = false;
             self.event(Event::BucketsDiffer { server_id, buckets: differing.to_vec() });
         }
     }
@@ -199,14 +199,14 @@ impl<S: Storage> Replica<S> {
         let buckets = differing[..differing.len().min(BUCKETS_COMPARED_MAX)].to_vec();
         let wanted = BucketsWanted { applied: applied.clone(), buckets };
         let Some(difference) = self.peers.differences.members.get_mut(&server_id) else { return };
-        if let Some(under_way) = difference.comparing.as_ref().filter(|comparing| comparing.wanted == wanted) {
+        if let Some(running) = difference.comparing.as_ref().filter(|comparing| comparing.wanted == wanted) {
             // The peer may not have been able to use the previous message.
-            if let Some(ours) = under_way.ours.clone() {
+            if let Some(ours) = running.ours.clone() {
                 self.send(link, PeerMessage::BucketKeys(Box::new(ours)));
             }
             return;
         }
-        if !difference.keys_told {
+        if !difference.keys_logged {
             difference.comparing = Some(Comparing { wanted: wanted.clone(), ours: None, theirs: None });
             self.scan(wanted);
         }
@@ -242,7 +242,7 @@ impl<S: Storage> Replica<S> {
             if let Some(link) = links.iter().find(|(_, id)| *id == server_id).map(|(link, _)| *link) {
                 self.send(link, PeerMessage::BucketKeys(Box::new(ours.clone())));
             }
-            self.go_on_comparing(server_id, |comparing| comparing.ours = Some(ours.clone()));
+            self.continue_comparing(server_id, |comparing| comparing.ours = Some(ours.clone()));
         }
     }
 
@@ -250,9 +250,9 @@ impl<S: Storage> Replica<S> {
     fn check_own(&mut self, ours: &BucketKeys) {
         let Some(digest) = self.durable_digest().filter(|digest| digest.applied == ours.applied) else { return };
         let wrong = ours.not_adding_up_to(&digest.digest);
-        let told_before = self.peers.differences.own_told.len();
-        self.peers.differences.own_told.extend(&wrong);
-        if self.peers.differences.own_told.len() > told_before {
+        let logged_before = self.peers.differences.own_logged.len();
+        self.peers.differences.own_logged.extend(&wrong);
+        if self.peers.differences.own_logged.len() > logged_before {
             self.event(Event::RecordsAltered { buckets: wrong });
         }
     }
@@ -269,23 +269,23 @@ impl<S: Storage> Replica<S> {
             difference.comparing = Some(Comparing { wanted: wanted.clone(), ours: None, theirs: None });
             self.scan(wanted);
         }
-        self.go_on_comparing(server_id, |comparing| comparing.theirs = Some(theirs));
+        self.continue_comparing(server_id, |comparing| comparing.theirs = Some(theirs));
     }
 
     /// Compares once both sides are known.
-    fn go_on_comparing(&mut self, server_id: u32, learn: impl FnOnce(&mut Comparing)) {
+    fn continue_comparing(&mut self, server_id: u32, learn: impl FnOnce(&mut Comparing)) {
         let Some(difference) = self.peers.differences.members.get_mut(&server_id) else { return };
         let Some(comparing) = &mut difference.comparing else { return };
         learn(comparing);
         let (Some(ours), Some(theirs)) = (&comparing.ours, &comparing.theirs) else { return };
-        let compared = compare(ours, theirs, KEYS_TOLD_MAX);
+        let compared = compare(ours, theirs, KEYS_LISTED_MAX);
         // This node's keys are kept, because the peer may request them again.
         comparing.theirs = None;
-        if std::mem::replace(&mut difference.keys_told, true) {
+        if std::mem::replace(&mut difference.keys_logged, true) {
             return;
         }
-        let told = compared.first.iter().map(|(key, held_by)| self.differing_key(key, *held_by)).collect();
-        self.event(Event::KeysDiffer { server_id, keys: told, count: compared.count, is_all: compared.is_all });
+        let logged = compared.first.iter().map(|(key, held_by)| self.differing_key(key, *held_by)).collect();
+        self.event(Event::KeysDiffer { server_id, keys: logged, count: compared.count, is_all: compared.is_all });
     }
 
     fn differing_key(&self, key: &RecordKey, held_by: HeldBy) -> DifferingKey {

@@ -73,15 +73,15 @@ impl<S: Storage> Replica<S> {
 
     /// Plans the feeds again, and subscribes where the plan changed.
     pub(in crate::replica) fn replan(&mut self, now: Now) {
-        self.forget_void_refusals(now);
-        self.pause_what_waits_for_paused(now);
+        self.expire_refusals(now);
+        self.pause_dependent_origins(now);
         let exhausted = self.exhausted_feeds();
         exhausted.iter().for_each(|(origin, link)| self.peers.feed_plan.leave(*origin, *link));
         let applied = self.frontier.heads.applied();
         let mut unfed: BTreeSet<Origin> = self.peers.paused.keys().copied().collect();
         unfed.extend(self.writes.open_origin().into_iter().chain(self.leading_origin()));
         let links: Vec<LinkId> = self.peers.established().map(|(link, _)| link).collect();
-        let sights: Vec<(LinkId, u32, Pace, AppliedSet)> = self
+        let sources: Vec<(LinkId, u32, Pace, AppliedSet)> = self
             .peers
             .established()
             // A node with a full disk subscribes to nothing: arriving write sets would be dropped, and are requested
@@ -99,7 +99,7 @@ impl<S: Storage> Replica<S> {
                 Some((link, session.server_id, session.pace, feedable))
             })
             .collect();
-        let peers: Vec<Peer<'_>> = sights
+        let peers: Vec<Peer<'_>> = sources
             .iter()
             .map(|(link, server_id, pace, applied)| Peer { link: *link, server_id: *server_id, applied, pace: *pace })
             .collect();
@@ -111,7 +111,7 @@ impl<S: Storage> Replica<S> {
                 if session.refuses(origin) { &mut awaited_elsewhere } else { &mut awaited }.push((origin, *link));
             }
         }
-        let sight = FeedPlanInput {
+        let input = FeedPlanInput {
             me: self.config.server_id,
             leader: self.catalog.certification().leader().map(|leader| leader.server_id),
             distances: &self.peers.distances,
@@ -123,17 +123,17 @@ impl<S: Storage> Replica<S> {
             in_snapshot: &self.origins_in_snapshot(),
             now_ms: now.mono_ms,
         };
-        let mut wishes = self.peers.feed_plan.update(&sight, &self.config.timings.feeds);
+        let mut actions = self.peers.feed_plan.update(&input, &self.config.timings.feeds);
         // A feed is not restarted only to drop closed epochs.
         let base = applied.base().cloned();
-        let planned: BTreeSet<Origin> = base.iter().flat_map(|_| wishes.origins.values().flatten().copied()).collect();
+        let planned: BTreeSet<Origin> = base.iter().flat_map(|_| actions.origins.values().flatten().copied()).collect();
         let is_over = |origin: &Origin| {
             let is_closed = base.as_ref().is_some_and(|base| base.epoch(*origin).is_some());
             is_closed && !planned.contains(origin) && !unfed.contains(origin)
         };
         let is_fetching = self.fetches_snapshot_from().is_some();
         for link in links {
-            let wanted = wishes.origins.remove(&link).unwrap_or_default();
+            let wanted = actions.origins.remove(&link).unwrap_or_default();
             let is_full = self.is_full();
             let is_held = |s: &PeerSession| is_full && s.is_fed();
             let is_other = |s: &PeerSession| {
@@ -149,10 +149,10 @@ impl<S: Storage> Replica<S> {
             // A change also waits for a snapshot if it would repeat waiting write sets, which compete for the bandwidth.
             let awaits_snapshot = is_fetching && !session.waiting.is_empty();
             let may_change = !awaits_snapshot && !is_receiving;
-            if may_change && wishes.stalled.contains(&link) && !seeded_bug("slow-feed-is-stalled") {
+            if may_change && actions.stalled.contains(&link) && !seeded_bug("slow-feed-is-stalled") {
                 session.pace.stalled();
             }
-            if is_held(session) || (may_change && (is_other(session) || wishes.restart.contains(&link))) {
+            if is_held(session) || (may_change && (is_other(session) || actions.restart.contains(&link))) {
                 self.subscribe(link, wanted, now);
             }
         }
@@ -166,7 +166,7 @@ impl<S: Storage> Replica<S> {
         })
     }
 
-    fn forget_void_refusals(&mut self, now: Now) {
+    fn expire_refusals(&mut self, now: Now) {
         let applied = self.frontier.heads.applied();
         let forget_ms = self.config.timings.feeds.feed_stall_ms.saturating_mul(REFUSED_STALLS);
         let is_fetching = self.fetches_snapshot_from().is_some();
@@ -177,17 +177,17 @@ impl<S: Storage> Replica<S> {
         for session in self.peers.sessions.values_mut() {
             // A new request repeats the write sets that wait on the link, which would compete with the snapshot.
             let forget_ms = if is_fetching && !session.waiting.is_empty() { u64::MAX } else { forget_ms };
-            let stands = |origin: &Origin, r: &mut Refused| {
+            let is_valid = |origin: &Origin, r: &mut Refused| {
                 let is_outdated = applied.seq(*origin) > r.seq && !arriving.contains(origin);
-                let is_void = is_outdated || now.mono_ms.saturating_sub(r.since_ms) >= forget_ms;
-                !is_void || seeded_bug("refusals-stand")
+                let is_obsolete = is_outdated || now.mono_ms.saturating_sub(r.since_ms) >= forget_ms;
+                !is_obsolete || seeded_bug("refusals-stand")
             };
-            session.refused.retain(stands);
+            session.refused.retain(is_valid);
         }
     }
 
     /// Restarts the feeds that would still deliver write sets that have arrived from another source.
-    pub(super) fn subscribe_anew_to(&mut self, gained: &AppliedSet, now: Now) {
+    pub(super) fn resubscribe_to(&mut self, gained: &AppliedSet, now: Now) {
         let brings = |session: &PeerSession| gained.iter().any(|dot| session.subscribed.contains_key(&dot.origin));
         let links: Vec<(LinkId, BTreeSet<Origin>)> = self
             .peers
@@ -245,7 +245,7 @@ impl<S: Storage> Replica<S> {
         if let Some(session) = self.peers.sessions.get_mut(&link) {
             session.owed += 1;
         }
-        self.pay_owed_groups();
+        self.return_group_credits();
         if held_up_changes {
             self.replan(now);
         }
@@ -293,7 +293,7 @@ impl<S: Storage> Replica<S> {
             return true;
         }
         if session.waiting.last_seq(dot.origin).is_none() && is_due(&write_set, applied) {
-            if let Some(reason) = self.unfit_base_of(&write_set) {
+            if let Some(reason) = self.invalid_base_reason(&write_set) {
                 return self.poison(dot, reason, now);
             }
             let result = self.commit_remote(&write_set, &bytes, now);
@@ -323,7 +323,7 @@ impl<S: Storage> Replica<S> {
             else {
                 return;
             };
-            if let Some(reason) = self.unfit_base_of(&due.write_set) {
+            if let Some(reason) = self.invalid_base_reason(&due.write_set) {
                 self.poison(due.write_set.dot, reason, now);
                 continue;
             }
@@ -334,7 +334,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    fn pay_owed_groups(&mut self) {
+    fn return_group_credits(&mut self) {
         let max = self.config.limits.feed_waiting_bytes_max;
         let mut taken = Vec::new();
         for (link, session) in &mut self.peers.sessions {

@@ -17,9 +17,9 @@ pub(super) struct Gossip {
     sent_ms: u64,
     pub(super) changed: bool,
     /// Whether to send without coalescing, because of a new origin or link.
-    pub(super) at_once: bool,
+    pub(super) is_urgent: bool,
     /// Whether the current input was a peer's heartbeat.
-    heard: bool,
+    received: bool,
 }
 
 impl Peers {
@@ -31,8 +31,8 @@ impl Peers {
     /// The applied-sets that sessions keep from heartbeats.
     pub(in crate::replica) fn applied_sets_mut(&mut self) -> impl Iterator<Item = &mut AppliedSet> {
         self.sessions.values_mut().flat_map(|session| {
-            let heard = session.heartbeat.as_mut().map(|heartbeat| &mut heartbeat.applied);
-            heard.into_iter().chain(&mut session.first_applied).chain(&mut session.load_target)
+            let received = session.heartbeat.as_mut().map(|heartbeat| &mut heartbeat.applied);
+            received.into_iter().chain(&mut session.first_applied).chain(&mut session.load_target)
         })
     }
 
@@ -43,7 +43,7 @@ impl Peers {
 
     /// Schedules a heartbeat for a write set that became durable; immediately if its origin is new.
     pub(in crate::replica) fn note_durable(&mut self, dot: Dot) {
-        self.gossip.at_once |= dot.seq == 1;
+        self.gossip.is_urgent |= dot.seq == 1;
         self.gossip.changed = true;
     }
 }
@@ -51,7 +51,7 @@ impl Peers {
 impl<S: Storage> Replica<S> {
     pub(super) fn heartbeat(&mut self, link: LinkId, mut heartbeat: Heartbeat, now: Now) {
         self.express_by_own_base(&mut heartbeat.applied);
-        self.note_base_of_heard(link, &heartbeat.applied);
+        self.note_base_in_heartbeat(link, &heartbeat.applied);
         self.close_epoch_if_overtaken(&heartbeat.applied);
         if let Some(server_id) = self.peers.sessions.get(&link).map(|session| session.server_id) {
             self.note_losses(server_id, &heartbeat.applied, now);
@@ -69,7 +69,7 @@ impl<S: Storage> Replica<S> {
             self.ticks.note_activity();
             self.replan(now);
         }
-        self.peers.gossip.heard = true;
+        self.peers.gossip.received = true;
         self.note_lags(link, now);
         let was_loading = self.is_loading();
         self.finish_loading_if_caught_up();
@@ -99,9 +99,9 @@ impl<S: Storage> Replica<S> {
         let timings = &self.config.timings;
         let changed = self.peers.gossip.changed && waited_ms >= timings.gossip_coalesce_ms;
         // The heartbeat shares the packet that acknowledges the peer's, so idle nodes wake together, and only once.
-        let answers = self.peers.gossip.heard && waited_ms >= timings.gossip_interval_ms / 2;
-        self.peers.gossip.heard = false;
-        let is_due = self.peers.gossip.at_once || changed || answers || waited_ms >= timings.gossip_interval_ms;
+        let answers = self.peers.gossip.received && waited_ms >= timings.gossip_interval_ms / 2;
+        self.peers.gossip.received = false;
+        let is_due = self.peers.gossip.is_urgent || changed || answers || waited_ms >= timings.gossip_interval_ms;
         if self.has_failed() || !is_due {
             return;
         }
@@ -132,7 +132,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// A peer knows every base whose write set is in its durable applied-set.
-    fn note_base_of_heard(&mut self, link: LinkId, applied: &AppliedSet) {
+    fn note_base_in_heartbeat(&mut self, link: LinkId, applied: &AppliedSet) {
         let own = self.durable.applied.base().filter(|base| applied.includes(base.name())).cloned();
         if let Some(session) = self.peers.sessions.get_mut(&link).filter(|session| session.version >= PeerVersion::V2) {
             session.base = own.or(session.base.take());

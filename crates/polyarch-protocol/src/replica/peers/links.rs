@@ -17,14 +17,14 @@ use crate::storage::Storage;
 
 /// How long a node rejects writes after a member last reported a duplicate of its server id. A rejected process redials
 /// well within this time, and receives the report again.
-const TOLD_HOLD_MS: u64 = 15_000;
+const TWIN_HOLD_MS: u64 = 15_000;
 /// The most link states in one message, which must fit a frame even if each lists thousands of links.
-const LINK_STATES_AT_ONCE: usize = 64;
+const LINK_STATES_PER_MESSAGE: usize = 64;
 /// The most addresses of duplicate processes that are kept, and their maximum length. They come from a peer.
 const TWIN_ADDRESSES_MAX: usize = 4;
 const TWIN_ADDRESS_CHARS_MAX: usize = 256;
 /// The address of a duplicate process that was detected only from its link state.
-const ELSEWHERE: &str = "an unknown address";
+const UNKNOWN_ADDRESS: &str = "an unknown address";
 /// The most replaced processes of one server that are remembered, to recognize them if they return.
 const DISPLACED_MAX: usize = 8;
 
@@ -36,7 +36,7 @@ pub(super) struct Twins {
     /// are running: a terminated process never returns.
     displaced: BTreeMap<u32, VecDeque<(u128, Option<LinkId>)>>,
     /// Servers with duplicate processes, each with the time until which the alarm is not repeated.
-    told: BTreeMap<u32, u64>,
+    logged: BTreeMap<u32, u64>,
     /// The duplicates of this server: their addresses, and until when this node rejects writes.
     own: Option<(Vec<String>, u64)>,
 }
@@ -96,7 +96,7 @@ impl<S: Storage> Replica<S> {
     /// Sends all known link states on a new link.
     pub(super) fn send_link_states(&mut self, link: LinkId) {
         let entries: Vec<LinkState> = self.peers.link_states.entries().cloned().collect();
-        for entries in entries.chunks(LINK_STATES_AT_ONCE) {
+        for entries in entries.chunks(LINK_STATES_PER_MESSAGE) {
             self.send(link, PeerMessage::LinkStates(entries.to_vec()));
         }
     }
@@ -113,7 +113,7 @@ impl<S: Storage> Replica<S> {
                 Taken::OwnOutdated { twin, .. } => {
                     self.peers.own_outdated = true;
                     if twin {
-                        let unknown = || vec![self.config.addresses.join(", "), ELSEWHERE.to_owned()];
+                        let unknown = || vec![self.config.addresses.join(", "), UNKNOWN_ADDRESS.to_owned()];
                         // The report of a member that saw both processes has better addresses.
                         let addresses = self.peers.own_twins().map_or_else(unknown, <[String]>::to_vec);
                         self.hold_as_twin(&addresses, now);
@@ -140,7 +140,7 @@ impl<S: Storage> Replica<S> {
             self.peers.distances_of = self.peers.link_states.changes();
             self.replan(now);
         }
-        let sight = LinkSight {
+        let input = LinkSight {
             members: &self.catalog.present(),
             cut: &self.peers.cut,
             topology: self.catalog.topology(),
@@ -151,9 +151,9 @@ impl<S: Storage> Replica<S> {
         let delay_ms = self.peers.sessions.values().map(|session| session.pace.delay_ms_max()).max().unwrap_or(0);
         let mut timings = self.config.timings.links.clone();
         timings.link_hold_ms = timings.link_hold_ms.max(delay_ms);
-        let wishes = self.peers.link_plan.update(&sight, &timings);
-        self.peers.dial = wishes.dial;
-        self.peers.dial.extend(self.heirs_to_dial());
+        let actions = self.peers.link_plan.update(&input, &timings);
+        self.peers.dial = actions.dial;
+        self.peers.dial.extend(self.handoff_targets_to_dial());
         let unreadable: Vec<u32> =
             self.peers.dial.iter().copied().filter(|id| self.peers.is_unreadable(*id, now)).collect();
         unreadable.iter().for_each(|id| _ = self.peers.dial.remove(id));
@@ -161,7 +161,7 @@ impl<S: Storage> Replica<S> {
         // would start over, and on a slow link they would never finish.
         let is_missing = |dot: Dot| !self.durable.applied.includes(dot) && !self.peers.paused.contains_key(&dot.origin);
         let dropped = self.peers.sessions.iter().filter(|(_, session)| {
-            wishes.drop.contains(&session.server_id)
+            actions.drop.contains(&session.server_id)
                 && !session.serves_catch_up()
                 && !session.first_applied.as_ref().is_some_and(|first| first.iter().any(is_missing))
         });
@@ -174,7 +174,7 @@ impl<S: Storage> Replica<S> {
 
     /// The handoff targets to dial while this member is draining and has no link to a member that stays, for example in
     /// a star whose hub is draining. The topology does not plan such a link, so it is short-lived.
-    fn heirs_to_dial(&self) -> Vec<u32> {
+    fn handoff_targets_to_dial(&self) -> Vec<u32> {
         let stays = |id: u32| self.catalog.member(id).is_some_and(|member| member.status.takes_writes());
         if !self.membership.is_draining() || self.peers.established().any(|(_, session)| stays(session.server_id)) {
             return Vec::new();
@@ -193,7 +193,7 @@ impl<S: Storage> Replica<S> {
         self.membership.expire(&self.catalog, self.frontier.heads.applied(), is_removed, now);
         let members = self.catalog.present();
         self.peers.unreadable.retain(|server_id, held| held.until_ms > now.mono_ms || members.contains(server_id));
-        self.peers.twins.told.retain(|_, until_ms| *until_ms > now.mono_ms);
+        self.peers.twins.logged.retain(|_, until_ms| *until_ms > now.mono_ms);
         let linked: BTreeSet<u32> = self.peers.established().map(|(_, session)| session.server_id).collect();
         self.peers.twins.displaced.retain(|server_id, _| linked.contains(server_id));
     }
@@ -214,7 +214,7 @@ impl<S: Storage> Replica<S> {
             return false;
         };
         let addresses = vec![self.peers.sessions[&other].address.clone(), self.peers.sessions[&link].address.clone()];
-        if self.peers.twins.told.insert(server_id, now.mono_ms.saturating_add(TOLD_HOLD_MS)).is_none() {
+        if self.peers.twins.logged.insert(server_id, now.mono_ms.saturating_add(TWIN_HOLD_MS)).is_none() {
             self.event(Event::Twin { server_id, addresses: addresses.clone() });
         }
         let reason = format!("two running processes have server id {server_id}, at {}", addresses.join(" and "));
@@ -232,11 +232,12 @@ impl<S: Storage> Replica<S> {
         let shortened = |address: &String| address.chars().take(TWIN_ADDRESS_CHARS_MAX).collect();
         let addresses: Vec<String> = addresses.iter().take(TWIN_ADDRESSES_MAX).map(shortened).collect();
         // The alarm is logged again once the addresses are known.
-        let is_told = self.peers.own_twins().is_some_and(|told| !told.iter().any(|address| address == ELSEWHERE));
-        if !is_told && self.peers.own_twins() != Some(&addresses[..]) {
+        let is_logged =
+            self.peers.own_twins().is_some_and(|logged| !logged.iter().any(|address| address == UNKNOWN_ADDRESS));
+        if !is_logged && self.peers.own_twins() != Some(&addresses[..]) {
             self.event(Event::Twin { server_id, addresses: addresses.clone() });
         }
-        self.peers.twins.own = Some((addresses, now.mono_ms.saturating_add(TOLD_HOLD_MS)));
+        self.peers.twins.own = Some((addresses, now.mono_ms.saturating_add(TWIN_HOLD_MS)));
     }
 
     /// The members to keep dialling.

@@ -30,7 +30,7 @@ pub(super) struct LostWrites {
     /// Whether a loss was detected since the last recovery was logged.
     is_open: bool,
     /// Since when nothing has been missing, until the recovery is logged.
-    whole_since_ms: Option<u64>,
+    complete_since_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -57,7 +57,7 @@ impl<S: Storage> Replica<S> {
         let is_lost = |dot: &polyarch_crdt::Dot| dot.origin.server_id == own_id && Some(dot.origin) != open;
         let mut epochs = Vec::new();
         for dot in theirs.since(applied).iter().filter(is_lost) {
-            let (had, has_room) = (applied.seq(dot.origin), self.peers.lost_writes.losses.len() < LOSSES_MAX);
+            let (had, is_below_limit) = (applied.seq(dot.origin), self.peers.lost_writes.losses.len() < LOSSES_MAX);
             match self.peers.lost_writes.losses.get_mut(&dot.origin) {
                 Some(loss) if dot.seq <= loss.peer_has => continue,
                 Some(loss) => {
@@ -65,7 +65,7 @@ impl<S: Storage> Replica<S> {
                     self.peers.lost_writes.is_open = true;
                     continue;
                 }
-                None if has_room => {
+                None if is_below_limit => {
                     let loss = Loss { had, peer_has: dot.seq, from, noticed_ms: now.wall_ms, complete_ms: None };
                     self.peers.lost_writes.losses.insert(dot.origin, loss);
                 }
@@ -84,31 +84,31 @@ impl<S: Storage> Replica<S> {
         if !self.peers.lost_writes.is_open {
             return;
         }
-        if !self.note_whole(now) {
-            self.peers.lost_writes.whole_since_ms = None;
+        if !self.note_recovered_epochs(now) {
+            self.peers.lost_writes.complete_since_ms = None;
             return;
         }
-        let since_ms = *self.peers.lost_writes.whole_since_ms.get_or_insert(now.mono_ms);
+        let since_ms = *self.peers.lost_writes.complete_since_ms.get_or_insert(now.mono_ms);
         let quiet_ms = self.config.timings.gossip_coalesce_ms.saturating_mul(QUIET_GOSSIPS);
         if now.mono_ms.saturating_sub(since_ms) >= quiet_ms {
-            (self.peers.lost_writes.is_open, self.peers.lost_writes.whole_since_ms) = (false, None);
+            (self.peers.lost_writes.is_open, self.peers.lost_writes.complete_since_ms) = (false, None);
             let (write_sets, epochs) = (self.regained_write_sets(), self.peers.lost_writes.losses.len());
             self.event(Event::OwnWritesRegained { write_sets, epochs: epochs as u64 });
         }
     }
 
     /// Records which epochs are recovered. Returns whether all are.
-    fn note_whole(&mut self, now: Now) -> bool {
+    fn note_recovered_epochs(&mut self, now: Now) -> bool {
         let applied = &self.durable.applied;
-        let mut is_whole = true;
+        let mut is_complete = true;
         for (origin, loss) in &mut self.peers.lost_writes.losses {
             if applied.seq(*origin) < loss.peer_has {
-                is_whole = false;
+                is_complete = false;
             } else if loss.complete_ms.is_none() {
                 loss.complete_ms = Some(now.wall_ms);
             }
         }
-        is_whole
+        is_complete
     }
 
     /// The number of this server's lost write sets that were recovered.

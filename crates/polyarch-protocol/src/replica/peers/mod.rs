@@ -45,7 +45,7 @@ pub(super) struct Peers {
     distances_of: u64,
     progress: Progress,
     /// When this member's progress was last sent.
-    progress_told_ms: u64,
+    progress_sent_ms: u64,
     /// Whether the links must be planned again.
     links_due: bool,
     /// Whether this server's link state superseded another entry and must be sent.
@@ -83,7 +83,7 @@ impl Peers {
             distances: Distances::default(),
             distances_of: 0,
             progress,
-            progress_told_ms: 0,
+            progress_sent_ms: 0,
             links_due: true,
             own_outdated: false,
             dial: BTreeSet::new(),

@@ -13,7 +13,7 @@ use crate::storage::Storage;
 
 /// If all members receive this member's heartbeats, its progress interval is multiplied by this: the entry matters only
 /// once a link is lost. That is the case in a mesh, where floods are the most expensive.
-const HEARD_INTERVALS: u64 = 12;
+const FULLY_LINKED_INTERVALS: u64 = 12;
 
 /// Write sets of an origin that other members have and this node is missing.
 #[derive(Debug, Clone, Copy)]
@@ -59,8 +59,8 @@ impl<S: Storage> Replica<S> {
             return Some(Cow::Borrowed(&self.durable.applied));
         }
         let linked = self.peers.established().find(|(_, session)| session.server_id == server_id);
-        let heard = linked.and_then(|(_, session)| session.heartbeat.as_ref());
-        heard
+        let reported = linked.and_then(|(_, session)| session.heartbeat.as_ref());
+        reported
             .map(|heartbeat| Cow::Borrowed(&heartbeat.applied))
             .or_else(|| self.peers.progress.of(server_id, self.catalog.bases()).map(Cow::Owned))
     }
@@ -92,19 +92,19 @@ impl<S: Storage> Replica<S> {
 
     /// Floods this member's progress, if that is due and it has changed.
     pub(in crate::replica) fn tell_progress(&mut self, now: Now) {
-        let waited_ms = now.mono_ms.saturating_sub(self.peers.progress_told_ms);
+        let waited_ms = now.mono_ms.saturating_sub(self.peers.progress_sent_ms);
         let interval_ms = self.config.timings.progress_interval_ms;
-        let is_for_later = || waited_ms < interval_ms.saturating_mul(HEARD_INTERVALS) && self.is_heard_by_all();
+        let is_for_later = || waited_ms < interval_ms.saturating_mul(FULLY_LINKED_INTERVALS) && self.is_linked_to_all();
         if waited_ms < interval_ms || is_for_later() {
             return;
         }
-        if let Some(own) = self.peers.progress.tell(&self.durable.applied) {
-            self.peers.progress_told_ms = now.mono_ms;
+        if let Some(own) = self.peers.progress.update_own(&self.durable.applied) {
+            self.peers.progress_sent_ms = now.mono_ms;
             self.flood(&PeerMessage::Progress(vec![own]), None);
         }
     }
 
-    fn is_heard_by_all(&self) -> bool {
+    fn is_linked_to_all(&self) -> bool {
         self.in_sight()
             .into_iter()
             .all(|server_id| server_id == self.config.server_id || self.peers.is_linked(server_id))
@@ -114,9 +114,10 @@ impl<S: Storage> Replica<S> {
     /// that member, because every member sends heartbeats.
     pub(super) fn note_lags(&mut self, link: LinkId, now: Now) {
         let held = self.frontier.heads.applied();
-        let heard = || self.peers.sessions.values().filter_map(|session| session.heartbeat.as_ref());
+        let reported = || self.peers.sessions.values().filter_map(|session| session.heartbeat.as_ref());
         self.peers.lags.retain(|origin, lag| {
-            held.seq(*origin) < lag.seq && heard().any(|heartbeat| held.seq(*origin) < heartbeat.applied.seq(*origin))
+            held.seq(*origin) < lag.seq
+                && reported().any(|heartbeat| held.seq(*origin) < heartbeat.applied.seq(*origin))
         });
         let Some(heartbeat) = self.peers.sessions.get(&link).and_then(|session| session.heartbeat.as_ref()) else {
             return;
@@ -129,6 +130,6 @@ impl<S: Storage> Replica<S> {
 
 /// How many write sets of `wanted` are not in `held`.
 pub(in crate::replica) fn missing(held: &AppliedSet, wanted: &AppliedSet) -> u64 {
-    let lacking = wanted.since(held);
-    lacking.iter().map(|dot| dot.seq.saturating_sub(held.seq(dot.origin))).fold(0, u64::saturating_add)
+    let absent = wanted.since(held);
+    absent.iter().map(|dot| dot.seq.saturating_sub(held.seq(dot.origin))).fold(0, u64::saturating_add)
 }

@@ -74,7 +74,7 @@ impl Peers {
     }
 
     /// The origin at the end of a quarantined origin's chain of waits; the origin itself if it waits for none.
-    fn awaited_at_last(&self, mut origin: Origin) -> Origin {
+    fn root_of_waits(&self, mut origin: Origin) -> Origin {
         // A quarantine only waits for an older one, so the chain ends. The loop is bounded anyway.
         for _ in 0..self.paused.len() {
             match self.paused.get(&origin).map(|pause| &pause.cause) {
@@ -124,16 +124,16 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Write sets that depend on a quarantined origin would wait forever, and fill the buffer that other origins need.
-    pub(super) fn pause_what_waits_for_paused(&mut self, now: Now) {
-        self.lift_void_pauses();
+    pub(super) fn pause_dependent_origins(&mut self, now: Now) {
+        self.lift_obsolete_pauses();
         if self.peers.paused.is_empty() {
             return;
         }
         let applied = self.frontier.heads.applied();
         let is_paused = |origin: Origin| self.peers.paused.contains_key(&origin);
         let waiting = self.peers.sessions.values().flat_map(|s| s.waiting.behind(is_paused, applied));
-        let behind: BTreeMap<Origin, Origin> = waiting.filter(|(origin, _)| !is_paused(*origin)).collect();
-        for (origin, on) in behind {
+        let dependent: BTreeMap<Origin, Origin> = waiting.filter(|(origin, _)| !is_paused(*origin)).collect();
+        for (origin, on) in dependent {
             let cause = Cause::Waits { on };
             self.event(cause.alarm(origin));
             self.peers.pause(origin, cause, now);
@@ -142,21 +142,21 @@ impl<S: Storage> Replica<S> {
 
     /// Ends quarantines whose cause is gone: the unreadable write set has arrived from another source, or the awaited
     /// origin is no longer quarantined.
-    fn lift_void_pauses(&mut self) {
+    fn lift_obsolete_pauses(&mut self) {
         let applied = self.frontier.heads.applied();
         loop {
-            let is_void = |pause: &Pause| match &pause.cause {
+            let is_obsolete = |pause: &Pause| match &pause.cause {
                 Cause::Fork { .. } => false,
                 Cause::Poison { dot, .. } => applied.includes(*dot),
                 Cause::Waits { on } => !self.peers.paused.contains_key(on),
             };
-            let void: Vec<Origin> =
-                self.peers.paused.iter().filter(|(_, p)| is_void(p)).map(|(origin, _)| *origin).collect();
-            if void.is_empty() {
+            let obsolete: Vec<Origin> =
+                self.peers.paused.iter().filter(|(_, p)| is_obsolete(p)).map(|(origin, _)| *origin).collect();
+            if obsolete.is_empty() {
                 return;
             }
             self.peers.gossip.changed = true;
-            void.iter().for_each(|origin| drop(self.peers.paused.remove(origin)));
+            obsolete.iter().for_each(|origin| drop(self.peers.paused.remove(origin)));
         }
     }
 
@@ -170,10 +170,10 @@ impl<S: Storage> Replica<S> {
         let before: Vec<Origin> = self.peers.paused.keys().copied().collect();
         match origin {
             Some(origin) if !self.peers.paused.contains_key(&origin) => return Err(Refusal::NotPaused(origin)),
-            Some(origin) => drop(self.peers.paused.remove(&self.peers.awaited_at_last(origin))),
+            Some(origin) => drop(self.peers.paused.remove(&self.peers.root_of_waits(origin))),
             None => self.peers.paused.clear(),
         }
-        self.lift_void_pauses();
+        self.lift_obsolete_pauses();
         let lifted: Vec<Origin> = before.into_iter().filter(|origin| !self.peers.paused.contains_key(origin)).collect();
         for session in self.peers.sessions.values_mut() {
             session.refused.retain(|origin, _| !lifted.contains(origin));

@@ -21,7 +21,7 @@ impl<S: Storage> Replica<S> {
             let Ok(write_set) = WriteSet::decode(bytes) else { continue };
             let is_stopped = self.peers.paused.contains_key(&write_set.dot.origin);
             let is_next = is_due(&write_set, self.frontier.heads.applied());
-            if is_stopped || !is_next || self.unfit_base_of(&write_set).is_some() {
+            if is_stopped || !is_next || self.invalid_base_reason(&write_set).is_some() {
                 continue;
             }
             let result = self.commit_remote(&write_set, bytes, now);
@@ -37,8 +37,8 @@ impl<S: Storage> Replica<S> {
     pub fn has_all_that_is_known(&self) -> bool {
         // A node that knows no member, not even itself, has yet to receive data from others.
         let is_alone = self.catalog.present().iter().eq([&self.config.server_id]);
-        let mut heard = self.peers.established().filter_map(|(_, session)| session.heartbeat.as_ref()).peekable();
+        let mut reported = self.peers.established().filter_map(|(_, session)| session.heartbeat.as_ref()).peekable();
         let applied = self.frontier.heads.applied();
-        is_alone || heard.peek().is_some() && heard.all(|heartbeat| applied.includes_all(&heartbeat.applied))
+        is_alone || reported.peek().is_some() && reported.all(|heartbeat| applied.includes_all(&heartbeat.applied))
     }
 }

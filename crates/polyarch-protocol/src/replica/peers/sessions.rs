@@ -115,9 +115,9 @@ impl PeerSession {
     }
 
     /// Whether the peer refused an origin because the requested write sets are missing or unreadable in its log.
-    pub(super) fn lacks_log_of(&self, origin: Origin) -> bool {
-        let lacks = |reason| matches!(reason, RefuseReason::LogRemoved | RefuseReason::LogUnreadable);
-        self.refused.get(&origin).is_some_and(|refused| lacks(refused.reason))
+    pub(super) fn is_missing_log_of(&self, origin: Origin) -> bool {
+        let is_missing = |reason| matches!(reason, RefuseReason::LogRemoved | RefuseReason::LogUnreadable);
+        self.refused.get(&origin).is_some_and(|refused| is_missing(refused.reason))
     }
 
     /// Whether the peer has subscribed to write sets that this node had when the link came up, and is still missing them.
@@ -338,7 +338,7 @@ impl<S: Storage> Replica<S> {
         if self.peers.sessions.contains_key(&link) {
             self.send_link_states(link);
             self.send_progress(link);
-            self.peers.gossip.at_once = true;
+            self.peers.gossip.is_urgent = true;
         }
         self.linked_changed();
     }

@@ -99,9 +99,9 @@ impl<S: Storage> Replica<S> {
         // a node has no list of members to dial, only the configured peers.
         let stall_ms = self.config.timings.feeds.feed_stall_ms;
         let is_new = self.frontier.heads.applied().is_empty();
-        let patience_ms = if is_new { stall_ms / NEW_NODE_STALL_DIVISOR } else { stall_ms };
-        let is_patient = now.mono_ms.saturating_sub(since_ms) < patience_ms;
-        if is_patient || self.peers.snapshots.fetching.is_some() || now.mono_ms < self.peers.snapshots.not_before_ms {
+        let delay_ms = if is_new { stall_ms / NEW_NODE_STALL_DIVISOR } else { stall_ms };
+        let is_too_soon = now.mono_ms.saturating_sub(since_ms) < delay_ms;
+        if is_too_soon || self.peers.snapshots.fetching.is_some() || now.mono_ms < self.peers.snapshots.not_before_ms {
             return;
         }
         let server_id = self.peers.sessions[&donor].server_id;
@@ -119,7 +119,8 @@ impl<S: Storage> Replica<S> {
         let unfed = self.unfed_origins();
         let applied = self.frontier.heads.applied();
         let candidates = self.peers.established().filter(|(_, session)| {
-            let cannot_feed = |origin: &Origin| session.lacks_log_of(*origin) && session.has_more_of(*origin, applied);
+            let cannot_feed =
+                |origin: &Origin| session.is_missing_log_of(*origin) && session.has_more_of(*origin, applied);
             session.version >= PeerVersion::V2 && unfed.iter().any(cannot_feed) && self.shares_history(session)
         });
         let resumes = self.peers.snapshots.last_donor.filter(|_| now.mono_ms < self.peers.snapshots.resume_until_ms);
@@ -127,8 +128,8 @@ impl<S: Storage> Replica<S> {
         let rank = |session: &PeerSession| {
             let has = session.heartbeat.as_ref().map_or(0, |heartbeat| missing(applied, &heartbeat.applied));
             let is_last = self.peers.snapshots.last_donor == Some(session.server_id);
-            let goes_on = !self.peers.snapshots.failures.is_multiple_of(SAME_DONOR_MAX);
-            (is_last == goes_on, has)
+            let retries_last = !self.peers.snapshots.failures.is_multiple_of(SAME_DONOR_MAX);
+            (is_last == retries_last, has)
         };
         candidates.max_by_key(|(_, session)| rank(session)).map(|(link, _)| link)
     }
@@ -137,9 +138,9 @@ impl<S: Storage> Replica<S> {
     /// irreversibly. A quarantine on either side does not show which node has which history, so a peer is skipped if
     /// both nodes have any write set of a quarantined origin.
     fn shares_history(&self, session: &PeerSession) -> bool {
-        let (ours, Some(heard)) = (self.frontier.heads.applied(), &session.heartbeat) else { return false };
-        let mut stopped = self.peers.paused.keys().chain(&heard.paused);
-        !stopped.any(|origin| ours.seq(*origin) > 0 && heard.applied.seq(*origin) > 0)
+        let (ours, Some(reported)) = (self.frontier.heads.applied(), &session.heartbeat) else { return false };
+        let mut stopped = self.peers.paused.keys().chain(&reported.paused);
+        !stopped.any(|origin| ours.seq(*origin) > 0 && reported.applied.seq(*origin) > 0)
     }
 
     /// The origins that only a snapshot can bring, if one is due or being fetched.
@@ -156,12 +157,12 @@ impl<S: Storage> Replica<S> {
             known.join(&heartbeat.applied.since(applied));
         }
         let own = self.writes.open_origin();
-        let lacking =
+        let missing_origins =
             known.iter().map(|dot| dot.origin).filter(|o| Some(*o) != own && !self.peers.paused.contains_key(o));
         let fed = |origin: Origin| {
             self.peers.established().any(|(_, s)| s.has_more_of(origin, applied) && !s.refuses(origin))
         };
-        lacking.filter(|origin| !fed(*origin)).collect()
+        missing_origins.filter(|origin| !fed(*origin)).collect()
     }
 
     /// A fetch has ended without a snapshot to merge: its link was lost, the donor gave up, or the disk could not store
@@ -213,10 +214,10 @@ impl<S: Storage> Replica<S> {
         self.follow_bases();
         self.event(Event::SnapshotJoined { from, origins: gained.len() });
         self.note_regained(now);
-        self.peers.gossip.at_once = true;
+        self.peers.gossip.is_urgent = true;
         // Peers that subscribe to the gained origins learn that those write sets are not in the log.
         self.wake_feeds(&gained.iter().map(|dot| dot.origin).collect());
-        self.subscribe_anew_to(&gained, now);
+        self.resubscribe_to(&gained, now);
         self.take_waiting(now);
         self.replan(now);
         self.note_snapshot_for_sweeper();

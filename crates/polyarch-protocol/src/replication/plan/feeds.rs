@@ -45,7 +45,7 @@ use crate::replication::LinkId;
 
 /// If a feed delivers other origins, one origin may make no progress for this many [`FeedTimings::feed_stall_ms`]
 /// before another peer is tried.
-const PATIENCE_STALLS: u64 = 10;
+const BUSY_FEED_STALLS: u64 = 10;
 
 /// When a feed changes, in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -131,7 +131,7 @@ struct Before {
 
 /// The origins to subscribe to on each link.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Wishes {
+pub(crate) struct FeedActions {
     pub(crate) origins: BTreeMap<LinkId, BTreeSet<Origin>>,
     /// Links whose feed has stalled although it is the right source: subscribe again.
     pub(crate) restart: BTreeSet<LinkId>,
@@ -153,32 +153,32 @@ impl FeedPlan {
     }
 
     /// Updates the plan and returns the subscriptions.
-    pub(crate) fn update(&mut self, sight: &FeedPlanInput<'_>, timings: &FeedTimings) -> Wishes {
-        let named = sight.peers.iter().flat_map(|peer| peer.applied.iter()).map(|dot| dot.origin);
-        let mut origins: Vec<Origin> = named.filter(|origin| !sight.unfed.contains(origin)).collect();
+    pub(crate) fn update(&mut self, input: &FeedPlanInput<'_>, timings: &FeedTimings) -> FeedActions {
+        let named = input.peers.iter().flat_map(|peer| peer.applied.iter()).map(|dot| dot.origin);
+        let mut origins: Vec<Origin> = named.filter(|origin| !input.unfed.contains(origin)).collect();
         origins.sort_unstable();
         origins.dedup();
         self.feeds.retain(|origin, feed| {
-            origins.binary_search(origin).is_ok() && sight.peers.iter().any(|peer| peer.link == feed.link)
+            origins.binary_search(origin).is_ok() && input.peers.iter().any(|peer| peer.link == feed.link)
         });
-        let mut wishes = Wishes::default();
-        let blocked = self.blocked_links(sight, timings);
+        let mut actions = FeedActions::default();
+        let blocked = self.blocked_links(input, timings);
         for origin in origins {
-            let link = self.assign(origin, sight, timings, &blocked, &mut wishes);
-            wishes.origins.entry(link).or_default().insert(origin);
+            let link = self.assign(origin, input, timings, &blocked, &mut actions);
+            actions.origins.entry(link).or_default().insert(origin);
         }
-        wishes
+        actions
     }
 
     /// Links whose write sets wait, directly or through other links, for a feed that is delivering or for a snapshot.
-    fn blocked_links(&self, sight: &FeedPlanInput<'_>, timings: &FeedTimings) -> BTreeSet<LinkId> {
+    fn blocked_links(&self, input: &FeedPlanInput<'_>, timings: &FeedTimings) -> BTreeSet<LinkId> {
         let mut blocked = BTreeSet::new();
         loop {
             let is_coming = |origin: Origin| {
-                sight.in_snapshot.contains(&origin)
-                    || self.link_of(origin).is_some_and(|link| is_coming(origin, link, sight, timings, &blocked))
+                input.in_snapshot.contains(&origin)
+                    || self.link_of(origin).is_some_and(|link| is_coming(origin, link, input, timings, &blocked))
             };
-            let mut awaited = sight.awaited.iter().chain(sight.awaited_elsewhere);
+            let mut awaited = input.awaited.iter().chain(input.awaited_elsewhere);
             let next = awaited.find(|(origin, link)| !blocked.contains(link) && is_coming(*origin));
             match next {
                 Some((_, link)) => blocked.insert(*link),
@@ -190,16 +190,16 @@ impl FeedPlan {
     fn assign(
         &mut self,
         origin: Origin,
-        sight: &FeedPlanInput<'_>,
+        input: &FeedPlanInput<'_>,
         timings: &FeedTimings,
         blocked: &BTreeSet<LinkId>,
-        wishes: &mut Wishes,
+        actions: &mut FeedActions,
     ) -> LinkId {
-        let seq = sight.applied.seq(origin);
+        let seq = input.applied.seq(origin);
         let present = self.feeds.get(&origin).map(|feed| feed.link);
-        let nearest = nearest(origin, present, sight);
+        let nearest = nearest(origin, present, input);
         let begun =
-            || nearest.or_else(|| furthest(origin, sight)).expect("an origin is planned only when a peer has it");
+            || nearest.or_else(|| furthest(origin, input)).expect("an origin is planned only when a peer has it");
         let fresh = Assignment {
             link: present.unwrap_or_else(|| begun().link),
             seq,
@@ -207,48 +207,48 @@ impl FeedPlan {
             return_since_ms: None,
             nearest: nearest.map(|peer| peer.link),
             turns: false,
-            before: Before { older: seq, newer: seq, since_ms: sight.now_ms },
+            before: Before { older: seq, newer: seq, since_ms: input.now_ms },
         };
         let feed = self.feeds.entry(origin).or_insert(fresh);
-        feed.look_where(nearest);
-        let source = source(origin, feed.link, sight);
-        if source.is_some_and(|peer| peer.pace.is_receiving_group(timings.feed_stall_ms, sight.now_ms)) {
+        feed.note_nearest(nearest);
+        let source = source(origin, feed.link, input);
+        if source.is_some_and(|peer| peer.pace.is_receiving_group(timings.feed_stall_ms, input.now_ms)) {
             feed.behind_since_ms = None;
             return feed.link;
         }
         if let Some(peer) = nearest.filter(|peer| feed.turns && peer.applied.seq(origin) > seq) {
-            *feed = Assignment { link: peer.link, behind_since_ms: Some(sight.now_ms), ..fresh };
+            *feed = Assignment { link: peer.link, behind_since_ms: Some(input.now_ms), ..fresh };
             return feed.link;
         }
-        let is_coming = is_coming(origin, feed.link, sight, timings, blocked);
-        if let Some(link) = awaited_from(origin, feed.link, sight).filter(|_| !is_coming) {
+        let is_coming = is_coming(origin, feed.link, input, timings, blocked);
+        if let Some(link) = awaited_from(origin, feed.link, input).filter(|_| !is_coming) {
             *feed = Assignment { link, ..fresh };
             return link;
         }
-        let delivers = source.is_some_and(|peer| peer.pace.is_delivering(timings.feed_stall_ms, sight.now_ms));
+        let delivers = source.is_some_and(|peer| peer.pace.is_delivering(timings.feed_stall_ms, input.now_ms));
         if is_coming && !delivers {
             // It has delivered, and waits for another feed.
             feed.behind_since_ms = None;
         }
-        if feed.is_stalled(origin, delivers, sight, timings) {
+        if feed.is_stalled(origin, delivers, input, timings) {
             if source.is_some() && !delivers {
-                wishes.stalled.insert(feed.link);
+                actions.stalled.insert(feed.link);
             }
-            let others = sight.peers.iter().filter(|peer| peer.link != feed.link && peer.applied.seq(origin) > seq);
+            let others = input.peers.iter().filter(|peer| peer.link != feed.link && peer.applied.seq(origin) > seq);
             let other = others.max_by_key(|peer| peer.applied.seq(origin));
             let link = other.map_or(feed.link, |peer| peer.link);
             *feed = Assignment { link, ..fresh };
             if other.is_none() {
-                wishes.restart.insert(link);
+                actions.restart.insert(link);
             }
             return link;
         }
-        feed.before.note(seq, sight.now_ms, timings.feed_stall_ms);
+        feed.before.note(seq, input.now_ms, timings.feed_stall_ms);
         let older = feed.before.older;
         match nearest.filter(|peer| peer.link != feed.link && peer.applied.seq(origin) >= older) {
             Some(peer) => {
-                let since = *feed.return_since_ms.get_or_insert(sight.now_ms);
-                if sight.now_ms.saturating_sub(since) >= timings.feed_return_ms {
+                let since = *feed.return_since_ms.get_or_insert(input.now_ms);
+                if input.now_ms.saturating_sub(since) >= timings.feed_return_ms {
                     *feed = Assignment { link: peer.link, ..fresh };
                 }
             }
@@ -260,7 +260,7 @@ impl FeedPlan {
 
 impl Assignment {
     /// Records which peer is the nearest now.
-    fn look_where(&mut self, nearest: Option<Peer<'_>>) {
+    fn note_nearest(&mut self, nearest: Option<Peer<'_>>) {
         let nearest = nearest.map(|peer| peer.link);
         if self.nearest != nearest {
             self.nearest = nearest;
@@ -269,9 +269,9 @@ impl Assignment {
     }
 
     /// Whether a peer has had more for too long while this node's seq did not advance.
-    fn is_stalled(&mut self, origin: Origin, delivers: bool, sight: &FeedPlanInput<'_>, timings: &FeedTimings) -> bool {
-        let seq = sight.applied.seq(origin);
-        let behind = sight.peers.iter().any(|peer| peer.applied.seq(origin) > seq);
+    fn is_stalled(&mut self, origin: Origin, delivers: bool, input: &FeedPlanInput<'_>, timings: &FeedTimings) -> bool {
+        let seq = input.applied.seq(origin);
+        let behind = input.peers.iter().any(|peer| peer.applied.seq(origin) > seq);
         if seq > self.seq || !behind {
             self.behind_since_ms = None;
         }
@@ -279,13 +279,13 @@ impl Assignment {
         if !behind {
             return false;
         }
-        let behind_ms = sight.now_ms.saturating_sub(*self.behind_since_ms.get_or_insert(sight.now_ms));
-        let pace = sight.peers.iter().find(|peer| peer.link == self.link).map(|peer| peer.pace).unwrap_or_default();
+        let behind_ms = input.now_ms.saturating_sub(*self.behind_since_ms.get_or_insert(input.now_ms));
+        let pace = input.peers.iter().find(|peer| peer.link == self.link).map(|peer| peer.pace).unwrap_or_default();
         let stall_ms = pace.stall_ms(timings.feed_stall_ms);
-        let others = || sight.peers.iter().any(|peer| peer.link != self.link && peer.applied.seq(origin) > seq);
+        let others = || input.peers.iter().any(|peer| peer.link != self.link && peer.applied.seq(origin) > seq);
         match delivers {
             false => behind_ms >= stall_ms,
-            true => behind_ms >= stall_ms.saturating_mul(PATIENCE_STALLS) && others(),
+            true => behind_ms >= stall_ms.saturating_mul(BUSY_FEED_STALLS) && others(),
         }
     }
 }
@@ -299,25 +299,25 @@ impl Before {
 }
 
 /// The peer on `link`, if it has more of the origin than this node.
-fn source<'a>(origin: Origin, link: LinkId, sight: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
-    sight.peers.iter().find(|peer| peer.link == link && peer.applied.seq(origin) > sight.applied.seq(origin)).copied()
+fn source<'a>(origin: Origin, link: LinkId, input: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
+    input.peers.iter().find(|peer| peer.link == link && peer.applied.seq(origin) > input.applied.seq(origin)).copied()
 }
 
 /// Whether more of an origin can be expected on `link`: its feed is delivering, or waits for one that is.
 fn is_coming(
     origin: Origin,
     link: LinkId,
-    sight: &FeedPlanInput<'_>,
+    input: &FeedPlanInput<'_>,
     timings: &FeedTimings,
     blocked: &BTreeSet<LinkId>,
 ) -> bool {
-    source(origin, link, sight)
-        .is_some_and(|peer| peer.pace.is_delivering(timings.feed_stall_ms, sight.now_ms) || blocked.contains(&link))
+    source(origin, link, input)
+        .is_some_and(|peer| peer.pace.is_delivering(timings.feed_stall_ms, input.now_ms) || blocked.contains(&link))
 }
 
 /// The link that sent a write set that waits for this origin, unless that link already feeds the origin.
-fn awaited_from(origin: Origin, link: LinkId, sight: &FeedPlanInput<'_>) -> Option<LinkId> {
-    let mut from = sight.awaited.iter().filter(|(awaited, _)| *awaited == origin).map(|(_, from)| *from);
+fn awaited_from(origin: Origin, link: LinkId, input: &FeedPlanInput<'_>) -> Option<LinkId> {
+    let mut from = input.awaited.iter().filter(|(awaited, _)| *awaited == origin).map(|(_, from)| *from);
     let first = from.clone().next()?;
     (!from.any(|from| from == link)).then_some(first)
 }
@@ -327,20 +327,20 @@ fn awaited_from(origin: Origin, link: LinkId, sight: &FeedPlanInput<'_>) -> Opti
 ///
 /// A peer that is no nearer than this node does not count. This node is one hop further away than the nearest of all
 /// peers, whether that peer has the origin or not.
-fn nearest<'a>(origin: Origin, present: Option<LinkId>, sight: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
-    let source = if origin.server_id == CERTIFIED_SERVER_ID { sight.leader? } else { origin.server_id };
-    if source == sight.me {
+fn nearest<'a>(origin: Origin, present: Option<LinkId>, input: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
+    let source = if origin.server_id == CERTIFIED_SERVER_ID { input.leader? } else { origin.server_id };
+    if source == input.me {
         return None;
     }
-    let hops = |peer: &Peer<'_>| sight.distances.hops(peer.server_id, source);
-    let fewest = sight.peers.iter().filter_map(hops).min()?;
-    let near = sight.peers.iter().filter(|peer| peer.applied.seq(origin) > 0 && hops(peer) == Some(fewest));
+    let hops = |peer: &Peer<'_>| input.distances.hops(peer.server_id, source);
+    let fewest = input.peers.iter().filter_map(hops).min()?;
+    let near = input.peers.iter().filter(|peer| peer.applied.seq(origin) > 0 && hops(peer) == Some(fewest));
     near.min_by_key(|peer| (Some(peer.link) != present, peer.server_id)).copied()
 }
 
 /// The peer that has the most of an origin.
-fn furthest<'a>(origin: Origin, sight: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
-    let has = sight.peers.iter().filter(|peer| peer.applied.seq(origin) > 0);
+fn furthest<'a>(origin: Origin, input: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
+    let has = input.peers.iter().filter(|peer| peer.applied.seq(origin) > 0);
     has.max_by_key(|peer| (peer.applied.seq(origin), Reverse(peer.server_id))).copied()
 }
 
@@ -366,7 +366,7 @@ mod tests {
         peers: &[(u64, u32, u64)],
         awaited: &[(Origin, LinkId)],
         now_ms: u64,
-    ) -> Wishes {
+    ) -> FeedActions {
         look_far(plan, own, peers, awaited, &Distances::default(), now_ms)
     }
 
@@ -377,7 +377,7 @@ mod tests {
         awaited: &[(Origin, LinkId)],
         distances: &Distances,
         now_ms: u64,
-    ) -> Wishes {
+    ) -> FeedActions {
         let own = applied(own);
         let sets: Vec<_> = peers.iter().map(|(.., seq)| applied(*seq)).collect();
         let peers: Vec<_> = peers
@@ -391,7 +391,7 @@ mod tests {
             })
             .collect();
         let unfed = BTreeSet::new();
-        let sight = FeedPlanInput {
+        let input = FeedPlanInput {
             leader: None,
             me: ME,
             distances,
@@ -403,7 +403,7 @@ mod tests {
             in_snapshot: &[],
             now_ms,
         };
-        plan.update(&sight, &FeedTimings::default())
+        plan.update(&input, &FeedTimings::default())
     }
 
     /// The distances over these links, as this node sees them with all link states.
@@ -421,8 +421,8 @@ mod tests {
         Distances::of(&states)
     }
 
-    fn fed_by(wishes: &Wishes) -> Option<u64> {
-        wishes.origins.iter().find(|(_, origins)| origins.contains(&O)).map(|(link, _)| link.0)
+    fn fed_by(actions: &FeedActions) -> Option<u64> {
+        actions.origins.iter().find(|(_, origins)| origins.contains(&O)).map(|(link, _)| link.0)
     }
 
     #[test]
@@ -447,8 +447,8 @@ mod tests {
     fn the_right_feed_is_restarted_when_it_stalls() {
         let mut plan = FeedPlan::default();
         look(&mut plan, 1, &[(11, 2, 5)], &[], 1_000);
-        let wishes = look(&mut plan, 1, &[(11, 2, 5)], &[], 2_000);
-        assert!(wishes.restart.contains(&LinkId(11)));
+        let actions = look(&mut plan, 1, &[(11, 2, 5)], &[], 2_000);
+        assert!(actions.restart.contains(&LinkId(11)));
         assert!(look(&mut plan, 1, &[(11, 2, 5)], &[], 2_100).restart.is_empty(), "and then given time");
     }
 
@@ -479,8 +479,8 @@ mod tests {
         let mut back_ms = None;
         for now_ms in (0..10_000_u64).step_by(100) {
             // Both peers report what they had 300 ms ago.
-            let (own, shown) = (now_ms, now_ms.saturating_sub(300) + 1);
-            if fed_by(&look(&mut plan, own, &[(10, 3, shown), (11, 2, shown)], &[], now_ms)) == Some(11) {
+            let (own, reported) = (now_ms, now_ms.saturating_sub(300) + 1);
+            if fed_by(&look(&mut plan, own, &[(10, 3, reported), (11, 2, reported)], &[], now_ms)) == Some(11) {
                 back_ms = back_ms.or(Some(now_ms));
             }
         }
@@ -521,8 +521,8 @@ mod tests {
         let peers = [(10, 3, 5), (12, 5, 5)];
         assert_eq!(fed_by(&look_far(&mut plan, 5, &peers, &[], &short_by_five, 0)), Some(12));
         for now_ms in (100..9_000).step_by(100) {
-            let wishes = look_far(&mut plan, 5, &peers, &[], &short_by_both, now_ms);
-            assert_eq!(fed_by(&wishes), Some(12));
+            let actions = look_far(&mut plan, 5, &peers, &[], &short_by_both, now_ms);
+            assert_eq!(fed_by(&actions), Some(12));
         }
     }
 
@@ -567,7 +567,7 @@ mod tests {
         let (applied, unfed) = (AppliedSet::new(), BTreeSet::new());
         let distances = distances(&[(1, 2), (1, 3), (1, 4)]);
         for now_ms in [0, 900] {
-            let sight = FeedPlanInput {
+            let input = FeedPlanInput {
                 leader: None,
                 me: ME,
                 distances: &distances,
@@ -579,8 +579,8 @@ mod tests {
                 in_snapshot: &[],
                 now_ms,
             };
-            let wishes = plan.update(&sight, &FeedTimings::default());
-            assert_eq!(wishes.origins.into_iter().collect::<Vec<_>>(), [(LinkId(3), [own].into())]);
+            let actions = plan.update(&input, &FeedTimings::default());
+            assert_eq!(actions.origins.into_iter().collect::<Vec<_>>(), [(LinkId(3), [own].into())]);
         }
     }
 }

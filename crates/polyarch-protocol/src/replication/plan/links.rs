@@ -77,23 +77,23 @@ pub struct LinkPlan {
 
 impl LinkPlan {
     /// Updates the plan and returns the actions.
-    pub fn update(&mut self, sight: &LinkSight<'_>, timings: &LinkTimings) -> LinkWishes {
+    pub fn update(&mut self, input: &LinkSight<'_>, timings: &LinkTimings) -> LinkWishes {
         let view = match self.view.take() {
-            Some(view) if view.is_of(sight) => view,
-            _ => View::of(sight),
+            Some(view) if view.is_of(input) => view,
+            _ => View::of(input),
         };
-        let waited_ms = |since_ms: u64| sight.now_ms.saturating_sub(since_ms);
-        note_since(&mut self.unseen_ms, &view.unseen, sight.now_ms);
+        let waited_ms = |since_ms: u64| input.now_ms.saturating_sub(since_ms);
+        note_since(&mut self.unseen_ms, &view.unseen, input.now_ms);
         let is_due = |id: &u32, nth: u64| waited_ms(self.unseen_ms[id]) >= nth.saturating_mul(timings.dial_next_ms);
-        let lost = view.lost.iter().filter(|id| !sight.cut.contains(id)).zip(0_u64..);
+        let lost = view.lost.iter().filter(|id| !input.cut.contains(id)).zip(0_u64..);
         let others = lost.filter(|(id, nth)| is_due(id, *nth)).map(|(id, _)| id);
-        let own = sight.states.own();
-        let dial = view.neighbours.iter().chain(others).filter(|id| !sight.cut.contains(id) && !own.names(**id));
-        note_since(&mut self.unneeded_ms, &view.unneeded, sight.now_ms);
+        let own = input.states.own();
+        let dial = view.neighbours.iter().chain(others).filter(|id| !input.cut.contains(id) && !own.names(**id));
+        note_since(&mut self.unneeded_ms, &view.unneeded, input.now_ms);
         let drop = view.unneeded.iter().filter(|id| waited_ms(self.unneeded_ms[*id]) >= timings.link_hold_ms);
-        let wishes = LinkWishes { dial: dial.copied().collect(), drop: drop.copied().collect() };
+        let actions = LinkWishes { dial: dial.copied().collect(), drop: drop.copied().collect() };
         self.view = Some(view);
-        wishes
+        actions
     }
 }
 
@@ -115,10 +115,10 @@ struct View {
 }
 
 impl View {
-    fn of(sight: &LinkSight<'_>) -> Self {
-        let (members, topology) = (sight.members.clone(), sight.topology.clone());
-        let me = sight.states.own().server_id;
-        let up = sight.states.edges();
+    fn of(input: &LinkSight<'_>) -> Self {
+        let (members, topology) = (input.members.clone(), input.topology.clone());
+        let me = input.states.own().server_id;
+        let up = input.states.edges();
         let mut live = topology::component(me, &up);
         // A joining node is linked before its record arrives, and is not part of the plan yet.
         live.retain(|id| *id == me || members.contains(id));
@@ -128,23 +128,23 @@ impl View {
         let unseen: BTreeSet<u32> = members.difference(&live).copied().collect();
         let mut lost = topology.preference(me, &members);
         lost.retain(|id| unseen.contains(id) && !BTreeSet::contains(&neighbours, id));
-        let unneeded = unneeded(sight, &kept(&up, &planned));
-        Self { changes: sight.states.changes(), members, topology, neighbours, unseen, lost, unneeded }
+        let unneeded = unneeded(input, &kept(&up, &planned));
+        Self { changes: input.states.changes(), members, topology, neighbours, unseen, lost, unneeded }
     }
 
-    fn is_of(&self, sight: &LinkSight<'_>) -> bool {
-        self.changes == sight.states.changes() && self.members == *sight.members && self.topology == *sight.topology
+    fn is_of(&self, input: &LinkSight<'_>) -> bool {
+        self.changes == input.states.changes() && self.members == *input.members && self.topology == *input.topology
     }
 }
 
 /// The members whose link is unneeded, and may be dropped by this node because it has the smaller server id.
-fn unneeded(sight: &LinkSight<'_>, kept: &BTreeSet<Edge>) -> BTreeSet<u32> {
-    let own = sight.states.own();
+fn unneeded(input: &LinkSight<'_>, kept: &BTreeSet<Edge>) -> BTreeSet<u32> {
+    let own = input.states.own();
     // No plan includes a node without a record, and such a node cannot know what the others plan.
-    if !sight.members.contains(&own.server_id) {
+    if !input.members.contains(&own.server_id) {
         return BTreeSet::new();
     }
-    let may_drop = |id: &&u32| sight.members.contains(id) && own.server_id < **id;
+    let may_drop = |id: &&u32| input.members.contains(id) && own.server_id < **id;
     let is_unneeded = |id: &&u32| !kept.contains(&Edge::new(own.server_id, **id));
     own.linked.iter().filter(may_drop).filter(is_unneeded).copied().collect()
 }
@@ -212,9 +212,9 @@ mod tests {
 
         fn at(&mut self, now_ms: u64) -> (Vec<u32>, Vec<u32>) {
             let (members, cut, topology, states) = (&self.members, &self.cut, &self.topology, &self.states);
-            let sight = LinkSight { members, cut, topology, states, now_ms };
-            let wishes = self.plan.update(&sight, &LinkTimings::default());
-            (wishes.dial.into_iter().collect(), wishes.drop.into_iter().collect())
+            let input = LinkSight { members, cut, topology, states, now_ms };
+            let actions = self.plan.update(&input, &LinkTimings::default());
+            (actions.dial.into_iter().collect(), actions.drop.into_iter().collect())
         }
     }
 

@@ -148,14 +148,14 @@ impl Cluster {
         let broken: BTreeSet<Edge> = self.links.keys().filter(|edge| !self.works.contains(edge)).copied().collect();
         self.close(|edge| broken.contains(&edge));
         self.flood();
-        let shown: BTreeMap<u32, AppliedSet> = self.nodes.iter().map(|(id, n)| (*id, n.applied.clone())).collect();
+        let reported: BTreeMap<u32, AppliedSet> = self.nodes.iter().map(|(id, n)| (*id, n.applied.clone())).collect();
         let old: BTreeMap<LinkId, Edge> = self.links.iter().map(|(edge, link)| (*link, *edge)).collect();
         for node in self.nodes.values_mut() {
-            node.take_feeds(&old, &shown, self.now_ms);
+            node.take_feeds(&old, &reported, self.now_ms);
             let next = node.applied.seq(origin(node.id)) + u64::from(self.writes);
             node.reach(Dot::new(origin(node.id), next));
         }
-        self.plan(&shown);
+        self.plan(&reported);
         match self.is_fed() {
             true => self.fed_ms = self.now_ms,
             false => self.unfed_ms = self.now_ms,
@@ -188,9 +188,9 @@ impl Cluster {
         }
     }
 
-    fn plan(&mut self, shown: &BTreeMap<u32, AppliedSet>) {
+    fn plan(&mut self, reported: &BTreeMap<u32, AppliedSet>) {
         let ids: Vec<u32> = self.nodes.keys().copied().collect();
-        let mut wishes = Vec::new();
+        let mut actions = Vec::new();
         for id in ids {
             let up = self.links_of(id);
             let node = self.nodes.get_mut(&id).expect("it was just listed");
@@ -200,8 +200,8 @@ impl Cluster {
                 true => Vec::new(),
                 false => node.states.entries().cloned().collect(),
             };
-            wishes.push((id, node.plan_links(self.now_ms)));
-            if node.plan_feeds(&up, shown, self.now_ms) {
+            actions.push((id, node.plan_links(self.now_ms)));
+            if node.plan_feeds(&up, reported, self.now_ms) {
                 self.feeds_changed_ms = self.now_ms;
             }
             if let Some(own) = changed {
@@ -211,9 +211,9 @@ impl Cluster {
                 self.wires.extend(all.iter().map(|entry| (Edge::new(id, *to), *link, *to, entry.clone())));
             }
         }
-        for (id, wishes) in wishes {
-            self.close(|edge| edge.other(id).is_some_and(|other| wishes.drop.contains(&other)));
-            wishes.dial.iter().for_each(|to| self.dial(id, *to));
+        for (id, actions) in actions {
+            self.close(|edge| edge.other(id).is_some_and(|other| actions.drop.contains(&other)));
+            actions.dial.iter().for_each(|to| self.dial(id, *to));
         }
     }
 
@@ -334,12 +334,12 @@ impl Node {
         changed
     }
 
-    fn take_feeds(&mut self, links: &BTreeMap<LinkId, Edge>, shown: &BTreeMap<u32, AppliedSet>, now_ms: u64) {
+    fn take_feeds(&mut self, links: &BTreeMap<LinkId, Edge>, reported: &BTreeMap<u32, AppliedSet>, now_ms: u64) {
         let mut brought = Vec::new();
         for (link, origins) in &self.subscribed {
             let Some(from) = links.get(link).and_then(|edge| edge.other(self.id)) else { continue };
             for origin in origins {
-                let seq = shown[&from].seq(*origin);
+                let seq = reported[&from].seq(*origin);
                 if seq > self.applied.seq(*origin) {
                     brought.push(Dot::new(*origin, seq));
                     self.paces.entry(*link).or_default().received_group(now_ms);
@@ -359,17 +359,17 @@ impl Node {
     }
 
     /// Returns whether a feed changed.
-    fn plan_feeds(&mut self, up: &BTreeMap<u32, LinkId>, shown: &BTreeMap<u32, AppliedSet>, now_ms: u64) -> bool {
+    fn plan_feeds(&mut self, up: &BTreeMap<u32, LinkId>, reported: &BTreeMap<u32, AppliedSet>, now_ms: u64) -> bool {
         let peers: Vec<Peer<'_>> = up
             .iter()
             .map(|(server_id, link)| Peer {
                 link: *link,
                 server_id: *server_id,
-                applied: &shown[server_id],
+                applied: &reported[server_id],
                 pace: self.paces.get(link).copied().unwrap_or_default(),
             })
             .collect();
-        let sight = FeedPlanInput {
+        let input = FeedPlanInput {
             leader: None,
             me: self.id,
             distances: &self.distances.1,
@@ -381,14 +381,14 @@ impl Node {
             in_snapshot: &[],
             now_ms,
         };
-        let wishes = self.feeds.update(&sight, &FeedTimings::default());
-        let changed = self.subscribed != wishes.origins || !wishes.restart.is_empty();
-        for (link, origins) in &wishes.origins {
+        let actions = self.feeds.update(&input, &FeedTimings::default());
+        let changed = self.subscribed != actions.origins || !actions.restart.is_empty();
+        for (link, origins) in &actions.origins {
             if self.subscribed.get(link) != Some(origins) {
                 self.paces.entry(*link).or_default().subscribed(now_ms);
             }
         }
-        self.subscribed = wishes.origins;
+        self.subscribed = actions.origins;
         changed
     }
 }

@@ -10,23 +10,23 @@ use crate::cluster::topology::{Edge, Topology};
 /// The maximum time until all members are fed. An isolated node dials one more member every 250 ms.
 const FED_MS: u64 = 2_000;
 /// The maximum time until nothing changes. An unneeded link is held for 3 s.
-const REST_MS: u64 = 5_000;
+const STABLE_MS: u64 = 5_000;
 
 /// The longest times over all graphs.
 #[derive(Default)]
 struct Slowest {
     graphs: u64,
     fed_ms: u64,
-    rest_ms: u64,
+    stable_ms: u64,
 }
 
 impl Slowest {
     fn note(&mut self, mut cluster: Cluster) {
-        let (fed_ms, rest_ms) = cluster.settle(REST_MS);
+        let (fed_ms, stable_ms) = cluster.settle(STABLE_MS);
         assert!(fed_ms <= FED_MS, "fed only after {fed_ms} ms\n{cluster}");
         self.graphs += 1;
         self.fed_ms = self.fed_ms.max(fed_ms);
-        self.rest_ms = self.rest_ms.max(rest_ms);
+        self.stable_ms = self.stable_ms.max(stable_ms);
     }
 
     fn over(&mut self, n: u32, topology: &str, graphs: Vec<BTreeSet<Edge>>) {
@@ -38,7 +38,7 @@ impl Slowest {
     }
 
     fn print(&self, what: &str) {
-        println!("{what}: {} graphs, fed after {} ms, at rest after {} ms", self.graphs, self.fed_ms, self.rest_ms);
+        println!("{what}: {} graphs, fed after {} ms, at rest after {} ms", self.graphs, self.fed_ms, self.stable_ms);
     }
 }
 

@@ -7,11 +7,11 @@ use super::cluster::{Node, ROUND_MS, origin};
 use crate::cluster::topology::{Edge, Topology};
 
 /// The time in which the effects of a scripted change end: dialling, a link's hold, and a feed's return.
-const REST_MS: u64 = 8_000;
+const STABLE_MS: u64 = 8_000;
 
 fn settled(n: u32, topology: &str) -> Cluster {
     let mut cluster = Cluster::of(n, &topology.parse().expect("it is one"));
-    let _ = cluster.settle(REST_MS);
+    let _ = cluster.settle(STABLE_MS);
     cluster
 }
 
@@ -27,7 +27,7 @@ fn planned(n: u32, topology: &str) -> BTreeSet<Edge> {
 fn unfed_ms(cluster: &mut Cluster, happens: impl FnOnce(&mut Cluster)) -> u64 {
     let at_ms = cluster.now_ms;
     happens(cluster);
-    let _ = cluster.settle(REST_MS);
+    let _ = cluster.settle(STABLE_MS);
     cluster.unfed_ms.saturating_sub(at_ms)
 }
 
@@ -101,7 +101,7 @@ fn feeds_also_reverse_without_writes() {
         cluster.writes = false;
         cluster.run_ms(2_000);
         cluster.works.remove(&Edge::new(1, n));
-        let _ = cluster.settle(REST_MS);
+        let _ = cluster.settle(STABLE_MS);
         let unfed = unfed_ms(&mut cluster, |cluster| cluster.writes = true);
         assert_eq!(unfed, 0, "ring of {n}");
     }
@@ -115,7 +115,7 @@ fn two_halves_of_a_star_that_are_each_complete_reconnect() {
     let crosses = |edge: &Edge| edge.ends()[0] < 4 && edge.ends()[1] >= 4;
     let all = cluster.works.clone();
     cluster.works.retain(|edge| !crosses(edge));
-    let _ = cluster.settle(REST_MS);
+    let _ = cluster.settle(STABLE_MS);
     assert_eq!(cluster.links.len(), 4);
     let unfed = unfed_ms(&mut cluster, |cluster| _ = cluster.works.insert(bridge));
     assert!(unfed <= 1_000, "{unfed} ms");
@@ -156,7 +156,7 @@ fn members_that_plan_different_topologies_still_feed_each_other() {
     }
     assert!(cluster.now_ms - cluster.links_changed_ms < 5_000, "they do not agree, and go on not to");
     cluster.set_topology("ring");
-    let _ = cluster.settle(REST_MS);
+    let _ = cluster.settle(STABLE_MS);
     assert_eq!(shape(&cluster), planned(6, "ring"));
 }
 
@@ -173,7 +173,7 @@ fn a_joining_member_whose_record_has_not_reached_all_members_stays_linked() {
         cluster.run_ms(500);
         assert!(!cluster.links_of(6).is_empty(), "{cluster}");
     }
-    let _ = cluster.settle(REST_MS);
+    let _ = cluster.settle(STABLE_MS);
     assert_eq!(shape(&cluster), planned(6, "ring"));
 }
 
