@@ -4,9 +4,9 @@
 //! every other node ([`LinkStates`]). A link counts when both ends list each other, so a dead node's last entry does no
 //! harm and needs no timeout.
 //!
-//! `flood.rs` describes flooding, and how a restarted node supersedes its old entry. An entry that [`LinkStates::take`]
-//! reports as [`Taken::Newer`] is immediately forwarded on all other links. All [`LinkStates::entries`] are sent on
-//! each new link, in both directions.
+//! `flood.rs` describes flooding, and how a restarted node supersedes its old entry. An entry that
+//! [`LinkStates::take`] reports as [`Taken::Newer`] is immediately forwarded on all other links. All
+//! [`LinkStates::entries`] are sent on each new link, in both directions.
 //!
 //! If there are too many entries of unknown servers, further ones are dropped. That only costs a detour: a member that
 //! appears unreachable is dialled, and sends its entry again.

@@ -15,8 +15,8 @@
 //! the same entries, and no digest includes them.
 //!
 //! ```text
-//! OPEN     the record's key                                    the latest value in conflict, without the value
-//! SETTLED  the record's key, as a set's; time falling; GTID    by fields, the values that this write superseded together
+//! OPEN     the record's key                                    the latest conflicting value's dot and timestamp
+//! SETTLED  the record's key, escaped; time, descending; GTID   each field's values that this write superseded
 //! ```
 //!
 //! Two kinds of values are recorded under their own GTIDs: a value that arrives after the write that resolved its

@@ -11,11 +11,11 @@
 //! receiver                                    donor
 //!    │  SnapshotRequest ───────────────────────▶ │  frontier V, pinned: absorb entries and log stay
 //!    │ ◀─────────────────────────── Begin { V }  │
-//!    │ ◀──────────────── Records … in key order  │  walked while writes go on
+//!    │ ◀──────────────── Records … in key order  │  scanned while writes continue
 //!    │ ◀───────────────────── Log … from V on    │
-//!    │ ◀────────────────── LogEnd { position }   │  where the donor's log was then
+//!    │ ◀────────────────── LogEnd { position }   │  the donor's log position at that time
 //!    │ ◀───────────────────────────── End { W }  │  all of it durable at the donor
-//!  join
+//!  merge
 //! ```
 //!
 //! [`SnapshotSource`] is the donor's side. Like a [`crate::Feed`], it runs concurrently with the replica and stores

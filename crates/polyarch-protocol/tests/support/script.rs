@@ -18,7 +18,7 @@ use super::node::change;
 /// a get k                                        prints the values
 /// a <-> b    a -x- b                             a link comes up, goes down
 /// a crash    a restart                           a power cut; an orderly restart
-/// a stage    a sync                              no more syncs until told; one sync, and on
+/// a stage    a sync                              suspends syncs; syncs and resumes them
 /// wait 500                                       milliseconds
 /// equal                                          prints whether all three hold the same
 /// ```

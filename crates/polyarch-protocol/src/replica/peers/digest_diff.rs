@@ -1,10 +1,10 @@
 //! Digest mismatches at equal applied-sets: the search for the buckets and keys that differ.
 //!
 //! ```text
-//! heartbeats: equal sets, other totals   alarm
+//! heartbeats: equal sets, unequal totals alarm
 //!   both ▸ Digest       ▸ compare        alarm: the buckets
 //!   both ▸ ScanBuckets  ▸ BucketKeys     alarm: the keys
-//! heartbeats: equal sets, equal totals   told too
+//! heartbeats: equal sets, equal totals   logged too
 //! ```
 //!
 //! A member with protocol version 1 exchanges only heartbeats, so only its total digest is known.

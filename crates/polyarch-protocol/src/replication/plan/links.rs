@@ -63,8 +63,8 @@ pub struct LinkWishes {
     pub drop: BTreeSet<u32>,
 }
 
-/// The link planner and its timers. Update it when anything in [`LinkSight`] has changed, and with each tick, always
-/// with the same [`LinkStates`].
+/// The link planner and its timers. Update it when anything in [`LinkSight`] has changed, and with each
+/// tick, always with the same [`LinkStates`].
 #[derive(Debug, Default)]
 pub struct LinkPlan {
     /// The last computed view, which makes an update cheap while only the time changes.
