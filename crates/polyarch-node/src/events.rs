@@ -1,11 +1,11 @@
-//! The ledger of events: what this node has told its operator, newest last.
+//! The node's event log, newest last.
 //!
-//! It is kept in memory and in two files beside the data, `events.jsonl` and the one before it,
-//! `events.1.jsonl`: a JSON object a line. It is a convenience for people. Nothing is lost to the
-//! cluster when it cannot be written, and it is not synced.
+//! It is kept in memory and in two files in the data directory, `events.jsonl` and its predecessor `events.1.jsonl`,
+//! with one JSON object per line. It is only a convenience for operators: it is not synced, and the cluster loses
+//! nothing if it cannot be written.
 //!
-//! It says too since when the alarms have been there that hold now. Which those are it does not know:
-//! the replica and the driver do.
+//! The log also provides the start times of the active alarms. The replica and the driver determine which alarms are
+//! active.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
@@ -22,16 +22,16 @@ use tracing::{info, warn};
 
 /// Events kept in memory.
 const EVENTS_MAX: usize = 1_000;
-/// A file that has grown to this becomes the one before.
+/// The file is rotated at this size.
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// The same alarm is not noted again within this time: a node that is refused dials on and on.
+/// The same alarm is not recorded again within this time, because a rejected node keeps dialling.
 const REPEAT_MS: u64 = 60_000;
-/// Characters of an event that are kept: a custom topology may be long.
+/// The most characters of an event that are kept; a custom topology may be long.
 const TEXT_CHARS_MAX: usize = 4_096;
-/// How many of the last events are looked through for the same one.
+/// The number of recent events that are searched for a repeat.
 const REPEATS_AMONG: usize = 32;
-/// Alarms that tell of a moment: nothing is left by which to see whether somebody has seen to it.
-const OF_A_MOMENT: [&str; 9] = [
+/// One-time alarms. They leave no state that shows whether an operator has dealt with them.
+const ONE_TIME_ALARMS: [&str; 9] = [
     "refused",
     "epoch-closed",
     "rule-failed",
@@ -42,8 +42,8 @@ const OF_A_MOMENT: [&str; 9] = [
     "creation-renamed",
     "certified-branch",
 ];
-/// They are shown among the alarms for so long.
-const MOMENT_SHOWN_MS: u64 = 24 * 60 * 60 * 1_000;
+/// How long a one-time alarm is listed among the alarms.
+const ONE_TIME_LISTED_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// One line of the file.
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,25 +60,25 @@ struct Line {
 pub(crate) struct EventLog {
     recent: VecDeque<Line>,
     path: PathBuf,
-    /// None once it could not be written.
+    /// `None` after a failed write.
     file: Option<File>,
     bytes: u64,
     alarm_count: Arc<AtomicU64>,
 }
 
 impl EventLog {
-    /// Reads what was noted in this directory before.
+    /// Reads the events that earlier processes recorded in this directory.
     pub(crate) fn open(data_dir: &Path) -> Self {
         let path = data_dir.join("events.jsonl");
-        let mut ledger = Self { recent: VecDeque::new(), path, file: None, bytes: 0, alarm_count: Arc::default() };
-        let opened = ledger.read_back().and_then(|()| ledger.open_file());
+        let mut event_log = Self { recent: VecDeque::new(), path, file: None, bytes: 0, alarm_count: Arc::default() };
+        let opened = event_log.read_back().and_then(|()| event_log.open_file());
         if let Err(error) = opened {
-            warn!(path = %ledger.path.display(), %error, "events are kept in memory only");
+            warn!(path = %event_log.path.display(), %error, "events are kept in memory only");
         }
-        ledger
+        event_log
     }
 
-    /// Notes an event and logs it.
+    /// Records an event and logs it.
     pub(crate) fn tell(&mut self, event: &Event) {
         let (alarm, text) = (event.is_alarm(), event.to_string());
         match alarm {
@@ -87,7 +87,7 @@ impl EventLog {
         }
         let text = shortened(text);
         let time_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
-        let is_repeat = |told: &Line| told.text == text && time_ms.saturating_sub(told.time_ms) < REPEAT_MS;
+        let is_repeat = |logged: &Line| logged.text == text && time_ms.saturating_sub(logged.time_ms) < REPEAT_MS;
         if alarm && self.recent.iter().rev().take(REPEATS_AMONG).any(is_repeat) {
             return;
         }
@@ -100,7 +100,7 @@ impl EventLog {
         self.keep(line);
     }
 
-    /// How many alarms this process has noted; whoever holds it sees those to come too.
+    /// The number of alarms that this process has recorded. The shared counter also reflects later alarms.
     pub(crate) fn alarm_count(&self) -> Arc<AtomicU64> {
         self.alarm_count.clone()
     }
@@ -111,26 +111,27 @@ impl EventLog {
         self.recent.iter().skip(self.recent.len().saturating_sub(limit)).map(view).collect()
     }
 
-    /// The alarms that hold now, with since when, and the last of each kind that told of a moment.
+    /// The active alarms with their start times, and the last one-time alarm of each name.
     pub(crate) fn alarms(&self, holding: &[Event], now_ms: u64) -> Vec<AlarmView> {
         let view = |event: &Event| {
             let text = shortened(event.to_string());
-            let since_ms = self.told_ms(event.name(), &text);
+            let since_ms = self.logged_ms(event.name(), &text);
             AlarmView { name: event.name().to_owned(), since_ms, text, holds: true }
         };
-        let is_shown = |line: &&Line| now_ms.saturating_sub(line.time_ms) < MOMENT_SHOWN_MS;
-        let of_a_moment = OF_A_MOMENT.iter().filter_map(|name| self.alarms_of(name).next()).filter(is_shown);
-        let moment = |line: &Line| {
+        let is_listed = |line: &&Line| now_ms.saturating_sub(line.time_ms) < ONE_TIME_LISTED_MS;
+        let one_time = ONE_TIME_ALARMS.iter().filter_map(|name| self.alarms_of(name).next()).filter(is_listed);
+        let one_time_view = |line: &Line| {
             let (name, text) = (line.name.clone(), line.text.clone());
             AlarmView { name, since_ms: Some(line.time_ms), text, holds: false }
         };
-        holding.iter().map(view).chain(of_a_moment.map(moment)).collect()
+        holding.iter().map(view).chain(one_time.map(one_time_view)).collect()
     }
 
-    /// When an alarm was told last: this very one, or else one of its name, for figures change.
-    fn told_ms(&self, name: &str, text: &str) -> Option<u64> {
-        let told = self.alarms_of(name).find(|line| line.text == text);
-        told.or_else(|| self.alarms_of(name).next()).map(|line| line.time_ms)
+    /// When an alarm was last logged. Without an exact match it uses the alarm's name, because numbers in the text
+    /// change.
+    fn logged_ms(&self, name: &str, text: &str) -> Option<u64> {
+        let logged = self.alarms_of(name).find(|line| line.text == text);
+        logged.or_else(|| self.alarms_of(name).next()).map(|line| line.time_ms)
     }
 
     /// The alarms of a name, newest first.
@@ -157,7 +158,7 @@ impl EventLog {
                 Err(error) => return Err(error),
             };
             for line in BufReader::new(io::Read::take(file, 2 * FILE_BYTES_MAX)).split(b'\n') {
-                // A crash may have cut one short, or left anything.
+                // A crash may have truncated a line, or left arbitrary bytes.
                 if let Ok(line) = serde_json::from_slice(&line?) {
                     self.keep(line);
                 }
@@ -174,7 +175,7 @@ impl EventLog {
         let mut file = options.open(&self.path)?;
         self.bytes = file.metadata()?.len();
         if self.bytes > 0 {
-            // Whatever was cut short ends here.
+            // Terminates a truncated last line.
             let mut last = [0];
             file.seek(SeekFrom::End(-1))?;
             file.read_exact(&mut last)?;
@@ -200,7 +201,7 @@ impl EventLog {
     }
 }
 
-/// A text as it is kept.
+/// Truncates a text to the length that is kept.
 fn shortened(text: String) -> String {
     match text.char_indices().nth(TEXT_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
@@ -219,52 +220,52 @@ mod tests {
     }
 
     #[test]
-    fn events_outlive_a_restart_and_a_line_that_was_cut_short() {
+    fn events_survive_a_restart_and_a_truncated_line() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let mut ledger = EventLog::open(directory.path());
-        ledger.tell(&linked(2));
-        ledger.tell(&Event::StorageFailed { reason: "no space".to_owned() });
-        let told = ledger.last(10);
-        assert_eq!(told.len(), 2);
+        let mut event_log = EventLog::open(directory.path());
+        event_log.tell(&linked(2));
+        event_log.tell(&Event::StorageFailed { reason: "no space".to_owned() });
+        let logged = event_log.last(10);
+        assert_eq!(logged.len(), 2);
         let mut file =
             OpenOptions::new().append(true).open(directory.path().join("events.jsonl")).expect("it is there");
         file.write_all(b"\xff{\"time_ms\":17").expect("it is written");
-        let mut ledger = EventLog::open(directory.path());
-        assert_eq!(ledger.last(10), told);
-        assert_eq!(ledger.last(1), told[1..]);
-        ledger.tell(&linked(3));
-        let ledger = EventLog::open(directory.path());
-        assert_eq!(ledger.last(10).len(), 3, "what came behind it is read");
-        assert_eq!([told[0].alarm, told[1].alarm], [false, true]);
+        let mut event_log = EventLog::open(directory.path());
+        assert_eq!(event_log.last(10), logged);
+        assert_eq!(event_log.last(1), logged[1..]);
+        event_log.tell(&linked(3));
+        let event_log = EventLog::open(directory.path());
+        assert_eq!(event_log.last(10).len(), 3, "what came behind it is read");
+        assert_eq!([logged[0].alarm, logged[1].alarm], [false, true]);
     }
 
     #[test]
-    fn a_ledger_without_names_is_read() {
+    fn an_event_log_without_names_is_read() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let line = r#"{"time_ms":17,"alarm":true,"text":"the disk is full"}"#;
         std::fs::write(directory.path().join("events.jsonl"), line).expect("it is written");
-        let told = EventLog::open(directory.path()).last(10);
-        assert_eq!(told, [EventView { time_ms: 17, alarm: true, text: "the disk is full".to_owned() }]);
+        let logged = EventLog::open(directory.path()).last(10);
+        assert_eq!(logged, [EventView { time_ms: 17, alarm: true, text: "the disk is full".to_owned() }]);
     }
 
     #[test]
-    fn an_alarm_has_the_time_at_which_it_was_told_and_is_none_once_it_is_over() {
+    fn an_alarm_has_the_time_of_its_event_and_is_not_listed_after_it_ends() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let mut ledger = EventLog::open(directory.path());
+        let mut event_log = EventLog::open(directory.path());
         let off = |server_id, offset_ms| Event::ClockOffset { server_id, offset_ms };
-        ledger.tell(&off(2, 700));
-        let told_ms = ledger.last(1)[0].time_ms;
-        let alarms = ledger.alarms(&[off(2, 712), Event::Twin { server_id: 1, addresses: Vec::new() }], told_ms);
+        event_log.tell(&off(2, 700));
+        let logged_ms = event_log.last(1)[0].time_ms;
+        let alarms = event_log.alarms(&[off(2, 712), Event::Twin { server_id: 1, addresses: Vec::new() }], logged_ms);
         let seen: Vec<_> = alarms.iter().map(|alarm| (alarm.name.as_str(), alarm.since_ms, alarm.holds)).collect();
-        assert_eq!(seen, [("clock-offset", Some(told_ms), true), ("twin", None, true)]);
+        assert_eq!(seen, [("clock-offset", Some(logged_ms), true), ("twin", None, true)]);
         assert!(alarms[0].text.contains("712"), "{alarms:?}");
-        assert_eq!(ledger.alarms(&[], told_ms), []);
+        assert_eq!(event_log.alarms(&[], logged_ms), []);
     }
 
     #[test]
-    fn an_alarm_of_a_moment_is_shown_for_a_day() {
+    fn a_one_time_alarm_is_listed_for_a_day() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let mut ledger = EventLog::open(directory.path());
+        let mut event_log = EventLog::open(directory.path());
         let (origin, text) = (Origin::new(1, 7), || "so".to_owned());
         let moments = [
             Event::Refused { server_id: 2, reason: text() },
@@ -277,29 +278,29 @@ mod tests {
             Event::CreationRenamed { keyspace: text(), name: text(), dot: Dot::new(origin, 1) },
             Event::CertifiedBranch { dot: Dot::new(origin, 1) },
         ];
-        assert_eq!(moments.each_ref().map(Event::name), OF_A_MOMENT);
-        moments.iter().for_each(|event| ledger.tell(event));
-        let told_ms = ledger.last(1)[0].time_ms;
-        let shown = ledger.alarms(&[], told_ms);
+        assert_eq!(moments.each_ref().map(Event::name), ONE_TIME_ALARMS);
+        moments.iter().for_each(|event| event_log.tell(event));
+        let logged_ms = event_log.last(1)[0].time_ms;
+        let shown = event_log.alarms(&[], logged_ms);
         assert!(shown.len() == moments.len() && shown.iter().all(|alarm| !alarm.holds), "{shown:?}");
-        assert_eq!(ledger.alarms(&[], told_ms + MOMENT_SHOWN_MS), []);
+        assert_eq!(event_log.alarms(&[], logged_ms + ONE_TIME_LISTED_MS), []);
     }
 
     #[test]
-    fn the_same_event_is_noted_once_a_minute_and_memory_and_disk_are_bounded() {
+    fn a_repeated_event_is_recorded_once_a_minute_and_memory_and_disk_are_bounded() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let mut ledger = EventLog::open(directory.path());
+        let mut event_log = EventLog::open(directory.path());
         for _ in 0..5 {
-            ledger.tell(&Event::StorageFailed { reason: "no space".to_owned() });
-            ledger.tell(&linked(2));
+            event_log.tell(&Event::StorageFailed { reason: "no space".to_owned() });
+            event_log.tell(&linked(2));
         }
-        assert_eq!(ledger.last(10).len(), 6, "an alarm once, and each time that a link is up");
-        assert_eq!(ledger.alarm_count().load(Ordering::Relaxed), 1);
+        assert_eq!(event_log.last(10).len(), 6, "an alarm once, and each time that a link is up");
+        assert_eq!(event_log.alarm_count().load(Ordering::Relaxed), 1);
         let reason = "x".repeat(500);
         for server_id in 0..6_000 {
-            ledger.tell(&Event::Refused { server_id, reason: reason.clone() });
+            event_log.tell(&Event::Refused { server_id, reason: reason.clone() });
         }
-        assert_eq!(ledger.last(usize::MAX).len(), EVENTS_MAX);
+        assert_eq!(event_log.last(usize::MAX).len(), EVENTS_MAX);
         let bytes = |name| std::fs::metadata(directory.path().join(name)).expect("it is there").len();
         assert!(bytes("events.jsonl") + bytes("events.1.jsonl") < 3 * FILE_BYTES_MAX);
     }

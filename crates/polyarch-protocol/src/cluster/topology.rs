@@ -1,9 +1,8 @@
 //! Topologies: the configured links between members.
 //!
-//! A topology is a pure function from the members that can be reached to the links between them.
-//! It says nothing about data: which link feeds which origin follows from the links that are up
-//! ([`crate::Distances`]), whoever planned them. So every topology, and every transition between
-//! two of them, runs the same feeds.
+//! A topology is a pure function from the reachable members to the links between them. It does not route data: the link
+//! that feeds each origin follows from the links that are up ([`crate::Distances`]), whichever topology planned them.
+//! Every topology, and every transition between two topologies, therefore uses the same feed logic.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -29,8 +28,8 @@ pub enum Topology {
     Ring,
     /// Links one hub to all other members.
     Star {
-        /// Who may be the hub, best first: the first of them that can be reached is. Beyond them,
-        /// or with none given, it is the smallest server id that can be reached.
+        /// The candidates for the hub, in order of preference. The first reachable candidate is the hub. If there is
+        /// none, the hub is the reachable member with the smallest server id.
         #[serde(deserialize_with = "codec::topology")]
         hubs: Vec<u32>,
     },
@@ -46,11 +45,11 @@ pub enum Topology {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Edge(u32, u32);
 
-/// Why a topology is not fit for these members. Nothing was changed.
+/// Why a topology is invalid for these members. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TopologyError {
-    /// It names somebody who is no member.
+    /// The topology lists a server that is not a member.
     #[error("{0} is not a member of this cluster")]
     UnknownMember(u32),
     /// A hub is given twice.
@@ -59,26 +58,26 @@ pub enum TopologyError {
     /// A link from a member to itself.
     #[error("member {0} cannot be linked to itself")]
     SelfEdge(u32),
-    /// A link is given twice, perhaps the other way round.
+    /// A link is given twice, possibly with its ends swapped.
     #[error("link {0}-{1} is given twice")]
     DuplicateEdge(u32, u32),
-    /// More hubs or links than the format has room for.
+    /// More hubs or links than the format allows.
     #[error("the topology lists {len} hubs or links, the limit is {max}; a mesh, ring or star needs no list")]
     TooLong {
-        /// How many it names.
+        /// The number of hubs or links.
         len: usize,
-        /// How many it may.
+        /// The limit.
         max: usize,
     },
     /// A custom topology without links.
     #[error("a custom topology needs at least one link")]
     NoEdges,
-    /// Some members would never hear of each other.
+    /// There is no path between some members.
     #[error("there is no path from member {from} to member {to}; add a link that connects the two parts")]
     Disconnected {
         /// The smallest server id.
         from: u32,
-        /// The smallest that cannot be reached from there.
+        /// The smallest server id that is unreachable from `from`.
         to: u32,
     },
 }
@@ -137,7 +136,7 @@ impl Topology {
         }
     }
 
-    /// How many hubs or links it names.
+    /// The number of hubs or links that it lists.
     fn names(&self) -> usize {
         match self {
             Self::Mesh | Self::Ring => 0,
@@ -146,8 +145,8 @@ impl Topology {
         }
     }
 
-    /// In which order `me` tries to reach members that it lost sight of: those first that the plan
-    /// would sooner make its neighbours, so that fewer links have to be dropped again later.
+    /// The order in which `me` dials unreachable members. Members that are more likely to become its planned neighbours
+    /// come first, so that fewer links have to be dropped later.
     pub(crate) fn preference(&self, me: u32, members: &BTreeSet<u32>) -> Vec<u32> {
         let others = || members.iter().copied().filter(|id| *id != me);
         match self {
@@ -266,7 +265,7 @@ fn validate_edges(edges: &[(u32, u32)], members: &BTreeSet<u32>) -> Result<(), T
     }
 }
 
-/// Who can be reached from `from` over these links, itself included.
+/// The servers that are reachable from `from` over these links, including `from`.
 pub(crate) fn component(from: u32, edges: &BTreeSet<Edge>) -> BTreeSet<u32> {
     let mut parts = Parts::default();
     edges.iter().for_each(|edge| _ = parts.join(*edge));
@@ -275,14 +274,14 @@ pub(crate) fn component(from: u32, edges: &BTreeSet<Edge>) -> BTreeSet<u32> {
     ends.into_iter().filter(|id| parts.part_of(*id) == part).collect()
 }
 
-/// The connected parts of a graph that grows by links (a union-find forest).
+/// The connected components of a graph to which links are added (a union-find forest).
 #[derive(Debug, Default)]
 pub(crate) struct Parts {
     parents: std::collections::BTreeMap<u32, u32>,
 }
 
 impl Parts {
-    /// Adds a link. Says whether it joined two parts.
+    /// Adds a link. Returns whether it joined two components.
     pub(crate) fn join(&mut self, edge: Edge) -> bool {
         let [one, two] = edge.ends().map(|id| self.part_of(id));
         if one != two {
@@ -291,7 +290,7 @@ impl Parts {
         one != two
     }
 
-    /// A part's name: one of its ids.
+    /// The representative of the component that contains `id`.
     pub(crate) fn part_of(&mut self, id: u32) -> u32 {
         let mut root = id;
         while let Some(parent) = self.parents.get(&root) {
@@ -327,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn each_topology_plans_its_links_over_those_that_are_live() {
+    fn each_topology_plans_its_links_between_the_live_members() {
         for (topology, live, links) in [
             ("mesh", &[][..], ""),
             ("mesh", &[7], ""),
@@ -366,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topology_that_cannot_serve_its_members_is_refused_in_plain_words() {
+    fn an_invalid_topology_is_rejected_with_a_clear_message() {
         for (topology, words) in [
             ("star:9", "9 is not a member of this cluster"),
             ("star:1,2,1", "hub 1 is given twice"),
@@ -388,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topology_that_serves_its_members_is_accepted() {
+    fn a_valid_topology_is_accepted() {
         for topology in ["mesh", "ring", "star", "star:2", "star:4,1", "custom:1-2,3-4,4-1"] {
             let topology: Topology = topology.parse().expect("it is one");
             assert_eq!(topology.validate(&set(&[1, 2, 3, 4])), Ok(()), "{topology}");
@@ -396,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn members_lost_sight_of_are_tried_in_the_order_in_which_they_would_become_neighbours() {
+    fn unreachable_members_are_dialled_in_the_order_in_which_they_would_become_neighbours() {
         let members = set(&[1, 2, 3, 4, 5, 6]);
         let order = |topology: &str, me| topology.parse::<Topology>().expect("it is one").preference(me, &members);
         assert_eq!(order("ring", 3), [4, 2, 5, 1, 6], "ahead, back, ahead, back");

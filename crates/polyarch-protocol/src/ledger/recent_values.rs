@@ -8,44 +8,44 @@ use polyarch_crdt::{Dot, FieldPath, Hlc, Sibling, SiblingRef};
 
 use crate::model::keyspace::RecordKey;
 
-/// Values that are remembered at least, unless they have so many bytes; at most it is twice as much. Few, so that their
-/// memory is still close to the processor when it is used again. What is older is in the log.
+/// The cache holds at least this many values, unless they reach the byte limit, and at most twice as much. It is small
+/// so that its memory is still in the CPU cache when it is reused. Older values are in the log.
 const VALUES_MIN: usize = 128;
 const BYTES_MIN: usize = 1 << 20;
-/// Chains of values that a half has, so that most are empty.
+/// The number of hash chains in each half, chosen so that most are empty.
 const CHAINS: usize = 8 * VALUES_MIN;
 const _: () = assert!(VALUES_MIN <= u8::MAX as usize, "a place in a chain is a byte");
 /// A longer value is not copied.
 const COPIED_BYTES_MAX: usize = 512;
-/// So many values that are replaced without a conflict within so long a time begin a rest, or let it go on.
-const CALM_VALUES: usize = 4_096;
-const CALM_MS: u64 = 1_000;
+/// The cache turns off, or stays off, when this many values are overwritten without a conflict within this time.
+const CONFLICT_FREE_VALUES: usize = 4_096;
+const CONFLICT_FREE_MS: u64 = 1_000;
 
-/// The last values that were replaced, in memory: a write that settles one of them may be on its way.
+/// The most recently overwritten values, in memory. A write that resolves a conflict with one of them may be in flight.
 ///
-/// Each write pays for this, also where nothing conflicts. So short values are copied, one behind the other, and are
-/// forgotten many at once. (Rejected: a queue of the values themselves. Their memory is freed late, and is then cold for
-/// whoever gets it next.)
+/// Every write pays for the cache, even without conflicts. Short values are therefore copied into one buffer and
+/// evicted in bulk. (Rejected: a queue of the values themselves. Their memory is freed late, and is cold when it is
+/// allocated again.)
 ///
-/// Where thousands of values a second are replaced and none in a conflict, it rests: a value would be forgotten within 60 ms,
-/// and is in the log. The first conflict ends that.
+/// The cache turns itself off while thousands of values per second are overwritten without a conflict: at that rate an
+/// entry is evicted within 60 ms, and the log still has the value. The next conflict turns it back on.
 #[derive(Debug, Default)]
 pub(crate) struct RecentValues {
     newer: Half,
     older: Half,
-    /// Values that were replaced without a conflict since a time, by their stamps.
-    calm_values: usize,
-    calm_since_ms: u64,
-    rests: bool,
+    /// The number of values overwritten without a conflict, and the HLC time at which that count began.
+    conflict_free_values: usize,
+    conflict_free_since_ms: u64,
+    is_off: bool,
 }
 
 /// Values in the order in which they were replaced.
 #[derive(Debug)]
 struct Half {
-    /// By [`chain_of`] a dot, the last place with such a one.
+    /// For each result of [`chain_of`], the index of the chain's last entry.
     chains: [Option<u8>; CHAINS],
-    places: Vec<Place>,
-    /// Of each its key, its field, and the value if that is short.
+    entries: Vec<Entry>,
+    /// Each entry's key, field and, if it is short, value.
     copied: Vec<u8>,
     long: Vec<Bytes>,
     long_bytes: usize,
@@ -53,36 +53,36 @@ struct Half {
 
 impl Default for Half {
     fn default() -> Self {
-        Self { chains: [None; CHAINS], places: Vec::new(), copied: Vec::new(), long: Vec::new(), long_bytes: 0 }
+        Self { chains: [None; CHAINS], entries: Vec::new(), copied: Vec::new(), long: Vec::new(), long_bytes: 0 }
     }
 }
 
-/// A value's dot and stamp, and where the rest of it is in its [`Half`].
+/// A value's dot and HLC timestamp, and the location of its bytes in its [`Half`].
 #[derive(Debug)]
-struct Place {
+struct Entry {
     dot: Dot,
     hlc: Hlc,
-    /// The place before it in its chain.
+    /// The previous entry in the chain.
     before: Option<u8>,
-    /// Where key, field and value begin in what was copied, and where that ends.
-    borders: [u32; 4],
+    /// The start offsets of the key, the field and the value in the copied bytes, and the end offset.
+    offsets: [u32; 4],
     long: Option<u32>,
 }
 
 impl RecentValues {
-    /// Counts a change with this stamp that replaced so many values, which may begin a rest or end it.
+    /// Counts a change with this HLC timestamp that overwrote `values` values. This may turn the cache off or on.
     pub(crate) fn count(&mut self, hlc: Hlc, values: usize, is_of_a_conflict: bool) {
-        let is_busy = hlc.millis().abs_diff(self.calm_since_ms) < CALM_MS;
-        self.calm_values += values;
-        if is_of_a_conflict || !is_busy || self.calm_values >= CALM_VALUES {
-            self.rests = is_busy && !is_of_a_conflict;
-            (self.calm_values, self.calm_since_ms) = (0, hlc.millis());
+        let is_busy = hlc.millis().abs_diff(self.conflict_free_since_ms) < CONFLICT_FREE_MS;
+        self.conflict_free_values += values;
+        if is_of_a_conflict || !is_busy || self.conflict_free_values >= CONFLICT_FREE_VALUES {
+            self.is_off = is_busy && !is_of_a_conflict;
+            (self.conflict_free_values, self.conflict_free_since_ms) = (0, hlc.millis());
         }
     }
 
-    /// Remembers a value that a change superseded, unless it rests.
+    /// Stores a value that a change superseded, unless the cache is off.
     pub(crate) fn remember(&mut self, key: &RecordKey, field: &FieldPath, value: &Sibling) {
-        if self.rests {
+        if self.is_off {
             return;
         }
         if self.newer.is_full() {
@@ -92,7 +92,7 @@ impl RecentValues {
         self.newer.push(key, field, value);
     }
 
-    /// What the write set `dot` had put at a field, if that is remembered.
+    /// The value that the write set `dot` put in a field, if it is cached.
     pub(crate) fn find(&self, dot: Dot, key: &RecordKey, field: &FieldPath) -> Option<SiblingRef<'_>> {
         self.newer.find(dot, key, field).or_else(|| self.older.find(dot, key, field))
     }
@@ -100,7 +100,7 @@ impl RecentValues {
 
 impl Half {
     fn is_full(&self) -> bool {
-        self.places.len() >= VALUES_MIN || self.copied.len() + self.long_bytes >= BYTES_MIN
+        self.entries.len() >= VALUES_MIN || self.copied.len() + self.long_bytes >= BYTES_MIN
     }
 
     fn push(&mut self, key: &RecordKey, field: &FieldPath, Sibling { dot, hlc, value }: &Sibling) {
@@ -116,17 +116,17 @@ impl Half {
             self.copied.len() as u32
         };
         let short = if long.is_some() { &[] } else { &value[..] };
-        let borders = [start, copy(key.as_bytes()), copy(field.as_str().as_bytes()), copy(short)];
-        let before = self.chains[chain_of(*dot)].replace(self.places.len() as u8);
-        self.places.push(Place { dot: *dot, hlc: *hlc, before, borders, long });
+        let offsets = [start, copy(key.as_bytes()), copy(field.as_str().as_bytes()), copy(short)];
+        let before = self.chains[chain_of(*dot)].replace(self.entries.len() as u8);
+        self.entries.push(Entry { dot: *dot, hlc: *hlc, before, offsets, long });
     }
 
     fn find(&self, dot: Dot, key: &RecordKey, field: &FieldPath) -> Option<SiblingRef<'_>> {
-        let place = |at: Option<u8>| at.map(|at| &self.places[usize::from(at)]);
-        let chain = successors(place(self.chains[chain_of(dot)]), |last| place(last.before));
+        let entry = |at: Option<u8>| at.map(|at| &self.entries[usize::from(at)]);
+        let chain = successors(entry(self.chains[chain_of(dot)]), |last| entry(last.before));
         // One write set may have had values in several records.
-        chain.filter(|place| place.dot == dot).find_map(|Place { hlc, borders, long, .. }| {
-            let part = |at: usize| &self.copied[borders[at] as usize..borders[at + 1] as usize];
+        chain.filter(|entry| entry.dot == dot).find_map(|Entry { hlc, offsets, long, .. }| {
+            let part = |at: usize| &self.copied[offsets[at] as usize..offsets[at + 1] as usize];
             let value = long.map_or(part(2), |at| &self.long[at as usize]);
             let is_it = part(0) == key.as_bytes() && part(1) == field.as_str().as_bytes();
             is_it.then_some(SiblingRef { dot, hlc: *hlc, value })
@@ -135,14 +135,14 @@ impl Half {
 
     fn clear(&mut self) {
         self.chains.fill(None);
-        self.places.clear();
+        self.entries.clear();
         self.copied.clear();
         self.long.clear();
         self.long_bytes = 0;
     }
 }
 
-/// Dots that follow each other get different ones, and epochs are random.
+/// Consecutive dots get different chains, and epochs are random.
 fn chain_of(dot: Dot) -> usize {
     dot.seq.wrapping_add(dot.origin.epoch.into()) as usize % CHAINS
 }
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_values_are_remembered_and_no_more_than_twice_as_many() {
+    fn the_last_values_are_cached_and_no_more_than_twice_as_many() {
         for (len, kept) in [(0, VALUES_MIN), (100, VALUES_MIN), (COPIED_BYTES_MAX + 1, VALUES_MIN), (BYTES_MIN / 4, 4)]
         {
             let (mut replaced, key, field) = (RecentValues::default(), key("k"), FieldPath::opaque());
@@ -178,13 +178,13 @@ mod tests {
     }
 
     #[test]
-    fn it_rests_only_while_many_changes_come_and_none_is_of_a_conflict() {
+    fn the_cache_is_off_only_during_many_changes_without_a_conflict() {
         let (mut replaced, mut now_us) = (RecentValues::default(), 0);
         let mut wanted_of_last = |per_s: u64, conflict_every: u64| {
             let wanted = (1..=3 * per_s).map(|number| {
                 now_us += 1_000_000 / per_s;
                 replaced.count(Hlc::new(now_us / 1_000, 0), 1, number.is_multiple_of(conflict_every));
-                !replaced.rests
+                !replaced.is_off
             });
             wanted.collect::<Vec<_>>()[2 * per_s as usize..].iter().filter(|is_wanted| **is_wanted).count()
         };
@@ -196,15 +196,15 @@ mod tests {
     }
 
     #[test]
-    fn many_new_keys_begin_no_rest() {
+    fn many_new_keys_do_not_turn_the_cache_off() {
         let (mut replaced, key, field) = (RecentValues::default(), key("k"), FieldPath::opaque());
-        (0..3 * CALM_VALUES).for_each(|_| replaced.count(Hlc::new(5_000, 0), 0, false));
+        (0..3 * CONFLICT_FREE_VALUES).for_each(|_| replaced.count(Hlc::new(5_000, 0), 0, false));
         replaced.remember(&key, &field, &value(1, 9));
         assert!(replaced.find(value(1, 9).dot, &key, &field).is_some());
     }
 
     #[test]
-    fn values_of_one_chain_are_told_apart_by_their_dots() {
+    fn values_of_one_chain_are_distinguished_by_their_dots() {
         let (mut replaced, key, field) = (RecentValues::default(), key("k"), FieldPath::opaque());
         let values = [1, 1 + CHAINS, 1 + 2 * CHAINS].map(|seq| value(seq, seq));
         values[..2].iter().for_each(|value| replaced.remember(&key, &field, value));
@@ -213,12 +213,12 @@ mod tests {
     }
 
     #[test]
-    fn values_of_one_write_set_are_told_apart_by_key_and_field() {
-        let places = [("a", "/b", 1), ("a/b", "", 2), ("a", "", 3)];
+    fn values_of_one_write_set_are_distinguished_by_key_and_field() {
+        let entries = [("a", "/b", 1), ("a/b", "", 2), ("a", "", 3)];
         let mut replaced = RecentValues::default();
-        places.iter().for_each(|(of, field, len)| replaced.remember(&key(of), &(*field).into(), &value(1, *len)));
+        entries.iter().for_each(|(of, field, len)| replaced.remember(&key(of), &(*field).into(), &value(1, *len)));
         let found = |of, field: &str| replaced.find(value(1, 0).dot, &key(of), &field.into()).map(Sibling::from);
-        places.iter().for_each(|(of, field, len)| assert_eq!(found(of, field), Some(value(1, *len))));
+        entries.iter().for_each(|(of, field, len)| assert_eq!(found(of, field), Some(value(1, *len))));
         assert_eq!(found("b", ""), None);
     }
 }

@@ -94,7 +94,7 @@ pub(crate) mod packed {
     const BUCKET_BYTES: usize = size_of::<u128>();
 
     pub(crate) fn serialize<S: Serializer>(digest: &Digest, serializer: S) -> Result<S::Ok, S::Error> {
-        // Not byte by byte: a client may ask for many at once, and others wait for the thread that encodes them.
+        // Not byte by byte: a client may request many digests together, and other clients wait for the encoding thread.
         let buckets: Vec<[u8; BUCKET_BYTES]> = digest.buckets.iter().map(|bucket| bucket.to_le_bytes()).collect();
         serializer.serialize_bytes(buckets.as_flattened())
     }
@@ -117,14 +117,14 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// Up to so many bytes are gathered and hashed at one go: to set up a hasher takes longer than that.
+/// Up to this many bytes are gathered and hashed in one call, which is faster than setting up a hasher.
 const GATHERED_BYTES_MAX: usize = 256;
 
 fn hash(key: &RecordKey, field: &FieldPath, sibling: &Sibling) -> u128 {
     let (mut gathered, mut len) = ([0; GATHERED_BYTES_MAX], 0);
     for_each_part(key, field, sibling, |part| {
-        if let Some(room) = gathered.get_mut(len..len + part.len()) {
-            room.copy_from_slice(part);
+        if let Some(space) = gathered.get_mut(len..len + part.len()) {
+            space.copy_from_slice(part);
         }
         len += part.len();
     });
@@ -137,7 +137,7 @@ fn hash_in_parts(key: &RecordKey, field: &FieldPath, sibling: &Sibling) -> u128 
     hasher.digest128()
 }
 
-/// What is hashed of a sibling.
+/// Visits the parts of a sibling that are hashed.
 fn for_each_part(key: &RecordKey, field: &FieldPath, sibling: &Sibling, mut take: impl FnMut(&[u8])) {
     let origin = sibling.dot.origin;
     for part in [key.as_bytes(), field.as_str().as_bytes(), &sibling.value] {
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_digest_whose_sums_do_not_fit_together_is_not_consistent() {
+    fn a_digest_whose_sums_do_not_match_is_not_consistent() {
         let (key, path) = (RecordKey::new(KeyspaceId::SYSTEM, b"k"), FieldPath::opaque());
         let mut digest = Digest::default();
         digest.add(&key, &path, &sibling(1));
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn buckets_are_counted_for_people() {
+    fn bucket_counts_are_formatted_readably() {
         assert_eq!(of_all_buckets(7), "7 of 4,096 buckets");
         assert_eq!(of_all_buckets(1_005), "1,005 of 4,096 buckets");
     }

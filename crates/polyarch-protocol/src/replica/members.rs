@@ -1,7 +1,7 @@
-//! The cluster's own matters: who is a member and where it stands, and which topology is set.
+//! Membership and the topology setting.
 //!
-//! Both are records of the system keyspace, written by whichever node is asked. What a member says
-//! of itself, its name and addresses and the steps it takes by itself, it writes too.
+//! Both are records of the system keyspace, written by the node that receives the request. Each member also writes its
+//! own name, its addresses and its automatic status changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,31 +27,31 @@ pub const REMOVED_DIAL_INTERVAL_MS: u64 = 60_000;
 /// How long a node rejects writes after a member last reported its removal. It outlasts a few failed dials.
 const REMOVED_HOLD_MS: u64 = 5 * REMOVED_DIAL_INTERVAL_MS;
 
-/// What a member said of this one's removal.
+/// Another member's report that this member was removed.
 #[derive(Debug)]
-struct ToldRemoved {
-    /// Who said it last.
+struct RemovalReport {
+    /// The member that reported it last.
     by: u32,
-    /// The write sets that say so.
+    /// The write sets that recorded the removal.
     because: AppliedSet,
-    /// Until when it holds, unless it is said again.
+    /// When the report expires, unless it is repeated.
     until_ms: u64,
 }
 
-impl ToldRemoved {
-    /// Whether all that it goes by is applied here.
+impl RemovalReport {
+    /// Whether all write sets that the report is based on are applied here.
     fn is_known(&self, applied: &AppliedSet) -> bool {
         !self.because.is_empty() && applied.includes_all(&self.because)
     }
 }
 
-/// A drain of this member that is under way.
+/// A drain of this member that is in progress.
 #[derive(Debug)]
 struct Drain {
-    /// What it had applied when it heard of it.
+    /// This member's applied-set when it learned of the drain.
     had: AppliedSet,
-    /// Members that said they have all of that, with what they had applied when they first did.
-    heirs: BTreeMap<u32, AppliedSet>,
+    /// The members that reported all of those write sets, each with its applied-set in the first such report.
+    handoff_targets: BTreeMap<u32, AppliedSet>,
 }
 
 /// This node's membership state that the catalog does not hold.
@@ -59,16 +59,16 @@ struct Drain {
 pub(super) struct Membership {
     /// The catalog before the write sets of this event, if they changed it.
     catalog_before: Option<Arc<Catalog>>,
-    /// A member said that this server was removed: until when that holds, unless it is said again.
-    told_removed: Option<ToldRemoved>,
-    /// Members that hold this one for removed and have not heard that it was taken back, each with the
-    /// write sets that it goes by.
+    /// A member's report that this server was removed.
+    removal_report: Option<RemovalReport>,
+    /// Members that consider this member removed and have not learned of its readmission, each with the write sets of
+    /// the removal.
     unaware: BTreeMap<u32, AppliedSet>,
-    /// While this member is draining: what it had when it heard of that.
+    /// The state of the drain, while this member is draining.
     drain: Option<Drain>,
     /// While this member is joining: the members that have its record.
     pub(super) witnesses: Witnesses,
-    /// Write sets of a repair wait beside the replica.
+    /// Whether write sets that a repair recovered are waiting outside the replica.
     salvage_waits: bool,
 }
 
@@ -84,7 +84,7 @@ impl Membership {
 
     /// The member that last reported this node's removal, while that report is valid.
     pub(super) fn removal_reported_by(&self) -> Option<u32> {
-        self.told_removed.as_ref().map(|told| told.by)
+        self.removal_report.as_ref().map(|report| report.by)
     }
 
     /// The write sets by which a member considers this node removed, if this node was readmitted since.
@@ -92,9 +92,11 @@ impl Membership {
         self.unaware.get(&server_id)
     }
 
-    /// Drops reports of removal that are no longer valid. `is_removed`: whether this node's own record says so.
+    /// Drops reports of removal that are no longer valid. `is_removed`: whether this node's own record shows its
+    /// removal.
     pub(super) fn expire(&mut self, catalog: &Catalog, applied: &AppliedSet, is_removed: bool, now: Now) {
-        self.told_removed.take_if(|told| told.until_ms <= now.mono_ms || (!is_removed && told.is_known(applied)));
+        self.removal_report
+            .take_if(|report| report.until_ms <= now.mono_ms || (!is_removed && report.is_known(applied)));
         self.unaware.retain(|server_id, _| catalog.member(*server_id).is_some());
     }
 }
@@ -142,8 +144,8 @@ impl<S: Storage> Replica<S> {
         self.catalog.ownerships().any(|(_, held)| held.tenures().any(|(_, owner)| owner == Owner::Server(server_id)))
     }
 
-    /// Writes this member's record where it is missing or no longer true. `caught_up`: whether this
-    /// node has what the others had when it met them; until then what it says of itself may be old.
+    /// Writes this member's record if it is missing or outdated. `caught_up`: whether this node has what its peers had
+    /// when their links came up. Until then, its copy of its own record may be stale.
     pub(super) fn announce_member(&mut self, caught_up: bool, now: Now) {
         if self.check_administrable().is_err() {
             return;
@@ -160,12 +162,12 @@ impl<S: Storage> Replica<S> {
         };
         let wanted = self.own_member(status);
         if status != MemberStatus::Removed && held != Some(&wanted) {
-            // A failure of the storage has been told, and nobody waits for an answer.
+            // A storage failure is already logged, and no client waits for a response.
             let _ = self.write_system(&SystemRecord::Member(wanted), now);
         }
     }
 
-    /// What this node says of itself.
+    /// This node's member record with the given status.
     pub(super) fn own_member(&self, status: MemberStatus) -> Member {
         Member {
             server_id: self.config.server_id,
@@ -175,30 +177,32 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Whether another member, one that is not about to go too, has all that this one had when it
-    /// heard that it is drained: of others' write sets too it may have the only copy. What comes
-    /// later than that comes from members that still have it.
+    /// Whether another member, which is not leaving too, has everything that this member had when it learned of its
+    /// drain. That includes the write sets of other origins, of which this member may have the only copy. Write sets
+    /// that arrive later come from members that still have them.
     ///
-    /// The other may have heard that it goes too, and this one not yet. So what it had applied when
-    /// it said that it has all is awaited here: if it knew, then this one knows.
+    /// The other member may have learned of its own drain before this member has. This member therefore waits until it
+    /// has applied everything in the other's report: if the other knew of its drain, this member then knows too.
     fn is_handed_over(&mut self) -> bool {
         let Some(drain) = &mut self.membership.drain else { return false };
         if self.membership.salvage_waits {
             return false;
         }
         for (_, session) in self.peers.established() {
-            if let Some(heard) = session.heartbeat.as_ref().filter(|heard| heard.applied.includes_all(&drain.had)) {
-                drain.heirs.entry(session.server_id).or_insert_with(|| heard.applied.clone());
+            if let Some(heartbeat) =
+                session.heartbeat.as_ref().filter(|heartbeat| heartbeat.applied.includes_all(&drain.had))
+            {
+                drain.handoff_targets.entry(session.server_id).or_insert_with(|| heartbeat.applied.clone());
             }
         }
         let applied = self.frontier.heads.applied();
-        drain.heirs.iter().any(|(server_id, had)| {
+        drain.handoff_targets.iter().any(|(server_id, had)| {
             let stays = self.catalog.member(*server_id).is_some_and(|member| member.status.takes_writes());
             stays && applied.includes_all(had)
         })
     }
 
-    /// Puts a record of the system keyspace in place of all that is held under its key.
+    /// Writes a record of the system keyspace, superseding all values under its key.
     pub(super) fn write_system(&mut self, record: &SystemRecord, now: Now) -> Result<Written, Refusal> {
         let key = match record {
             SystemRecord::Member(member) => catalog::member_key(member.server_id),
@@ -210,7 +214,7 @@ impl<S: Storage> Replica<S> {
         self.write_system_at(key, record, now)
     }
 
-    /// The same, under a key that the record does not name.
+    /// Like `write_system`, for a record that does not contain its key.
     pub(super) fn write_system_at(&mut self, key: Bytes, record: &SystemRecord, now: Now) -> Result<Written, Refusal> {
         let held = self.held(&key).map_err(|error| Refusal::StorageFailed(error.into_reason()))?;
         let changes = vec![system_change(key, held, record)];
@@ -218,19 +222,19 @@ impl<S: Storage> Replica<S> {
         self.write_changes(now, |_, _| changes)
     }
 
-    /// What is held under a key of the system keyspace. A storage that cannot say fails for good.
+    /// The dots under a key of the system keyspace. A read error fails the storage permanently.
     pub(super) fn held(&mut self, key: &[u8]) -> Result<Vec<Dot>, StorageError> {
         let record = self.storage.record(&RecordKey::new(KeyspaceId::SYSTEM, key));
         let record = record.inspect_err(|error| self.fail(error.clone().into_reason()))?;
         Ok(record.siblings(&FieldPath::opaque()).iter().map(|sibling| sibling.dot).collect())
     }
 
-    /// Does what a new catalog asks for.
+    /// Reacts to a change of the catalog.
     pub(super) fn follow_catalog(&mut self) {
         let Some(before) = self.membership.catalog_before.take() else { return };
         let after = self.catalog.clone();
         self.follow_own_record(&before);
-        self.tell_of_catalog(&before, &after);
+        self.log_catalog_changes(&before, &after);
         self.tell_of_rules(&before, &after);
         self.log_schema_changes(&before, &after);
         self.follow_schema(&before, &after);
@@ -249,26 +253,27 @@ impl<S: Storage> Replica<S> {
         self.note_drain();
         self.membership.witnesses = Witnesses::default();
         if after == Some(MemberStatus::Removed) {
-            // Who holds it for removed is right again.
+            // Members that consider this member removed are correct again.
             self.membership.unaware.clear();
         }
-        // Nothing but a rejoin leads there from anywhere. Who said that it was removed had not heard of it.
+        // Only a rejoin changes an existing record to this status. The member that reported the removal had not learned
+        // of the rejoin.
         if before.is_some() && after == Some(MemberStatus::Joining) {
-            self.membership.told_removed = None;
+            self.membership.removal_report = None;
         }
     }
 
-    /// Notes what there is to be handed over, if this member is drained.
+    /// Records what must be handed over, if this member is draining.
     pub(super) fn note_drain(&mut self) {
         let status = self.catalog.member(self.config.server_id).map(|member| member.status);
         let had = || self.frontier.heads.applied().clone();
         self.membership.drain =
-            (status == Some(MemberStatus::Draining)).then(|| Drain { had: had(), heirs: BTreeMap::new() });
+            (status == Some(MemberStatus::Draining)).then(|| Drain { had: had(), handoff_targets: BTreeMap::new() });
     }
 
-    /// Tells a server that is no member any more, and closes its link; says whether it has. One that
-    /// knows all that says so, and that it was taken back since, is heard: it may be the only one from
-    /// whom this node can hear of that.
+    /// If the server on a link was removed, notifies it and closes the link. Returns whether the link was rejected. A
+    /// server that knows all write sets of its removal and was readmitted since is accepted, because it may be this
+    /// node's only source for the readmission.
     pub(super) fn refuse_removed(&mut self, link: LinkId) -> bool {
         let Some(server_id) = self.peers.session(link).map(|session| session.server_id) else { return false };
         if !self.catalog.member(server_id).is_some_and(is_refused) {
@@ -284,7 +289,7 @@ impl<S: Storage> Replica<S> {
         true
     }
 
-    fn tell_of_catalog(&mut self, before: &Catalog, after: &Catalog) {
+    fn log_catalog_changes(&mut self, before: &Catalog, after: &Catalog) {
         for member in after.members() {
             let from = before.member(member.server_id).map(|member| member.status);
             if from != Some(member.status) {
@@ -306,9 +311,9 @@ impl<S: Storage> Replica<S> {
         self.own_status() == Some(MemberStatus::Removed)
     }
 
-    /// Where this member stands, as far as it was told; `None` while it has not said that it is one.
+    /// This member's status, including a reported removal; `None` until it has announced its membership.
     pub(super) fn own_status(&self) -> Option<MemberStatus> {
-        match &self.membership.told_removed {
+        match &self.membership.removal_report {
             Some(_) => Some(MemberStatus::Removed),
             None => self.catalog.member(self.config.server_id).map(|member| member.status),
         }
@@ -318,30 +323,30 @@ impl<S: Storage> Replica<S> {
         self.catalog.member(self.config.server_id).is_some_and(|member| member.status == status)
     }
 
-    /// A member says that this server was removed. It may know more than the catalog here.
+    /// Handles a member's report that this server was removed. That member may know more than this node's catalog.
     pub(super) fn hold_as_removed(&mut self, by: u32, because: &AppliedSet, now: Now) {
         let until_ms = now.mono_ms.saturating_add(REMOVED_HOLD_MS);
-        let told = ToldRemoved { by, because: because.clone(), until_ms };
-        if !self.own_record_is(MemberStatus::Removed) && told.is_known(self.frontier.heads.applied()) {
-            // It was taken back since, and that member has not heard of it. It is told on the next link.
+        let report = RemovalReport { by, because: because.clone(), until_ms };
+        if !self.own_record_is(MemberStatus::Removed) && report.is_known(self.frontier.heads.applied()) {
+            // This node was readmitted since, which that member has not learned. The next link informs it.
             self.membership.unaware.insert(by, because.clone());
             return;
         }
         if self.own_status() != Some(MemberStatus::Removed) {
             self.event(Event::ToldRemoved { by });
         }
-        self.membership.told_removed = Some(told);
+        self.membership.removal_report = Some(report);
         self.lose_confirmation();
     }
 
-    /// Says whether salvaged write sets still wait. Until none does a drained member does not hand over: nobody else may have
-    /// them.
+    /// Sets whether recovered write sets are still waiting. A draining member does not hand over while any are, because
+    /// no other member may have them.
     pub fn set_salvage_waits(&mut self, waits: bool) {
         self.membership.salvage_waits = waits;
     }
 }
 
-/// Whether nobody has a link to this member.
+/// Whether links to this member are rejected.
 fn is_refused(member: &Member) -> bool {
     member.status == MemberStatus::Removed && !seeded_bug("removed-is-heard")
 }

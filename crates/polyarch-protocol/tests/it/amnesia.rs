@@ -1,4 +1,4 @@
-//! A server that lost write sets of its own is told so, and told again once they are back.
+//! A server that lost its own write sets logs the loss, and later the recovery.
 
 use polyarch_crdt::{Dot, Origin};
 use polyarch_protocol::{Event, LostEpoch};
@@ -21,7 +21,7 @@ fn regained(node: &Node) -> Vec<(u64, u64)> {
     node.events.iter().filter_map(of).collect()
 }
 
-/// Two members; the first is put back to an image from before its last three writes.
+/// Two members; the first is reverted to an image from before its last three writes.
 fn restored() -> (Cluster, Origin, u64) {
     let mut cluster = Cluster::of(2);
     cluster.link(0, 1);
@@ -42,7 +42,7 @@ fn restored() -> (Cluster, Origin, u64) {
 }
 
 #[test]
-fn what_was_lost_is_told_once_and_told_again_when_it_is_back() {
+fn a_loss_is_logged_once_and_so_is_its_recovery() {
     let (mut cluster, origin, had) = restored();
     cluster.link(0, 1);
     cluster.run_ms(2_000);
@@ -59,7 +59,7 @@ fn what_was_lost_is_told_once_and_told_again_when_it_is_back() {
     assert!(view.complete_ms >= Some(view.noticed_ms));
     assert_eq!(losses(&cluster.nodes[1]), [], "the other lost nothing");
     cluster.assert_equal();
-    // A restart of the whole disk is none.
+    // A restart with the intact disk is no loss.
     cluster.nodes[0].crash();
     cluster.nodes[0].forget();
     cluster.unlink_all();
@@ -69,7 +69,7 @@ fn what_was_lost_is_told_once_and_told_again_when_it_is_back() {
 }
 
 #[test]
-fn it_is_back_only_once_it_is_durable() {
+fn a_lost_write_is_recovered_only_once_it_is_durable() {
     let (mut cluster, origin, had) = restored();
     cluster.nodes.truncate(1);
     let mut node = cluster.nodes.remove(0);
@@ -88,7 +88,7 @@ fn it_is_back_only_once_it_is_durable() {
 }
 
 #[test]
-fn an_epoch_is_one_alarm_however_much_of_it_turns_up_later() {
+fn an_epoch_is_one_alarm_however_much_of_it_appears_later() {
     let (mut cluster, origin, had) = restored();
     let mut node = cluster.nodes.remove(0);
     node.meet(900, 2);
@@ -107,7 +107,7 @@ fn an_epoch_is_one_alarm_however_much_of_it_turns_up_later() {
         node.feed(link, &[lost(seq)]);
     };
     feed(&mut node, had + 2);
-    // Before it has been quiet for a while more turns up.
+    // More lost write sets appear before the quiet period ends.
     node.run_ms(300);
     node.hear_applied(901, &[Dot::new(origin, had + 3)]);
     node.run_ms(600);
@@ -118,9 +118,9 @@ fn an_epoch_is_one_alarm_however_much_of_it_turns_up_later() {
     assert_eq!(losses(&node).len(), 1);
 }
 
-/// A member that is fed itself passes on what its heartbeats have not shown yet.
+/// A member that is catching up forwards write sets that its heartbeats have not reported yet.
 #[test]
-fn what_a_feed_brings_before_any_heartbeat_shows_it_is_told_too() {
+fn a_loss_that_a_feed_reveals_before_any_heartbeat_is_also_logged() {
     let (mut cluster, origin, had) = restored();
     let mut node = cluster.nodes.remove(0);
     node.meet(900, 2);
@@ -133,7 +133,7 @@ fn what_a_feed_brings_before_any_heartbeat_shows_it_is_told_too() {
 }
 
 #[test]
-fn an_empty_directory_with_a_used_server_id_is_told_in_one_alarm_of_all_epochs() {
+fn an_empty_directory_with_a_used_server_id_raises_one_alarm_for_all_epochs() {
     let mut cluster = Cluster::of(2);
     cluster.link(0, 1);
     let epochs_before = cluster.nodes[1].applied().iter().filter(|dot| dot.origin.server_id == 2).count();
@@ -150,22 +150,22 @@ fn an_empty_directory_with_a_used_server_id_is_told_in_one_alarm_of_all_epochs()
     cluster.nodes[1].now = now;
     cluster.link(0, 1);
     cluster.run_ms(2_000);
-    let told = losses(&cluster.nodes[1]);
-    assert_eq!(told.len(), 1, "{told:?}");
-    assert!(told[0].1.iter().all(|epoch| epoch.had == 0));
-    assert_eq!(told[0].1.len(), epochs_before + 3);
+    let reported = losses(&cluster.nodes[1]);
+    assert_eq!(reported.len(), 1, "{reported:?}");
+    assert!(reported[0].1.iter().all(|epoch| epoch.had == 0));
+    assert_eq!(reported[0].1.len(), epochs_before + 3);
     assert_eq!(regained(&cluster.nodes[1]).len(), 1);
     cluster.assert_equal();
 }
 
 #[test]
-fn a_process_that_goes_on_writing_is_told_of_earlier_epochs_only() {
+fn a_process_that_keeps_writing_reports_only_earlier_epochs() {
     let mut node = Node::founded(1);
     let own = node.last_own().dot;
     node.meet(1, 2);
     node.hear_applied(1, &[own, Dot::new(Origin::new(3, 7), 3)]);
     assert_eq!(losses(&node), []);
-    // A machine that was reverted with its memory: the epoch is closed, and then it is an earlier one.
+    // A machine that was reverted with its memory: its epoch is closed, and then counts as an earlier one.
     node.hear_applied(1, &[Dot::new(own.origin, own.seq + 1)]);
     assert_eq!(node.count(|e| matches!(e, Event::EpochClosed { .. })), 1);
     assert_eq!(losses(&node), [(2, vec![LostEpoch { origin: own.origin, had: own.seq, peer_has: own.seq + 1 }])]);

@@ -1,4 +1,4 @@
-//! How often writes conflict: when that is an alarm, and why it says they do.
+//! Conflict rates: when they raise an alarm, and the reported cause.
 
 use polyarch_crdt::{Dot, Hlc, Origin};
 use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind};
@@ -10,10 +10,10 @@ use polyarch_protocol::{Event, Input};
 
 use crate::support::{Cluster, Node, change, foreign, heartbeat};
 
-/// The only process of member 11, which the tests play on link 1.
+/// The only process of member 11, which the tests simulate on link 1.
 const THEIRS: Origin = Origin::new(11, 9);
 
-/// A minute of so many writes to keyspace `m`, and of some more by a client that says nothing of what its node holds.
+/// A minute with `writes` writes to keyspace `m`, and `conflicts` more by a client that supplies no context.
 fn drive(node: &mut Node, writes: usize, conflicts: usize) {
     let keys = writes / 60;
     for second in 0..60 {
@@ -33,7 +33,7 @@ fn linked() -> Node {
     node
 }
 
-/// Member 11 writes a key, and has seen nothing of what this node has there.
+/// Member 11 writes a key without having seen this node's value.
 fn hear_write(node: &mut Node, key: &str, seq: u64, hlc: Hlc) {
     let place = node.place(key).expect("the keyspace is known here");
     let mut write_set = foreign(Dot::new(THEIRS, seq), &[], &format!("theirs-{seq}"));
@@ -42,23 +42,23 @@ fn hear_write(node: &mut Node, key: &str, seq: u64, hlc: Hlc) {
     node.feed(1, &[write_set]);
 }
 
-/// Both write each of these keys at the same time, with clocks of which the other one is ahead by so much.
+/// Both members write each key concurrently. The other member's clock is `ahead_ms` ahead.
 fn both_write(node: &mut Node, keys: &[String], ahead_ms: u64) {
     let beat = heartbeat(&[Dot::new(THEIRS, keys.len() as u64)], node.now.wall_ms + ahead_ms);
     node.hear(1, PeerMessage::Heartbeat(beat));
     node.hear_clock(1, node.now.wall_ms + ahead_ms);
     for (key, seq) in keys.iter().zip(1..) {
         node.put(key, &format!("ours-{seq}")).expect("it is writable");
-        // Ahead also of what the clock here has heard of that one.
+        // Also ahead of the timestamps that this node's clock has merged from that member.
         hear_write(node, key, seq, Hlc::new(node.now.wall_ms + ahead_ms, 100 * seq as u16));
     }
 }
 
-fn told(node: &Node) -> Vec<&Event> {
+fn reported(node: &Node) -> Vec<&Event> {
     node.events.iter().filter(|event| event.name().starts_with("conflict-rate")).collect()
 }
 
-/// What the node says of the keyspace, as soon as it has counted.
+/// The node's report on the keyspace, once it has counted the writes.
 fn rate(node: &mut Node, keyspace: &str) -> ConflictRateView {
     node.run_ms(100);
     node.conflict_rates().into_iter().find(|rate| rate.keyspace == keyspace).expect("it was written to")
@@ -72,7 +72,7 @@ fn one_write_of_five_hundred_in_conflict_is_an_alarm_within_a_minute_until_a_min
     assert!(node.alarms().is_empty());
     drive(&mut node, 20_000, 40);
     assert_eq!(node.alarms(), ["conflict-rate"]);
-    let events = told(&node);
+    let events = reported(&node);
     let [alarm] = events[..] else { panic!("{events:?}") };
     let Event::ConflictRate { keyspace, conflicts, writes, cause } = alarm else { panic!("{alarm}") };
     assert!(keyspace == "m" && *conflicts >= 20 && *writes < 20_000, "nobody waits for the minute's end: {alarm}");
@@ -84,28 +84,28 @@ fn one_write_of_five_hundred_in_conflict_is_an_alarm_within_a_minute_until_a_min
     drive(&mut node, 20_000, 10);
     node.run_ms(100);
     assert!(node.alarms().is_empty());
-    let names: Vec<&str> = told(&node).into_iter().map(Event::name).collect();
+    let names: Vec<&str> = reported(&node).into_iter().map(Event::name).collect();
     assert_eq!(names, ["conflict-rate", "conflict-rate-normal"]);
 }
 
 #[test]
-fn one_write_of_two_thousand_in_conflict_is_none() {
+fn one_conflict_in_two_thousand_writes_is_no_alarm() {
     let mut node = Node::founded(1);
     for _ in 0..2 {
         drive(&mut node, 100_000, 50);
     }
     node.run_ms(100);
-    assert!(told(&node).is_empty(), "{:?}", told(&node));
+    assert!(reported(&node).is_empty(), "{:?}", reported(&node));
     let WriteCounts { writes, conflicts, .. } = rate(&mut node, "m").total;
     assert!(writes > 199_000 && conflicts == 100, "{conflicts} of {writes}");
 }
 
 #[test]
-fn a_few_conflicts_of_a_few_writes_are_none() {
+fn a_few_conflicts_in_a_few_writes_are_no_alarm() {
     let mut node = Node::founded(1);
     drive(&mut node, 60, 9);
     node.run_ms(100);
-    assert!(told(&node).is_empty(), "{:?}", told(&node));
+    assert!(reported(&node).is_empty(), "{:?}", reported(&node));
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn a_clock_that_is_ahead_and_wins_is_named_where_the_later_value_counts() {
 }
 
 #[test]
-fn a_client_with_an_old_context_is_told_from_one_without() {
+fn a_stale_context_is_distinguished_from_a_missing_one() {
     let mut node = Node::founded(1);
     for number in 0..12 {
         let key = format!("k{number}");
@@ -146,13 +146,13 @@ fn a_client_with_an_old_context_is_told_from_one_without() {
 }
 
 #[test]
-fn of_another_members_client_it_is_known_that_it_did_not_say_what_its_node_held() {
+fn a_faulty_context_is_detected_for_the_client_of_another_member() {
     let mut node = linked();
     both_write(&mut node, &["k0".to_owned()], 0);
     for seq in 2..=20 {
         let key = format!("k{seq}");
         let ours = node.put(&key, "ours").expect("it is writable").dot.expect("it is written");
-        // It has the value, and writes beside it.
+        // The member has the value, and writes without superseding it.
         node.hear_applied(1, &[ours, Dot::new(THEIRS, seq - 1)]);
         let hlc = Hlc::new(node.now.wall_ms, 100 * seq as u16);
         hear_write(&mut node, &key, seq, hlc);
@@ -162,7 +162,7 @@ fn of_another_members_client_it_is_known_that_it_did_not_say_what_its_node_held(
 }
 
 #[test]
-fn what_another_member_held_is_known_by_its_writes_before_any_heartbeat_says_it() {
+fn the_dependencies_of_a_write_show_what_its_member_had_before_any_heartbeat_does() {
     let mut cluster = Cluster::of(3);
     cluster.live_ms(2_000);
     // No time passes. Of the blind writes only the first names what its node had, and the last meets one of that node.
@@ -178,7 +178,7 @@ fn what_another_member_held_is_known_by_its_writes_before_any_heartbeat_says_it(
 }
 
 #[test]
-fn a_document_needs_a_rule_for_its_contested_field_and_with_one_nothing_is_in_conflict() {
+fn a_conflicting_document_field_needs_a_rule_and_with_one_nothing_conflicts() {
     let mut node = linked();
     node.create_keyspace("d", KeyspaceKind::Doc).expect("it is new");
     node.hear_applied(1, &[Dot::new(THEIRS, 40)]);
@@ -192,7 +192,7 @@ fn a_document_needs_a_rule_for_its_contested_field_and_with_one_nothing_is_in_co
     assert_eq!(rate(&mut node, "d").total.conflicts, 20);
 }
 
-/// Both write one field of a document of its own at the same time.
+/// Both members concurrently write one field of a separate document for each `seq`.
 fn both_write_stock(node: &mut Node, seq: u64) {
     let (key, action) = (format!("k{seq}"), Action::Put(format!("{{\"stock\": {seq}}}").into()));
     let place = node.place(&format!("d/{key}")).expect("the keyspace is known here");

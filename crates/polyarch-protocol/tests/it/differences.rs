@@ -1,4 +1,4 @@
-//! Two members that have applied the same and hold other records: they find out which, and say so.
+//! Two members with equal applied-sets and different records find the differing keys and log them.
 
 use polyarch_crdt::FieldPath;
 use polyarch_protocol::peer::{PeerMessage, PeerVersion};
@@ -6,36 +6,36 @@ use polyarch_protocol::{Digest, Event, HeldBy, Records, Storage};
 
 use crate::support::{Cluster, Node, heartbeat};
 
-/// What differs, as a node told its operator.
+/// The differences that a node has logged.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Told {
+struct Reported {
     mismatches: usize,
     /// Each alarm about buckets.
     buckets: Vec<Vec<u16>>,
-    /// Each alarm about keys: what it names, and how many there are in all.
+    /// Each alarm about keys: the listed keys, and their total number.
     keys: Vec<(Vec<(String, HeldBy)>, u64)>,
-    /// Buckets in which a node's own records are not what it applied.
+    /// Buckets in which a node's own records do not match its digest.
     own: Vec<Vec<u16>>,
     equal: usize,
 }
 
-fn told(node: &Node) -> Told {
-    let mut told = Told::default();
+fn reported(node: &Node) -> Reported {
+    let mut reported = Reported::default();
     for event in &node.events {
         match event {
-            Event::DigestMismatch { .. } => told.mismatches += 1,
-            Event::BucketsDiffer { buckets, .. } => told.buckets.push(buckets.clone()),
+            Event::DigestMismatch { .. } => reported.mismatches += 1,
+            Event::BucketsDiffer { buckets, .. } => reported.buckets.push(buckets.clone()),
             Event::KeysDiffer { keys, count, .. } => {
                 let name = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
                 let keys = keys.iter().map(|k| (format!("{}/{}", k.keyspace, name(&k.key)), k.held_by));
-                told.keys.push((keys.collect(), *count));
+                reported.keys.push((keys.collect(), *count));
             }
-            Event::RecordsAltered { buckets } => told.own.push(buckets.clone()),
-            Event::DigestsEqual { .. } => told.equal += 1,
+            Event::RecordsAltered { buckets } => reported.own.push(buckets.clone()),
+            Event::DigestsEqual { .. } => reported.equal += 1,
             _ => {}
         }
     }
-    told
+    reported
 }
 
 /// Two linked nodes that are equal, with keys `m/k0` to `m/k9`.
@@ -49,7 +49,7 @@ fn pair() -> Cluster {
     cluster
 }
 
-/// Takes keys away from a node while it is stopped, as a bug would: its digest goes with them, if `with_digest`.
+/// Removes keys from a stopped node, as a bug would. With `with_digest`, they are also removed from its digest.
 fn lose(cluster: &mut Cluster, at: usize, keys: &[&str], with_digest: bool) {
     cluster.unlink_all();
     let node = &mut cluster.nodes[at];
@@ -79,7 +79,7 @@ fn named(keys: &[&str], held_by: HeldBy) -> (Vec<(String, HeldBy)>, u64) {
 }
 
 #[test]
-fn both_name_the_buckets_and_keys_once_and_say_when_they_are_equal_again() {
+fn both_members_log_the_buckets_and_keys_once_and_log_when_they_are_equal_again() {
     let mut cluster = pair();
     let lost = ["m/k3", "m/k7"];
     lose(&mut cluster, 1, &lost, true);
@@ -87,13 +87,13 @@ fn both_name_the_buckets_and_keys_once_and_say_when_they_are_equal_again() {
     cluster.run_ms(200_000);
     let buckets = buckets_of(&cluster.nodes[0], &lost);
     for (at, held_by) in [(0, HeldBy::Here), (1, HeldBy::There)] {
-        let expected = Told {
+        let expected = Reported {
             mismatches: 1,
             buckets: vec![buckets.clone()],
             keys: vec![named(&lost, held_by)],
-            ..Told::default()
+            ..Reported::default()
         };
-        assert_eq!(told(&cluster.nodes[at]), expected, "at {at}");
+        assert_eq!(reported(&cluster.nodes[at]), expected, "at {at}");
     }
     let digests_sent = |node: &Node| node.sent.iter().filter(|(_, m)| matches!(m, PeerMessage::Digest(_))).count();
     assert!(digests_sent(&cluster.nodes[0]) <= 12, "each minute in the long run: {}", digests_sent(&cluster.nodes[0]));
@@ -102,11 +102,11 @@ fn both_name_the_buckets_and_keys_once_and_say_when_they_are_equal_again() {
     lost.iter().for_each(|key| _ = cluster.nodes[0].put(key, "new").expect("it takes writes"));
     cluster.run_ms(5_000);
     cluster.assert_equal();
-    assert_eq!(cluster.nodes.iter().map(|node| told(node).equal).collect::<Vec<_>>(), [1, 1]);
+    assert_eq!(cluster.nodes.iter().map(|node| reported(node).equal).collect::<Vec<_>>(), [1, 1]);
 }
 
 #[test]
-fn a_difference_in_another_bucket_is_told_anew_and_a_lost_link_is_not() {
+fn a_difference_in_another_bucket_is_logged_again_and_a_lost_link_repeats_nothing() {
     let mut cluster = pair();
     lose(&mut cluster, 1, &["m/k3"], true);
     cluster.link(0, 1);
@@ -114,53 +114,53 @@ fn a_difference_in_another_bucket_is_told_anew_and_a_lost_link_is_not() {
     lose(&mut cluster, 1, &["m/k3", "m/k5"], true);
     cluster.link(0, 1);
     cluster.run_ms(3_000);
-    let all = told(&cluster.nodes[0]);
-    // Taken away from what the log adds up to: `k3` once more, and `k5`.
+    let all = reported(&cluster.nodes[0]);
+    // Removed from the state that the log produces: `k3` once more, and `k5`.
     assert_eq!(all.buckets, [buckets_of(&cluster.nodes[0], &["m/k3", "m/k5"])]);
     assert_eq!((all.mismatches, all.keys), (0, vec![named(&["m/k3", "m/k5"], HeldBy::Here)]));
     cluster.unlink_all();
     cluster.nodes.iter_mut().for_each(Node::forget);
     cluster.link(0, 1);
     cluster.run_ms(3_000);
-    assert_eq!(told(&cluster.nodes[0]), Told::default());
-    // A process that is new has told nothing yet, and is told the keys by the one that has.
+    assert_eq!(reported(&cluster.nodes[0]), Reported::default());
+    // A new process has logged nothing yet, and receives the keys from the member that has.
     lose(&mut cluster, 1, &["m/k3", "m/k5"], true);
     cluster.link(0, 1);
     cluster.run_ms(3_000);
-    assert_eq!(told(&cluster.nodes[1]).keys, [named(&["m/k3", "m/k5"], HeldBy::There)]);
-    assert_eq!(told(&cluster.nodes[0]), Told::default());
+    assert_eq!(reported(&cluster.nodes[1]).keys, [named(&["m/k3", "m/k5"], HeldBy::There)]);
+    assert_eq!(reported(&cluster.nodes[0]), Reported::default());
 }
 
 #[test]
-fn what_was_lost_without_the_digest_is_found_by_the_node_itself_once_it_is_overwritten() {
+fn a_record_lost_without_its_digest_is_detected_by_the_node_itself_once_it_is_overwritten() {
     let mut cluster = pair();
     lose(&mut cluster, 1, &["m/k3"], false);
     cluster.link(0, 1);
     cluster.run_ms(3_000);
-    assert_eq!(told(&cluster.nodes[0]), Told::default(), "a digest that is kept up does not see it");
+    assert_eq!(reported(&cluster.nodes[0]), Reported::default(), "a digest that is kept up does not see it");
     cluster.nodes[0].put("m/k3", "new").expect("it takes writes");
     cluster.run_ms(5_000);
     let buckets = buckets_of(&cluster.nodes[0], &["m/k3"]);
-    let [one, other] = [told(&cluster.nodes[0]), told(&cluster.nodes[1])];
+    let [one, other] = [reported(&cluster.nodes[0]), reported(&cluster.nodes[1])];
     assert_eq!((one.mismatches, &one.buckets, &one.own), (1, &vec![buckets.clone()], &Vec::new()));
     assert_eq!((other.mismatches, &other.own), (1, &vec![buckets]));
     assert_eq!([one.keys, other.keys], [vec![(Vec::new(), 0)], vec![(Vec::new(), 0)]], "the records are the same");
 }
 
 #[test]
-fn records_that_do_not_stand_still_are_read_again_later() {
+fn records_that_change_during_the_scan_are_read_again_later() {
     let mut cluster = pair();
     lose(&mut cluster, 1, &["m/k3"], true);
     cluster.nodes[1].scans = false;
     cluster.link(0, 1);
     cluster.run_ms(10_000);
     for node in &cluster.nodes {
-        assert_eq!((told(node).mismatches, told(node).buckets.len(), told(node).keys.len()), (1, 1, 0));
+        assert_eq!((reported(node).mismatches, reported(node).buckets.len(), reported(node).keys.len()), (1, 1, 0));
     }
     cluster.nodes[1].scans = true;
     cluster.run_ms(20_000);
-    assert_eq!(told(&cluster.nodes[0]).keys, [named(&["m/k3"], HeldBy::Here)]);
-    assert_eq!(told(&cluster.nodes[1]).keys, [named(&["m/k3"], HeldBy::There)]);
+    assert_eq!(reported(&cluster.nodes[0]).keys, [named(&["m/k3"], HeldBy::Here)]);
+    assert_eq!(reported(&cluster.nodes[1]).keys, [named(&["m/k3"], HeldBy::There)]);
 }
 
 #[test]
@@ -171,12 +171,12 @@ fn of_many_keys_a_few_are_named_and_all_are_counted() {
     lose(&mut cluster, 0, &keys, true);
     cluster.link(0, 1);
     cluster.run_ms(3_000);
-    let [(named, count)] = &told(&cluster.nodes[1]).keys[..] else { panic!("keys are told once") };
+    let [(named, count)] = &reported(&cluster.nodes[1]).keys[..] else { panic!("keys are told once") };
     assert_eq!((named.len(), *count), (8, 10));
 }
 
 #[test]
-fn a_member_of_version_1_is_told_nothing_that_it_cannot_read() {
+fn a_member_of_version_1_is_sent_nothing_that_it_cannot_read() {
     let mut node = Node::founded(1);
     node.link_up_of(1, 2, true, PeerVersion::V1);
     node.hello(1, 2, 2);
@@ -184,6 +184,6 @@ fn a_member_of_version_1_is_told_nothing_that_it_cannot_read() {
     let mut beat = heartbeat(&applied, node.now.wall_ms);
     beat.digest = Some(node.replica.frontier().digest.total() ^ 1);
     node.hear(1, PeerMessage::Heartbeat(beat));
-    assert_eq!(told(&node).mismatches, 1);
+    assert_eq!(reported(&node).mismatches, 1);
     assert!(node.sent.iter().all(|(_, message)| message.since() == PeerVersion::V1), "{:?}", node.sent);
 }

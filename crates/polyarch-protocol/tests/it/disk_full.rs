@@ -1,4 +1,4 @@
-//! A storage without room: what is refused, what is put off, and what goes on.
+//! A full disk: what is rejected, what is deferred, and what continues.
 
 use polyarch_crdt::{Dot, Origin};
 use polyarch_protocol::client::Refusal;
@@ -16,14 +16,14 @@ fn set_full(node: &mut Node, is_full: bool) {
     node.replica.storage_mut().is_full = is_full;
 }
 
-fn told(node: &Node) -> (usize, usize) {
+fn reported(node: &Node) -> (usize, usize) {
     (
         node.count(|event| matches!(event, Event::DiskFull { .. })),
         node.count(|event| matches!(event, Event::DiskHasRoom)),
     )
 }
 
-/// A node that is fed by member 2 on link 1, which has so many write sets.
+/// A node that is fed on link 1 by member 2, which has `write_sets` write sets.
 fn fed(write_sets: u64) -> Node {
     let mut node = Node::founded(1);
     node.meet(1, 2);
@@ -32,7 +32,7 @@ fn fed(write_sets: u64) -> Node {
 }
 
 #[test]
-fn a_write_without_room_is_refused_and_nothing_of_the_epoch_is_used_up() {
+fn a_write_on_a_full_disk_is_rejected_and_uses_no_seq_of_the_epoch() {
     let mut node = fed(2);
     let before = node.put("k", "1").expect("it is writable").dot.expect("it wrote");
     node.feed(1, &[foreign(Dot::new(OTHER, 1), &[], "x")]);
@@ -49,11 +49,11 @@ fn a_write_without_room_is_refused_and_nothing_of_the_epoch_is_used_up() {
     assert_eq!(after, Dot::new(before.origin, before.seq + 1));
     let seen = [Dot::new(OTHER, 1)].into_iter().collect();
     assert_eq!(node.last_own().dependencies, Dependencies::Changed(seen));
-    assert_eq!((told(&node), node.status().writes_refused), ((1, 1), None));
+    assert_eq!((reported(&node), node.status().writes_refused), ((1, 1), None));
 }
 
 #[test]
-fn the_first_write_of_an_epoch_may_find_no_room() {
+fn the_first_write_of_an_epoch_may_find_the_disk_full() {
     let mut node = fed(1);
     node.crash();
     set_full(&mut node, true);
@@ -68,7 +68,7 @@ fn the_first_write_of_an_epoch_may_find_no_room() {
 }
 
 #[test]
-fn what_a_peer_sends_meanwhile_is_neither_taken_nor_lost() {
+fn a_peers_write_sets_are_neither_applied_nor_lost_while_the_disk_is_full() {
     let mut node = fed(3);
     node.feed(1, &[foreign(Dot::new(OTHER, 1), &[], "x")]);
     set_full(&mut node, true);
@@ -82,7 +82,7 @@ fn what_a_peer_sends_meanwhile_is_neither_taken_nor_lost() {
         "the link is not held up"
     );
     node.run_ms(3_000);
-    assert_eq!((node.fed_on(1), told(&node)), (Vec::new(), (1, 0)));
+    assert_eq!((node.fed_on(1), reported(&node)), (Vec::new(), (1, 0)));
     assert!(node.heartbeats_sent(1).len() > heartbeats + 1, "it goes on saying what it has");
     assert_eq!(node.closed, [], "and keeps its links");
 
@@ -91,11 +91,11 @@ fn what_a_peer_sends_meanwhile_is_neither_taken_nor_lost() {
     let subscription = node.subscription(1).expect("it asks again");
     assert_eq!(subscription.origins.iter().map(|(origin, head)| (*origin, head.seq)).collect::<Vec<_>>(), [(OTHER, 1)]);
     node.feed(1, &rest);
-    assert_eq!((node.applied().seq(OTHER), told(&node)), (3, (1, 1)));
+    assert_eq!((node.applied().seq(OTHER), reported(&node)), (3, (1, 1)));
 }
 
 #[test]
-fn what_waited_for_another_origin_is_asked_for_again() {
+fn write_sets_that_waited_for_another_origin_are_requested_again() {
     let (awaited, waiting) = (Dot::new(Origin::new(3, 9), 1), Dot::new(OTHER, 1));
     let mut node = fed(1);
     node.hear_applied(1, &[waiting, awaited]);
@@ -103,7 +103,7 @@ fn what_waited_for_another_origin_is_asked_for_again() {
     node.feed(1, &write_sets[..1]);
     set_full(&mut node, true);
     node.feed(1, &write_sets[1..]);
-    assert_eq!((node.applied().includes(awaited), told(&node)), (false, (1, 0)));
+    assert_eq!((node.applied().includes(awaited), reported(&node)), (false, (1, 0)));
     set_full(&mut node, false);
     node.run_ms(100);
     assert_eq!(node.fed_on(1).len(), 2);
@@ -112,7 +112,7 @@ fn what_waited_for_another_origin_is_asked_for_again() {
 }
 
 #[test]
-fn what_was_staged_before_is_synced_and_answered() {
+fn previously_staged_writes_are_synced_and_acknowledged() {
     let mut node = Node::founded(1);
     node.syncs = false;
     let changes = vec![change("k", Some("1"), polyarch_protocol::client::Supersede::Held)];

@@ -1,4 +1,4 @@
-//! Bytes from outside: whatever they are, they are read or refused, and a replica outlives them.
+//! Untrusted input: any bytes are decoded or rejected, and a replica survives them.
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Origin};
@@ -19,7 +19,7 @@ use crate::messages::{
 };
 use crate::support::{CLUSTER, Node, foreign};
 
-/// What is read is written as something that reads the same.
+/// A decoded value encodes to bytes that decode to the same value.
 fn check<T: PartialEq + std::fmt::Debug, E>(
     bytes: &[u8],
     decode: impl Fn(&[u8]) -> Result<T, E>,
@@ -69,7 +69,7 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_are_read_or_refused(
+    fn random_bytes_are_read_or_rejected(
         kind in prop::sample::select(&b"PFZQASWRN"[..]), version in 0..3_u8, body in vec(any::<u8>(), 0..80),
     ) {
         check_all(&[&[kind, version], &body[..]].concat())?;
@@ -77,7 +77,7 @@ proptest! {
     }
 
     #[test]
-    fn mutated_messages_are_read_or_refused(
+    fn mutated_messages_are_read_or_rejected(
         peer in mutated(peer_message().prop_map(|m| m.encode())),
         group in mutated(feed_group().prop_map(|g| g.encode())),
         write_set in mutated(write_set().prop_map(|w| w.encode().to_vec())),
@@ -93,7 +93,7 @@ proptest! {
     }
 
     #[test]
-    fn compressed_groups_are_read_as_they_were_written_and_mutated_ones_read_or_refused(
+    fn compressed_groups_are_read_as_they_were_written_and_mutated_ones_read_or_rejected(
         (group, bytes) in (feed_group(), vec(1..200_usize, 1..4)).prop_flat_map(|(mut group, lens)| {
             group.write_sets.extend(lens.into_iter().map(|len| Bytes::from(vec![b'x'; len + 100])));
             let frame = group.encode_compressed().expect("it becomes shorter");
@@ -106,7 +106,7 @@ proptest! {
 }
 
 #[test]
-fn a_write_set_beyond_a_rule_of_the_format_is_refused() {
+fn a_write_set_that_breaks_a_rule_of_the_format_is_rejected() {
     let good = foreign(Dot::new(Origin::new(2, 9), 2), &[], "x");
     assert_eq!(WriteSet::decode(&good.encode()).as_ref(), Ok(&good));
     type Break = fn(&mut WriteSet);
@@ -143,7 +143,7 @@ fn a_write_set_beyond_a_rule_of_the_format_is_refused() {
 }
 
 #[test]
-fn a_part_of_a_snapshot_beyond_a_rule_of_the_format_is_refused() {
+fn a_snapshot_part_that_breaks_a_rule_of_the_format_is_rejected() {
     let record = |key: &[u8]| {
         let SnapshotPart::Records { records, .. } = crate::samples::snapshot_part_samples().swap_remove(2).1 else {
             panic!("that sample has records")
@@ -161,7 +161,7 @@ fn a_part_of_a_snapshot_beyond_a_rule_of_the_format_is_refused() {
     assert!(read(vec![record(b"a"); 4_096]) && !read(vec![record(b"a"); 4_097]));
     let log = SnapshotPart::Log(Vec::new());
     assert!(SnapshotPart::decode(&log.encode()).is_err(), "nothing");
-    // Records that break their own rules: a field of nothing, and a key too short to name a keyspace.
+    // Invalid records: an empty field, and a key too short to contain a keyspace.
     let raw = |record: &[u8]| SnapshotPart::decode(&[&[b'N', 1, 2, 1][..], record, &[0]].concat());
     let key = [&[28][..], &[1; 28]].concat();
     assert!(raw(&[&key[..], &[0]].concat()).is_ok(), "an empty record is as good as none");
@@ -183,7 +183,7 @@ fn lengths_of_a_feed_group_must_add_up() {
         assert!(group(lens, body).is_err(), "{lens:?}");
     }
     assert!(FeedGroup::decode(&Bytes::from_static(b"F\x01\x00\x00")).is_err());
-    // A group gathers so much and no more; the last write set may go beyond.
+    // A group has a size limit, which its last write set may exceed.
     let of = |lens: &[usize]| {
         let write_sets = lens.iter().map(|len| Bytes::from(vec![1; *len])).collect();
         FeedGroup::decode(&FeedGroup { subscription: 1, write_sets }.encode().into())
@@ -193,7 +193,7 @@ fn lengths_of_a_feed_group_must_add_up() {
 }
 
 #[test]
-fn a_request_with_an_absurd_token_is_refused() {
+fn a_request_with_an_absurd_token_is_rejected() {
     let mut request = crate::samples::request_samples().swap_remove(0).1;
     request.token = Some(vec![1; wire::TOKEN_BYTES_MAX].into());
     assert!(ClientRequest::decode(&request.encode()).is_ok());
@@ -201,13 +201,13 @@ fn a_request_with_an_absurd_token_is_refused() {
     assert!(ClientRequest::decode(&request.encode()).is_err());
 }
 
-/// What a hostile member may do to a node, certificate and all.
+/// An action of a hostile member that has a valid certificate.
 #[derive(Debug, Clone)]
-enum Blow {
+enum Attack {
     Meet(u64, u32),
     Hello(u64, u32, u128),
     Lost(u64),
-    Say(u64, PeerMessage),
+    Send(u64, PeerMessage),
     Claim(u64, AppliedSet),
     Feed(u64, Vec<Vec<u8>>),
     FeedNext(u64, Origin, u8),
@@ -219,24 +219,26 @@ enum Blow {
     Wait(u8),
 }
 
-fn blow() -> impl Strategy<Value = Blow> {
+fn attack() -> impl Strategy<Value = Attack> {
     let link = 1..4_u64;
     let member = 1..5_u32;
     let write_sets = || vec(mutated(write_set().prop_map(|w| w.encode().to_vec())), 0..4);
     prop_oneof![
-        3 => (link.clone(), member.clone()).prop_map(|(link, id)| Blow::Meet(link, id)),
-        1 => (link.clone(), member.clone(), 0..4_u128).prop_map(|(link, id, boot_id)| Blow::Hello(link, id, boot_id)),
-        1 => link.clone().prop_map(Blow::Lost),
-        4 => (link.clone(), peer_message()).prop_map(|(link, message)| Blow::Say(link, message)),
-        4 => (link.clone(), applied()).prop_map(|(link, applied)| Blow::Claim(link, applied)),
-        4 => (link.clone(), write_sets()).prop_map(|(link, bytes)| Blow::Feed(link, bytes)),
-        6 => (link.clone(), crate::messages::origin(), any::<u8>()).prop_map(|(link, origin, with)| Blow::FeedNext(link, origin, with)),
-        3 => (link, crate::messages::origin(), decree()).prop_map(|(link, origin, record)| Blow::Decree(link, origin, record)),
-        1 => topology().prop_map(Blow::Set),
-        1 => (member, member_change()).prop_map(|(id, change)| Blow::Change(id, change)),
-        2 => any::<u8>().prop_map(Blow::Write),
-        2 => Just(Blow::Sync),
-        2 => any::<u8>().prop_map(Blow::Wait),
+        3 => (link.clone(), member.clone()).prop_map(|(link, id)| Attack::Meet(link, id)),
+        1 => (link.clone(), member.clone(), 0..4_u128).prop_map(|(link, id, boot_id)| Attack::Hello(link, id, boot_id)),
+        1 => link.clone().prop_map(Attack::Lost),
+        4 => (link.clone(), peer_message()).prop_map(|(link, message)| Attack::Send(link, message)),
+        4 => (link.clone(), applied()).prop_map(|(link, applied)| Attack::Claim(link, applied)),
+        4 => (link.clone(), write_sets()).prop_map(|(link, bytes)| Attack::Feed(link, bytes)),
+        6 => (link.clone(), crate::messages::origin(), any::<u8>())
+            .prop_map(|(link, origin, with)| Attack::FeedNext(link, origin, with)),
+        3 => (link, crate::messages::origin(), decree())
+            .prop_map(|(link, origin, record)| Attack::Decree(link, origin, record)),
+        1 => topology().prop_map(Attack::Set),
+        1 => (member, member_change()).prop_map(|(id, change)| Attack::Change(id, change)),
+        2 => any::<u8>().prop_map(Attack::Write),
+        2 => Just(Attack::Sync),
+        2 => any::<u8>().prop_map(Attack::Wait),
     ]
 }
 
@@ -244,27 +246,27 @@ fn decree() -> impl Strategy<Value = SystemRecord> {
     prop_oneof![member(1..5_u32).prop_map(SystemRecord::Member), topology().prop_map(SystemRecord::Topology)]
 }
 
-fn strike(node: &mut Node, blow: Blow) {
-    match blow {
-        Blow::Meet(link, server_id) => {
+fn strike(node: &mut Node, attack: Attack) {
+    match attack {
+        Attack::Meet(link, server_id) => {
             // A driver never uses a link's number again.
             node.handle(Input::LinkDown(LinkId(link)));
             node.meet(link, server_id);
         }
-        Blow::Hello(link, server_id, boot_id) => {
+        Attack::Hello(link, server_id, boot_id) => {
             node.hear(link, PeerMessage::Hello(Hello { cluster_id: Some(CLUSTER), server_id, boot_id }));
         }
-        Blow::Lost(link) => node.handle(Input::LinkDown(LinkId(link))),
-        Blow::Say(link, message) => node.hear(link, message),
-        Blow::Claim(link, applied) => node.hear_applied(link, &applied.iter().collect::<Vec<_>>()),
-        Blow::Feed(link, bytes) => node.feed_bytes(link, bytes.into_iter().map(Bytes::from).collect()),
-        Blow::FeedNext(link, origin, with) => {
+        Attack::Lost(link) => node.handle(Input::LinkDown(LinkId(link))),
+        Attack::Send(link, message) => node.hear(link, message),
+        Attack::Claim(link, applied) => node.hear_applied(link, &applied.iter().collect::<Vec<_>>()),
+        Attack::Feed(link, bytes) => node.feed_bytes(link, bytes.into_iter().map(Bytes::from).collect()),
+        Attack::FeedNext(link, origin, with) => {
             let next = Dot::new(origin, node.applied().seq(origin) + 1 + u64::from(with % 16 == 0));
             let other = Dot::new(Origin::new(1 + u32::from(with % 4), 1 + u32::from(with % 3)), u64::from(with % 5));
             let needs: Vec<Dot> = Some(other).into_iter().filter(|d| d.origin != origin && d.seq > 0).collect();
             node.feed(link, &[foreign(next, &needs, "x")]);
         }
-        Blow::Decree(link, origin, record) => {
+        Attack::Decree(link, origin, record) => {
             let next = Dot::new(origin, node.applied().seq(origin) + 1);
             let key = match &record {
                 SystemRecord::Member(member) => catalog::member_key(member.server_id),
@@ -276,15 +278,15 @@ fn strike(node: &mut Node, blow: Blow) {
             node.hear_applied(link, &[next]);
             node.feed(link, &[WriteSet { changes, ..foreign(next, &[], "") }]);
         }
-        Blow::Set(topology) => _ = node.ask(|tag| Input::SetTopology(tag, topology)),
-        Blow::Change(server_id, change) => _ = node.ask(|tag| Input::ChangeMember(tag, server_id, change)),
-        Blow::Write(key) => {
+        Attack::Set(topology) => _ = node.ask(|tag| Input::SetTopology(tag, topology)),
+        Attack::Change(server_id, change) => _ = node.ask(|tag| Input::ChangeMember(tag, server_id, change)),
+        Attack::Write(key) => {
             let _ = node.put_over(&format!("k{}", key % 3), "v", Supersede::Held);
         }
-        Blow::Sync => node.sync(),
-        Blow::Wait(times) => node.run_ms(u64::from(times) * 20),
+        Attack::Sync => node.sync(),
+        Attack::Wait(times) => node.run_ms(u64::from(times) * 20),
     }
-    // Whoever subscribed is served, whatever was asked for.
+    // Every subscription is served, whatever it requests.
     for feed in node.feeds.values_mut() {
         for _ in 0..50 {
             if feed.poll(node.replica.storage(), 1_000) == FeedStep::Idle {
@@ -298,10 +300,10 @@ proptest! {
     #![proptest_config(cases(300))]
 
     #[test]
-    fn a_replica_outlives_a_hostile_member(blows in vec(blow(), 1..60)) {
+    fn a_replica_survives_a_hostile_member(attacks in vec(attack(), 1..60)) {
         let mut node = Node::founded(1);
-        for blow in blows {
-            strike(&mut node, blow);
+        for attack in attacks {
+            strike(&mut node, attack);
         }
         node.settle();
         let mut log = AppliedSet::new();
@@ -310,13 +312,13 @@ proptest! {
             log.add(write_set.dot);
         }
         prop_assert_eq!(&log, &node.applied());
-        // What it says of twins and removals holds for a while.
+        // The member's reports of duplicate server ids and removals stay valid for a while.
         node.advance(5 * polyarch_protocol::REMOVED_DIAL_INTERVAL_MS);
         node.run_ms(20_000);
         if !node.sees(1).takes_writes()
             && let Err(refusal) = node.change_member(1, MemberChange::Rejoin)
         {
-            // A member may remove another. That one is taken back where others hear of it.
+            // A member may remove another. A removed member can be readmitted only on a node whose writes replicate.
             prop_assert_eq!(&refusal, &Refusal::MemberIs(MemberStatus::Removed));
             prop_assert_eq!(node.put("k", "v"), Err(refusal));
         } else {
@@ -329,7 +331,7 @@ proptest! {
 }
 
 #[test]
-fn a_claim_of_absurd_length_is_refused() {
+fn a_claim_of_absurd_length_is_rejected() {
     for number in [1 << 20, 1 << 32, 1 << 60, u64::MAX] {
         for kind in b"PZQASW" {
             for at in 0..12 {

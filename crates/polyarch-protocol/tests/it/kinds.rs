@@ -1,4 +1,4 @@
-//! Documents, sets and counters on replicas that meet, part and restart.
+//! Documents, sets and counters on replicas that are linked, partitioned and restarted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +51,7 @@ fn ten_thousand_edits_of_disjoint_fields_under_partitions_never_conflict() {
 }
 
 #[test]
-fn on_one_field_those_values_stay_that_no_writer_saw() {
+fn a_field_keeps_the_values_that_no_writer_saw() {
     let mut cluster = cluster(3);
     let mut writes: Vec<(Written, BTreeSet<polyarch_crdt::Dot>)> = Vec::new();
     for number in 0..600_usize {
@@ -82,7 +82,7 @@ fn on_one_field_those_values_stay_that_no_writer_saw() {
 }
 
 #[test]
-fn ten_thousand_conflicts_are_merged_alike_on_five_nodes_and_nobody_writes_them_back() {
+fn ten_thousand_conflicts_are_merged_alike_on_five_nodes_and_no_node_writes_them_back() {
     let mut cluster = cluster(5);
     cluster.unlink_all();
     for number in 0..2_500 {
@@ -117,7 +117,7 @@ fn ten_thousand_conflicts_are_merged_alike_on_five_nodes_and_nobody_writes_them_
         let expected = json!({ "best": best, "tags": tags }).to_string();
         assert!(shown.iter().all(|shown| shown.as_deref() == Some(expected.as_bytes())), "{key}: {shown:?}");
     }
-    // 2,500 documents, two fields, four values beside the first.
+    // 2,500 documents, two fields, four values in addition to the first.
     let conflicts = cluster.nodes[0].status().counters.conflicts;
     assert!(conflicts >= 10_000, "{conflicts}");
     cluster.run_ms(5_000);
@@ -149,7 +149,7 @@ fn increments_on_two_masters_count_once_each_over_restarts_and_resets() {
             assert_eq!(node.shown("c/n"), [sum.to_string()], "round {round}");
         }
     }
-    // A reset takes what it saw, and no increment that it did not.
+    // A reset removes the increments that it saw, and no others.
     cluster.part(&[0]);
     edit(&mut cluster.nodes[0], "c/n", Action::Delete, Supersede::Held).expect("it is writable");
     add(&mut cluster, 1, 40);
@@ -208,7 +208,7 @@ fn a_field_of_fifty_costs_what_a_small_write_costs() {
 }
 
 #[test]
-fn what_a_keyspace_does_not_take_is_refused_in_words() {
+fn an_action_that_a_keyspace_does_not_support_is_rejected_with_a_message() {
     let mut node = founded();
     for (key, action) in [
         ("l/k", Action::Increment(1)),
@@ -239,7 +239,7 @@ fn what_a_keyspace_does_not_take_is_refused_in_words() {
 }
 
 #[test]
-fn a_rule_of_a_program_is_applied_once_every_member_has_it() {
+fn a_custom_rule_is_applied_once_every_member_has_it() {
     let mut nodes: Vec<Node> = (1..=2)
         .map(|server_id| {
             let merge_rules = vec![("stock".to_owned(), server_id)];

@@ -1,5 +1,5 @@
-//! The conflict ledger: in whatever order write sets come, whoever has applied the same tells the same conflicts, with all
-//! their values.
+//! The conflict ledger: in any order of arrival, nodes with equal applied-sets list the same conflicts, with all their
+//! values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -19,10 +19,10 @@ use crate::support::Node;
 const SITES: usize = 3;
 const KEYSPACE: KeyspaceId = KeyspaceId { dot: Dot::new(Origin::new(1, 1), 1), index: 0 };
 
-/// By key and the write that settled them, the values that were in conflict.
+/// The conflicting values, by key and resolving write.
 type SettledValues = BTreeMap<(RecordKey, Dot), BTreeMap<Dot, Bytes>>;
 
-/// Records, and a ledger among them.
+/// Records, including those of the ledger.
 #[derive(Default)]
 struct Table {
     records: BTreeMap<RecordKey, Record>,
@@ -40,7 +40,7 @@ impl Records for Table {
 }
 
 impl Table {
-    /// Puts what a write set settled among the records.
+    /// Stores the pending ledger entries as records.
     fn publish(&mut self) {
         for field in self.notes.settled.take().iter() {
             let entry = self.records.entry(Settled::key(&field.record_key(), field.hlc, field.dot())).or_default();
@@ -49,7 +49,7 @@ impl Table {
     }
 }
 
-/// What whoever applies a node's log has in its ledger of settled conflicts.
+/// The resolved conflicts in a ledger that is built by applying a node's log.
 pub(crate) fn settled_in_log_of(node: &Node) -> Vec<Settled> {
     let mut site = Site::default();
     for bytes in node.replica.storage().log_bytes() {
@@ -58,7 +58,7 @@ pub(crate) fn settled_in_log_of(node: &Node) -> Vec<Settled> {
     site.table.records.into_iter().filter_map(|(key, entry)| Settled::read(&key, entry)).collect()
 }
 
-/// A node as far as the ledger asks: what it has applied, and what that came to.
+/// The part of a node that concerns the ledger: its applied write sets and the resulting state.
 #[derive(Default)]
 struct Site {
     frontier: Frontier,
@@ -68,9 +68,9 @@ struct Site {
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// A site writes a key over some of the values that it shows, counted from the first.
+    /// A site writes a key, superseding the first `sees` of its values.
     Write { site: usize, key: u8, sees: usize, puts: bool },
-    /// A site hears of so many of another's write sets that it lacks, in the order of that one's log.
+    /// A site receives `count` of the write sets that it is missing from another site, in that site's log order.
     Feed { from: usize, to: usize, count: usize },
 }
 
@@ -114,8 +114,8 @@ impl Site {
         WriteSet { dot, hlc: Hlc::new(1_000 + self.log.len() as u64, 0), dependencies, changes: vec![change] }
     }
 
-    /// What its ledger tells: by key and the write that settled them, the values; and the keys that are in conflict.
-    fn told(&self) -> (SettledValues, BTreeSet<RecordKey>) {
+    /// The contents of its ledger: the values by key and resolving write, and the keys with open conflicts.
+    fn reported(&self) -> (SettledValues, BTreeSet<RecordKey>) {
         let of = |part: KeyspaceId| {
             self.table.records.iter().filter(move |(key, record)| key.keyspace() == part && !record.is_empty())
         };
@@ -151,7 +151,7 @@ fn feed(sites: &mut [Site], from: usize, to: usize, count: usize) {
 
 proptest! {
     #[test]
-    fn whoever_has_applied_the_same_tells_the_same_conflicts(steps in prop::collection::vec(step(), 1..60)) {
+    fn nodes_with_equal_applied_sets_list_the_same_conflicts(steps in prop::collection::vec(step(), 1..60)) {
         let mut sites: Vec<Site> = (0..SITES).map(|_| Site::default()).collect();
         for step in steps {
             match step {
@@ -162,7 +162,7 @@ proptest! {
         for from in 0..SITES {
             (0..SITES).for_each(|to| feed(&mut sites, from, to, usize::MAX));
         }
-        // Worked out of the write sets alone: each value is the GTID that put it.
+        // Derived from the write sets alone: each value is the GTID that put it.
         let mut expected = BTreeMap::new();
         for (write_set, _) in &sites[0].log {
             for change in write_set.changes.iter().filter(|change| change.supersedes.len() > 1) {
@@ -175,16 +175,16 @@ proptest! {
             (key.keyspace() == KEYSPACE && record.siblings(&FieldPath::opaque()).len() > 1).then(|| key.clone())
         };
         for site in &sites {
-            let (settled, open) = site.told();
+            let (settled, open) = site.reported();
             prop_assert_eq!(&settled, &expected);
             prop_assert_eq!(open, site.table.records.iter().filter_map(in_conflict).collect::<BTreeSet<_>>());
         }
     }
 }
 
-/// Each of them has neither value any more when the other's settlement comes.
+/// Neither node has either value any more when the other's resolving write arrives.
 #[test]
-fn a_conflict_that_two_settle_at_once_is_settled_twice_on_both() {
+fn a_conflict_that_two_nodes_resolve_concurrently_is_resolved_twice_on_both() {
     let mut sites: Vec<Site> = (0..2).map(|_| Site::default()).collect();
     let exchange = |sites: &mut [Site]| {
         feed(sites, 0, 1, usize::MAX);
@@ -195,16 +195,16 @@ fn a_conflict_that_two_settle_at_once_is_settled_twice_on_both() {
     (0..2).for_each(|at| sites[at].write(at, 1, 2, false));
     exchange(&mut sites);
     for site in &sites {
-        let (settled, _) = site.told();
+        let (settled, _) = site.reported();
         assert_eq!(settled.len(), 2, "{settled:?}");
         assert!(settled.values().all(|values| values.len() == 2), "{settled:?}");
     }
 }
 
 #[test]
-fn what_a_context_names_is_in_no_conflict_with_what_took_its_place() {
+fn a_value_in_a_context_does_not_conflict_with_the_value_that_replaced_it() {
     let mut node = Node::founded(1);
-    // The client read at another node, whose value has not come.
+    // The client read at another node, whose value has not arrived.
     let context = node.context_of("l/k", &[Dot::new(Origin::new(9, 9), 4)]);
     for value in ["1", "2"] {
         node.put_over("l/k", value, Supersede::Shown(context.clone())).expect("it is writable");
@@ -212,9 +212,9 @@ fn what_a_context_names_is_in_no_conflict_with_what_took_its_place() {
     assert_eq!(settled_in_log_of(&node), []);
 }
 
-/// Or it would depend on what came first, the write or the other's, whether anybody hears of the conflict.
+/// Otherwise the order in which the two writes arrive would determine whether the conflict is listed.
 #[test]
-fn a_conflict_that_was_shown_is_settled_also_where_its_values_were_replaced_since() {
+fn a_conflict_that_was_read_is_resolved_even_if_its_values_were_replaced_since() {
     for replaced in 0..=2 {
         let mut node = Node::founded(1);
         let mut put = |value| node.put_over("k", value, Supersede::Nothing).expect("it is writable").dot;
@@ -226,14 +226,14 @@ fn a_conflict_that_was_shown_is_settled_also_where_its_values_were_replaced_sinc
         let both = node.context_of("k", &shown);
         node.put_over("k", "over both", Supersede::Shown(both)).expect("it is writable");
         let settled = settled_in_log_of(&node);
-        let told = settled.iter().flat_map(Settled::fields).flat_map(|(_, values)| values);
-        assert_eq!(told.map(|value| &value.value).collect::<Vec<_>>(), ["x", "y"], "{replaced} were replaced");
+        let reported = settled.iter().flat_map(Settled::fields).flat_map(|(_, values)| values);
+        assert_eq!(reported.map(|value| &value.value).collect::<Vec<_>>(), ["x", "y"], "{replaced} were replaced");
     }
 }
 
-/// Or a client that tries again and again would push all else out of the ledger.
+/// Otherwise a client that keeps retrying would push everything else out of the ledger.
 #[test]
-fn a_context_that_is_used_again_settles_nothing_anew() {
+fn a_reused_context_resolves_nothing_again() {
     let mut node = Node::founded(1);
     let mut put = |value| node.put_over("k", value, Supersede::Nothing).expect("it is writable").dot;
     let shown = ["x", "y"].map(|value| put(value).expect("it is written"));
@@ -251,7 +251,7 @@ fn with_documents() -> Node {
 }
 
 #[test]
-fn so_it_is_with_shapes_of_a_document() {
+fn document_shapes_that_were_read_are_resolved_even_if_they_were_replaced_since() {
     let mut node = with_documents();
     let [alone, both] = [r#"{"a": 1}"#, r#"{"a": {"b": 2}}"#].map(|document| {
         node.put_over("d/k", document, Supersede::Nothing).expect("it is writable");
@@ -262,13 +262,13 @@ fn so_it_is_with_shapes_of_a_document() {
     assert_eq!(settled_in_log_of(&node).len(), 1, "the shape that was replaced alone is kept");
     node.put_over("d/k", r#"{"a": 4}"#, both).expect("it is writable");
     let settled = settled_in_log_of(&node);
-    let told = settled.iter().flat_map(Settled::fields).map(|(path, values)| (path.as_str(), &values[0].value[..]));
-    assert_eq!(told.collect::<Vec<_>>(), [("/a", &b"1"[..]), ("/a/b", b"2")]);
+    let reported = settled.iter().flat_map(Settled::fields).map(|(path, values)| (path.as_str(), &values[0].value[..]));
+    assert_eq!(reported.collect::<Vec<_>>(), [("/a", &b"1"[..]), ("/a/b", b"2")]);
 }
 
-/// Also where the other shape is the write's own.
+/// This also holds if the other shape is from the same write.
 #[test]
-fn what_is_replaced_in_order_is_in_no_entry() {
+fn values_that_are_replaced_in_order_are_in_no_entry() {
     let mut node = with_documents();
     for document in [r#"{"a": 1}"#, r#"{"a": {"b": 2}}"#, r#"{"a": 3}"#, r#"{"a": 4}"#] {
         node.put_over("d/k", document, Supersede::Held).expect("it is writable");
@@ -277,24 +277,24 @@ fn what_is_replaced_in_order_is_in_no_entry() {
 }
 
 #[test]
-fn values_that_leave_a_conflict_one_by_one_are_kept_for_whoever_was_shown_it() {
+fn values_that_leave_a_conflict_one_by_one_are_kept_for_clients_that_read_it() {
     // After a delete the other is alone when it is replaced.
     for puts in [true, false] {
         let mut site = Site::default();
         (0..2).for_each(|_| site.write(0, 1, 0, true));
         let shown: Vec<Dot> = site.log.iter().map(|(write_set, _)| write_set.dot).collect();
         shown.iter().for_each(|dot| site.write_over(0, 1, vec![*dot], puts));
-        assert_eq!(site.told().0, BTreeMap::new(), "nobody has settled anything");
+        assert_eq!(site.reported().0, BTreeMap::new(), "nobody has settled anything");
         // As after a restart.
         site.table.notes = LedgerNotes::default();
         site.write_over(0, 1, shown.clone(), true);
         let values = shown.iter().map(|dot| (*dot, Bytes::from(dot.to_string()))).collect();
-        assert_eq!(site.told().0.into_values().collect::<Vec<_>>(), [values]);
+        assert_eq!(site.reported().0.into_values().collect::<Vec<_>>(), [values]);
     }
 }
 
 #[test]
-fn an_empty_value_is_one_like_any_other() {
+fn an_empty_value_is_treated_like_any_other() {
     let mut node = Node::founded(1);
     for supersede in [Supersede::Nothing, Supersede::Nothing, Supersede::Held] {
         node.put_over("k", "", supersede).expect("it is writable");
@@ -302,9 +302,9 @@ fn an_empty_value_is_one_like_any_other() {
     assert_eq!(settled_in_log_of(&node).len(), 1);
 }
 
-/// For a join, which finds such values without applying their write sets.
+/// A snapshot merge needs this, because it finds such values without applying their write sets.
 #[test]
-fn a_value_that_comes_late_is_noted_under_its_own_gtid_where_it_was_in_a_conflict() {
+fn a_late_value_is_recorded_under_its_own_gtid_if_it_was_in_a_conflict() {
     let (key, path) = (RecordKey::new(KEYSPACE, b"k"), FieldPath::opaque());
     let value = Sibling { dot: Dot::new(Origin::new(1, 7), 3), hlc: Hlc::new(5, 1), value: "v".into() };
     let hlc = Hlc::new(9, 0);
@@ -313,14 +313,14 @@ fn a_value_that_comes_late_is_noted_under_its_own_gtid_where_it_was_in_a_conflic
     assert_eq!(settled.values.siblings(&path), std::slice::from_ref(&value));
     let empty = Sibling { value: Bytes::new(), ..value.clone() };
     assert!(Settled::of_value(&key, &path, &empty, hlc).is_some());
-    // Elements of sets have no values, and what operators set is in no ledger.
+    // Set elements have no values, and operators' settings are not in the ledger.
     assert_eq!(Settled::of_value(&RecordKey::new(KEYSPACE, &element_key(b"k", b"e")), &path, &empty, hlc), None);
     assert_eq!(Settled::of_value(&RecordKey::new(KeyspaceId::SYSTEM, b"k"), &path, &value, hlc), None);
 }
 
 proptest! {
     #[test]
-    fn entries_of_a_key_come_the_newest_first(
+    fn entries_of_a_key_are_ordered_newest_first(
         stamps in prop::collection::btree_set((0..600_u64, any::<u16>()).prop_map(|(ms, n)| Hlc::new(1 << 40 | ms, n)), 1..60),
     ) {
         let (of, dot) = (RecordKey::new(KEYSPACE, b"k\0k"), Dot::new(Origin::new(1, 7), 3));
@@ -331,9 +331,9 @@ proptest! {
     }
 }
 
-/// No node writes it, and the format allows it.
+/// No node writes this, but the format allows it.
 #[test]
-fn a_write_that_names_another_twice_settles_it_once_with_its_value() {
+fn a_write_that_names_another_twice_resolves_it_once_with_its_value() {
     let mut site = Site::default();
     site.write(0, 1, 0, true);
     site.write(0, 1, 0, true);
@@ -351,14 +351,14 @@ fn a_write_that_names_another_twice_settles_it_once_with_its_value() {
     let write_set = WriteSet { dot, hlc: Hlc::new(2_000, 0), dependencies, changes: vec![change] };
     let bytes = write_set.encode();
     site.apply(write_set, bytes);
-    let (settled, _) = site.told();
+    let (settled, _) = site.reported();
     let values = superseded.iter().map(|dot| (*dot, Bytes::from(dot.to_string()))).collect();
     assert_eq!(settled, BTreeMap::from([((RecordKey::new(KEYSPACE, &[1]), dot), values)]));
 }
 
-/// Documents have thousands of fields, and one write may take the place of all of them.
+/// Documents have thousands of fields, and one write may supersede all of them.
 #[test]
-fn a_write_that_settles_every_field_of_a_document_looks_at_each_once() {
+fn a_write_that_resolves_every_field_of_a_document_visits_each_once() {
     const FIELDS: usize = 30_000;
     let (key, supersedes) = (Bytes::from("k"), [1, 2].map(|server_id| Dot::new(Origin::new(server_id, 7), 1)));
     let change = |field: usize| Change {
@@ -380,10 +380,9 @@ fn a_write_that_settles_every_field_of_a_document_looks_at_each_once() {
     assert_eq!(entries.next().map(|entry| entry.fields().count()), Some(FIELDS));
 }
 
-/// A member may make up what no node writes. To compare each with each would take minutes, in which a node does nothing
-/// else.
+/// A member may send what no correct node writes. A quadratic comparison would block a node for minutes.
 #[test]
-fn a_write_set_that_names_very_many_writes_in_any_order_holds_nobody_up() {
+fn a_write_set_that_names_very_many_writes_in_any_order_does_not_block_the_node() {
     const LIVE: u64 = 300_000;
     let (origin, field, value) = (Origin::new(1, 7), FieldPath::opaque(), Bytes::from_static(b"v"));
     let mut site = Site::default();
@@ -392,7 +391,7 @@ fn a_write_set_that_names_very_many_writes_in_any_order_holds_nobody_up() {
         let change = FieldChange { path: &field, supersedes: &[], put: Some(&value) };
         let _ = record.apply(Dot::new(origin, seq), Hlc::new(seq, 0), &change, &AppliedSet::new());
     }
-    // As many again have not come.
+    // The same number of superseded writes has not arrived.
     let supersedes = (1..=2 * LIVE).rev().map(|seq| Dot::new(origin, seq)).collect();
     let change = Change { keyspace: KEYSPACE, key: "k".into(), field, supersedes, effect: Effect::Delete };
     let dependencies = Dependencies::Whole { predecessor: None, applied: AppliedSet::new() };
@@ -408,9 +407,9 @@ fn a_write_set_that_names_very_many_writes_in_any_order_holds_nobody_up() {
     assert_eq!(noted, Some(2 * LIVE));
 }
 
-/// A feed brings thousands of such before the next publication.
+/// A feed delivers thousands of such writes before the next publication.
 #[test]
-fn short_writes_that_settle_the_same_long_values_again_and_again_take_bounded_memory() {
+fn short_writes_that_repeatedly_resolve_the_same_long_values_use_bounded_memory() {
     let mut site = Site::default();
     let long = [0, 1].map(|writer| {
         let mut write_set = site.next_write_set(writer, 0, Vec::new(), true);
@@ -426,7 +425,7 @@ fn short_writes_that_settle_the_same_long_values_again_and_again_take_bounded_me
     let bytes = site.table.notes.settled.filled_bytes();
     assert!(bytes < 17 << 20, "{bytes}");
     site.table.publish();
-    let (settled, _) = site.told();
+    let (settled, _) = site.reported();
     assert_eq!(settled.len(), 100);
     assert!(settled.values().all(|values| values.values().map(Bytes::len).eq([400_000; 2])));
 }

@@ -1,4 +1,4 @@
-//! The donor's side of snapshots: a walk over its records and its log, whatever happens meanwhile.
+//! The donor's side of snapshots: a scan of its records and its log, concurrently with other events.
 
 use std::collections::BTreeSet;
 
@@ -13,14 +13,14 @@ use polyarch_protocol::{
 
 use crate::support::{CLUSTER, Fetched, MemoryStorage, Node, change, digest_of};
 
-/// A part is about so long; a single value may be longer.
+/// The approximate size of a part; a single value may be longer.
 const PART_BYTES: usize = 256 << 10;
-/// What the envelope and lengths take beside what is counted.
+/// The allowance for the envelope and the lengths, which are not counted.
 const SLACK_BYTES: usize = 32 << 10;
 /// Most records of a part.
 const PART_RECORDS_MAX: usize = 4_096;
 
-/// What a walk of this donor begins with, all of it durable.
+/// The start of a scan of this donor, with all of its data durable.
 fn begin(donor: &mut Node) -> (SnapshotBegin, LogPosition) {
     donor.sync();
     let start = donor.replica.frontier().outline();
@@ -28,7 +28,7 @@ fn begin(donor: &mut Node) -> (SnapshotBegin, LogPosition) {
     (begin, donor.replica.storage().durable_end())
 }
 
-/// All parts of a walk; `between` happens before each.
+/// All parts of a scan; `between` runs before each part.
 fn parts(source: &mut SnapshotSource, donor: &mut Node, mut between: impl FnMut(&mut Node)) -> Vec<Vec<u8>> {
     let mut parts = Vec::new();
     loop {
@@ -54,7 +54,7 @@ fn fetched(parts: &[Vec<u8>]) -> Fetched {
     fetched
 }
 
-/// A node that has nothing but the snapshot holds what the donor holds.
+/// Checks that a node with only the snapshot has the same data as the donor.
 fn assert_is_all_of(fetched: &Fetched, donor: &Node) {
     let mut receiver = Node::new(9);
     fetched.join(&mut receiver).expect("it is whole");
@@ -65,7 +65,7 @@ fn assert_is_all_of(fetched: &Fetched, donor: &Node) {
     assert_eq!((ours.hlc, ours.newest_epoch(1)), (theirs.hlc, theirs.newest_epoch(1)));
 }
 
-/// Records of so many siblings with values of so many bytes, straight in a storage.
+/// A storage with these records, each given by its key and the sizes of its siblings.
 fn stored(records: impl IntoIterator<Item = (Vec<u8>, Vec<usize>)>) -> MemoryStorage {
     let mut storage = MemoryStorage::default();
     let keyspace = KeyspaceId { dot: Dot::new(Origin::new(1, 1), 1), index: 0 };
@@ -85,8 +85,8 @@ fn fill(record: &mut Record, values: &[usize]) {
     }
 }
 
-/// Walks a storage without a log and checks the parts: bounded, in order, all that there is.
-fn walk_stored(storage: &MemoryStorage) -> Vec<SnapshotPart> {
+/// Scans a storage without a log, and checks that the parts are bounded, ordered and complete.
+fn scan_stored(storage: &MemoryStorage) -> Vec<SnapshotPart> {
     let start = ChainHeads::default();
     let begin = SnapshotBegin {
         id: SnapshotId(7),
@@ -119,9 +119,9 @@ fn walk_stored(storage: &MemoryStorage) -> Vec<SnapshotPart> {
 }
 
 #[test]
-fn a_snapshot_of_nothing_is_its_beginning_and_its_end() {
+fn an_empty_snapshot_has_only_its_beginning_and_its_end() {
     let storage = MemoryStorage::default();
-    let parts = walk_stored(&storage);
+    let parts = scan_stored(&storage);
     let [SnapshotPart::Begin(_), SnapshotPart::LogEnd(end), SnapshotPart::End(heads)] = &parts[..] else {
         panic!("{parts:?}");
     };
@@ -129,10 +129,10 @@ fn a_snapshot_of_nothing_is_its_beginning_and_its_end() {
 }
 
 #[test]
-fn a_part_takes_no_more_records_than_a_receiver_reads() {
+fn a_part_has_no_more_records_than_a_receiver_reads() {
     let key = |i: u32| i.to_be_bytes().to_vec();
     for (count, value) in [(30_000, 0), (30_000, 20), (5_000, 100), (65, 1), (64, 1), (1, 1)] {
-        let parts = walk_stored(&stored((0..count).map(|i| (key(i), vec![value]))));
+        let parts = scan_stored(&stored((0..count).map(|i| (key(i), vec![value]))));
         let most = parts.iter().map(|part| match part {
             SnapshotPart::Records { records, .. } => records.len(),
             _ => 0,
@@ -143,20 +143,20 @@ fn a_part_takes_no_more_records_than_a_receiver_reads() {
 }
 
 #[test]
-fn records_of_all_lengths_come_in_parts_of_one() {
+fn records_of_all_lengths_come_in_bounded_parts() {
     let lens = [0, 1, 100, 10_000, 200_000, PART_BYTES - 100, PART_BYTES, PART_BYTES + 1, 1 << 20];
     let mut records = Vec::new();
     for (one, two) in lens.iter().flat_map(|one| lens.iter().map(move |two| (*one, *two))) {
         records.push((format!("{:03}", records.len()).into_bytes(), vec![one]));
         records.push((format!("{:03}", records.len()).into_bytes(), vec![one, two, one]));
     }
-    walk_stored(&stored(records));
+    scan_stored(&stored(records));
 }
 
 #[test]
 fn a_record_longer_than_a_part_comes_in_pieces() {
     for siblings in [6, 7, 60] {
-        let parts = walk_stored(&stored([(vec![1], vec![9]), (vec![2], vec![50_000; siblings]), (vec![3], vec![9])]));
+        let parts = scan_stored(&stored([(vec![1], vec![9]), (vec![2], vec![50_000; siblings]), (vec![3], vec![9])]));
         let of_it = parts.iter().filter_map(|part| match part {
             SnapshotPart::Records { records, cut } if records[0].key.key() == [2] => Some((records.len(), *cut)),
             _ => None,
@@ -167,18 +167,18 @@ fn a_record_longer_than_a_part_comes_in_pieces() {
         assert_eq!(*last, (1, false));
         assert!(before.iter().all(|part| *part == (1, true)));
     }
-    // One that absorbs more than a part takes.
+    // A record with more absorb entries than fit in a part.
     let mut storage = stored([(vec![1], vec![9]), (vec![2], vec![]), (vec![3], vec![9])]);
     let key = storage.all_records().keys().nth(1).expect("there are three").clone();
     let early: Vec<Dot> = (1..=40_000).map(|seq| Dot::new(Origin::new(5, 5), seq)).collect();
     let change = FieldChange { path: &FieldPath::opaque(), supersedes: &early, put: None };
     let record = storage.record_mut(&key).expect("it is in memory");
     let _ = record.apply(Dot::new(Origin::new(6, 1), 1), Hlc::default(), &change, &AppliedSet::new());
-    assert!(walk_stored(&storage).len() > 5);
+    assert!(scan_stored(&storage).len() > 5);
 }
 
-/// A node with keys before, among and behind those that make a page, one record in pieces, one long
-/// value, a delete and a conflict.
+/// A node with keys before, among and after those that fill a page, one record in pieces, one long value, a delete and
+/// a conflict.
 fn donor() -> Node {
     let mut donor = Node::founded(1);
     let pad: Vec<_> = (0..150).map(|i| change(&format!("k{i:03}"), Some("pad"), Supersede::Held)).collect();
@@ -194,7 +194,7 @@ fn donor() -> Node {
 }
 
 #[test]
-fn parts_are_as_short_as_is_asked_for_and_their_records_are_counted() {
+fn parts_have_the_requested_size_and_their_records_are_counted() {
     let mut donor = Node::founded(1);
     let pad: Vec<_> = (0..150).map(|i| change(&format!("k{i:03}"), Some("pad"), Supersede::Held)).collect();
     donor.write(pad).expect("it takes writes");
@@ -211,7 +211,7 @@ fn parts_are_as_short_as_is_asked_for_and_their_records_are_counted() {
 }
 
 #[test]
-fn a_walk_while_nothing_happens_is_all_of_the_donor() {
+fn a_scan_without_concurrent_writes_has_all_data_of_the_donor() {
     let mut donor = donor();
     let parts = whole(&mut donor);
     assert!(parts.len() > 6);
@@ -219,7 +219,7 @@ fn a_walk_while_nothing_happens_is_all_of_the_donor() {
 }
 
 #[test]
-fn what_is_written_during_the_walk_before_and_behind_its_place_is_in_it() {
+fn a_scan_includes_concurrent_writes_before_and_after_its_position() {
     let mut donor = donor();
     let (begin, position) = begin(&mut donor);
     let mut written = 0;
@@ -244,7 +244,7 @@ fn what_is_written_during_the_walk_before_and_behind_its_place_is_in_it() {
 }
 
 #[test]
-fn a_walk_resumed_after_any_part_and_more_writes_is_whole() {
+fn a_scan_resumed_after_any_part_and_more_writes_is_complete() {
     let mut first = donor();
     let count = whole(&mut first).len();
     for taken in 1..count {
@@ -264,14 +264,15 @@ fn a_walk_resumed_after_any_part_and_more_writes_is_whole() {
 }
 
 #[test]
-fn a_walk_resumed_again_and_again_is_whole() {
+fn a_repeatedly_resumed_scan_is_complete() {
     let mut donor = donor();
     let (begin, position) = begin(&mut donor);
     let mut fetched = Fetched::default();
     let mut source = SnapshotSource::new(begin.clone(), position);
     for round in 0.. {
         donor.put("k100", &format!("round {round}")).expect("it takes writes");
-        // Two parts a time, of which the first only says that it goes on; pieces need to come at one time.
+        // Two parts at a time, of which the first only confirms the resume. The pieces of a record must arrive in one
+        // transfer.
         for _ in 0..if round % 3 == 0 { 5 } else { 2 } {
             match source.poll(donor.replica.storage()) {
                 SnapshotStep::Part(part) => fetched.take(&part),
@@ -290,7 +291,7 @@ fn a_walk_resumed_again_and_again_is_whole() {
 }
 
 #[test]
-fn a_key_to_go_on_from_that_is_none_is_refused() {
+fn an_invalid_resume_key_is_rejected() {
     let mut donor = Node::founded(1);
     let (begin, position) = begin(&mut donor);
     let keys = KeysHeld::Through(Some(Bytes::from_static(b"x")));
@@ -299,7 +300,7 @@ fn a_key_to_go_on_from_that_is_none_is_refused() {
 }
 
 #[test]
-fn what_was_read_ahead_of_the_disk_is_sent_with_the_log_once_it_is_durable() {
+fn records_read_ahead_of_the_disk_are_sent_with_the_log_once_it_is_durable() {
     let mut donor = donor();
     let (begin, position) = begin(&mut donor);
     donor.syncs = false;
@@ -325,7 +326,7 @@ fn what_was_read_ahead_of_the_disk_is_sent_with_the_log_once_it_is_durable() {
     assert_is_all_of(&fetched(&sent), &donor);
 }
 
-/// Polls up to the first part that is no record, and gives what comes next.
+/// Polls up to the first part that has no records, and returns the next step.
 fn after_records(mut donor: Node, happens: impl FnOnce(&mut Node)) -> SnapshotStep {
     let (begin, position) = begin(&mut donor);
     let mut source = SnapshotSource::new(begin, position);
@@ -346,7 +347,7 @@ fn after_records(mut donor: Node, happens: impl FnOnce(&mut Node)) -> SnapshotSt
 }
 
 #[test]
-fn a_log_that_is_gone_unreadable_or_has_a_gap_ends_the_walk() {
+fn a_log_that_is_gone_unreadable_or_has_a_gap_ends_the_scan() {
     let failed = |step: SnapshotStep| match step {
         SnapshotStep::Failed(reason) => reason,
         other => panic!("{other:?}"),
@@ -357,7 +358,7 @@ fn a_log_that_is_gone_unreadable_or_has_a_gap_ends_the_walk() {
     assert!(failed(unreadable).contains("does not answer"));
     let records = after_records(donor(), |donor| donor.replica.storage_mut().fails_records = true);
     assert!(failed(records).contains("cannot be read"));
-    // It joined a snapshot that brought what its log never had, and writes on of that.
+    // The donor merged a snapshot with write sets that its log never had, and continues to write on top of them.
     let gap = after_records(donor(), |donor| {
         let two = Origin::new(2, 1);
         let mut ahead = Node::founded(1);
@@ -376,7 +377,7 @@ fn a_log_that_is_gone_unreadable_or_has_a_gap_ends_the_walk() {
 }
 
 #[test]
-fn each_key_comes_once_and_none_that_holds_nothing() {
+fn each_key_is_sent_once_and_empty_records_are_omitted() {
     let mut donor = donor();
     let fetched = fetched(&whole(&mut donor));
     let keys: BTreeSet<&[u8]> = fetched.records.keys().map(RecordKey::key).collect();

@@ -1,5 +1,5 @@
-//! Snapshots between living replicas: when one is fetched and from whom, and what is joined while
-//! all go on writing.
+//! Snapshots between running replicas: when and from which donor one is fetched, and its merge while all nodes keep
+//! writing.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use polyarch_protocol::{
 
 use crate::support::{CLUSTER, Cluster, Fetched, Node, Oracle, change, config, foreign, heartbeat};
 
-/// A feed that stands still for so long is taken elsewhere, or else a snapshot is fetched.
+/// A feed that stalls for this long switches to another peer, or else a snapshot is fetched.
 const STALL_MS: u64 = 1_000;
 const TWO: Origin = Origin::new(2, 1);
 const THREE: Origin = Origin::new(3, 1);
@@ -39,7 +39,7 @@ fn del(cluster: &mut Cluster, at: usize, key: &str) {
     cluster.nodes[at].write(vec![change(key, None, Supersede::Held)]).expect("it is writable");
 }
 
-/// A cluster with more keys than a snapshot's first part takes.
+/// A cluster with more keys than fit in a snapshot's first part.
 fn padded(n: u32) -> Cluster {
     let mut cluster = Cluster::of(n);
     let pad = (0..150).map(|i| change(&format!("k{i:03}"), Some("pad"), Supersede::Held)).collect();
@@ -60,17 +60,17 @@ fn mesh(cluster: &mut Cluster) {
     }
 }
 
-/// All of the log but its last segment goes, at each of these nodes.
+/// Removes all log segments but the last, on each of these nodes.
 fn cut_logs(cluster: &mut Cluster, at: &[usize]) {
     at.iter().for_each(|at| cluster.cut_log(*at));
 }
 
-fn judge(cluster: &Cluster, oracle: &mut Oracle) {
+fn verify(cluster: &Cluster, oracle: &mut Oracle) {
     cluster.nodes.iter().for_each(|node| oracle.note(node));
-    cluster.nodes.iter().for_each(|node| oracle.judge(node));
+    cluster.nodes.iter().for_each(|node| oracle.verify(node));
 }
 
-/// Three nodes of which the last was away while the others wrote, deleted and cut their logs.
+/// Three nodes of which the last was offline while the others wrote, deleted and cut their logs.
 fn one_was_away() -> Cluster {
     let mut cluster = padded(3);
     put(&mut cluster, 0, "deleted-early", "1");
@@ -96,18 +96,18 @@ fn one_was_away() -> Cluster {
 }
 
 #[test]
-fn a_node_whose_log_nobody_has_any_more_returns_by_a_snapshot_with_its_own_writes() {
+fn a_node_whose_missing_log_no_member_has_recovers_by_a_snapshot_with_its_own_writes() {
     let mut cluster = one_was_away();
-    cluster.parts_at_once = 1;
+    cluster.parts_per_settle = 1;
     let mut oracle = Oracle::default();
     mesh(&mut cluster);
     let mut steps = 0;
     while joined(&cluster.nodes[2]) == 0 {
-        // Both sides go on writing while it is fetched.
+        // Both sides keep writing during the fetch.
         put(&mut cluster, 0, "of-donor", &steps.to_string());
         put(&mut cluster, 2, "of-receiver", &steps.to_string());
         cluster.run_ms(200);
-        judge(&cluster, &mut oracle);
+        verify(&cluster, &mut oracle);
         assert_eq!(cluster.nodes[0].shown("own"), ["1"], "own writes go to the others meanwhile");
         steps += 1;
         assert!(steps < 100, "a snapshot is fetched");
@@ -117,7 +117,7 @@ fn a_node_whose_log_nobody_has_any_more_returns_by_a_snapshot_with_its_own_write
     assert_eq!(cluster.nodes[2].shown("zz-deleted-late"), Vec::<String>::new());
     cluster.run_ms(3_000);
     cluster.assert_equal();
-    judge(&cluster, &mut oracle);
+    verify(&cluster, &mut oracle);
     for node in &mut cluster.nodes {
         assert_eq!(node.shown("deleted-early"), Vec::<String>::new());
         assert_eq!(node.shown("zz-deleted-late"), Vec::<String>::new());
@@ -127,14 +127,14 @@ fn a_node_whose_log_nobody_has_any_more_returns_by_a_snapshot_with_its_own_write
     }
     assert_eq!((cluster.joins, begun(&cluster.nodes[2])), (1, 1));
     assert_eq!((begun(&cluster.nodes[0]), begun(&cluster.nodes[1])), (0, 0));
-    // And a crash afterwards goes back to no less.
+    // A later crash loses none of it.
     cluster.crash(2);
     assert_eq!(cluster.nodes[2].applied(), cluster.nodes[0].applied());
-    judge(&cluster, &mut oracle);
+    verify(&cluster, &mut oracle);
 }
 
 #[test]
-fn a_new_member_without_anything_gets_all_of_a_cluster_whose_logs_are_cut() {
+fn an_empty_new_member_receives_all_data_of_a_cluster_whose_logs_are_cut() {
     let mut cluster = one_was_away();
     cluster.nodes[2] = Node::with(config(3, 77));
     cluster.nodes[2].now = cluster.nodes[0].now;
@@ -156,7 +156,7 @@ fn a_new_member_without_anything_gets_all_of_a_cluster_whose_logs_are_cut() {
 }
 
 #[test]
-fn what_a_snapshot_brought_counts_as_received() {
+fn the_write_sets_of_a_snapshot_count_as_received() {
     let mut cluster = one_was_away();
     let before = (cluster.nodes[2].applied(), cluster.nodes[2].status().counters.received);
     mesh(&mut cluster);
@@ -169,46 +169,46 @@ fn what_a_snapshot_brought_counts_as_received() {
 }
 
 #[test]
-fn a_donor_that_crashes_in_the_walk_is_asked_again_or_another_is() {
+fn after_a_donor_crashes_during_the_scan_the_same_or_another_donor_is_asked() {
     for parts in 1..5 {
         let mut cluster = one_was_away();
-        cluster.parts_at_once = 0;
+        cluster.parts_per_settle = 0;
         mesh(&mut cluster);
         cluster.run_ms(STALL_MS * 3);
         let from = cluster.nodes[2].replica.fetches_snapshot_from().expect("it fetches") as usize - 1;
         for _ in 0..parts {
-            cluster.parts_at_once = 1;
+            cluster.parts_per_settle = 1;
             cluster.settle();
         }
-        cluster.parts_at_once = 0;
+        cluster.parts_per_settle = 0;
         put(&mut cluster, from, "of-donor", "1");
         cluster.crash(from);
         cluster.settle();
         assert_eq!(cluster.nodes[2].replica.fetches_snapshot_from(), None);
         assert_eq!(cluster.nodes[2].count(|e| matches!(e, Event::SnapshotFailed { .. })), 1);
-        cluster.parts_at_once = usize::MAX;
+        cluster.parts_per_settle = usize::MAX;
         mesh(&mut cluster);
         cluster.run_ms(STALL_MS * 8);
         cluster.assert_equal();
         assert_eq!((cluster.joins, cluster.resumes), (1, 0), "after {parts} parts");
-        judge(&cluster, &mut Oracle::default());
+        verify(&cluster, &mut Oracle::default());
     }
 }
 
 #[test]
-fn a_receiver_that_crashes_or_loses_its_link_goes_on_where_it_was() {
+fn a_receiver_that_crashes_or_loses_its_link_resumes_at_its_position() {
     for parts in 1..4 {
         for crashes in [true, false] {
             let mut cluster = one_was_away();
-            cluster.parts_at_once = 0;
+            cluster.parts_per_settle = 0;
             mesh(&mut cluster);
             cluster.run_ms(STALL_MS * 3);
             let from = cluster.nodes[2].replica.fetches_snapshot_from().expect("it fetches") as usize - 1;
             for _ in 0..parts {
-                cluster.parts_at_once = 1;
+                cluster.parts_per_settle = 1;
                 cluster.settle();
             }
-            cluster.parts_at_once = 0;
+            cluster.parts_per_settle = 0;
             put(&mut cluster, 2, "of-receiver", "1");
             put(&mut cluster, from, "of-donor", "1");
             match crashes {
@@ -216,7 +216,7 @@ fn a_receiver_that_crashes_or_loses_its_link_goes_on_where_it_was() {
                 false => cluster.unlink_between(2, from),
             }
             cluster.cut_log(from);
-            cluster.parts_at_once = usize::MAX;
+            cluster.parts_per_settle = usize::MAX;
             let other = 1 - from;
             cluster.unlink_between(2, other);
             cluster.unlink_between(from, other);
@@ -225,13 +225,13 @@ fn a_receiver_that_crashes_or_loses_its_link_goes_on_where_it_was() {
             cluster.run_ms(STALL_MS * 8);
             cluster.assert_equal();
             assert_eq!((cluster.joins, cluster.resumes), (1, 1), "after {parts} parts, crashes: {crashes}");
-            judge(&cluster, &mut Oracle::default());
+            verify(&cluster, &mut Oracle::default());
         }
     }
 }
 
 #[test]
-fn a_snapshot_that_was_whole_before_a_crash_is_joined_and_no_other_is_fetched() {
+fn a_snapshot_that_was_complete_before_a_crash_is_merged_and_no_other_is_fetched() {
     let mut cluster = one_was_away();
     let mut whole = Fetched::default();
     let (donor, receiver) = (0, 2);
@@ -261,12 +261,12 @@ fn a_snapshot_that_was_whole_before_a_crash_is_joined_and_no_other_is_fetched() 
     assert_eq!((from, begun(&cluster.nodes[receiver])), (None, 0));
     cluster.run_ms(STALL_MS * 3);
     cluster.assert_equal();
-    judge(&cluster, &mut Oracle::default());
+    verify(&cluster, &mut Oracle::default());
 }
 
 #[test]
 fn two_nodes_that_each_need_the_others_snapshot_end_equal() {
-    for parts_at_once in [1, 2, 3, usize::MAX] {
+    for parts_per_settle in [1, 2, 3, usize::MAX] {
         let mut cluster = padded(2);
         let mut oracle = Oracle::default();
         put(&mut cluster, 0, "shared", "base");
@@ -281,16 +281,16 @@ fn two_nodes_that_each_need_the_others_snapshot_end_equal() {
         }
         del(&mut cluster, 0, "k140");
         cut_logs(&mut cluster, &[0, 1]);
-        cluster.parts_at_once = parts_at_once;
+        cluster.parts_per_settle = parts_per_settle;
         cluster.link(0, 1);
         for i in 0..60 {
             put(&mut cluster, i % 2, &format!("k{i:03}"), "together");
             cluster.run_ms(200);
-            judge(&cluster, &mut oracle);
+            verify(&cluster, &mut oracle);
         }
-        cluster.parts_at_once = usize::MAX;
+        cluster.parts_per_settle = usize::MAX;
         cluster.run_ms(20_000);
-        judge(&cluster, &mut oracle);
+        verify(&cluster, &mut oracle);
         cluster.assert_equal();
         assert_eq!(cluster.nodes[0].shown("shared"), ["0", "1"]);
         assert!(cluster.joins >= 2, "each fetched one");
@@ -298,21 +298,21 @@ fn two_nodes_that_each_need_the_others_snapshot_end_equal() {
 }
 
 #[test]
-fn a_donor_that_joins_a_snapshot_itself_ends_its_walks() {
+fn a_donor_that_merges_a_snapshot_itself_ends_its_scans() {
     let mut cluster = padded(2);
     for at in [0, 1] {
         (0..15).for_each(|i| put(&mut cluster, at, &format!("k{i:03}"), &at.to_string()));
     }
     cut_logs(&mut cluster, &[0, 1]);
-    cluster.parts_at_once = 0;
+    cluster.parts_per_settle = 0;
     cluster.link(0, 1);
     cluster.run_ms(STALL_MS * 3);
     assert!(cluster.is_fetching(0) && cluster.is_fetching(1));
-    cluster.parts_at_once = 1;
+    cluster.parts_per_settle = 1;
     cluster.settle();
     let frontier = cluster.nodes[0].replica.frontier().clone();
-    cluster.parts_at_once = 0;
-    // Whatever is joined: this node's log has a gap from now on.
+    cluster.parts_per_settle = 0;
+    // Whatever the snapshot contains, this node's log has a gap after the merge.
     let mut held = Fetched::default();
     let begin = SnapshotBegin { id: SnapshotId(5), cluster_id: CLUSTER, donor: 9, start: FrontierOutline::default() };
     held.begin = Some(begin);
@@ -322,15 +322,15 @@ fn a_donor_that_joins_a_snapshot_itself_ends_its_walks() {
     assert_eq!(cluster.nodes[0].replica.frontier(), &frontier, "it brought nothing");
     assert!(!cluster.is_fetching(1));
     assert_eq!(cluster.nodes[1].replica.fetches_snapshot_from(), None);
-    cluster.parts_at_once = usize::MAX;
+    cluster.parts_per_settle = usize::MAX;
     cluster.run_ms(20_000);
     cluster.assert_equal();
-    judge(&cluster, &mut Oracle::default());
+    verify(&cluster, &mut Oracle::default());
 }
 
-/// What it wrote next depends on what the snapshot brought: whoever lacks that lets it wait.
+/// Its next write set depends on the snapshot's data, so a node that is missing that data buffers it.
 #[test]
-fn the_open_epoch_goes_on_and_its_next_write_set_depends_on_what_was_gained() {
+fn the_open_epoch_continues_and_its_next_write_set_depends_on_the_snapshot() {
     let mut cluster = one_was_away();
     cluster.unlink_all();
     let epoch = cluster.nodes[2].last_own().dot;
@@ -347,7 +347,7 @@ fn the_open_epoch_goes_on_and_its_next_write_set_depends_on_what_was_gained() {
     let gained: AppliedSet = gained.iter().filter(|dot| dot.origin != epoch.origin).collect();
     assert!(!gained.is_empty() && needs.includes_all(&gained), "{needs} of {gained}");
 
-    // A node that lacks it all, a member played by this test, is fed the write set alone.
+    // A node that is missing all of it receives only that write set, from a simulated member.
     let mut third = Node::new(9);
     third.meet(1, 3);
     let applied: Vec<Dot> = cluster.nodes[2].applied().iter().collect();
@@ -362,11 +362,11 @@ fn the_open_epoch_goes_on_and_its_next_write_set_depends_on_what_was_gained() {
 }
 
 #[test]
-fn an_epoch_that_the_snapshot_shows_further_is_closed() {
+fn an_epoch_of_which_the_snapshot_has_more_is_closed() {
     let mut node = Node::founded(1);
     node.put("k", "1").expect("it is writable");
     let own = node.last_own().dot;
-    // This machine was set back with its memory, and a member has what it wrote before.
+    // This machine was reverted with its memory, and a member has its earlier writes.
     let lost = foreign(dot(own.origin, own.seq + 1), &[], "x");
     let before = node.replica.frontier().clone();
     let mut theirs = before.outline();
@@ -388,7 +388,7 @@ fn an_epoch_that_the_snapshot_shows_further_is_closed() {
 }
 
 #[test]
-fn two_histories_of_one_origin_are_not_joined() {
+fn two_histories_of_one_origin_are_not_merged() {
     let mut node = Node::founded(1);
     node.put("k", "1").expect("it is writable");
     let own = node.last_own().dot;
@@ -405,7 +405,7 @@ fn two_histories_of_one_origin_are_not_joined() {
 }
 
 #[test]
-fn what_a_snapshot_says_of_members_topology_and_keyspaces_is_followed() {
+fn the_members_topology_and_keyspaces_of_a_snapshot_take_effect() {
     let mut cluster = padded(3);
     mesh(&mut cluster);
     cluster.run_ms(5_000);
@@ -432,14 +432,14 @@ fn what_a_snapshot_says_of_members_topology_and_keyspaces_is_followed() {
     assert!(node.replica.catalog().keyspace("new").is_some());
 }
 
-// Whom to ask, and when: members played by the test.
+// The choice of the donor and the time, with simulated members.
 
 fn refuse(node: &mut Node, link: u64, origin: Origin, reason: RefuseReason) {
     let subscription = node.subscription(link).map_or(0, |s| s.subscription);
     node.hear(link, PeerMessage::Refuse(Refuse { subscription, origin, reason }));
 }
 
-/// Lets time pass while each of these members refuses what it is asked for, and says what it has.
+/// Lets time pass while each of these members reports what it has and refuses every subscription.
 fn refusing(node: &mut Node, members: &[(u64, RefuseReason)], has: &[Dot], ms: u64) {
     for _ in 0..ms / 100 {
         for (link, reason) in members {
@@ -473,7 +473,7 @@ fn no_snapshot_is_fetched_while_a_linked_member_can_still_feed() {
 }
 
 #[test]
-fn a_link_to_one_that_feeds_ends_the_patience() {
+fn a_link_to_a_member_that_can_feed_cancels_the_pending_fetch() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     refusing(&mut node, &[(1, RefuseReason::LogRemoved)], &[dot(TWO, 9)], STALL_MS - 300);
@@ -486,7 +486,7 @@ fn a_link_to_one_that_feeds_ends_the_patience() {
 }
 
 #[test]
-fn a_log_that_cannot_be_read_is_as_good_as_removed() {
+fn an_unreadable_log_counts_as_removed() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     refusing(&mut node, &[(1, RefuseReason::LogUnreadable)], &[dot(TWO, 9)], 3 * STALL_MS);
@@ -504,7 +504,7 @@ fn no_snapshot_is_fetched_from_a_member_that_holds_another_history() {
     refuse(&mut node, 1, TWO, RefuseReason::Fork(dot(TWO, 5)));
     refusing(&mut node, &[(1, RefuseReason::LogRemoved)], &both, 60_000);
     assert_eq!(begun(&node), 0, "its snapshot would mix the two");
-    // One that has nothing of the forked origin does.
+    // A member that has nothing of the forked origin can be the donor.
     node.meet(2, 4);
     node.hear_applied(2, &[dot(THREE, 9)]);
     for _ in 0..60 {
@@ -540,7 +540,7 @@ fn the_member_that_has_most_is_asked_and_after_a_failure_the_same_again() {
     node.hear_applied(1, &[dot(old, 40)]);
     node.feed(1, &(1..=40).map(|seq| foreign(dot(old, seq), &[], "x")).collect::<Vec<_>>());
     node.meet(2, 3);
-    // Member 2 has 12 that this node lacks; member 3 has 2, though of a longer origin.
+    // Member 2 has 12 that this node is missing; member 3 has 2, though of a longer origin.
     let has: [(u64, Vec<Dot>); 2] = [(1, vec![dot(TWO, 12)]), (2, vec![dot(old, 41), dot(TWO, 1)])];
     let pass = |node: &mut Node, has: &[(u64, Vec<Dot>)], ms: u64| {
         for _ in 0..ms / 100 {
@@ -618,9 +618,9 @@ fn the_donor_of_an_interrupted_snapshot_is_awaited_as_long_as_the_transfer_took(
     }
 }
 
-/// The log of a node that joined a snapshot lacks what that brought.
+/// The log of a node that merged a snapshot does not have the snapshot's write sets.
 #[test]
-fn a_feed_across_a_joined_snapshot_is_refused_and_skips_nothing() {
+fn a_feed_across_a_merged_snapshot_is_refused_and_skips_nothing() {
     let mut cluster = one_was_away();
     cluster.unlink_all();
     let before = cluster.nodes[2].applied();
@@ -660,7 +660,7 @@ fn a_feed_across_a_joined_snapshot_is_refused_and_skips_nothing() {
     assert_eq!(refused, expected, "what the snapshot brought, and nothing else");
     let own = cluster.nodes[2].last_own().dot;
     assert_eq!(next.seq(own.origin), own.seq, "its own it feeds across");
-    // Whoever has what was gained is fed on.
+    // A receiver that has the gained write sets is still served.
     let now = cluster.nodes[2].applied();
     let caught_up: AppliedSet =
         now.iter().map(|dot| if dot.origin == own.origin { Dot::new(dot.origin, dot.seq - 1) } else { dot }).collect();
@@ -668,7 +668,7 @@ fn a_feed_across_a_joined_snapshot_is_refused_and_skips_nothing() {
     assert!(matches!(&steps[..], [FeedStep::Group(group)] if group.write_sets.len() == 1), "{steps:?}");
 }
 
-/// The head of an origin when it stood at `seq`, as this node's log knows it.
+/// The head of an origin at `seq`, according to this node's log.
 fn head_at(node: &Node, origin: Origin, seq: u64) -> ChainHead {
     let mut head = ChainHead::NONE;
     for bytes in node.replica.storage().log_bytes() {
@@ -681,13 +681,13 @@ fn head_at(node: &Node, origin: Origin, seq: u64) -> ChainHead {
     head
 }
 
-/// A feed that stands at the end of the log while its node joins: nothing of what was gained comes
-/// after, and when the receiver asks again it is told.
+/// A feed is at the end of the log while its node merges a snapshot. It delivers none of the gained write sets, and the
+/// receiver's next subscription is refused.
 #[test]
-fn a_feed_that_a_snapshot_overtakes_says_so_when_it_is_asked_again() {
+fn a_feed_that_a_snapshot_overtakes_refuses_the_next_subscription() {
     let mut cluster = one_was_away();
     cluster.unlink_all();
-    // Another node is as far as the one that was away, and linked with it only.
+    // Another node has the same progress as the one that was offline, and is linked only with it.
     let (storage, frontier) = {
         let storage = cluster.nodes[2].replica.storage();
         storage.cut_to(storage.log_bytes().len())
@@ -707,13 +707,13 @@ fn a_feed_that_a_snapshot_overtakes_says_so_when_it_is_asked_again() {
     cluster.unlink_all();
     assert_eq!(cluster.nodes[3].applied(), cluster.nodes[2].applied());
     assert_eq!(cluster.nodes[3].replica.frontier().digest.total(), cluster.nodes[2].replica.frontier().digest.total());
-    judge(&cluster, &mut Oracle::default());
+    verify(&cluster, &mut Oracle::default());
 }
 
-/// A seed's numbers, one after another (SplitMix64).
-struct Dice(u64);
+/// A seeded random number generator (SplitMix64).
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn roll(&mut self, sides: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -723,7 +723,7 @@ impl Dice {
     }
 }
 
-/// What one seed had come about.
+/// Counts of the events that one seed produced.
 #[derive(Debug, Default)]
 struct Seen {
     joins: usize,
@@ -732,25 +732,26 @@ struct Seen {
     donor_crashes: usize,
 }
 
-/// Before, among and behind the keys that make the parts of a snapshot.
+/// Keys before, among and after those that fill the parts of a snapshot.
 const KEYS: [&str; 5] = ["a", "b", "k070", "y", "z"];
 
-fn act(cluster: &mut Cluster, dice: &mut Dice, contexts: &mut Vec<(usize, SealedContext)>, seen: &mut Seen) {
+fn act(cluster: &mut Cluster, rng: &mut Rng, contexts: &mut Vec<(usize, SealedContext)>, seen: &mut Seen) {
     let n = cluster.nodes.len();
-    let (at, other, key) = (dice.roll(n), dice.roll(n), dice.roll(KEYS.len()));
-    match dice.roll(20) {
+    let (at, other, key) = (rng.roll(n), rng.roll(n), rng.roll(KEYS.len()));
+    match rng.roll(20) {
         0..=7 => {
             let known: Vec<_> = contexts.iter().filter(|(of, _)| *of == key).collect();
-            let supersede = match (dice.roll(6), known.len()) {
+            let supersede = match (rng.roll(6), known.len()) {
                 (0, _) => Supersede::Nothing,
-                (1 | 2, 1..) => Supersede::Shown(known[dice.roll(known.len())].1.clone()),
+                (1 | 2, 1..) => Supersede::Shown(known[rng.roll(known.len())].1.clone()),
                 _ => Supersede::Held,
             };
-            let value = dice.roll(1_000_000).to_string();
-            let first = change(KEYS[key], (dice.roll(3) > 0).then_some(&*value), supersede);
+            let value = rng.roll(1_000_000).to_string();
+            let first = change(KEYS[key], (rng.roll(3) > 0).then_some(&*value), supersede);
             let second = change(KEYS[(key + 1) % KEYS.len()], Some(&value), Supersede::Held);
-            let changes = if dice.roll(3) == 0 { vec![first, second] } else { vec![first] };
-            // A context may name what its own process lost in a crash, or more than a field takes.
+            let changes = if rng.roll(3) == 0 { vec![first, second] } else { vec![first] };
+            // A context may refer to writes that its own process lost in a crash, or to more values than a field
+            // allows.
             let _ = cluster.nodes[at].write(changes);
         }
         8 | 9 => contexts.push((key, cluster.nodes[at].context(KEYS[key]))),
@@ -769,37 +770,37 @@ fn act(cluster: &mut Cluster, dice: &mut Dice, contexts: &mut Vec<(usize, Sealed
                 cluster.join_fetched(at);
             }
         }
-        _ => cluster.run_ms(100 * (1 + dice.roll(15) as u64)),
+        _ => cluster.run_ms(100 * (1 + rng.roll(15) as u64)),
     }
 }
 
 fn run(seed: u64, start: &dyn Fn(u32) -> Cluster) -> Seen {
-    let mut dice = Dice(seed);
-    let mut cluster = start(2 + dice.roll(3) as u32);
+    let mut rng = Rng(seed);
+    let mut cluster = start(2 + rng.roll(3) as u32);
     let (mut contexts, mut seen, mut oracle) = (Vec::new(), Seen::default(), Oracle::default());
-    judge(&cluster, &mut oracle);
-    for _ in 0..60 + dice.roll(60) {
-        // Now and then a part comes in: walks are long.
-        cluster.parts_at_once = usize::from(dice.roll(4) == 0);
-        act(&mut cluster, &mut dice, &mut contexts, &mut seen);
+    verify(&cluster, &mut oracle);
+    for _ in 0..60 + rng.roll(60) {
+        // A part arrives only occasionally, so that scans take long.
+        cluster.parts_per_settle = usize::from(rng.roll(4) == 0);
+        act(&mut cluster, &mut rng, &mut contexts, &mut seen);
         cluster.settle();
-        judge(&cluster, &mut oracle);
+        verify(&cluster, &mut oracle);
     }
-    cluster.parts_at_once = usize::MAX;
+    cluster.parts_per_settle = usize::MAX;
     cluster.unlink_all();
     mesh(&mut cluster);
     for _ in 0..20 {
         cluster.run_ms(2_000);
-        judge(&cluster, &mut oracle);
+        verify(&cluster, &mut oracle);
     }
     cluster.assert_equal();
     Seen { joins: cluster.joins, resumes: cluster.resumes, ..seen }
 }
 
-/// Writes with any contexts, links that come and go, logs cut, crashes, and snapshots fetched part by
-/// part: at every step each node shows the writes that no applied write superseded.
+/// Writes with arbitrary contexts, link changes, log removal, crashes, and snapshots fetched part by part. At every
+/// step, each node returns exactly the writes that no applied write superseded.
 #[test]
-fn whatever_happens_each_node_shows_what_no_applied_write_superseded_and_all_end_equal() {
+fn under_any_events_each_node_returns_the_unsuperseded_writes_and_all_converge() {
     let asked = std::env::var("POLYARCH_SEEDS").ok().and_then(|seeds| seeds.parse().ok());
     let (mut all, seeds) = (Seen::default(), asked.unwrap_or(40));
     for seed in 0..seeds {

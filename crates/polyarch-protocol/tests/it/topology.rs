@@ -1,4 +1,4 @@
-//! Link states from whoever may send them, and streams that wait for each other.
+//! Link states from arbitrary senders, and streams that wait for each other.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,8 @@ use proptest::prelude::*;
 use crate::support::{Node, foreign};
 
 const OWN: u32 = 1;
-/// What [`LinkStates`] keeps of servers that are no members.
-const STRANGERS_MAX: usize = 64;
+/// The number of entries of unknown servers that [`LinkStates`] keeps.
+const UNKNOWN_SERVERS_MAX: usize = 64;
 
 // Link states.
 
@@ -56,7 +56,7 @@ fn topology() -> impl Strategy<Value = Topology> {
     ]
 }
 
-/// Takes an entry and checks what came of it against what was there before.
+/// Passes an entry, and checks the result against the previous state.
 fn take(states: &mut LinkStates, entry: &LinkState) {
     let before = states.own().clone();
     let taken = states.take(entry);
@@ -83,7 +83,7 @@ fn own_is_at_the_end(states: &LinkStates) -> bool {
 
 proptest! {
     #[test]
-    fn no_entry_breaks_anything_or_takes_more_room_than_there_is(
+    fn no_entry_breaks_an_invariant_or_exceeds_the_limits(
         steps in vec(step(), 0..60),
         topology in topology(),
         now_ms in vec(any::<u64>(), 3),
@@ -104,7 +104,7 @@ proptest! {
                 }
             }
             prop_assert!(states.edges() == edges || states.changes() > changes);
-            prop_assert!(states.entries().count() <= 1 + members.len() + STRANGERS_MAX);
+            prop_assert!(states.entries().count() <= 1 + members.len() + UNKNOWN_SERVERS_MAX);
             prop_assert!(states.entries().all(|entry| entry.linked.len() <= LinkState::LINKED_MAX));
         }
         prop_assert_eq!(states.own().server_id, OWN);
@@ -115,17 +115,17 @@ proptest! {
             prop_assert_eq!(distances.hops(OWN, id), distances.hops(id, OWN));
         }
         for now_ms in now_ms {
-            let sight = LinkSight { members: &members, cut: &cut, topology: &topology, states: &states, now_ms };
-            let wishes = plan.update(&sight, &LinkTimings::default());
+            let input = LinkSight { members: &members, cut: &cut, topology: &topology, states: &states, now_ms };
+            let actions = plan.update(&input, &LinkTimings::default());
             let own = &states.own().linked;
-            prop_assert!(wishes.drop.iter().all(|id| own.contains(id) && members.contains(id)));
-            prop_assert!(wishes.dial.iter().all(|id| *id != OWN && !own.contains(id) && !cut.contains(id)));
+            prop_assert!(actions.drop.iter().all(|id| own.contains(id) && members.contains(id)));
+            prop_assert!(actions.dial.iter().all(|id| *id != OWN && !own.contains(id) && !cut.contains(id)));
         }
     }
 
-    /// Whatever the order in which entries arrive, all nodes come to know the same.
+    /// All nodes reach the same state, in whatever order the entries arrive.
     #[test]
-    fn entries_end_the_same_in_every_order(
+    fn entries_converge_in_every_order(
         (entries, shuffled) in vec(entry(), 0..40).prop_flat_map(|all| (Just(all.clone()), Just(all).prop_shuffle())),
     ) {
         let known = |entries: &[LinkState]| {
@@ -139,7 +139,7 @@ proptest! {
     }
 
     #[test]
-    fn a_topology_is_read_as_it_was_printed_and_plans_nothing_for_those_who_are_not_there(
+    fn a_topology_is_parsed_as_it_was_printed_and_plans_no_link_to_absent_members(
         topology in topology(),
         live in btree_set(server_id(), 0..8),
     ) {
@@ -154,10 +154,10 @@ proptest! {
 
 // Streams.
 
-/// P's log is `1:10 (needs 3:7), 2:9`, Q's is `4:5 (needs 2:9), 3:7`. If a write set that waits held
-/// up its stream, neither would go on.
+/// P's log is `1:10 (needs 3:7), 2:9`, Q's is `4:5 (needs 2:9), 3:7`. If a waiting write set blocked its stream, both
+/// streams would deadlock.
 #[test]
-fn two_streams_that_wait_for_each_other_go_on_without_a_stall() {
+fn two_streams_that_wait_for_each_other_continue_without_a_stall() {
     let [one, two, three, four] = [11, 12, 13, 14].map(|id| Origin::new(id, 9));
     let dots = |seqs: [u64; 4]| -> Vec<Dot> {
         [one, two, three, four].into_iter().zip(seqs).map(|(origin, seq)| Dot::new(origin, seq)).collect()
@@ -166,7 +166,7 @@ fn two_streams_that_wait_for_each_other_go_on_without_a_stall() {
         |origin, seqs: std::ops::RangeInclusive<u64>| seqs.map(move |seq| foreign(Dot::new(origin, seq), &[], "x"));
     let from_p = [foreign(Dot::new(one, 10), &[Dot::new(three, 7)], "p"), foreign(Dot::new(two, 9), &[], "p")];
     let from_q = [foreign(Dot::new(four, 5), &[Dot::new(two, 9)], "q"), foreign(Dot::new(three, 7), &[], "q")];
-    // Every way to interleave the two: whose turn it is.
+    // Every interleaving of the two streams, as the stream of each step.
     for turns in [[0, 0, 1, 1], [0, 1, 0, 1], [0, 1, 1, 0], [1, 0, 0, 1], [1, 0, 1, 0], [1, 1, 0, 0]] {
         let mut node = Node::founded(1);
         let before = [dots([9, 8, 0, 0]), dots([0, 0, 6, 4])];

@@ -1,8 +1,9 @@
 //! Diagnosis of the likely cause of a keyspace's conflicts.
 //!
-//! Two values of one field are in conflict where neither writer replaced the other's. Mostly neither had seen it. But a
-//! writer whose own node held it could have seen it, and did not say that it had: only the client can end that, so it is
-//! asked for first. A hot key, or a clock that lets one side win, is told from counts.
+//! Two values of one field conflict if neither writer superseded the other's value. Usually neither had seen it. But if
+//! the writer's node already had the value, the client could have read it and did not supply it in its context. Only
+//! the client can fix that, so this cause is checked first. A hot key, or a clock that lets one side win, is detected
+//! from counts.
 
 use std::cmp::Ordering;
 
@@ -13,31 +14,31 @@ use crate::api::conflict_rate::{ConflictCause, HotKey};
 use crate::cluster::catalog::KeyspaceKind;
 use crate::frontier::ContestedField;
 
-/// Of fewer conflicts one key, or one clock, has most by chance.
+/// With fewer conflicts, one key or one clock has the majority by chance.
 const COUNTED_MIN: u64 = 4;
 
-/// What is known of one write in conflict.
+/// What is known about one conflicting write.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Clues<'a> {
+pub(super) struct ConflictDetails<'a> {
     pub(super) field: &'a ContestedField,
     /// The writer's node held the other value.
     pub(super) fault: Option<ContextFault>,
-    /// The later value is so by a clock that is ahead.
+    /// The later value is later because of a clock that is ahead.
     pub(super) clocks: Option<SkewedClocks>,
 }
 
-/// What is wrong with the context that a client wrote with.
+/// What is wrong with the context of a client's write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ContextFault {
-    /// There was none.
+    /// The write had no context.
     Missing,
-    /// It was out of date.
+    /// The context was out of date.
     Stale,
-    /// One of the two.
+    /// The context was missing or out of date.
     Either,
 }
 
-/// Two members whose clocks are further apart than they may be.
+/// Two members whose clocks differ by more than the allowed offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SkewedClocks {
     pub(super) ahead: u32,
@@ -45,7 +46,7 @@ pub(super) struct SkewedClocks {
     pub(super) ahead_ms: u64,
 }
 
-/// What is known of the conflicts of a keyspace in a minute.
+/// What is known about a keyspace's conflicts in one minute.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Evidence {
     pub(super) conflicts: u64,
@@ -54,22 +55,22 @@ pub(super) struct Evidence {
     stale_contexts: u64,
     faulty_contexts: u64,
     by_skewed_clocks: u64,
-    /// The last of them.
+    /// The most recent pair of skewed clocks.
     clocks: Option<SkewedClocks>,
     /// The first field that was in conflict.
     field: Option<FieldPath>,
 }
 
 impl Evidence {
-    pub(super) fn note(&mut self, clues: Clues<'_>) {
+    pub(super) fn note(&mut self, details: ConflictDetails<'_>) {
         self.conflicts += 1;
-        self.keys.note(clues.field.key.logical_key().into_owned().into());
-        self.missing_contexts += u64::from(clues.fault == Some(ContextFault::Missing));
-        self.stale_contexts += u64::from(clues.fault == Some(ContextFault::Stale));
-        self.faulty_contexts += u64::from(clues.fault.is_some());
-        self.by_skewed_clocks += u64::from(clues.clocks.is_some());
-        self.clocks = clues.clocks.or(self.clocks);
-        self.field.get_or_insert_with(|| clues.field.field.clone());
+        self.keys.note(details.field.key.logical_key().into_owned().into());
+        self.missing_contexts += u64::from(details.fault == Some(ContextFault::Missing));
+        self.stale_contexts += u64::from(details.fault == Some(ContextFault::Stale));
+        self.faulty_contexts += u64::from(details.fault.is_some());
+        self.by_skewed_clocks += u64::from(details.clocks.is_some());
+        self.clocks = details.clocks.or(self.clocks);
+        self.field.get_or_insert_with(|| details.field.field.clone());
     }
 
     /// The likely cause, in a keyspace of this kind.
@@ -90,7 +91,7 @@ impl Evidence {
         (2 * conflicts > self.conflicts).then_some(cause)
     }
 
-    /// With clocks that are right either side wins about half.
+    /// With correct clocks, each side wins about half of the conflicts.
     fn skewed_clock(&self) -> Option<ConflictCause> {
         let conflicts = self.by_skewed_clocks;
         let is_one_sided = self.conflicts >= COUNTED_MIN && 4 * conflicts >= 3 * self.conflicts;
@@ -115,14 +116,14 @@ mod tests {
 
     const CLOCKS: SkewedClocks = SkewedClocks { ahead: 3, behind: 1, ahead_ms: 700 };
 
-    /// Twenty conflicts: of each its key, what was wrong with its context, and whether a clock decided.
+    /// Twenty conflicts. `of` returns each one's key, its context fault, and whether a clock decided it.
     fn evidence(of: impl Fn(u64) -> (u64, Option<ContextFault>, bool)) -> Evidence {
         let mut evidence = Evidence::default();
         for number in 0..20 {
             let (key, fault, by_clock) = of(number);
             let key = RecordKey::new(KeyspaceId::SYSTEM, format!("k{key}").as_bytes());
             let field = ContestedField { key, field: "/stock".into(), replaces: false, others: Vec::new() };
-            evidence.note(Clues { field: &field, fault, clocks: by_clock.then_some(CLOCKS) });
+            evidence.note(ConflictDetails { field: &field, fault, clocks: by_clock.then_some(CLOCKS) });
         }
         evidence
     }
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_is_to_blame_where_it_decides_and_one_side_wins() {
+    fn a_clock_is_the_cause_if_it_decides_and_one_side_wins() {
         let won = |by_clock: u64| evidence(move |number| (number, None, number < by_clock));
         let SkewedClocks { ahead, behind, ahead_ms } = CLOCKS;
         let skewed = ConflictCause::SkewedClock { ahead, behind, ahead_ms, conflicts: 15 };
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_clients_did_not_say_goes_before_all_else() {
+    fn a_faulty_context_takes_precedence_over_all_other_causes() {
         use ContextFault::{Either, Missing, Stale};
         let conflicts = 11;
         for (faults, cause) in [
@@ -162,18 +163,18 @@ mod tests {
     }
 
     #[test]
-    fn fields_of_documents_without_a_rule_are_a_cause_where_nothing_else_is() {
+    fn document_fields_without_a_rule_are_the_cause_if_no_other_applies() {
         let everywhere = evidence(|number| (number, None, false));
         assert_eq!(everywhere.cause(KeyspaceKind::Doc), ConflictCause::MissingRule { field: "/stock".into() });
         assert_eq!(everywhere.cause(KeyspaceKind::Mv), ConflictCause::Unclear);
     }
 
     #[test]
-    fn a_few_conflicts_say_nothing_of_keys_and_clocks() {
+    fn a_few_conflicts_identify_no_key_or_clock() {
         let mut few = Evidence::default();
         let key = RecordKey::new(KeyspaceId::SYSTEM, b"k");
         let field = ContestedField { key, field: FieldPath::opaque(), replaces: false, others: Vec::new() };
-        (1..COUNTED_MIN).for_each(|_| few.note(Clues { field: &field, fault: None, clocks: Some(CLOCKS) }));
+        (1..COUNTED_MIN).for_each(|_| few.note(ConflictDetails { field: &field, fault: None, clocks: Some(CLOCKS) }));
         assert_eq!(few.cause(KeyspaceKind::Lww), ConflictCause::Unclear);
         assert_eq!(Evidence::default().cause(KeyspaceKind::Doc), ConflictCause::Unclear);
     }

@@ -5,12 +5,12 @@ use bytes::Bytes;
 use crate::api::conflict_rate::HotKey;
 use crate::limits::wire::HOT_KEYS_MAX;
 
-/// A longer key is not counted: there are as many of these lists as keyspaces, twice.
+/// A longer key is not counted, because each keyspace has two of these lists.
 const KEY_BYTES_MAX: usize = 1_024;
 
-/// Counts keys by Space-Saving (Metwally, Agrawal, El Abbadi, *Efficient Computation of Frequent and Top-k Elements in
-/// Data Streams*, 2005): a new key takes the place of the one with the least count, and goes on from that. So whatever
-/// key has more than one in [`HOT_KEYS_MAX`] of all is among them, and it is known how much of a count may be others'.
+/// Counts keys with Space-Saving (Metwally, Agrawal, El Abbadi, *Efficient Computation of Frequent and Top-k Elements
+/// in Data Streams*, 2005): a new key replaces the key with the lowest count, and inherits that count. Every key with a
+/// share above 1 / [`HOT_KEYS_MAX`] is therefore in the list, and each count has a known maximum error.
 #[derive(Debug, Clone, Default)]
 pub(super) struct HotKeys {
     keys: Vec<Counted>,
@@ -20,8 +20,8 @@ pub(super) struct HotKeys {
 struct Counted {
     key: Bytes,
     count: u64,
-    /// What it went on from.
-    taken_over: u64,
+    /// The count that the key inherited.
+    inherited: u64,
 }
 
 impl HotKeys {
@@ -34,16 +34,16 @@ impl HotKeys {
             return;
         }
         if self.keys.len() < HOT_KEYS_MAX {
-            return self.keys.push(Counted { key, count: 1, taken_over: 0 });
+            return self.keys.push(Counted { key, count: 1, inherited: 0 });
         }
         if let Some(least) = self.keys.iter_mut().min_by_key(|counted| counted.count) {
-            *least = Counted { key, count: least.count + 1, taken_over: least.count };
+            *least = Counted { key, count: least.count + 1, inherited: least.count };
         }
     }
 
-    /// How often each was noted at least, the most often first.
+    /// The keys with the lower bounds of their counts, in descending order.
     pub(super) fn most(&self) -> Vec<HotKey> {
-        let at_least = |counted: &Counted| counted.count - counted.taken_over;
+        let at_least = |counted: &Counted| counted.count - counted.inherited;
         let hot = |counted: &Counted| HotKey { key: counted.key.clone(), conflicts: at_least(counted) };
         let mut keys: Vec<HotKey> = self.keys.iter().map(hot).collect();
         keys.sort_by(|one, other| other.conflicts.cmp(&one.conflicts).then_with(|| one.key.cmp(&other.key)));
@@ -70,14 +70,14 @@ mod tests {
     }
 
     #[test]
-    fn one_that_becomes_hot_late_is_found_and_counted_at_most_as_often_as_it_came() {
+    fn a_key_that_becomes_hot_late_is_found_and_not_overcounted() {
         let keys = (0..1_000).map(|number| if number < 800 { format!("k{}", number % 100) } else { "late".to_owned() });
         let most = noted(keys);
         assert_eq!((&most[0].key[..], most[0].conflicts), (&b"late"[..], 200));
     }
 
     #[test]
-    fn a_key_that_is_too_long_is_nowhere() {
+    fn a_key_that_is_too_long_is_not_counted() {
         assert_eq!(noted(["k".repeat(KEY_BYTES_MAX + 1)]), []);
     }
 }

@@ -1,9 +1,9 @@
 //! A rate limit on the singly superseded siblings that the ledger keeps.
 //!
-//! A node that catches up with a key which it has written too sees each of the other side's values so, for microseconds.
-//! To keep them all would push what really lost out of its ledger.
+//! When a node catches up on a key that it has also written, each value of the other side is such a sibling for
+//! microseconds. Keeping all of them would push the values that really lost out of the ledger.
 
-/// So many at once, and then one in so many milliseconds.
+/// The burst size, and the time per token after the burst.
 const BURST_MAX: u64 = 4_096;
 const INTERVAL_MS: u64 = 4;
 
@@ -14,7 +14,7 @@ pub(super) struct Quota {
 }
 
 impl Quota {
-    /// Takes one, if there is one left.
+    /// Takes a token, if one is left.
     pub(super) fn take(&mut self, mono_ms: u64) -> bool {
         let full_ms = self.full_ms.max(mono_ms) + INTERVAL_MS;
         let is_left = full_ms - mono_ms <= BURST_MAX * INTERVAL_MS;
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_gives_a_burst_and_then_as_much_as_time_goes_by() {
+    fn the_quota_allows_a_burst_and_then_refills_over_time() {
         let mut quota = Quota::default();
         let taken = [7, 7, 1_007, 9_000_000].map(|mono_ms| (0..10_000).filter(|_| quota.take(mono_ms)).count());
         assert_eq!(taken, [4_096, 0, 250, 4_096]);

@@ -1,33 +1,30 @@
 //! Feed planning: the receiver's choice of a link for each origin.
 //!
-//! One rule serves every topology. An origin is best fed by the linked peer that has the fewest
-//! links between itself and the origin's server, as the graph of links says ([`Distances`]): in a
-//! mesh that server itself, in a star the hub, in a ring the neighbour on the shorter way round.
-//! Each feed then leads to a node strictly nearer than its own, so feeds make no circle once the
-//! nodes know the same graph. Peers that are equally near are equally good: the feed stays where it
-//! is, and a new one goes to the smallest server id.
+//! One rule serves every topology. The best source of an origin is the linked peer with the fewest hops to the origin's
+//! server ([`Distances`]): in a mesh that server itself, in a star the hub, and in a ring the neighbour on the shorter
+//! path. Each feed then comes from a strictly nearer node, so feeds form no cycle once all nodes know the same graph.
+//! Equally near peers are equally good: an existing feed stays, and a new feed uses the smallest server id.
 //!
-//! An origin whose server cannot be reached, or an earlier epoch of one's own, has no such peer;
-//! nor has one whose nearest peers do not have it or refused it (a peer further away may be fed by
-//! this very node). It is taken from whoever has most of it, and stays there.
+//! There is no such peer if the origin's server is unreachable, if the origin is an earlier epoch of this server, or if
+//! the nearest peers do not have the origin or refused it. (A more distant peer may be fed by this node.) Such an
+//! origin is fed by the peer that has the most of it, and stays with that peer.
 //!
-//! Three rules make every connected graph converge, also while nodes know different graphs:
+//! Three rules make every connected graph converge, even while nodes know different graphs:
 //!
-//! - **sticky**: a feed changes only when its link is lost or it stalls, and goes back to the
-//!   nearest peer once that one has been as far for a while. ("Whoever has most" flaps.)
-//! - **turn**: when another peer becomes the nearest and has more, it is taken at once, that once.
-//!   Two neighbours whose way to an origin has just been cut may feed each other in a circle, and
-//!   nobody in it is further than they; without this rule each node of a long ring would sit out a
-//!   stall of its own before the next one could see it coming. Only once, for a peer may claim and
-//!   not deliver.
-//! - **stall**: when a linked peer has more of an origin and the feed has not advanced for a while,
-//!   that peer is taken; when a write set has waited that long for another origin, that origin is
-//!   taken from the link that sent it, whose sender had applied it first.
+//! - **sticky**: a feed changes only when its link is lost or it stalls. It returns to the nearest peer once that peer
+//!   has been caught up for a while. (Always choosing the peer that has the most flaps.)
+//! - **turn**: when another peer becomes the nearest and has more, the feed switches to it immediately. Two neighbours
+//!   whose path to an origin was just cut may feed each other in a cycle in which no node has more. Without this rule,
+//!   each node of a long ring would wait out its own stall before the next node could detect one. The rule applies once
+//!   per change, because a peer may advertise write sets and not deliver them.
+//! - **stall**: when a linked peer has more of an origin and the feed has not advanced for a while, the feed switches
+//!   to that peer. When a write set has waited that long for another origin, that origin switches to the link that sent
+//!   the write set, because its sender had applied the dependency first.
 //!
-//! A feed that catches up through a long log is silent on most of its origins for long. While it
-//! delivers at all and its peer has more of the origin, it does not stall, or it would be begun
-//! anew for ever. A stalled feed goes to *another* peer when one has more, whoever claims most:
-//! else one that claims and never delivers would keep it.
+//! A feed that catches up through a long log delivers nothing of most origins for a long time. It does not count as
+//! stalled while it delivers anything and its peer has more of the origin; otherwise it would restart forever. A
+//! stalled feed switches to *another* peer that has more, even if the current peer advertises the most. Otherwise a
+//! peer that advertises and never delivers would keep the feed.
 //!
 //! Changing a feed discards what is in flight, so on a slow link each rule could repeat forever without a group
 //! arriving. Three limits prevent that:
@@ -46,16 +43,16 @@ use crate::cluster::certification::CERTIFIED_SERVER_ID;
 use crate::cluster::link_state::Distances;
 use crate::replication::LinkId;
 
-/// A feed that delivers other origins may leave one standing for so many times
-/// [`FeedTimings::feed_stall_ms`] before another peer is tried.
-const PATIENCE_STALLS: u64 = 10;
+/// If a feed delivers other origins, one origin may make no progress for this many [`FeedTimings::feed_stall_ms`]
+/// before another peer is tried.
+const BUSY_FEED_STALLS: u64 = 10;
 
 /// When a feed changes, in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FeedTimings {
-    /// How long a feed may stand still while a peer has more. Default 1,000.
+    /// How long a feed may stall while a peer has more. Default 1,000.
     pub feed_stall_ms: u64,
-    /// How long the nearest peer must have been as far before a feed goes back to it. Default 3,000.
+    /// How long the nearest peer must be caught up before a feed returns to it. Default 3,000.
     pub feed_return_ms: u64,
 }
 
@@ -65,43 +62,43 @@ impl Default for FeedTimings {
     }
 }
 
-/// A live link, as far as feeds care.
+/// A live link, as the feed planner sees it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Peer<'a> {
     pub(crate) link: LinkId,
     pub(crate) server_id: u32,
-    /// What it said it has durably applied, without the origins it refused to feed.
+    /// The peer's reported durable applied-set, without the origins that it refused to feed.
     pub(crate) applied: &'a AppliedSet,
     pub(crate) pace: Pace,
 }
 
-/// What the plan looks at.
+/// The input of feed planning.
 #[derive(Debug)]
 pub(crate) struct FeedPlanInput<'a> {
     /// This server.
     pub(crate) me: u32,
     /// The server that counts as the source of certified write sets.
     pub(crate) leader: Option<u32>,
-    /// Over the links that are up. What they do not know yet, a peer that was just linked is at no
-    /// distance from itself: that alone is enough for a mesh.
+    /// The distances over the links that are up. A newly linked peer that they do not include yet is still at distance
+    /// 0 from itself, which is enough for a mesh.
     pub(crate) distances: &'a Distances,
-    /// One's own staged applied-set.
+    /// This node's staged applied-set.
     pub(crate) applied: &'a AppliedSet,
-    /// Origins that need no feed: one's own current epoch, and those paused here.
+    /// Origins that need no feed: this node's current epoch, and quarantined origins.
     pub(crate) unfed: &'a BTreeSet<Origin>,
     /// Live links, in order, at most one to each server.
     pub(crate) peers: &'a [Peer<'a>],
     /// Origins that a write set has waited for too long, each with the link that sent it.
     pub(crate) awaited: &'a [(Origin, LinkId)],
-    /// The same for origins that this link has refused, and that must therefore come in another way.
+    /// The same for origins that this link has refused, and that must therefore come from another source.
     pub(crate) awaited_elsewhere: &'a [(Origin, LinkId)],
     /// Origins that no peer can feed, while a snapshot is due or being fetched.
     pub(crate) in_snapshot: &'a [Origin],
-    /// Milliseconds that only rise.
+    /// Monotonic time, in milliseconds.
     pub(crate) now_ms: u64,
 }
 
-/// Which link feeds which origin, with what is needed to notice a stall.
+/// The link that feeds each origin, and the state for detecting stalls.
 #[derive(Debug, Default)]
 pub(crate) struct FeedPlan {
     feeds: BTreeMap<Origin, Assignment>,
@@ -110,21 +107,21 @@ pub(crate) struct FeedPlan {
 #[derive(Debug, Clone, Copy)]
 struct Assignment {
     link: LinkId,
-    /// Own seq when last looked at.
+    /// This node's seq at the last update.
     seq: u64,
-    /// Since when a peer has had more while own seq stood still.
+    /// Since when a peer has had more while this node's seq did not advance.
     behind_since_ms: Option<u64>,
-    /// Since when the nearest peer, which is another, has been as far.
+    /// Since when the nearest peer, which is not the current source, has been caught up.
     return_since_ms: Option<u64>,
-    /// The link to the nearest peer, when last looked at.
+    /// The link to the nearest peer at the last update.
     nearest: Option<LinkId>,
-    /// Whether it became the nearest while this feed was elsewhere, and has not been taken yet.
+    /// Whether that peer became the nearest while another link fed the origin, and the feed has not switched yet.
     turns: bool,
-    /// Own seq a while ago: heartbeats lag, so that under load a peer never shows what we have now.
+    /// This node's seq a while ago. Heartbeats lag, so under load a peer never reports this node's current seq.
     before: Before,
 }
 
-/// Own seq between one and two stall times ago.
+/// This node's seq between one and two stall timeouts ago.
 #[derive(Debug, Clone, Copy)]
 struct Before {
     older: u64,
@@ -134,16 +131,16 @@ struct Before {
 
 /// The origins to subscribe to on each link.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Wishes {
+pub(crate) struct FeedActions {
     pub(crate) origins: BTreeMap<LinkId, BTreeSet<Origin>>,
-    /// Links whose feed stands still though it is the right one: subscribe anew.
+    /// Links whose feed has stalled although it is the right source: subscribe again.
     pub(crate) restart: BTreeSet<LinkId>,
     /// Links whose peer has more and delivered nothing within the timeout.
     pub(crate) stalled: BTreeSet<LinkId>,
 }
 
 impl FeedPlan {
-    /// Forgets that `link` feeds `origin`: the peer refused.
+    /// Removes the assignment of `origin` to `link`, because the peer refused it.
     pub(crate) fn leave(&mut self, origin: Origin, link: LinkId) {
         if self.feeds.get(&origin).is_some_and(|feed| feed.link == link) {
             self.feeds.remove(&origin);
@@ -155,33 +152,33 @@ impl FeedPlan {
         self.feeds.get(&origin).map(|feed| feed.link)
     }
 
-    /// Looks at the links and says what to subscribe to now.
-    pub(crate) fn update(&mut self, sight: &FeedPlanInput<'_>, timings: &FeedTimings) -> Wishes {
-        let named = sight.peers.iter().flat_map(|peer| peer.applied.iter()).map(|dot| dot.origin);
-        let mut origins: Vec<Origin> = named.filter(|origin| !sight.unfed.contains(origin)).collect();
+    /// Updates the plan and returns the subscriptions.
+    pub(crate) fn update(&mut self, input: &FeedPlanInput<'_>, timings: &FeedTimings) -> FeedActions {
+        let named = input.peers.iter().flat_map(|peer| peer.applied.iter()).map(|dot| dot.origin);
+        let mut origins: Vec<Origin> = named.filter(|origin| !input.unfed.contains(origin)).collect();
         origins.sort_unstable();
         origins.dedup();
         self.feeds.retain(|origin, feed| {
-            origins.binary_search(origin).is_ok() && sight.peers.iter().any(|peer| peer.link == feed.link)
+            origins.binary_search(origin).is_ok() && input.peers.iter().any(|peer| peer.link == feed.link)
         });
-        let mut wishes = Wishes::default();
-        let blocked = self.blocked_links(sight, timings);
+        let mut actions = FeedActions::default();
+        let blocked = self.blocked_links(input, timings);
         for origin in origins {
-            let link = self.assign(origin, sight, timings, &blocked, &mut wishes);
-            wishes.origins.entry(link).or_default().insert(origin);
+            let link = self.assign(origin, input, timings, &blocked, &mut actions);
+            actions.origins.entry(link).or_default().insert(origin);
         }
-        wishes
+        actions
     }
 
     /// Links whose write sets wait, directly or through other links, for a feed that is delivering or for a snapshot.
-    fn blocked_links(&self, sight: &FeedPlanInput<'_>, timings: &FeedTimings) -> BTreeSet<LinkId> {
+    fn blocked_links(&self, input: &FeedPlanInput<'_>, timings: &FeedTimings) -> BTreeSet<LinkId> {
         let mut blocked = BTreeSet::new();
         loop {
             let is_coming = |origin: Origin| {
-                sight.in_snapshot.contains(&origin)
-                    || self.link_of(origin).is_some_and(|link| is_coming(origin, link, sight, timings, &blocked))
+                input.in_snapshot.contains(&origin)
+                    || self.link_of(origin).is_some_and(|link| is_coming(origin, link, input, timings, &blocked))
             };
-            let mut awaited = sight.awaited.iter().chain(sight.awaited_elsewhere);
+            let mut awaited = input.awaited.iter().chain(input.awaited_elsewhere);
             let next = awaited.find(|(origin, link)| !blocked.contains(link) && is_coming(*origin));
             match next {
                 Some((_, link)) => blocked.insert(*link),
@@ -193,16 +190,16 @@ impl FeedPlan {
     fn assign(
         &mut self,
         origin: Origin,
-        sight: &FeedPlanInput<'_>,
+        input: &FeedPlanInput<'_>,
         timings: &FeedTimings,
         blocked: &BTreeSet<LinkId>,
-        wishes: &mut Wishes,
+        actions: &mut FeedActions,
     ) -> LinkId {
-        let seq = sight.applied.seq(origin);
+        let seq = input.applied.seq(origin);
         let present = self.feeds.get(&origin).map(|feed| feed.link);
-        let nearest = nearest(origin, present, sight);
+        let nearest = nearest(origin, present, input);
         let begun =
-            || nearest.or_else(|| furthest(origin, sight)).expect("an origin is planned only when a peer has it");
+            || nearest.or_else(|| furthest(origin, input)).expect("an origin is planned only when a peer has it");
         let fresh = Assignment {
             link: present.unwrap_or_else(|| begun().link),
             seq,
@@ -210,48 +207,48 @@ impl FeedPlan {
             return_since_ms: None,
             nearest: nearest.map(|peer| peer.link),
             turns: false,
-            before: Before { older: seq, newer: seq, since_ms: sight.now_ms },
+            before: Before { older: seq, newer: seq, since_ms: input.now_ms },
         };
         let feed = self.feeds.entry(origin).or_insert(fresh);
-        feed.look_where(nearest);
-        let source = source(origin, feed.link, sight);
-        if source.is_some_and(|peer| peer.pace.is_receiving_group(timings.feed_stall_ms, sight.now_ms)) {
+        feed.note_nearest(nearest);
+        let source = source(origin, feed.link, input);
+        if source.is_some_and(|peer| peer.pace.is_receiving_group(timings.feed_stall_ms, input.now_ms)) {
             feed.behind_since_ms = None;
             return feed.link;
         }
         if let Some(peer) = nearest.filter(|peer| feed.turns && peer.applied.seq(origin) > seq) {
-            *feed = Assignment { link: peer.link, behind_since_ms: Some(sight.now_ms), ..fresh };
+            *feed = Assignment { link: peer.link, behind_since_ms: Some(input.now_ms), ..fresh };
             return feed.link;
         }
-        let is_coming = is_coming(origin, feed.link, sight, timings, blocked);
-        if let Some(link) = awaited_from(origin, feed.link, sight).filter(|_| !is_coming) {
+        let is_coming = is_coming(origin, feed.link, input, timings, blocked);
+        if let Some(link) = awaited_from(origin, feed.link, input).filter(|_| !is_coming) {
             *feed = Assignment { link, ..fresh };
             return link;
         }
-        let delivers = source.is_some_and(|peer| peer.pace.is_delivering(timings.feed_stall_ms, sight.now_ms));
+        let delivers = source.is_some_and(|peer| peer.pace.is_delivering(timings.feed_stall_ms, input.now_ms));
         if is_coming && !delivers {
             // It has delivered, and waits for another feed.
             feed.behind_since_ms = None;
         }
-        if feed.is_stalled(origin, delivers, sight, timings) {
+        if feed.is_stalled(origin, delivers, input, timings) {
             if source.is_some() && !delivers {
-                wishes.stalled.insert(feed.link);
+                actions.stalled.insert(feed.link);
             }
-            let others = sight.peers.iter().filter(|peer| peer.link != feed.link && peer.applied.seq(origin) > seq);
+            let others = input.peers.iter().filter(|peer| peer.link != feed.link && peer.applied.seq(origin) > seq);
             let other = others.max_by_key(|peer| peer.applied.seq(origin));
             let link = other.map_or(feed.link, |peer| peer.link);
             *feed = Assignment { link, ..fresh };
             if other.is_none() {
-                wishes.restart.insert(link);
+                actions.restart.insert(link);
             }
             return link;
         }
-        feed.before.note(seq, sight.now_ms, timings.feed_stall_ms);
+        feed.before.note(seq, input.now_ms, timings.feed_stall_ms);
         let older = feed.before.older;
         match nearest.filter(|peer| peer.link != feed.link && peer.applied.seq(origin) >= older) {
             Some(peer) => {
-                let since = *feed.return_since_ms.get_or_insert(sight.now_ms);
-                if sight.now_ms.saturating_sub(since) >= timings.feed_return_ms {
+                let since = *feed.return_since_ms.get_or_insert(input.now_ms);
+                if input.now_ms.saturating_sub(since) >= timings.feed_return_ms {
                     *feed = Assignment { link: peer.link, ..fresh };
                 }
             }
@@ -262,8 +259,8 @@ impl FeedPlan {
 }
 
 impl Assignment {
-    /// Notes which peer is the nearest now.
-    fn look_where(&mut self, nearest: Option<Peer<'_>>) {
+    /// Records which peer is the nearest now.
+    fn note_nearest(&mut self, nearest: Option<Peer<'_>>) {
         let nearest = nearest.map(|peer| peer.link);
         if self.nearest != nearest {
             self.nearest = nearest;
@@ -271,10 +268,10 @@ impl Assignment {
         }
     }
 
-    /// Whether a peer has had more for too long while own seq stood still.
-    fn is_stalled(&mut self, origin: Origin, delivers: bool, sight: &FeedPlanInput<'_>, timings: &FeedTimings) -> bool {
-        let seq = sight.applied.seq(origin);
-        let behind = sight.peers.iter().any(|peer| peer.applied.seq(origin) > seq);
+    /// Whether a peer has had more for too long while this node's seq did not advance.
+    fn is_stalled(&mut self, origin: Origin, delivers: bool, input: &FeedPlanInput<'_>, timings: &FeedTimings) -> bool {
+        let seq = input.applied.seq(origin);
+        let behind = input.peers.iter().any(|peer| peer.applied.seq(origin) > seq);
         if seq > self.seq || !behind {
             self.behind_since_ms = None;
         }
@@ -282,13 +279,13 @@ impl Assignment {
         if !behind {
             return false;
         }
-        let behind_ms = sight.now_ms.saturating_sub(*self.behind_since_ms.get_or_insert(sight.now_ms));
-        let pace = sight.peers.iter().find(|peer| peer.link == self.link).map(|peer| peer.pace).unwrap_or_default();
+        let behind_ms = input.now_ms.saturating_sub(*self.behind_since_ms.get_or_insert(input.now_ms));
+        let pace = input.peers.iter().find(|peer| peer.link == self.link).map(|peer| peer.pace).unwrap_or_default();
         let stall_ms = pace.stall_ms(timings.feed_stall_ms);
-        let others = || sight.peers.iter().any(|peer| peer.link != self.link && peer.applied.seq(origin) > seq);
+        let others = || input.peers.iter().any(|peer| peer.link != self.link && peer.applied.seq(origin) > seq);
         match delivers {
             false => behind_ms >= stall_ms,
-            true => behind_ms >= stall_ms.saturating_mul(PATIENCE_STALLS) && others(),
+            true => behind_ms >= stall_ms.saturating_mul(BUSY_FEED_STALLS) && others(),
         }
     }
 }
@@ -302,48 +299,48 @@ impl Before {
 }
 
 /// The peer on `link`, if it has more of the origin than this node.
-fn source<'a>(origin: Origin, link: LinkId, sight: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
-    sight.peers.iter().find(|peer| peer.link == link && peer.applied.seq(origin) > sight.applied.seq(origin)).copied()
+fn source<'a>(origin: Origin, link: LinkId, input: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
+    input.peers.iter().find(|peer| peer.link == link && peer.applied.seq(origin) > input.applied.seq(origin)).copied()
 }
 
 /// Whether more of an origin can be expected on `link`: its feed is delivering, or waits for one that is.
 fn is_coming(
     origin: Origin,
     link: LinkId,
-    sight: &FeedPlanInput<'_>,
+    input: &FeedPlanInput<'_>,
     timings: &FeedTimings,
     blocked: &BTreeSet<LinkId>,
 ) -> bool {
-    source(origin, link, sight)
-        .is_some_and(|peer| peer.pace.is_delivering(timings.feed_stall_ms, sight.now_ms) || blocked.contains(&link))
+    source(origin, link, input)
+        .is_some_and(|peer| peer.pace.is_delivering(timings.feed_stall_ms, input.now_ms) || blocked.contains(&link))
 }
 
-/// The link that sent what waits for this origin, unless it feeds the origin already.
-fn awaited_from(origin: Origin, link: LinkId, sight: &FeedPlanInput<'_>) -> Option<LinkId> {
-    let mut from = sight.awaited.iter().filter(|(awaited, _)| *awaited == origin).map(|(_, from)| *from);
+/// The link that sent a write set that waits for this origin, unless that link already feeds the origin.
+fn awaited_from(origin: Origin, link: LinkId, input: &FeedPlanInput<'_>) -> Option<LinkId> {
+    let mut from = input.awaited.iter().filter(|(awaited, _)| *awaited == origin).map(|(_, from)| *from);
     let first = from.clone().next()?;
     (!from.any(|from| from == link)).then_some(first)
 }
 
-/// The peer with the fewest links to the origin's server, of those that have the origin: the
-/// present feed if it is one of several.
+/// The peer with the fewest hops to the origin's server, among those that have the origin. The current source wins a
+/// tie.
 ///
-/// One that is no nearer than this node itself does not count. The way from here is one link longer
-/// than that of the peer that is nearest of all, whether that has the origin or not.
-fn nearest<'a>(origin: Origin, present: Option<LinkId>, sight: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
-    let source = if origin.server_id == CERTIFIED_SERVER_ID { sight.leader? } else { origin.server_id };
-    if source == sight.me {
+/// A peer that is no nearer than this node does not count. This node is one hop further away than the nearest of all
+/// peers, whether that peer has the origin or not.
+fn nearest<'a>(origin: Origin, present: Option<LinkId>, input: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
+    let source = if origin.server_id == CERTIFIED_SERVER_ID { input.leader? } else { origin.server_id };
+    if source == input.me {
         return None;
     }
-    let hops = |peer: &Peer<'_>| sight.distances.hops(peer.server_id, source);
-    let fewest = sight.peers.iter().filter_map(hops).min()?;
-    let near = sight.peers.iter().filter(|peer| peer.applied.seq(origin) > 0 && hops(peer) == Some(fewest));
+    let hops = |peer: &Peer<'_>| input.distances.hops(peer.server_id, source);
+    let fewest = input.peers.iter().filter_map(hops).min()?;
+    let near = input.peers.iter().filter(|peer| peer.applied.seq(origin) > 0 && hops(peer) == Some(fewest));
     near.min_by_key(|peer| (Some(peer.link) != present, peer.server_id)).copied()
 }
 
-/// The peer that has most of an origin.
-fn furthest<'a>(origin: Origin, sight: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
-    let has = sight.peers.iter().filter(|peer| peer.applied.seq(origin) > 0);
+/// The peer that has the most of an origin.
+fn furthest<'a>(origin: Origin, input: &FeedPlanInput<'a>) -> Option<Peer<'a>> {
+    let has = input.peers.iter().filter(|peer| peer.applied.seq(origin) > 0);
     has.max_by_key(|peer| (peer.applied.seq(origin), Reverse(peer.server_id))).copied()
 }
 
@@ -362,14 +359,14 @@ mod tests {
         [Dot::new(O, seq)].into_iter().collect()
     }
 
-    /// As before link states are known.
+    /// Plans as a node does before link states are known.
     fn look(
         plan: &mut FeedPlan,
         own: u64,
         peers: &[(u64, u32, u64)],
         awaited: &[(Origin, LinkId)],
         now_ms: u64,
-    ) -> Wishes {
+    ) -> FeedActions {
         look_far(plan, own, peers, awaited, &Distances::default(), now_ms)
     }
 
@@ -380,7 +377,7 @@ mod tests {
         awaited: &[(Origin, LinkId)],
         distances: &Distances,
         now_ms: u64,
-    ) -> Wishes {
+    ) -> FeedActions {
         let own = applied(own);
         let sets: Vec<_> = peers.iter().map(|(.., seq)| applied(*seq)).collect();
         let peers: Vec<_> = peers
@@ -394,7 +391,7 @@ mod tests {
             })
             .collect();
         let unfed = BTreeSet::new();
-        let sight = FeedPlanInput {
+        let input = FeedPlanInput {
             leader: None,
             me: ME,
             distances,
@@ -406,10 +403,10 @@ mod tests {
             in_snapshot: &[],
             now_ms,
         };
-        plan.update(&sight, &FeedTimings::default())
+        plan.update(&input, &FeedTimings::default())
     }
 
-    /// Over these links, of which this node has all.
+    /// The distances over these links, as this node sees them with all link states.
     fn distances(links: &[(u32, u32)]) -> Distances {
         let linked = |id: u32| -> BTreeSet<u32> {
             links.iter().filter_map(|(one, two)| Edge::new(*one, *two).other(id)).collect()
@@ -424,8 +421,8 @@ mod tests {
         Distances::of(&states)
     }
 
-    fn fed_by(wishes: &Wishes) -> Option<u64> {
-        wishes.origins.iter().find(|(_, origins)| origins.contains(&O)).map(|(link, _)| link.0)
+    fn fed_by(actions: &FeedActions) -> Option<u64> {
+        actions.origins.iter().find(|(_, origins)| origins.contains(&O)).map(|(link, _)| link.0)
     }
 
     #[test]
@@ -437,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_feed_that_stands_still_is_left_and_one_that_advances_is_kept() {
+    fn a_stalled_feed_is_replaced_and_an_advancing_feed_is_kept() {
         let mut plan = FeedPlan::default();
         let peers = [(10, 3, 9), (11, 2, 5)];
         assert_eq!(fed_by(&look(&mut plan, 1, &peers, &[], 0)), Some(11));
@@ -447,16 +444,16 @@ mod tests {
     }
 
     #[test]
-    fn the_right_feed_is_restarted_when_it_stands_still() {
+    fn the_right_feed_is_restarted_when_it_stalls() {
         let mut plan = FeedPlan::default();
         look(&mut plan, 1, &[(11, 2, 5)], &[], 1_000);
-        let wishes = look(&mut plan, 1, &[(11, 2, 5)], &[], 2_000);
-        assert!(wishes.restart.contains(&LinkId(11)));
+        let actions = look(&mut plan, 1, &[(11, 2, 5)], &[], 2_000);
+        assert!(actions.restart.contains(&LinkId(11)));
         assert!(look(&mut plan, 1, &[(11, 2, 5)], &[], 2_100).restart.is_empty(), "and then given time");
     }
 
     #[test]
-    fn a_new_link_to_an_origins_own_server_is_taken_at_once_if_that_has_more() {
+    fn a_new_link_to_an_origins_own_server_is_used_immediately_if_that_has_more() {
         let mut plan = FeedPlan::default();
         assert_eq!(fed_by(&look(&mut plan, 4, &[(10, 3, 4)], &[], 0)), Some(10));
         assert_eq!(fed_by(&look(&mut plan, 4, &[(10, 3, 4), (11, 2, 9)], &[], 1)), Some(11));
@@ -465,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn a_feed_goes_back_once_the_preferred_peer_has_been_as_far_for_a_while() {
+    fn a_feed_returns_once_the_preferred_peer_has_been_caught_up_for_a_while() {
         let mut plan = FeedPlan::default();
         assert_eq!(fed_by(&look(&mut plan, 4, &[(10, 3, 4)], &[], 0)), Some(10));
         let peers = [(10, 3, 4), (11, 2, 4)];
@@ -476,14 +473,14 @@ mod tests {
     }
 
     #[test]
-    fn a_feed_goes_back_under_load_though_heartbeats_lag() {
+    fn a_feed_returns_under_load_although_heartbeats_lag() {
         let mut plan = FeedPlan::default();
         look(&mut plan, 0, &[(10, 3, 4)], &[], 0);
         let mut back_ms = None;
         for now_ms in (0..10_000_u64).step_by(100) {
-            // Both peers show what they had 300 ms ago.
-            let (own, shown) = (now_ms, now_ms.saturating_sub(300) + 1);
-            if fed_by(&look(&mut plan, own, &[(10, 3, shown), (11, 2, shown)], &[], now_ms)) == Some(11) {
+            // Both peers report what they had 300 ms ago.
+            let (own, reported) = (now_ms, now_ms.saturating_sub(300) + 1);
+            if fed_by(&look(&mut plan, own, &[(10, 3, reported), (11, 2, reported)], &[], now_ms)) == Some(11) {
                 back_ms = back_ms.or(Some(now_ms));
             }
         }
@@ -491,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_write_set_has_waited_for_is_taken_where_that_write_set_came_from() {
+    fn an_awaited_origin_is_fed_by_the_link_of_the_waiting_write_set() {
         let mut plan = FeedPlan::default();
         let peers = [(10, 3, 4), (11, 2, 4)];
         look(&mut plan, 4, &peers, &[], 0);
@@ -499,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn an_origin_is_fed_the_shortest_way_and_the_feed_stays_where_two_are_equally_short() {
+    fn an_origin_is_fed_over_the_shortest_path_and_a_tie_keeps_the_current_feed() {
         let mut plan = FeedPlan::default();
         let short_by_both = distances(&[(1, 3), (1, 4), (1, 5), (3, 2), (5, 2), (4, 6)]);
         let short_by_five = distances(&[(1, 3), (1, 4), (1, 5), (3, 6), (5, 2), (4, 6)]);
@@ -517,20 +514,20 @@ mod tests {
     }
 
     #[test]
-    fn a_feed_does_not_go_back_to_one_that_is_only_as_near() {
+    fn a_feed_does_not_return_to_an_equally_near_peer() {
         let mut plan = FeedPlan::default();
         let short_by_five = distances(&[(1, 3), (1, 5), (3, 6), (5, 2)]);
         let short_by_both = distances(&[(1, 3), (1, 5), (3, 2), (5, 2)]);
         let peers = [(10, 3, 5), (12, 5, 5)];
         assert_eq!(fed_by(&look_far(&mut plan, 5, &peers, &[], &short_by_five, 0)), Some(12));
         for now_ms in (100..9_000).step_by(100) {
-            let wishes = look_far(&mut plan, 5, &peers, &[], &short_by_both, now_ms);
-            assert_eq!(fed_by(&wishes), Some(12));
+            let actions = look_far(&mut plan, 5, &peers, &[], &short_by_both, now_ms);
+            assert_eq!(fed_by(&actions), Some(12));
         }
     }
 
     #[test]
-    fn a_peer_that_becomes_the_nearest_is_taken_at_once_if_it_has_more_and_once_only() {
+    fn a_peer_that_becomes_the_nearest_is_used_immediately_if_it_has_more_and_only_once() {
         let mut plan = FeedPlan::default();
         let one_way = distances(&[(1, 3), (1, 4), (3, 2), (4, 5)]);
         let other_way = distances(&[(1, 3), (1, 4), (3, 6), (4, 2)]);
@@ -547,7 +544,7 @@ mod tests {
     #[test]
     fn a_peer_that_is_no_nearer_than_this_node_is_not_preferred_to_the_present_feed() {
         let mut plan = FeedPlan::default();
-        // 3 is next to the origin's server but refused it; 4 and 5 may be fed by this very node.
+        // 3 is next to the origin's server but refused it; 4 and 5 may be fed by this node.
         let distances = distances(&[(1, 3), (1, 4), (1, 5), (3, 2)]);
         let mut look = |five, now_ms| {
             fed_by(&look_far(&mut plan, 5, &[(10, 3, 0), (11, 4, 5), (12, 5, five)], &[], &distances, now_ms))
@@ -558,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_epoch_of_ones_own_is_taken_from_whoever_has_most() {
+    fn an_earlier_own_epoch_is_fed_by_the_peer_that_has_the_most() {
         let mut plan = FeedPlan::default();
         let own = Origin::new(ME, 3);
         let sets: Vec<AppliedSet> = [4, 9, 9].iter().map(|seq| [Dot::new(own, *seq)].into_iter().collect()).collect();
@@ -570,7 +567,7 @@ mod tests {
         let (applied, unfed) = (AppliedSet::new(), BTreeSet::new());
         let distances = distances(&[(1, 2), (1, 3), (1, 4)]);
         for now_ms in [0, 900] {
-            let sight = FeedPlanInput {
+            let input = FeedPlanInput {
                 leader: None,
                 me: ME,
                 distances: &distances,
@@ -582,8 +579,8 @@ mod tests {
                 in_snapshot: &[],
                 now_ms,
             };
-            let wishes = plan.update(&sight, &FeedTimings::default());
-            assert_eq!(wishes.origins.into_iter().collect::<Vec<_>>(), [(LinkId(3), [own].into())]);
+            let actions = plan.update(&input, &FeedTimings::default());
+            assert_eq!(actions.origins.into_iter().collect::<Vec<_>>(), [(LinkId(3), [own].into())]);
         }
     }
 }

@@ -11,34 +11,34 @@ use crate::replication::plan::{
     FeedPlan, FeedPlanInput, FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes, Pace, Peer,
 };
 
-/// One round: a link state, a heartbeat and what a feed brings cross one link.
+/// One round, in which a link state, a heartbeat and a feed's data cross one link.
 pub(super) const ROUND_MS: u64 = 100;
 
-/// When nothing has changed for this long nothing is going to: longer than a feed's return after
-/// its stall, or a link's hold after that.
+/// After this long without a change, nothing will change. It is longer than a feed's return after its stall, and than a
+/// link's hold after that.
 const QUIET_MS: u64 = 7_500;
 
 /// Nodes that plan, links that they open and close, origins that write.
 pub(super) struct Cluster {
     pub(super) nodes: BTreeMap<u32, Node>,
-    /// Pairs between which a link can be.
+    /// The pairs between which a link is possible.
     pub(super) works: BTreeSet<Edge>,
-    /// Who cannot dial whom, though a link the other way round works.
+    /// The directions in which dialling fails, although the opposite direction works.
     pub(super) undialable: BTreeSet<(u32, u32)>,
     pub(super) links: BTreeMap<Edge, LinkId>,
     /// Whether each origin writes once a round.
     pub(super) writes: bool,
     next_link: u64,
-    /// Link states under way: on which link, to whom.
+    /// Link states in flight, each with its link and its receiver.
     wires: Vec<(Edge, LinkId, u32, LinkState)>,
     pub(super) now_ms: u64,
     /// When a link last went up or down.
     pub(super) links_changed_ms: u64,
     /// When a feed last changed.
     pub(super) feeds_changed_ms: u64,
-    /// When a node last lacked more than what is on its way.
+    /// When a node was last missing more than what is in flight.
     pub(super) unfed_ms: u64,
-    /// When none did.
+    /// When no node was.
     pub(super) fed_ms: u64,
 }
 
@@ -102,14 +102,14 @@ impl Cluster {
         self.nodes.insert(id, node);
     }
 
-    /// Kills a process. Gives what it was, to start it again.
+    /// Kills a process. Returns its state, for a restart.
     pub(super) fn kill(&mut self, id: u32) -> Node {
         let dead = self.nodes.remove(&id).expect("it lives");
         self.close(|edge| edge.other(id).is_some());
         dead
     }
 
-    /// Starts it again with the data that it had.
+    /// Restarts a killed process with its data.
     pub(super) fn revive(&mut self, dead: Node, boot_id: u128) {
         self.start(dead.id, boot_id, &dead.members, &dead.topology);
         self.nodes.get_mut(&dead.id).expect("it was just started").applied = dead.applied;
@@ -130,8 +130,8 @@ impl Cluster {
         (0..ms / ROUND_MS).for_each(|_| self.round());
     }
 
-    /// Runs until nothing has changed for a while, and checks what there is then. Gives how long
-    /// it took until all were fed, and until the last change.
+    /// Runs until nothing has changed for a while, and checks the result. Returns the time until all nodes were fed,
+    /// and the time until the last change.
     pub(super) fn settle(&mut self, within_ms: u64) -> (u64, u64) {
         let (start_ms, quiet) = (self.now_ms, |ms: u64| ms + QUIET_MS);
         let last = |cluster: &Self| cluster.links_changed_ms.max(cluster.feeds_changed_ms);
@@ -148,14 +148,14 @@ impl Cluster {
         let broken: BTreeSet<Edge> = self.links.keys().filter(|edge| !self.works.contains(edge)).copied().collect();
         self.close(|edge| broken.contains(&edge));
         self.flood();
-        let shown: BTreeMap<u32, AppliedSet> = self.nodes.iter().map(|(id, n)| (*id, n.applied.clone())).collect();
+        let reported: BTreeMap<u32, AppliedSet> = self.nodes.iter().map(|(id, n)| (*id, n.applied.clone())).collect();
         let old: BTreeMap<LinkId, Edge> = self.links.iter().map(|(edge, link)| (*link, *edge)).collect();
         for node in self.nodes.values_mut() {
-            node.take_feeds(&old, &shown, self.now_ms);
+            node.take_feeds(&old, &reported, self.now_ms);
             let next = node.applied.seq(origin(node.id)) + u64::from(self.writes);
             node.reach(Dot::new(origin(node.id), next));
         }
-        self.plan(&shown);
+        self.plan(&reported);
         match self.is_fed() {
             true => self.fed_ms = self.now_ms,
             false => self.unfed_ms = self.now_ms,
@@ -188,9 +188,9 @@ impl Cluster {
         }
     }
 
-    fn plan(&mut self, shown: &BTreeMap<u32, AppliedSet>) {
+    fn plan(&mut self, reported: &BTreeMap<u32, AppliedSet>) {
         let ids: Vec<u32> = self.nodes.keys().copied().collect();
-        let mut wishes = Vec::new();
+        let mut actions = Vec::new();
         for id in ids {
             let up = self.links_of(id);
             let node = self.nodes.get_mut(&id).expect("it was just listed");
@@ -200,8 +200,8 @@ impl Cluster {
                 true => Vec::new(),
                 false => node.states.entries().cloned().collect(),
             };
-            wishes.push((id, node.plan_links(self.now_ms)));
-            if node.plan_feeds(&up, shown, self.now_ms) {
+            actions.push((id, node.plan_links(self.now_ms)));
+            if node.plan_feeds(&up, reported, self.now_ms) {
                 self.feeds_changed_ms = self.now_ms;
             }
             if let Some(own) = changed {
@@ -211,9 +211,9 @@ impl Cluster {
                 self.wires.extend(all.iter().map(|entry| (Edge::new(id, *to), *link, *to, entry.clone())));
             }
         }
-        for (id, wishes) in wishes {
-            self.close(|edge| edge.other(id).is_some_and(|other| wishes.drop.contains(&other)));
-            wishes.dial.iter().for_each(|to| self.dial(id, *to));
+        for (id, actions) in actions {
+            self.close(|edge| edge.other(id).is_some_and(|other| actions.drop.contains(&other)));
+            actions.dial.iter().for_each(|to| self.dial(id, *to));
         }
     }
 
@@ -251,8 +251,8 @@ impl Cluster {
         self.works.iter().filter(could).copied().collect()
     }
 
-    /// Whether every node has of every origin that it could reach what is not on its way: a round
-    /// for each link, and three for those that were just subscribed to.
+    /// Whether every node has all write sets of each reachable origin, except those in flight: one round for each link,
+    /// and three for a new subscription.
     fn is_fed(&self) -> bool {
         let lag_max = self.nodes.len() as u64 - 1 + 3;
         let mut parts = Parts::default();
@@ -267,8 +267,8 @@ impl Cluster {
         })
     }
 
-    /// At rest: whoever could be reached is reached, and each origin's feeds form a tree of
-    /// shortest ways from its server, along which nothing is late.
+    /// Checks the steady state: all nodes that could be connected are, and each origin's feeds form a shortest-path
+    /// tree from its server, with no extra delay.
     fn assert_settled(&self) {
         let up: BTreeSet<Edge> = self.links.keys().copied().collect();
         let could = self.could_be_up();
@@ -302,7 +302,7 @@ impl Cluster {
         }
     }
 
-    /// By whom a node is fed, by whom that, and so on, as far as that leads.
+    /// The chain of nodes through which an origin is fed to a node.
     fn way(&self, node: &Node, origin: Origin) -> Vec<u32> {
         let mut way = Vec::new();
         let mut at = node.id;
@@ -334,12 +334,12 @@ impl Node {
         changed
     }
 
-    fn take_feeds(&mut self, links: &BTreeMap<LinkId, Edge>, shown: &BTreeMap<u32, AppliedSet>, now_ms: u64) {
+    fn take_feeds(&mut self, links: &BTreeMap<LinkId, Edge>, reported: &BTreeMap<u32, AppliedSet>, now_ms: u64) {
         let mut brought = Vec::new();
         for (link, origins) in &self.subscribed {
             let Some(from) = links.get(link).and_then(|edge| edge.other(self.id)) else { continue };
             for origin in origins {
-                let seq = shown[&from].seq(*origin);
+                let seq = reported[&from].seq(*origin);
                 if seq > self.applied.seq(*origin) {
                     brought.push(Dot::new(*origin, seq));
                     self.paces.entry(*link).or_default().received_group(now_ms);
@@ -358,18 +358,18 @@ impl Node {
         self.links.update(&LinkSight { members, cut, topology, states, now_ms }, &LinkTimings::default())
     }
 
-    /// Says whether a feed changed.
-    fn plan_feeds(&mut self, up: &BTreeMap<u32, LinkId>, shown: &BTreeMap<u32, AppliedSet>, now_ms: u64) -> bool {
+    /// Returns whether a feed changed.
+    fn plan_feeds(&mut self, up: &BTreeMap<u32, LinkId>, reported: &BTreeMap<u32, AppliedSet>, now_ms: u64) -> bool {
         let peers: Vec<Peer<'_>> = up
             .iter()
             .map(|(server_id, link)| Peer {
                 link: *link,
                 server_id: *server_id,
-                applied: &shown[server_id],
+                applied: &reported[server_id],
                 pace: self.paces.get(link).copied().unwrap_or_default(),
             })
             .collect();
-        let sight = FeedPlanInput {
+        let input = FeedPlanInput {
             leader: None,
             me: self.id,
             distances: &self.distances.1,
@@ -381,14 +381,14 @@ impl Node {
             in_snapshot: &[],
             now_ms,
         };
-        let wishes = self.feeds.update(&sight, &FeedTimings::default());
-        let changed = self.subscribed != wishes.origins || !wishes.restart.is_empty();
-        for (link, origins) in &wishes.origins {
+        let actions = self.feeds.update(&input, &FeedTimings::default());
+        let changed = self.subscribed != actions.origins || !actions.restart.is_empty();
+        for (link, origins) in &actions.origins {
             if self.subscribed.get(link) != Some(origins) {
                 self.paces.entry(*link).or_default().subscribed(now_ms);
             }
         }
-        self.subscribed = wishes.origins;
+        self.subscribed = actions.origins;
         changed
     }
 }
@@ -410,7 +410,7 @@ impl std::fmt::Display for Cluster {
     }
 }
 
-/// Another way to count than that of [`Distances`].
+/// Counts hops independently of [`Distances`].
 fn hops_from(id: u32, edges: &BTreeSet<Edge>) -> BTreeMap<u32, usize> {
     let mut hops = BTreeMap::from([(id, 0)]);
     for distance in 0..edges.len() {

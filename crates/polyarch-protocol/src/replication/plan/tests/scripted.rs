@@ -6,12 +6,12 @@ use super::Cluster;
 use super::cluster::{Node, ROUND_MS, origin};
 use crate::cluster::topology::{Edge, Topology};
 
-/// What of a scripted change is over after so long: dialling, a hold, a feed's return.
-const REST_MS: u64 = 8_000;
+/// The time in which the effects of a scripted change end: dialling, a link's hold, and a feed's return.
+const STABLE_MS: u64 = 8_000;
 
 fn settled(n: u32, topology: &str) -> Cluster {
     let mut cluster = Cluster::of(n, &topology.parse().expect("it is one"));
-    let _ = cluster.settle(REST_MS);
+    let _ = cluster.settle(STABLE_MS);
     cluster
 }
 
@@ -23,16 +23,16 @@ fn planned(n: u32, topology: &str) -> BTreeSet<Edge> {
     topology.parse::<Topology>().expect("it is one").edges(&(1..=n).collect())
 }
 
-/// Lets something happen, and says how long all that could be fed were not.
+/// Runs an action, and returns how long it took until all reachable members were fed again.
 fn unfed_ms(cluster: &mut Cluster, happens: impl FnOnce(&mut Cluster)) -> u64 {
     let at_ms = cluster.now_ms;
     happens(cluster);
-    let _ = cluster.settle(REST_MS);
+    let _ = cluster.settle(STABLE_MS);
     cluster.unfed_ms.saturating_sub(at_ms)
 }
 
 #[test]
-fn where_all_links_work_those_are_up_that_are_planned_and_no_others() {
+fn if_all_links_work_exactly_the_planned_links_are_up() {
     for n in 1..=7 {
         let all = n as usize - 1;
         for (topology, links) in [("mesh", vec![all; n as usize]), ("ring", vec![all.min(2); n as usize])] {
@@ -50,7 +50,7 @@ fn where_all_links_work_those_are_up_that_are_planned_and_no_others() {
 }
 
 #[test]
-fn a_dead_member_is_bypassed_within_a_second_and_has_its_place_when_it_returns() {
+fn a_dead_member_is_bypassed_within_a_second_and_linked_as_planned_when_it_returns() {
     let ring = (1..=5).map(|dead| (5, "ring", dead));
     let others = [(5, "star", 1), (5, "star:3,5", 3), (5, "star", 2), (6, "mesh", 4), (5, "custom:1-2,2-3,3-4,4-5", 3)];
     for (n, topology, dead) in ring.chain(others) {
@@ -83,39 +83,39 @@ fn a_ring_of_four_with_one_broken_link_between_live_members_feeds_all() {
     assert_eq!(cluster.fed_by(4, origin(1)), Some(1));
 }
 
-/// Half of the feeds have to turn round. The news takes 0.8 s to the last of them and what it asks
-/// for 1.5 s round the ring; a stall for each, one after the other, would take 8 s.
+/// Half of the feeds have to reverse. The link state takes 0.8 s to reach the last node, whose requested data takes 1.5
+/// s around the ring. One stall per node, in sequence, would take 8 s.
 #[test]
-fn the_feeds_of_a_long_ring_turn_round_without_a_stall_for_each() {
+fn the_feeds_of_a_long_ring_reverse_without_a_stall_for_each() {
     let mut cluster = settled(16, "ring");
     let unfed = unfed_ms(&mut cluster, |cluster| _ = cluster.works.remove(&Edge::new(1, 16)));
     assert!(unfed <= 2_500, "{unfed} ms");
 }
 
-/// Two neighbours whose way to a silent origin was cut may feed each other: that must be over
-/// before it writes again.
+/// Two neighbours whose path to an idle origin was cut may feed each other. That cycle must end before the origin
+/// writes again.
 #[test]
-fn feeds_turn_round_also_while_nobody_writes() {
+fn feeds_also_reverse_without_writes() {
     for n in [4, 5, 6, 9] {
         let mut cluster = settled(n, "ring");
         cluster.writes = false;
         cluster.run_ms(2_000);
         cluster.works.remove(&Edge::new(1, n));
-        let _ = cluster.settle(REST_MS);
+        let _ = cluster.settle(STABLE_MS);
         let unfed = unfed_ms(&mut cluster, |cluster| cluster.writes = true);
         assert_eq!(unfed, 0, "ring of {n}");
     }
 }
 
-/// Spokes that fled to two hubs, each of which sees a complete star.
+/// The spokes have failed over to two hubs, each of which sees a complete star.
 #[test]
-fn two_halves_of_a_star_that_are_complete_by_themselves_find_each_other() {
+fn two_halves_of_a_star_that_are_each_complete_reconnect() {
     let mut cluster = Cluster::of(6, &"star:1,4".parse().expect("it is one"));
     let bridge = Edge::new(3, 6);
     let crosses = |edge: &Edge| edge.ends()[0] < 4 && edge.ends()[1] >= 4;
     let all = cluster.works.clone();
     cluster.works.retain(|edge| !crosses(edge));
-    let _ = cluster.settle(REST_MS);
+    let _ = cluster.settle(STABLE_MS);
     assert_eq!(cluster.links.len(), 4);
     let unfed = unfed_ms(&mut cluster, |cluster| _ = cluster.works.insert(bridge));
     assert!(unfed <= 1_000, "{unfed} ms");
@@ -143,9 +143,9 @@ fn a_topology_can_be_switched_under_load() {
     }
 }
 
-/// Two masters set two topologies at one time, and for a while nothing tells one of the winners.
+/// Two masters set different topologies concurrently, and for a while the members do not learn which has won.
 #[test]
-fn members_that_plan_different_topologies_all_the_same_feed_each_other() {
+fn members_that_plan_different_topologies_still_feed_each_other() {
     let mut cluster = settled(6, "mesh");
     for (node, topology) in cluster.nodes.values_mut().zip(["ring", "star", "star:5", "ring", "star", "mesh"]) {
         node.topology = topology.parse().expect("it is one");
@@ -156,12 +156,12 @@ fn members_that_plan_different_topologies_all_the_same_feed_each_other() {
     }
     assert!(cluster.now_ms - cluster.links_changed_ms < 5_000, "they do not agree, and go on not to");
     cluster.set_topology("ring");
-    let _ = cluster.settle(REST_MS);
+    let _ = cluster.settle(STABLE_MS);
     assert_eq!(shape(&cluster), planned(6, "ring"));
 }
 
 #[test]
-fn a_newcomer_whose_record_has_not_reached_everybody_stays_linked() {
+fn a_joining_member_whose_record_has_not_reached_all_members_stays_linked() {
     let mut cluster = settled(5, "ring");
     let six: BTreeSet<u32> = (1..=6).collect();
     cluster.works = Topology::Mesh.edges(&six);
@@ -173,12 +173,12 @@ fn a_newcomer_whose_record_has_not_reached_everybody_stays_linked() {
         cluster.run_ms(500);
         assert!(!cluster.links_of(6).is_empty(), "{cluster}");
     }
-    let _ = cluster.settle(REST_MS);
+    let _ = cluster.settle(STABLE_MS);
     assert_eq!(shape(&cluster), planned(6, "ring"));
 }
 
 #[test]
-fn a_link_that_an_operator_cut_is_gone_round_and_comes_back_when_it_is_healed() {
+fn a_link_that_an_operator_cut_is_bypassed_and_returns_when_it_is_healed() {
     for topology in ["mesh", "ring", "star"] {
         let mut cluster = settled(4, topology);
         let first = shape(&cluster);
