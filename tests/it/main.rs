@@ -17,7 +17,7 @@ mod crash;
 mod diff;
 mod disk_full;
 mod durability;
-mod fire;
+mod fault_injection;
 mod half_close;
 mod http;
 mod import;

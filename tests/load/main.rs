@@ -4,7 +4,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
-mod returns;
+mod rejoin;
 mod security;
 mod topology;
 

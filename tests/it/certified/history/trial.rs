@@ -10,7 +10,7 @@ use tokio::runtime::Runtime;
 use super::workload::{History, Workload};
 use crate::certified::group::VOTERS;
 use crate::coordination::ring::{ALL, WITHIN};
-use crate::fire::relay::{Place, Relay};
+use crate::fault_injection::relay::{Place, Relay};
 use crate::support::disk::Disk;
 use crate::support::writers::Rng;
 use crate::support::{Cluster, eventually};

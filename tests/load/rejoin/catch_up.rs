@@ -21,7 +21,7 @@ const PIPELINED: u64 = 16;
 #[ignore = "long; .ci/long runs it"]
 async fn catching_up_moves_little_more_than_what_was_missed() {
     let _turn = turn_alone().await;
-    let missed = size("POLYARCH_RETURN_KEYS", 10_000);
+    let missed = size("POLYARCH_REJOIN_KEYS", 10_000);
     let mut cluster = cluster("").await;
     cluster.node(3).stop();
     let logged = |status: &Value| status["counters"]["log_bytes"].as_u64().expect("it is a number");

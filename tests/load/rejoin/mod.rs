@@ -1,8 +1,8 @@
 //! Members that come back: after a long time, from an old image, beside a member that never does, with damaged files.
 //!
-//! `POLYARCH_RETURN_KEYS` says how many keys are written while a member is away (default 10,000),
-//! `POLYARCH_RETURN_KILLS` how often a donor or the receiver of a snapshot is killed (default 4), and
-//! `POLYARCH_RETURN_CUTS` how often a member is cut off in a history of conflicts (default 2).
+//! `POLYARCH_REJOIN_KEYS` says how many keys are written while a member is away (default 10,000),
+//! `POLYARCH_REJOIN_KILLS` how often a donor or the receiver of a snapshot is killed (default 4), and
+//! `POLYARCH_REJOIN_CUTS` how often a member is cut off in a history of conflicts (default 2).
 
 mod away;
 mod catch_up;

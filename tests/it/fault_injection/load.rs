@@ -8,12 +8,12 @@ use std::time::Duration;
 use polyarch_client::Dot;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::fire::batches::{Batches, SumReader, Winners};
-use crate::fire::checks::{Held, Sibling};
-use crate::fire::field::Field;
-use crate::fire::sessions::{Chain, ChainReader, Churn, Values};
-use crate::fire::tally::{Counted, Tally, micros};
-use crate::fire::wanderer::Wanderer;
+use crate::fault_injection::batches::{Batches, SumReader, Winners};
+use crate::fault_injection::checks::{Held, Sibling};
+use crate::fault_injection::field::Field;
+use crate::fault_injection::sessions::{Chain, ChainReader, Churn, Values};
+use crate::fault_injection::tally::{Counted, Tally, micros};
+use crate::fault_injection::wanderer::Wanderer;
 use crate::support::ledger::Ledger;
 use crate::support::writers::{Pace, Writers};
 

@@ -1,5 +1,5 @@
 //! What a run did and found, as Markdown; printed at its end, and written after each round to the file that
-//! `POLYARCH_FIRE_REPORT` names.
+//! `POLYARCH_FAULT_REPORT` names.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::fire::relay::Counts;
-use crate::fire::tally::Counted;
+use crate::fault_injection::relay::Counts;
+use crate::fault_injection::tally::Counted;
 
 /// A run's figures. Told when it is dropped, also by a panic.
 pub(crate) struct Report {
@@ -108,7 +108,7 @@ impl Report {
     /// Writes what there is so far, for a run that somebody ends.
     pub(crate) fn save(&self, outcome: &str) -> String {
         let text = self.text(outcome);
-        if let Some(path) = std::env::var_os("POLYARCH_FIRE_REPORT")
+        if let Some(path) = std::env::var_os("POLYARCH_FAULT_REPORT")
             && let Err(error) = std::fs::write(&path, &text)
         {
             eprintln!("{}: {error}", path.display());

@@ -37,7 +37,7 @@ async fn donor_and_receiver_may_be_killed_at_any_moment() {
     let mut away = Away::begin().await;
     let watch = Watch::start(&away.cluster, away.deleted);
     away.cluster.node(3).serve();
-    for kill in 0..size("POLYARCH_RETURN_KILLS", 4) {
+    for kill in 0..size("POLYARCH_REJOIN_KILLS", 4) {
         // Somewhere within linking, fetching, joining: not a wait for anything.
         tokio::time::sleep(Duration::from_millis(rng.below(2_500))).await;
         let victim = [3, 3, 1, 2][rng.below(4) as usize];
@@ -61,7 +61,7 @@ struct Away {
 
 impl Away {
     async fn begin() -> Self {
-        let written = size("POLYARCH_RETURN_KEYS", 10_000);
+        let written = size("POLYARCH_REJOIN_KEYS", 10_000);
         let deleted = (written / 100).max(1);
         let mut cluster = cluster(SHORT_LOG).await;
         put(&cluster.client_of(2), "gone", deleted).await;

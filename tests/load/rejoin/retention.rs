@@ -32,7 +32,7 @@ struct Kept {
 #[ignore = "long; .ci/long runs it"]
 async fn with_a_member_dead_for_ever_the_others_keep_no_more_after_each_round_of_puts_and_deletes() {
     let _turn = turn().await;
-    let keys = size("POLYARCH_RETURN_KEYS", 10_000);
+    let keys = size("POLYARCH_REJOIN_KEYS", 10_000);
     let mut cluster = cluster(SHORT_LOG).await;
     cluster.node(3).kill();
     let mut rounds = Vec::new();

@@ -7,9 +7,9 @@ use std::time::Instant;
 
 use polyarch_client::{Dot, Record, Supersede};
 
-use crate::fire::registers::Register;
-use crate::fire::tally::{Outcome, Tally};
-use crate::fire::wanderer::Wanderer;
+use crate::fault_injection::registers::Register;
+use crate::fault_injection::tally::{Outcome, Tally};
+use crate::fault_injection::wanderer::Wanderer;
 
 /// Keys of a chain: each number is written to the first, then to the next.
 const LINKS: usize = 3;

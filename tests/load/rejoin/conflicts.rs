@@ -32,7 +32,7 @@ async fn so_do_five() {
 async fn check_history(nodes: u32) {
     let _turn = turn().await;
     let mut history = History::of(cluster_of(nodes, SHORT_LOG).await);
-    for _ in 0..size("POLYARCH_RETURN_CUTS", 2) {
+    for _ in 0..size("POLYARCH_REJOIN_CUTS", 2) {
         history.cut_off_and_heal().await;
     }
     // What was read before the last cut is written over when no log has it any more.

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use polyarch_client::{Dot, MemberChange, MemberStatus, StatusView, Topology};
 
-use crate::fire::apart;
-use crate::fire::checks::has;
-use crate::fire::field::{Field, Life};
-use crate::fire::relay::Rules;
+use crate::fault_injection::apart;
+use crate::fault_injection::checks::has;
+use crate::fault_injection::field::{Field, Life};
+use crate::fault_injection::relay::Rules;
 use crate::support::writers::Rng;
 
 /// How far a clock goes, in seconds. Two clocks are never an hour apart, from where on stamps are not taken over.
@@ -149,7 +149,7 @@ pub(crate) struct Faults<'a> {
 impl<'a> Faults<'a> {
     pub(crate) fn new(field: &'a mut Field, rng: &'a mut Rng, sweep: &'a mut Sweep) -> Self {
         let (counts, traced) = (BTreeMap::new(), BTreeMap::new());
-        let is_told = std::env::var_os("POLYARCH_FIRE_TRACE").is_some();
+        let is_told = std::env::var_os("POLYARCH_FAULT_TRACE").is_some();
         let (gone, breaches) = (BTreeSet::new(), Vec::new());
         Self { field, rng, sweep, counts, excuse: None, traced, gone, breaches, resident_kib: 0, is_told }
     }

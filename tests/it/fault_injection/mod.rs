@@ -3,11 +3,11 @@
 //! all have to be equal, and what they show has to be what the clients were promised.
 //!
 //! ```sh
-//! POLYARCH_FIRE_SECONDS=180 cargo test --test it fire:: -- --nocapture
-//! POLYARCH_FIRE_SECONDS=300 cargo test --test it fire:: -- --nocapture --ignored      # as root: all kinds of faults
+//! POLYARCH_FAULT_SECONDS=180 cargo test --test it fault_injection:: -- --nocapture
+//! POLYARCH_FAULT_SECONDS=300 cargo test --test it fault_injection:: -- --nocapture --ignored      # as root: all kinds of faults
 //! ```
 //!
-//! `POLYARCH_SEED` repeats the choices, `POLYARCH_FIRE_REPORT` names a file for the report, and `POLYARCH_FIRE_TRACE=1`
+//! `POLYARCH_SEED` repeats the choices, `POLYARCH_FAULT_REPORT` names a file for the report, and `POLYARCH_FAULT_TRACE=1`
 //! prints each fault. As root the test makes namespaces, veth pairs and disks of its own, which go with its process. Needs
 //! iproute2, e2fsprogs and util-linux; with strace, nftables and libfaketime it does what these can do.
 
@@ -43,7 +43,7 @@ async fn promises_hold_under_fire() {
 #[ignore = "needs root, and minutes"]
 fn promises_hold_under_fire_from_all_sides() {
     if !apart::is_apart() {
-        return apart::run_apart("fire::promises_hold_under_fire_from_all_sides");
+        return apart::run_apart("fault_injection::promises_hold_under_fire_from_all_sides");
     }
     apart::make_networks(NODES_MAX);
     let (seed, _) = Rng::from_environment();
@@ -53,5 +53,5 @@ fn promises_hold_under_fire_from_all_sides() {
 }
 
 fn lasts(seconds: u64) -> Duration {
-    Duration::from_secs(size("POLYARCH_FIRE_SECONDS", seconds))
+    Duration::from_secs(size("POLYARCH_FAULT_SECONDS", seconds))
 }

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use polyarch_client::{Client, Dot, StatusView};
 
-use crate::fire::checks::{self, Held, Payloads};
-use crate::fire::faults::{Faults, Sweep, topology_name};
-use crate::fire::field::{Field, KEYSPACES};
-use crate::fire::load::{Load, Story};
-use crate::fire::report::Report;
+use crate::fault_injection::checks::{self, Held, Payloads};
+use crate::fault_injection::faults::{Faults, Sweep, topology_name};
+use crate::fault_injection::field::{Field, KEYSPACES};
+use crate::fault_injection::load::{Load, Story};
+use crate::fault_injection::report::Report;
 use crate::support::writers::Rng;
 
 /// After healing: until all members are active, take writes and serve every session.

@@ -9,11 +9,11 @@ use polyarch_client::{Dot, Hlc, Origin};
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
-use crate::fire::batches::Winners;
-use crate::fire::checks::{Held, Payloads, Sibling};
-use crate::fire::faults::Excuse;
-use crate::fire::registers::Register;
-use crate::fire::relay::{Place, Relay, Rules};
+use crate::fault_injection::batches::Winners;
+use crate::fault_injection::checks::{Held, Payloads, Sibling};
+use crate::fault_injection::faults::Excuse;
+use crate::fault_injection::registers::Register;
+use crate::fault_injection::relay::{Place, Relay, Rules};
 
 /// Longer than a datagram takes on loopback.
 const SILENCE: Duration = Duration::from_millis(300);

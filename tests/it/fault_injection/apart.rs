@@ -14,7 +14,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 /// Set in the process apart.
-const INSIDE: &str = "POLYARCH_FIRE_APART";
+const INSIDE: &str = "POLYARCH_FAULT_ISOLATED";
 const PORT: u16 = 7_400;
 
 /// Whether this process is one apart.

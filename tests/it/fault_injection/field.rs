@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use polyarch_client::{Client, KeyspaceKind, NodeAddress, Profile};
 
-use crate::fire::apart;
-use crate::fire::relay::{Counts, Place, Relay};
+use crate::fault_injection::apart;
+use crate::fault_injection::relay::{Counts, Place, Relay};
 use crate::support::Cluster;
 use crate::support::clock::Clock;
 use crate::support::disk::Disk;
