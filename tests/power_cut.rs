@@ -4,10 +4,9 @@
 //! cargo test --features power-cut --test power_cut -- --nocapture --test-threads 1
 //! ```
 //!
-//! Each node's data lies on an ext4 image of its own. A cut is `FS_IOC_SHUTDOWN` without a flush of
-//! the journal: whatever was not synced is gone, as when a machine loses power. Then the node is
-//! killed, the file system checked and mounted again, and the node started. `POLYARCH_POWER_CUTS`
-//! says how often (default 50).
+//! Each node's data is on its own ext4 image. A cut is `FS_IOC_SHUTDOWN` without a flush of the journal, which discards
+//! unsynced data as a power failure does. Then the node is killed, the file system is checked and remounted, and the
+//! node restarts. `POLYARCH_POWER_CUTS` sets the number of cuts (default 50).
 
 mod support;
 
@@ -22,7 +21,7 @@ use support::writers::{Rng, Writers, size};
 
 const SETTINGS: &str = "[storage]\nmemtable_mib = 1\nsegment_mib = 4\ncheckpoint_log_mib = 2\n";
 
-/// A cluster with each node's data on a disk of its own. The nodes go before the disks.
+/// A cluster with each node's data on its own disk. The nodes are dropped before the disks.
 struct CutCluster {
     cluster: Cluster,
     disks: Vec<Disk>,
@@ -54,13 +53,13 @@ impl CutCluster {
         victims.iter().for_each(|id| self.cluster.node(*id).serve());
     }
 
-    /// Runs load through so many cuts, each of one node or of all, and returns what clients were told.
+    /// Runs load through `cuts` power cuts, each of one node or of all, and returns the clients' history.
     async fn suffer(&mut self, cuts: u64, rng: &mut Rng, seed: u64) -> Ledger {
         let ids = self.cluster.server_ids();
         let clients: Vec<_> = ids.iter().map(|id| self.cluster.client_of(*id)).collect();
         let writers = Writers::start(&clients, 4, "k", seed);
         for _ in 0..cuts {
-            // The load's time between two cuts, not a wait for anything.
+            // This is the duration of the load between two cuts, not a wait for an event.
             tokio::time::sleep(Duration::from_millis(100 + rng.below(600))).await;
             let victims = match rng.below(3) {
                 0 => ids.clone(),
@@ -90,7 +89,7 @@ async fn no_acknowledged_write_is_lost_when_the_power_is_cut() {
     machines.cluster.stop();
 }
 
-/// That the test above can see: one node that says it synced and did not.
+/// Shows that the test above detects a node that acknowledges writes without syncing them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_leaves_the_sync_out_is_found_out() {
     let (seed, mut rng) = Rng::from_environment();
@@ -103,7 +102,7 @@ async fn a_node_that_leaves_the_sync_out_is_found_out() {
     machine.cluster.node(1).kill();
     machine.disks[0].power_on();
     let ledger = writers.finish().await;
-    // Either it cannot even start, or it has lost what it acknowledged.
+    // Either the node cannot start, or it has lost acknowledged writes.
     let lost = match machine.cluster.node(1).try_serve() {
         false => vec!["the node does not start".to_owned()],
         true => match machine.cluster.client_of(1).keyspaces().await.is_ok_and(|all| all.is_empty()) {

@@ -1,5 +1,5 @@
-//! Backups of real nodes: made while they are written to, verified, and restored to one node and to all; and exports,
-//! which bring back what is missing and leave what was written since.
+//! Backups of real nodes, which are taken under load, verified, and restored to one node or to all. Also exports, whose
+//! import restores missing keys and keeps later writes.
 
 use std::fs;
 use std::io::Read;
@@ -13,9 +13,9 @@ use crate::support::{Cluster, EQUAL_MAX, Finished, command, eventually};
 use polyarch_client::KeyspaceKind;
 use serde_json::{Value, json};
 
-/// As long as a restored node may take to have what the others have.
+/// How long a restored node may take to catch up.
 const REGAINED_MAX: Duration = Duration::from_secs(60);
-/// What takes long enough to be interrupted.
+/// Enough data that a backup can be interrupted.
 const LARGE_VALUES: u64 = 100;
 const LARGE_VALUE_BYTES: usize = 512 << 10;
 
@@ -52,7 +52,7 @@ async fn a_node_that_lost_its_disk_is_restored_from_a_backup_of_another() {
 
     cluster.node(3).serve();
     cluster.wait_until_linked(REGAINED_MAX);
-    // What only it had and did not get to another before it was killed is the one thing that may be lost.
+    // The only writes that may be lost are those that node 3 had not replicated before it was killed.
     let applied = cluster.client_of(1).status().await.expect("node 1 answers").applied;
     let lost = ledger.take_lost(&applied);
     assert!(lost.iter().all(|write| write.gtid.is_some_and(|gtid| gtid.origin.server_id == 3)), "{lost:?}");
@@ -63,7 +63,7 @@ async fn a_node_that_lost_its_disk_is_restored_from_a_backup_of_another() {
     cluster.verify_equal_histories();
 }
 
-/// A byte is enough, anywhere; and `verify` and `restore` say the same of it.
+/// One corrupt byte anywhere makes both `verify` and `restore` reject the backup, with the same error.
 fn damaged_backups_are_refused(cluster: &mut Cluster, backup: &Path) {
     let copy = backup.with_file_name("damaged");
     fs::create_dir(&copy).expect("a directory can be made");
@@ -88,7 +88,7 @@ fn damaged_backups_are_refused(cluster: &mut Cluster, backup: &Path) {
     assert!(!cluster.node(3).data_dir().exists(), "nothing was restored");
 }
 
-/// What a crash within leaves is known to everybody.
+/// Every command recognizes a directory whose restore was interrupted.
 fn half_restored_directories_are_refused(cluster: &mut Cluster, backup: &Path) {
     restore(cluster, 3, backup).ok();
     let data = cluster.node(3).data_dir();
@@ -176,7 +176,7 @@ async fn a_backup_that_was_interrupted_goes_on() {
             let made = back_up(&cluster, 1, &directory).ok().json();
             assert!(made["bytes"].as_u64().expect("it is a number") > begun, "it was interrupted before its end");
         }
-        // It was faster.
+        // The backup finished before the interruption.
         code => assert_eq!(code, Some(0), "{said}"),
     }
     let verified = verify(&cluster, &directory).ok().json();
@@ -239,7 +239,7 @@ fn an_import_leaves_what_was_written_since_the_export() {
     let import = |keyspace: &str, file: &PathBuf| {
         cluster.polyarch(["import".as_ref(), keyspace.as_ref(), file.as_os_str()]).ok()
     };
-    // Twice: what an import has put is there for the next.
+    // Import twice: the second import finds the keys of the first unchanged.
     let said = [["2 put, 2 unchanged", "1 put, 1 unchanged"], ["0 put, 4 unchanged", "0 put, 2 unchanged"]];
     for [mv, lww] in said {
         import("mv", &files[0]).says(&format!("read 4 records: {mv}"));
@@ -280,7 +280,7 @@ fn restore(cluster: &mut Cluster, server_id: u32, backup: &Path) -> Finished {
     cluster.polyarch([["restore".as_ref(), backup.as_os_str()].as_slice(), &config].concat())
 }
 
-/// As `identity.toml` of a node has it.
+/// The cluster's name in a node's `identity.toml`.
 fn cluster_name(cluster: &mut Cluster) -> Value {
     let text = fs::read_to_string(cluster.node(1).data_dir().join("identity.toml")).expect("node 1 is founded");
     let identity: toml::Table = toml::from_str(&text).expect("it is TOML");

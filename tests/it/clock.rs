@@ -1,4 +1,4 @@
-//! A node whose wall clock is wrong. Needs libfaketime, which shifts it for one process alone:
+//! A node whose wall clock is wrong. Needs libfaketime, which shifts the clock of a single process:
 //!
 //! ```sh
 //! POLYARCH_FAKETIME=/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1 cargo test --test it clock:: -- --ignored --nocapture
@@ -11,13 +11,13 @@ use crate::support::{Cluster, eventually};
 use polyarch_client::{Error, KeyspaceKind};
 use polyarch_protocol::client::Refusal;
 
-/// How long nodes may take to notice a clock that is wrong, or right again.
+/// How long nodes may take to detect that a clock is wrong, or correct again.
 const NOTICED_WITHIN: Duration = Duration::from_secs(20);
-/// More than an hour, which is what a clock may be ahead.
+/// More than the hour by which a clock may be ahead.
 const AHEAD_S: i64 = 7_200;
-/// Less, and more than clocks may differ without an alarm.
+/// Less than an hour, but enough skew to raise an alarm.
 const SKEWED_S: i64 = 300;
-/// What a measured clock may differ from the truth on a loaded machine.
+/// The tolerated error of a measured clock offset on a loaded machine.
 const MEASURED_WITHIN_MS: u64 = 10_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -35,7 +35,7 @@ async fn a_node_whose_clock_is_ahead_takes_no_writes_until_it_is_right() {
     let Error::Refused(refusal @ Refusal::ClockAhead { ahead_ms, of }) = &told else { panic!("{told}") };
     assert!(ahead_ms.abs_diff(AHEAD_S as u64 * 1_000) < MEASURED_WITHIN_MS, "{refusal}");
     assert_eq!((of.as_slice(), status["writes_refused"].as_str().is_some()), ([1, 2].as_slice(), true));
-    // Neither do operators write there; all else goes on.
+    // That node rejects administrative writes too. The other nodes continue.
     let by_operator = cluster.polyarch(["topology", "set", "ring", "--node", &cluster.address(3)]);
     by_operator.exits(3).says("so the node rejects writes. Correct its clock");
     other.put("k", "key", "1").await.expect("node 1 takes writes");
@@ -84,7 +84,7 @@ async fn doctor_names_the_clock_that_lets_one_side_win() {
     assert!(said.contains("Set the clocks of members 2 and 1"), "{said}");
 }
 
-/// So many nodes, and the clock of the last, which is right as yet.
+/// Starts `nodes` nodes, and returns the adjustable clock of the last one, which is initially correct.
 fn with_a_clock_at_the_last_of(nodes: u32) -> (Cluster, Clock) {
     let mut cluster = Cluster::start(nodes);
     let library = std::env::var("POLYARCH_FAKETIME").expect("POLYARCH_FAKETIME names libfaketime.so.1");

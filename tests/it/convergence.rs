@@ -1,5 +1,5 @@
-//! Three real nodes with writers on all, one cut off and back every few seconds.
-//! `POLYARCH_CONVERGENCE_SECONDS` says how long (default 5).
+//! Three real nodes with writers on all of them. Every few seconds, one node is cut off and reconnected.
+//! `POLYARCH_CONVERGENCE_SECONDS` sets the duration (default 5).
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ async fn nodes_that_are_cut_off_and_back_end_equal_and_lose_nothing() {
     while Instant::now() < end {
         let victim = 1 + rng.below(3) as u32;
         cluster.isolate(victim);
-        // The time apart and the time together, not waits for anything.
+        // These are the durations of the partition and of the connected phase, not waits for events.
         tokio::time::sleep(Duration::from_millis(500 + rng.below(2_000))).await;
         cluster.heal(victim);
         tokio::time::sleep(Duration::from_millis(rng.below(2_000))).await;

@@ -1,4 +1,5 @@
-//! kill -9 of real nodes under load. `POLYARCH_CRASH_KILLS` says how often, half of it with each backend (default 10).
+//! `kill -9` of real nodes under load. `POLYARCH_CRASH_KILLS` sets the number of kills, half of them with each backend
+//! (default 10).
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use crate::support::Cluster;
 use crate::support::writers::{Rng, Writers, size};
 use polyarch_client::KeyspaceKind;
 
-/// Small, so that kills meet checkpoints and new segments too.
+/// Small sizes, so that kills also coincide with checkpoints and new segments.
 const SETTINGS: &str = "[storage]\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -28,7 +29,7 @@ async fn kill_under_load(backend: &str) {
     let clients: Vec<_> = (1..=3).map(|server_id| cluster.client_of(server_id)).collect();
     let writers = Writers::start(&clients, 4, "k", seed);
     for _ in 0..kills {
-        // The load's time between two kills, not a wait for anything.
+        // This is the duration of the load between two kills, not a wait for an event.
         tokio::time::sleep(Duration::from_millis(50 + rng.below(400))).await;
         let victim = 1 + rng.below(3) as u32;
         cluster.node(victim).kill();

@@ -1,4 +1,4 @@
-//! A node whose state was altered on disk, with all checksums right: which keys, says an alarm, and `polyarch diff`.
+//! A node whose state store was altered on disk, with valid checksums. An alarm and `polyarch diff` name the keys.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use polyarch_protocol::{Digest, KeyspaceId, RecordKey};
 use polyarch_store::state::{StateConfig, StateDirectory, StateOpener, StateStore};
 use serde_json::Value;
 
-/// A checkpoint after each MiB, so that the state holds what is altered.
+/// A checkpoint after each MiB, so that the state store has the records to alter.
 const SMALL: &str = "[storage]\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
 const TOLD_MAX: Duration = Duration::from_secs(30);
 
@@ -27,14 +27,14 @@ fn what_a_disk_altered_is_named_by_an_alarm_and_listed_by_diff() {
     let said = diff(&cluster, "3").ok().text();
     assert_eq!(said, "nodes 1 and 3 are equal: 4,096 of 4,096 buckets\n");
 
-    // First without its digest, as a disk alters it: only a look at all records finds that.
+    // First leave the digest unchanged, as a disk fault would. Only a comparison of all records detects that.
     let keyspace = keyspace(&cluster, "notes");
     let lost = [RecordKey::new(keyspace, b"k3"), RecordKey::new(keyspace, b"k7")];
     alter(&mut cluster, 3, &lost[..1], false);
     diff(&cluster, "3").ok();
     diff(&cluster, "3 --all").exits(1).says("nodes 1 and 3 differ: 1 key");
 
-    // With its digest, as a bug would: the rest of what is lost.
+    // Then remove the remaining key and update the digest, as a bug would.
     alter(&mut cluster, 3, &lost[1..], true);
     let bucket = Digest::bucket_of(&lost[1]);
     for (at, peer, held) in [(1, 3, "only here"), (3, 1, "only there")] {
@@ -54,7 +54,7 @@ fn what_a_disk_altered_is_named_by_an_alarm_and_listed_by_diff() {
     let keys: Vec<&Value> = said.iter().map(|line| &line["key"]).take(2).collect();
     assert_eq!((keys, &said[2]["keys"]), (vec![&Value::from("k3"), &Value::from("k7")], &Value::from(2)));
     diff(&cluster, "3 --all --limit 1").exits(1).says("at least 1 key");
-    // The others have nothing to do with it.
+    // The other nodes are unaffected.
     diff(&cluster, "2").ok();
     diff(&cluster, &format!("{} --all", cluster.address(2))).ok();
 
@@ -62,7 +62,7 @@ fn what_a_disk_altered_is_named_by_an_alarm_and_listed_by_diff() {
     diff(&cluster, "9").exits(3).says("member 9 is unknown to this node");
     diff(&cluster, "3 --keyspace none").exits(3).says("keyspace `none` does not exist");
 
-    // Each node is equal again once the keys were written anew.
+    // Rewriting the keys makes the nodes equal again.
     for key in ["k3", "k7"] {
         cluster.polyarch(["put", "notes", key, "new", "--node", &at_1]).ok();
     }
@@ -91,7 +91,7 @@ fn alarms(cluster: &Cluster, at: u32) -> Vec<String> {
     told.iter().filter_map(|event| event["text"].as_str().map(str::to_owned)).collect()
 }
 
-/// Takes records out of the state of a node while it is stopped; out of its digest too, if that is wanted.
+/// Stops a node and removes records from its state store, and optionally from its digest.
 fn alter(cluster: &mut Cluster, at: u32, keys: &[RecordKey], with_digest: bool) {
     cluster.node(at).stop();
     remove(&cluster.node(at).data_dir(), keys, with_digest);

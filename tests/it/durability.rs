@@ -1,6 +1,6 @@
-//! What the settings of `[storage]` promise, over real nodes under load: how much a crash of a node with
-//! `durability = "interval"` may lose, and that `log_retention = "members"` removes nothing that anyone needs. And that
-//! `gossip.feed_coalesce_ms` saves members syncs without delaying a single write.
+//! The guarantees of the `[storage]` settings, on real nodes under load: how much a crash may lose with
+//! `durability = "interval"`, and that `log_retention = "members"` removes nothing that a member needs. Also that
+//! `gossip.feed_coalesce_ms` saves syncs on members without delaying an isolated write.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -15,25 +15,25 @@ use tokio::task::JoinSet;
 
 const INTERVAL: &str = "[storage]\ndurability = \"interval\"\nsync_interval_ms = 200\n\
                         memtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
-/// The interval, and what a loaded machine adds to it.
+/// The sync interval, plus a margin for a loaded machine.
 const SYNCED_WITHIN: Duration = Duration::from_millis(200 + 1_000);
 const KILLS: u64 = 3;
 
 const MEMBERS: &str = "[storage]\nlog_retention = \"members\"\n\
                        memtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
-/// How long the load may take to fill so many segments that the first can go.
+/// How long the load may take to fill enough segments that the first one can be deleted.
 const REMOVED_WITHIN: Duration = Duration::from_secs(30);
 
-/// A time in which a node did not serve.
+/// A period in which a node was down.
 struct Outage {
     server_id: u32,
     killed: Instant,
-    /// When it served again, at the latest.
+    /// The latest time at which the node was serving again.
     back: Instant,
 }
 
 impl Outage {
-    /// Whether it may have lost a write.
+    /// Whether this outage may have lost the write.
     fn excuses(&self, write: &Write) -> bool {
         let of_node = write.gtid.is_some_and(|gtid| gtid.origin.server_id == self.server_id);
         of_node && write.acked_at.is_some_and(|at| at + SYNCED_WITHIN > self.killed && at < self.back)
@@ -50,7 +50,7 @@ async fn a_killed_interval_node_loses_only_its_last_moments() {
     let writers = Writers::start(&clients, 2, "k", seed);
     let mut outages = Vec::new();
     for _ in 0..KILLS {
-        // The load's time between two kills, not a wait for anything.
+        // This is the duration of the load between two kills, not a wait for an event.
         tokio::time::sleep(Duration::from_millis(600 + rng.below(1_000))).await;
         let server_id = 1 + rng.below(3) as u32;
         let killed = Instant::now();
@@ -77,12 +77,12 @@ async fn a_killed_interval_node_loses_only_its_last_moments() {
     cluster.verify_equal_histories();
 }
 
-/// What was staged when its log could not be written stays so, and is not tried over and over.
+/// After a failed log write, the staged write sets stay staged and are not retried in a loop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
 async fn an_interval_node_whose_disk_has_failed_leaves_the_processor_to_others() {
     let mut cluster = Cluster::prepare(1);
-    // A file that may not be written any further is a disk that fails, if that does not end the process.
+    // A file size limit simulates a failing disk, provided that its signal does not end the process.
     let script = "trap '' XFSZ; exec \"$0\" \"$@\"";
     cluster.node(1).run_under(["sh", "-c", script].map(str::to_owned).into());
     cluster.begin(INTERVAL);
@@ -96,7 +96,7 @@ async fn an_interval_node_whose_disk_has_failed_leaves_the_processor_to_others()
         assert!(Instant::now() < deadline, "it takes writes that it cannot keep");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // The time that is measured, not a wait for anything.
+    // This is the measured period, not a wait for an event.
     let before = cpu_seconds(pid);
     tokio::time::sleep(Duration::from_secs(1)).await;
     let used = cpu_seconds(pid) - before;
@@ -111,7 +111,7 @@ async fn writes_in_quick_succession_share_a_members_sync_and_a_single_one_is_sen
     let (writer, member) = (cluster.client_of(1), cluster.client_of(2));
     writer.create_keyspace("k", KeyspaceKind::Lww).await.expect("node 1 takes writes");
     cluster.wait_until_equal(&[1, 2], Duration::from_secs(20));
-    // The silence before a single write, not a wait for anything.
+    // This is the idle period before an isolated write, not a wait for an event.
     tokio::time::sleep(COALESCE).await;
     let begun = Instant::now();
     let written = writer.put("k", "single", "v").await.expect("node 1 takes writes");
@@ -126,7 +126,7 @@ async fn writes_in_quick_succession_share_a_members_sync_and_a_single_one_is_sen
     }
     cluster.wait_until_equal(&[1, 2], Duration::from_secs(20));
     let (synced, took) = (syncs().await - before, begun.elapsed());
-    // One each second, and a few for what members write of themselves.
+    // Allow one sync per second, and a few for the members' own records.
     assert!(synced <= took.as_secs() + 10, "{synced} syncs within {took:?}");
 }
 
@@ -143,7 +143,7 @@ async fn segments_that_every_member_has_are_removed_and_nothing_is_lost() {
     let filler = Filler::start(&clients);
     wait_until_removed(&mut cluster, 1);
     cluster.node(3).kill();
-    // Some more, so that it has something to catch up on. Of these none goes without it.
+    // Write more segments for the absent node to catch up on. None of them may be deleted before it has them.
     let (_, last) = segments(&mut cluster, 1);
     eventually("node 1 to fill more segments", REMOVED_WITHIN, || {
         (segments(&mut cluster, 1).1 >= last + 3).then_some(())
@@ -163,7 +163,7 @@ async fn segments_that_every_member_has_are_removed_and_nothing_is_lost() {
     cluster.verify_equal_histories();
 }
 
-/// Waits until no node has a segment up to this one.
+/// Waits until every node has deleted the segments up to this one.
 fn wait_until_removed(cluster: &mut Cluster, number: u64) {
     for server_id in cluster.server_ids() {
         eventually(&format!("node {server_id} to remove segment {number}"), REMOVED_WITHIN, || {
@@ -180,7 +180,7 @@ fn segments(cluster: &mut Cluster, server_id: u32) -> (u64, u64) {
     numbers.fold((u64::MAX, 0), |(first, last), number: u64| (first.min(number), last.max(number)))
 }
 
-/// Writes large values until it is told to stop: the log grows fast, and what it adds up to does not.
+/// Overwrites large values until it is stopped, so that the log grows fast and the state store does not.
 struct Filler {
     tasks: JoinSet<()>,
     stop: Arc<AtomicBool>,
@@ -190,7 +190,7 @@ impl Filler {
     const VALUE_BYTES: usize = 16 << 10;
     const KEYS: u64 = 8;
 
-    /// One on each client.
+    /// Starts one writer on each client.
     fn start(clients: &[Client]) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
@@ -205,7 +205,7 @@ impl Filler {
         while !stop.load(Ordering::Relaxed) {
             count += 1;
             let key = format!("{at}.{}", count % Self::KEYS);
-            // While its node is down a write fails, and the log grows elsewhere.
+            // A write fails while its node is down, and the log still grows through the other nodes.
             let _ = client.put("filler", key, vec![0; Self::VALUE_BYTES]).await;
         }
     }

@@ -1,6 +1,6 @@
-//! Documents, sets, counters and values that lost, over real nodes, and the applications that show them.
+//! Documents, sets, counters and losing values on real nodes, and the example applications.
 //!
-//! `POLYARCH_SET_ELEMENTS` says how large the large set is (default 12,000).
+//! `POLYARCH_SET_ELEMENTS` sets the size of the large set (default 12,000).
 
 use std::path::Path;
 use std::process::Command;
@@ -11,18 +11,18 @@ use polyarch_client::{
     Batch, Client, ConflictOrder, ConflictQuery, ConflictState, Dot, FieldRule, FieldRules, KeyspaceKind, Supersede,
 };
 
-/// Documents that all three nodes change while they are apart.
+/// The number of documents that all three nodes change during a partition.
 const DOCUMENTS: u32 = 200;
 
-/// Keys of which one value loses against another.
+/// The number of keys with a value that loses a conflict.
 const CONFLICTS: usize = 1_000;
 
-/// More conflicts than a node goes through for one answer.
+/// More conflicts than a node scans for one response.
 const LEDGER_ENTRIES: usize = 12_000;
 
-/// Added one by one, to be timed.
+/// The number of elements that are added individually and timed.
 const ONE_BY_ONE: u64 = 200;
-/// More changes than that are not written at once.
+/// The maximum number of changes in one write.
 const AT_ONCE: u64 = 4_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -49,7 +49,7 @@ async fn adding_to_a_large_set_costs_what_it_costs_in_a_small_one() {
     assert!(large.0 <= small.0 + 8, "{} bytes of log for one element, {} in a small set", large.0, small.0);
 }
 
-/// What each of some elements took of the log, and how long.
+/// Adds elements individually, and returns the log bytes and the time per element.
 async fn add_one_by_one(client: &Client, set: &str) -> (u64, Duration) {
     let log_bytes = async || client.status().await.expect("it answers").counters.log_bytes;
     let (before, begun) = (log_bytes().await, Instant::now());
@@ -143,12 +143,12 @@ fn key(number: usize) -> String {
     format!("{number:04}")
 }
 
-/// What the writer `at` puts there: any bytes, some or many.
+/// The value of writer `at` for a key: arbitrary bytes of varying length.
 fn value(at: usize, number: usize) -> Vec<u8> {
     (0..=number % 300).map(|byte| (2 * (byte + number) + at) as u8).collect()
 }
 
-/// Does the same with each key, all at once; what came of it, in order.
+/// Runs a task for each key concurrently, and returns the results in order.
 async fn for_each_key<T, F>(task: impl Fn(usize) -> F) -> Vec<T>
 where
     T: Send + 'static,
@@ -182,7 +182,7 @@ async fn values_that_no_answer_has_room_for_are_told_and_come_back() {
     clients[0].create_keyspace("s", KeyspaceKind::Lww).await.expect("it is new");
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_MAX);
     (1..=3).for_each(|server_id| cluster.isolate(server_id));
-    // A frame takes two of them.
+    // Only two of these values fit in a frame.
     let (mut writes, mut values) = (Vec::new(), Vec::new());
     for (client, byte) in clients.iter().zip(1..) {
         let value = vec![byte; 7 << 20];
@@ -230,7 +230,7 @@ async fn the_newest_conflicts_are_told_wherever_in_a_long_ledger_they_are() {
     }
 }
 
-/// The key was in one conflict, which is in this state, and its node tells all values, in order of their writers.
+/// Asserts that the key has one conflict in this state, and that the node returns all values, ordered by writer.
 async fn assert_all_told(client: &Client, state: ConflictState, values: &[Vec<u8>]) {
     let conflicts = client.conflicts_of("s", "k").await.expect("it is readable");
     assert_eq!(conflicts.iter().map(|conflict| conflict.state).collect::<Vec<_>>(), [state]);
@@ -238,7 +238,7 @@ async fn assert_all_told(client: &Client, state: ConflictState, values: &[Vec<u8
     assert!(known.eq(values.iter().map(|value| Some(&value[..]))), "one is missing, or another");
 }
 
-/// What `cargo test` has built beside the binary.
+/// Runs an example that `cargo test` has built next to the binary.
 fn run(example: &str) -> String {
     let binary = Path::new(env!("CARGO_BIN_EXE_polyarch")).with_file_name("examples").join(example);
     let output = Command::new(&binary)

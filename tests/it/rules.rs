@@ -1,4 +1,4 @@
-//! Merge rules of a program's own that misbehave, in a node that runs within this process as such a program ships it.
+//! Custom merge rules that misbehave, in an embedded node like that of an application with its own rules.
 
 use std::time::{Duration, Instant};
 
@@ -9,18 +9,18 @@ use polyarch_client::{
 use polyarch_node::{Candidate, Node, NodeBuilder, NodeConfig};
 use serde_json::Value;
 
-/// Numbers that no generated value is, for which the rules below do what they must not.
+/// The numbers that make the rules below misbehave. The convergence check generates none of them.
 const PANICS: u64 = 4_242;
 const NEVER_ENDS: u64 = 4_243;
 const FORGETS: u64 = 4_244;
 
-/// More different values than are taken from a keyspace to check a rule with.
+/// More distinct values than the convergence check samples from a keyspace.
 const OTHER_VALUES: u64 = 40;
 
 fn greatest(_path: &str, candidates: &[Candidate]) -> Option<Value> {
     let greatest = candidates.iter().filter_map(|candidate| candidate.value.as_u64()).max()?;
     match greatest {
-        // As `panic!` does, without a backtrace: to print that can take longer than a rule may.
+        // Like `panic!`, but without a backtrace, because printing one can exceed a rule's time limit.
         PANICS => std::panic::resume_unwind(Box::new("a rule that has to panic")),
         NEVER_ENDS => loop {
             std::thread::park();
@@ -45,7 +45,7 @@ fn rule(pattern: &str, rule: &str, is_unlawful: bool) -> FieldRule {
     FieldRule { pattern: pattern.to_owned(), rule: rule.to_owned(), is_unlawful }
 }
 
-/// Whether anything refuses it as unlawful, and with which words.
+/// Asserts that the rule was rejected as not convergent, and returns the message.
 #[track_caller]
 fn unlawful<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
     match result {
@@ -63,7 +63,7 @@ async fn start(cluster: &mut Cluster) -> (Node, Client) {
     (node, client)
 }
 
-/// What the field of a new document comes to that is given two numbers at the same time.
+/// The outcome for a field of a new document after two concurrent writes of numbers.
 async fn outcome(client: &Client, key: &str, field: &str, numbers: [u64; 2]) -> FieldOutcome {
     for number in numbers {
         let document = format!("{{\"{field}\": {number}}}");
@@ -74,7 +74,7 @@ async fn outcome(client: &Client, key: &str, field: &str, numbers: [u64; 2]) -> 
     explained.remove(0).outcome
 }
 
-/// Waits until the node says that it has all rules of the keyspace but these.
+/// Waits until the node reports exactly these rules of the keyspace as withdrawn.
 async fn until_withdrawn(client: &Client, rules: &[&str]) {
     let deadline = Instant::now() + EQUAL_MAX;
     loop {
@@ -103,7 +103,7 @@ async fn a_rule_that_panics_or_never_ends_leaves_all_values_and_an_alarm() {
         "{endless:?}"
     );
 
-    // This member says that it has that rule no longer, so nobody waits for it again.
+    // The member has withdrawn the rule, so no later read waits for it.
     until_withdrawn(&client, &["never-ends"]).await;
     let unasked = outcome(&client, "third", "b", [1, NEVER_ENDS]).await;
     assert!(

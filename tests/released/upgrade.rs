@@ -1,4 +1,4 @@
-//! Upgrades: what an older version wrote, says and is told.
+//! Upgrades: the data that an older version wrote, and the messages that it sends and receives.
 //!
 //! `POLYARCH_OLD_BINARY` names the binary of an older version; `docs/testing.md` explains how to build one.
 
@@ -24,7 +24,7 @@ const NOW: Now = Now { wall_ms: 1_764_950_400_000, mono_ms: 1_000 };
 
 // Processes.
 
-/// The older version, if one is named; otherwise the one under test takes its place.
+/// The older binary if one is named, and otherwise the binary under test.
 pub(crate) fn older() -> PathBuf {
     std::env::var_os("POLYARCH_OLD_BINARY").map_or_else(|| PathBuf::from(BINARY), PathBuf::from)
 }
@@ -44,7 +44,7 @@ async fn a_cluster_is_upgraded_node_by_node_while_it_is_written_to() {
         node.stop();
         node.set_binary(Path::new(BINARY));
         node.serve();
-        // While more is written.
+        // The writers continue meanwhile.
         cluster.wait_for_links(UPGRADED_WITHIN);
         ledger.merge(writers.finish().await);
         cluster.wait_until_equal(&[1, 2, 3], UPGRADED_WITHIN);
@@ -64,9 +64,9 @@ async fn a_cluster_is_upgraded_node_by_node_while_it_is_written_to() {
     cluster.verify_equal_histories();
 }
 
-// What version 1 wrote.
+// Data of version 1.
 
-/// The fixtures of version 1: each line a name and bytes.
+/// The fixtures of version 1. Each line has a name and bytes.
 const FIXTURES: [(&str, &str); 6] = [
     ("client_request", include_str!("../../crates/polyarch-protocol/tests/fixtures/client_request.v1.hex")),
     ("client_response", include_str!("../../crates/polyarch-protocol/tests/fixtures/client_response.v1.hex")),
@@ -129,7 +129,7 @@ fn open(directory: &Path) -> Replica<DiskStore> {
     Replica::open(config, store, frontier, NOW).expect("its records are read")
 }
 
-/// Lets a replica handle something; gives back what it then says on links, all of it synced.
+/// Passes an input to a replica, syncs, and returns the messages that it sends on links.
 fn handle(replica: &mut Replica<DiskStore>, input: Input) -> Vec<PeerMessage> {
     replica.handle(input, NOW);
     let end = replica.storage_mut().sync().expect("the disk works");
@@ -143,7 +143,7 @@ fn handle(replica: &mut Replica<DiskStore>, input: Input) -> Vec<PeerMessage> {
     said
 }
 
-/// A member of 0.1.0 says hello.
+/// Links a member of version 0.1.0, which sends its hello.
 fn meet(replica: &mut Replica<DiskStore>, link: u64, server_id: u32) -> Vec<PeerMessage> {
     let (link, address) = (LinkId(link), format!("node-{server_id}:7400"));
     let up = Input::LinkUp { link, server_id, dialed: false, version: PeerVersion::V1, address };

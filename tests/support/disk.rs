@@ -12,7 +12,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// Makes a disk of so many MiB, `DIRECTORY/NAME.img`, and mounts it at `DIRECTORY/NAME`.
+    /// Creates a disk of `mib` MiB in `DIRECTORY/NAME.img`, and mounts it at `DIRECTORY/NAME`.
     pub(crate) fn make(directory: &Path, name: &str, mib: u64) -> Self {
         let disk = Self { image: directory.join(format!("{name}.img")), mounted_at: directory.join(name) };
         let file = File::create(&disk.image).expect("a file for the image");
@@ -27,7 +27,7 @@ impl Disk {
         run("mount", &["-o", "loop", text(&self.image), text(&self.mounted_at)], &[0]);
     }
 
-    /// From this moment on nothing reaches the disk any more.
+    /// Stops all further writes from reaching the disk.
     #[expect(unsafe_code, reason = "the only way to call an ioctl")]
     pub(crate) fn cut_power(&self) {
         /// `_IOR('X', 125, __u32)`, and "do not flush the journal".
@@ -39,32 +39,32 @@ impl Disk {
         assert_eq!(result, 0, "cutting the power: {}", std::io::Error::last_os_error());
     }
 
-    /// What happens when the machine starts again.
+    /// Checks and remounts the file system, as a reboot does.
     pub(crate) fn power_on(&self) {
         run("umount", &[text(&self.mounted_at)], &[0]);
-        // 1: errors were corrected, as the journal's replay is.
+        // Exit status 1 means that errors were corrected, which includes a journal replay.
         run("e2fsck", &["-f", "-y", text(&self.image)], &[0, 1]);
         self.mount();
     }
 
-    /// Where it is mounted.
+    /// The mount point.
     pub(crate) fn path(&self) -> &Path {
         &self.mounted_at
     }
 
-    /// Takes the room that there is with a file, but for so many bytes.
+    /// Fills the disk with a ballast file, leaving `bytes` bytes free.
     pub(crate) fn take_all_but(&self, bytes: u64) {
         let said = Command::new("stat").args(["-f", "-c", "%a %S", text(&self.mounted_at)]).output();
         let said = String::from_utf8(said.expect("every Linux has stat").stdout).expect("it is text");
         let numbers: Vec<u64> = said.split_whitespace().filter_map(|number| number.parse().ok()).collect();
         let free: u64 = numbers.iter().product();
         if let Some(taken) = free.checked_sub(bytes).filter(|taken| *taken > 0) {
-            // 1: what writes meanwhile was faster, and the room is taken all the same.
+            // Exit status 1 means that a concurrent writer used the space first. The disk is full either way.
             run("fallocate", &["-l", &taken.to_string(), text(&self.ballast())], &[0, 1]);
         }
     }
 
-    /// Gives back what was taken, for good: a power cut does not bring it back.
+    /// Removes the ballast durably, so that a power cut does not bring it back.
     pub(crate) fn give_back(&self) {
         let _ = fs::remove_file(self.ballast());
         let root = File::open(&self.mounted_at).expect("the mount point can be opened");

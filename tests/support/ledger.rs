@@ -1,23 +1,23 @@
-//! What clients were told, and what follows from it, computed outside the nodes.
+//! The history of client writes, and the contents that it implies, computed outside the nodes.
 //!
-//! Only two promises are used: an acknowledged write is not lost, and it is shown until a write
-//! whose context named it. A write that was not acknowledged may or may not have happened.
+//! The check uses only two promises: an acknowledged write is not lost, and it stays visible until a write's context
+//! names it. A write without an acknowledgement may or may not have taken effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use polyarch_client::{Client, Dot};
 
-/// All that was asked and answered.
+/// All requests and their outcomes.
 #[derive(Default)]
 pub(crate) struct Ledger {
     acked: Vec<Write>,
     unknown: Vec<Write>,
     /// How long each acknowledged write took.
     pub(crate) took: Vec<Duration>,
-    /// Writes that had no effect, as the node or the client library said.
+    /// The number of writes that the node or the client library reported as having no effect.
     pub(crate) refused: u64,
-    /// Reads that were answered.
+    /// The number of successful reads.
     pub(crate) reads: u64,
 }
 
@@ -29,26 +29,26 @@ pub(crate) struct Write {
     pub(crate) value: Option<String>,
     /// The siblings that its context was read with.
     pub(crate) shown: Vec<Dot>,
-    /// Its GTID, when it was acknowledged and wrote anything.
+    /// The GTID, if the write was acknowledged and changed anything.
     pub(crate) gtid: Option<Dot>,
     /// When it was acknowledged.
     pub(crate) acked_at: Option<Instant>,
 }
 
 impl Ledger {
-    /// The node said that it was done.
+    /// Records an acknowledged write.
     pub(crate) fn acked(&mut self, write: Write) {
         self.acked.push(Write { acked_at: Some(Instant::now()), ..write });
     }
 
-    /// Takes out the acknowledged writes that are in no `applied`-set, the last GTID of each origin: to the others it is
-    /// as if they had never been.
+    /// Removes and returns the acknowledged writes that are missing from `applied`, the last GTID of each origin. Later
+    /// checks ignore them.
     pub(crate) fn take_lost(&mut self, applied: &[Dot]) -> Vec<Write> {
         let is_lost = |gtid: Dot| !applied.iter().any(|last| last.origin == gtid.origin && gtid.seq <= last.seq);
         self.acked.extract_if(.., |write| write.gtid.is_some_and(is_lost)).collect()
     }
 
-    /// Nobody knows whether it was done.
+    /// Records a write with an unknown outcome.
     pub(crate) fn unknown(&mut self, write: Write) {
         self.unknown.push(write);
     }
@@ -74,7 +74,7 @@ impl Ledger {
         self.unknown.len()
     }
 
-    /// Compares with what a client is shown of a keyspace; returns each breach in words.
+    /// Reads a keyspace, compares it with the history, and describes each violation.
     pub(crate) async fn breaches(&self, client: &Client, keyspace: &str) -> Vec<String> {
         let mut shown: BTreeMap<String, BTreeMap<Dot, String>> = BTreeMap::new();
         let mut scan = client.scan(keyspace, "");
@@ -86,7 +86,7 @@ impl Ledger {
         self.compare(&shown)
     }
 
-    /// The same with what was already read: for each key the siblings by GTID.
+    /// Like `violations`, for contents that were already read: the siblings of each key, by GTID.
     pub(crate) fn compare(&self, shown: &BTreeMap<String, BTreeMap<Dot, String>>) -> Vec<String> {
         let mut breaches = Vec::new();
         let nothing = BTreeMap::new();
@@ -120,7 +120,7 @@ impl Ledger {
     }
 }
 
-/// What writes have replaced.
+/// The values that these writes superseded.
 fn named(writes: &[Write]) -> BTreeSet<(&str, Dot)> {
     writes.iter().flat_map(|write| write.shown.iter().map(|gtid| (write.key.as_str(), *gtid))).collect()
 }

@@ -1,4 +1,4 @@
-//! A cluster of real `polyarch` processes on this machine, for tests that must see what only processes show.
+//! A cluster of real `polyarch` processes on this machine, for behaviour that only processes can show.
 //!
 //! ```text
 //! let mut cluster = Cluster::start(3);
@@ -7,13 +7,13 @@
 //! cluster.wait_until_equal(&[1, 3], Duration::from_secs(5));
 //! ```
 //!
-//! - All waiting is for an event, with a deadline; nothing sleeps for luck.
-//! - When a cluster is dropped its processes are killed and its files removed. If the test is failing by then, the end of
-//!   each node's log is printed before.
-//! - For load and for measuring what clients are told, take a `polyarch::Client` with [`Cluster::profile`]: a process for
-//!   each write would be slow.
+//! - Every wait is for an event and has a deadline. There are no fixed sleeps.
+//! - Dropping a cluster kills its processes and removes its files. If the test is failing, the end of each node's log
+//!   is printed first.
+//! - For load and for recording responses, use a `polyarch::Client` with [`Cluster::profile`], because one process per
+//!   write would be slow.
 
-// Each test file uses a part of it.
+// Each test binary uses only a part of this module.
 #![allow(dead_code)]
 
 pub(crate) mod clock;
@@ -43,14 +43,14 @@ use tempfile::TempDir;
 /// The binary under test.
 pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_polyarch");
 
-/// How long a node may take to say that it listens. Generous: a loaded machine is no failure.
+/// How long a node may take to start listening. It is generous, so that a loaded machine causes no failure.
 pub(crate) const START_MAX: Duration = Duration::from_secs(60);
-/// How long a node may take to stop in order.
+/// How long a graceful shutdown may take.
 pub(crate) const STOP_MAX: Duration = Duration::from_secs(30);
-/// How long a new cluster may take to be equal.
+/// How long a new cluster may take to converge.
 pub(crate) const EQUAL_MAX: Duration = Duration::from_secs(30);
 
-/// Between two looks at something that is waited for.
+/// The polling interval.
 const POLL: Duration = Duration::from_millis(20);
 /// Lines of each node's log that a failing test prints.
 const LOG_LINES_SHOWN: usize = 40;
@@ -68,32 +68,32 @@ pub(crate) struct ClusterNode {
     address: SocketAddr,
     directory: PathBuf,
     process: Option<Child>,
-    /// What it runs.
+    /// The binary that the node runs.
     binary: PathBuf,
     environment: Vec<(String, String)>,
-    /// A program with arguments that becomes the binary; for a network of the node's own, or to look at its system calls.
+    /// A command prefix that executes the binary, for example in a network namespace or under strace.
     wrapper: Vec<String>,
 }
 
 impl Cluster {
-    /// A cluster of `nodes` nodes that serve, know each other and are equal.
+    /// Starts `nodes` nodes, and waits until they are linked and equal.
     pub(crate) fn start(nodes: u32) -> Self {
         Self::start_with(nodes, "")
     }
 
-    /// The same, with `settings` (TOML, sections only) at the end of each node's configuration.
+    /// Like `start`, with `settings` (TOML, sections only) appended to each node's configuration.
     pub(crate) fn start_with(nodes: u32, settings: &str) -> Self {
         Self::start_of(Path::new(BINARY), nodes, settings)
     }
 
-    /// The same, laid out and run by another binary than the one under test.
+    /// Like `start_with`, with another binary than the one under test.
     pub(crate) fn start_of(binary: &Path, nodes: u32, settings: &str) -> Self {
         let mut cluster = Self::prepare_of(binary, nodes);
         cluster.begin(settings);
         cluster
     }
 
-    /// Founds and starts what was prepared, with `settings` as in [`Cluster::start_with`].
+    /// Initializes and starts a prepared cluster, with `settings` as in [`Cluster::start_with`].
     pub(crate) fn begin(&mut self, settings: &str) {
         let begin = |node: &mut ClusterNode| {
             node.configure(settings);
@@ -102,19 +102,19 @@ impl Cluster {
         };
         let (founder, others) = self.nodes.split_first_mut().expect("a cluster has a node");
         begin(founder);
-        // As when a whole cluster is set up by a script: all join at once.
+        // The others join concurrently, as when a script sets up a cluster.
         std::thread::scope(|scope| others.iter_mut().for_each(|node| _ = scope.spawn(move || begin(node))));
         self.wait_until_linked(EQUAL_MAX);
     }
 
-    /// Certificates, configurations and profile of a cluster; nothing is founded, and nothing runs.
+    /// Creates the certificates, configurations and profile of a cluster, without initializing or starting a node.
     pub(crate) fn prepare(nodes: u32) -> Self {
         Self::prepare_of(Path::new(BINARY), nodes)
     }
 
     fn prepare_of(binary: &Path, nodes: u32) -> Self {
         let directory = TempDir::with_prefix("polyarch-test-").expect("a temporary directory can be made");
-        // One more, which is left unused.
+        // Reserve one more port for `unused_address`.
         let ports = ReservedPorts::reserve(nodes + 1).expect("there are free ports");
         let (count, base_port) = (nodes.to_string(), ports.base().to_string());
         let mut command = command_of(binary);
@@ -132,17 +132,17 @@ impl Cluster {
         Self { nodes: (1..=nodes).map(node).collect(), directory, ports }
     }
 
-    /// Where certificates, configurations and data are.
+    /// The directory with the certificates, configurations and data.
     pub(crate) fn directory(&self) -> &Path {
         self.directory.path()
     }
 
-    /// The profile of the client that may do anything; it names all nodes.
+    /// The profile of the client with all permissions. It lists all nodes.
     pub(crate) fn profile(&self) -> PathBuf {
         self.directory.path().join("client.toml")
     }
 
-    /// A client that talks to this node alone. To be called on a tokio runtime.
+    /// A client that uses only this node. Needs a tokio runtime.
     pub(crate) fn client_of(&self, server_id: u32) -> Client {
         let profile = Profile::load(self.profile()).expect("`certs dev` wrote it");
         let address = self.address(server_id).parse().expect("it is an address");
@@ -164,12 +164,12 @@ impl Cluster {
         self.nodes[server_id as usize - 1].address.to_string()
     }
 
-    /// Leaves its files where they are when it is dropped.
+    /// Keeps the cluster's files when it is dropped.
     pub(crate) fn keep_files(&mut self) {
         self.directory.disable_cleanup(true);
     }
 
-    /// A UDP address of this cluster at which nobody listens.
+    /// A reserved UDP address without a listener.
     pub(crate) fn unused_address(&self) -> String {
         self.ports.address(self.nodes.len() as u32 + 1).to_string()
     }
@@ -179,7 +179,7 @@ impl Cluster {
         self.polyarch_with_input(arguments, b"")
     }
 
-    /// The same, with bytes on standard input.
+    /// Like `polyarch`, with bytes on standard input.
     pub(crate) fn polyarch_with_input<A: AsRef<OsStr>>(
         &self,
         arguments: impl IntoIterator<Item = A>,
@@ -190,21 +190,21 @@ impl Cluster {
         finish(command, input)
     }
 
-    /// What `status --json` says of a node; `None` when it does not answer.
+    /// A node's `status --json`, or `None` if it does not respond.
     pub(crate) fn status(&self, server_id: u32) -> Option<Value> {
         let finished = self.polyarch(["status", "--json", "--timeout", "2s", "--node", &self.address(server_id)]);
         (finished.code == Some(0)).then(|| finished.json())
     }
 
-    /// Waits until these nodes have the same applied-set, and returns how each is then. That their digests are equal as
-    /// well is a law, and is asserted.
+    /// Waits until these nodes have the same applied-set, and returns their statuses. Asserts the invariant that their
+    /// digests are equal too.
     pub(crate) fn wait_until_equal(&self, server_ids: &[u32], within: Duration) -> Vec<Value> {
         let mut last = Vec::new();
         let equal = poll(within, || {
             last = server_ids.iter().map(|server_id| self.status(*server_id)).collect();
             let statuses: Vec<Value> = last.iter().flatten().cloned().collect();
             let is_equal = statuses.windows(2).all(|pair| pair[0]["applied"] == pair[1]["applied"]);
-            // A node does not know its digest while more is staged than it says is applied.
+            // A node reports no digest while it has staged write sets beyond its reported applied-set.
             let is_known = statuses.iter().all(|status| status["digest"] != "");
             (statuses.len() == server_ids.len() && is_equal && is_known).then_some(statuses)
         });
@@ -217,13 +217,13 @@ impl Cluster {
         equal
     }
 
-    /// Waits until every node is linked to every other, takes writes, and all are equal.
+    /// Waits until every node is linked to every other and accepts writes, and all are equal.
     pub(crate) fn wait_until_linked(&self, within: Duration) {
         self.wait_for_links(within);
         self.wait_until_equal(&self.server_ids(), within);
     }
 
-    /// Waits until every node is linked to every other and takes writes.
+    /// Waits until every node is linked to every other and accepts writes.
     pub(crate) fn wait_for_links(&self, within: Duration) {
         let others = self.nodes.len() - 1;
         let is_ready = |status: &Value| {
@@ -236,18 +236,18 @@ impl Cluster {
         });
     }
 
-    /// Takes the links between a node and all others down, at both ends: it is alone with its clients.
+    /// Cuts the links between a node and all others, at both ends. Clients can still reach the node.
     pub(crate) fn isolate(&self, server_id: u32) {
         self.on_links_of(server_id, &["cut"]);
     }
 
     /// Lets the links of a node come up again.
     pub(crate) fn heal(&self, server_id: u32) {
-        // The first end of a link that is healed would wait for the other.
+        // Without `--no-wait`, the first end of a link would wait for the other.
         self.on_links_of(server_id, &["heal", "--no-wait"]);
     }
 
-    /// Stops all nodes that run, each in order, all at once.
+    /// Stops all running nodes gracefully and concurrently.
     pub(crate) fn stop(&mut self) {
         let mut running: Vec<_> = self.nodes.iter_mut().filter_map(|n| n.is_running().then_some(n)).collect();
         running.iter().for_each(|node| node.signal("TERM"));
@@ -262,7 +262,7 @@ impl Cluster {
 
     /// Lets the link between two nodes come up again.
     pub(crate) fn mend(&self, one: u32, other: u32) {
-        // The first end that is healed would wait for the other.
+        // Without `--no-wait`, the first end would wait for the other.
         self.on_end(one, other, &["heal", "--no-wait"]);
         self.on_end(other, one, &["heal", "--no-wait"]);
     }
@@ -273,8 +273,8 @@ impl Cluster {
         self.polyarch([&["link"], verb, &[peer.as_str(), "--node", node.as_str()]].concat()).ok();
     }
 
-    /// Checks the stopped nodes' data with `verify`: each is sound, all hold the same history of every origin, and a log
-    /// that goes back to the beginning has each write set once.
+    /// Checks the stopped nodes' data with `verify`: each directory is intact, all have the same history of every
+    /// origin, and an untruncated log has each write set once.
     pub(crate) fn verify_equal_histories(&mut self) {
         let verify = |node: &ClusterNode| {
             let mut command = command();
@@ -319,7 +319,7 @@ impl ClusterNode {
         self.directory.join(format!("data/node-{}", self.server_id))
     }
 
-    /// What it logged, over all of its lives.
+    /// The log file, which all of the node's processes append to.
     pub(crate) fn log(&self) -> PathBuf {
         self.directory.join(format!("node-{}.log", self.server_id))
     }
@@ -334,8 +334,8 @@ impl ClusterNode {
         self.process.as_mut().is_some_and(|process| process.try_wait().is_ok_and(|status| status.is_none()))
     }
 
-    /// Adds settings (TOML, sections only) to its configuration; they count from its next start. Where they are of its
-    /// storage, the state is kept in what `POLYARCH_STATE_BACKEND` names.
+    /// Appends settings (TOML, sections only) to the configuration, for the next start. A `[storage]` section gets the
+    /// backend that `POLYARCH_STATE_BACKEND` names.
     pub(crate) fn configure(&self, settings: &str) {
         let settings = match std::env::var("POLYARCH_STATE_BACKEND") {
             Ok(backend) if !settings.contains("state_backend") => {
@@ -347,7 +347,7 @@ impl ClusterNode {
         writeln!(file, "\n{settings}").expect("the configuration can be written");
     }
 
-    /// What it runs from its next start on.
+    /// Sets the binary for the next start.
     pub(crate) fn set_binary(&mut self, binary: &Path) {
         binary.clone_into(&mut self.binary);
     }
@@ -357,7 +357,7 @@ impl ClusterNode {
         self.environment.push((name.to_owned(), value.to_owned()));
     }
 
-    /// Makes it listen elsewhere, and says where it and the others are found; from its next start on.
+    /// Sets the listen, advertised and peer addresses for the next start.
     pub(crate) fn place(&mut self, listen: SocketAddr, advertise: SocketAddr, peers: &[SocketAddr]) {
         let text = fs::read_to_string(self.config()).expect("`certs dev` wrote the configuration");
         let stays = |line: &&str| !["listen =", "advertise =", "peers ="].iter().any(|key| line.starts_with(key));
@@ -370,12 +370,12 @@ impl ClusterNode {
         self.address = listen;
     }
 
-    /// Runs its next processes by way of a program that becomes the binary; empty: as it is.
+    /// Sets a command prefix that executes the binary, for the next start. An empty prefix runs the binary directly.
     pub(crate) fn run_under(&mut self, wrapper: Vec<String>) {
         self.wrapper = wrapper;
     }
 
-    /// Makes its data directory: node 1 founds the cluster, and the others join it.
+    /// Creates the data directory. Node 1 initializes the cluster, and the others join it.
     pub(crate) fn found(&self) {
         let verb = if self.server_id == 1 { "init" } else { "join" };
         let mut command = self.command();
@@ -383,14 +383,14 @@ impl ClusterNode {
         finish(command, b"").ok();
     }
 
-    /// Starts its process and waits until it says that it listens.
+    /// Starts the process and waits until it listens.
     pub(crate) fn serve(&mut self) {
         if let Err(said) = self.start() {
             panic!("node {} does not serve, but said {said:?}", self.server_id);
         }
     }
 
-    /// The same; says whether it listens, and leaves no process behind if not.
+    /// Like `serve`, but returns whether the node listens, and kills the process if it does not.
     pub(crate) fn try_serve(&mut self) -> bool {
         let serves = self.start().is_ok();
         if !serves {
@@ -422,16 +422,16 @@ impl ClusterNode {
         }
     }
 
-    /// Ends its process as a crash would: with SIGKILL, at once.
+    /// Kills the process with SIGKILL, like a crash.
     pub(crate) fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            // It may have ended by itself.
+            // It may have exited already.
             let _ = process.kill();
             let _ = process.wait();
         }
     }
 
-    /// Stops its process in order, with SIGTERM.
+    /// Stops the process gracefully, with SIGTERM.
     pub(crate) fn stop(&mut self) {
         self.signal("TERM");
         self.stopped();
@@ -442,7 +442,7 @@ impl ClusterNode {
         assert_eq!(status.code(), Some(0), "node {} stops in order", self.server_id);
     }
 
-    /// Sends its process a signal, by its name without SIG: `STOP` and `CONT` make it stand still and go on.
+    /// Sends the process a signal, named without SIG. `STOP` pauses the process and `CONT` resumes it.
     pub(crate) fn signal(&self, signal: &str) {
         let pid = self.pid().expect("the node runs").to_string();
         let sent = Command::new("kill").args([&format!("-{signal}"), &pid]).status().expect("every Unix has kill");
@@ -470,38 +470,38 @@ impl ClusterNode {
 /// A command that has run to its end.
 #[derive(Debug)]
 pub(crate) struct Finished {
-    /// For messages.
+    /// The command line, for failure messages.
     pub(crate) command: String,
     /// The exit status; `None` when a signal ended it.
     pub(crate) code: Option<i32>,
-    /// What it printed.
+    /// The standard output.
     pub(crate) stdout: Vec<u8>,
-    /// What it complained about.
+    /// The standard error.
     pub(crate) stderr: String,
 }
 
 impl Finished {
-    /// It did what it was told.
+    /// Asserts that the command succeeded.
     #[track_caller]
     pub(crate) fn ok(self) -> Self {
         self.exits(0)
     }
 
-    /// It ended with this exit status.
+    /// Asserts the exit status.
     #[track_caller]
     pub(crate) fn exits(self, code: i32) -> Self {
         assert_eq!(self.code, Some(code), "{}\n{}{}", self.command, self.text(), self.stderr);
         self
     }
 
-    /// It complained in these words, among others.
+    /// Asserts that standard error contains `words`.
     #[track_caller]
     pub(crate) fn says(self, words: &str) -> Self {
         assert!(self.stderr.contains(words), "{}: `{words}` is not in:\n{}", self.command, self.stderr);
         self
     }
 
-    /// It complained about nothing.
+    /// Asserts that standard error is empty.
     #[track_caller]
     pub(crate) fn keeps_silent(self) -> Self {
         assert_eq!(self.stderr, "", "{}", self.command);
@@ -532,24 +532,24 @@ impl Finished {
     }
 }
 
-/// Looks again and again until there is something, and fails when there is nothing in time.
+/// Polls until there is a value, and panics at the deadline.
 #[track_caller]
 pub(crate) fn eventually<T>(what: &str, within: Duration, look: impl FnMut() -> Option<T>) -> T {
     poll(within, look).unwrap_or_else(|| panic!("waited {within:?} for {what}"))
 }
 
-/// What a process has used, user and system.
+/// The user and system CPU time of a process.
 pub(crate) fn cpu_seconds(pid: u32) -> f64 {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("the process runs");
     let behind_name = stat.rsplit(") ").next().expect("the name ends in a parenthesis");
     let ticks = behind_name.split(' ').skip(11).take(2).map(|ticks| ticks.parse::<f64>().expect("it is a number"));
-    // The kernel's unit on every platform of today.
+    // Current platforms all report 100 ticks per second.
     ticks.sum::<f64>() / 100.0
 }
 
 /// The bytes of all files in a directory, on the disk.
 pub(crate) fn bytes_of(directory: &Path) -> u64 {
-    // A segment may go while it is looked at.
+    // A segment may be deleted during the listing.
     let entries = fs::read_dir(directory).expect("the directory can be read").flatten();
     let of = |entry: fs::DirEntry| match entry.file_type().expect("an entry has a type").is_dir() {
         true => bytes_of(&entry.path()),
@@ -577,7 +577,7 @@ fn poll<T>(within: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
     }
 }
 
-/// The binary, without anything of the environment that would change what it does.
+/// A command for the binary, without the environment variables that would change its behaviour.
 pub(crate) fn command() -> Command {
     command_of(Path::new(BINARY))
 }
@@ -595,7 +595,7 @@ pub(crate) fn finish(mut command: Command, input: &[u8]) -> Finished {
     let mut child = spawned.expect("the binary can be started");
     let mut stdin = child.stdin.take().expect("stdin is piped");
     let output = std::thread::scope(|scope| {
-        // On a thread of its own, since the command may print before it has read all. It need not read at all.
+        // Write on a separate thread, because the command may print before it has read all input, or not read at all.
         scope.spawn(move || stdin.write_all(input));
         child.wait_with_output().expect("a child can be waited for")
     });
@@ -607,14 +607,14 @@ pub(crate) fn finish(mut command: Command, input: &[u8]) -> Finished {
     }
 }
 
-/// Reads the first line on a thread of its own, so that one can wait for it with a deadline, and then all others, so
-/// that the process is never held up.
+/// Reads the first line on a separate thread, so that the caller can wait with a deadline. The thread then discards the
+/// remaining output, so that the process never blocks.
 fn first_line(stdout: impl std::io::Read + Send + 'static) -> mpsc::Receiver<String> {
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {
         let mut lines = BufReader::new(stdout);
         let mut line = String::new();
-        // Without a line the sender is dropped, which tells as much.
+        // If there is no line, dropping the sender signals that.
         if lines.read_line(&mut line).is_ok_and(|read| read > 0) {
             let _ = sender.send(line);
         }

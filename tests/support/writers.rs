@@ -1,4 +1,4 @@
-//! Clients that write to an `mv` keyspace until they are told to stop, and note every answer.
+//! Clients that write to an `mv` keyspace until they are stopped, and record every response.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use super::ledger::{Ledger, Write};
 
-/// Writers at work.
+/// The running writers.
 pub(crate) struct Writers {
     tasks: JoinSet<Ledger>,
     stop: Arc<AtomicBool>,
@@ -20,20 +20,20 @@ pub(crate) struct Writers {
 pub(crate) struct Pace {
     /// The pause before each write.
     pub(crate) every: Duration,
-    /// Values are longer by up to so many bytes.
+    /// The maximum number of bytes added to a value.
     pub(crate) padding: u64,
 }
 
-/// How many keys the writers meet on.
+/// The number of keys that the writers share.
 const KEYS: u64 = 200;
 
 impl Writers {
-    /// Starts so many writers on each client.
+    /// Starts `on_each` writers on each client.
     pub(crate) fn start(clients: &[Client], on_each: usize, keyspace: &'static str, seed: u64) -> Self {
         Self::start_paced(clients, on_each, keyspace, seed, Pace::default())
     }
 
-    /// The same, at a pace.
+    /// Like `start`, with a pace.
     pub(crate) fn start_paced(
         clients: &[Client],
         on_each: usize,
@@ -54,7 +54,7 @@ impl Writers {
         Self { tasks, stop }
     }
 
-    /// Lets each finish what it is at, and returns what they all noted.
+    /// Waits for the current request of each writer, and returns their combined history.
     pub(crate) async fn finish(mut self) -> Ledger {
         self.stop.store(true, Ordering::Relaxed);
         let mut all = Ledger::default();
@@ -81,8 +81,8 @@ async fn work(
         }
         count += 1;
         let key = format!("key-{:03}", rng.below(KEYS));
-        // Half of the writes replace what was read before them, the others join the siblings;
-        // of the first, some delete. Siblings stay few since whoever reads replaces all.
+        // Most writes replace the values that were just read, and some of those delete. The blind writes add a sibling.
+        // Siblings stay few, because each write after a read replaces all of them.
         let blind = rng.below(10) < 3;
         let read = match blind {
             true => None,
@@ -111,7 +111,7 @@ async fn work(
                 ledger.took.push(begun.elapsed());
                 ledger.acked(write);
             }
-            // Refused without effect, or never sent.
+            // The write was rejected without effect, or never sent.
             Err(error) if !error.is_outcome_unknown() => ledger.refused += 1,
             Err(_) => ledger.unknown(write),
         }
@@ -135,7 +135,7 @@ impl Rng {
         self.next() % bound
     }
 
-    /// A seed to be printed, and given again by `POLYARCH_SEED`.
+    /// Takes the seed from `POLYARCH_SEED` or from the clock, and prints it.
     pub(crate) fn from_environment() -> (u64, Self) {
         let given = std::env::var("POLYARCH_SEED").ok().and_then(|seed| seed.parse().ok());
         let seed = given.unwrap_or_else(|| {
@@ -147,7 +147,7 @@ impl Rng {
     }
 }
 
-/// A number of a test's size from the environment.
+/// A size parameter of a test, from the environment.
 pub(crate) fn size(variable: &str, default: u64) -> u64 {
     std::env::var(variable).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }

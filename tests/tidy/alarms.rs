@@ -1,15 +1,15 @@
-//! Whoever is woken by an alarm finds out what to do: each has a section of its name, and each section is of an alarm.
+//! Each alarm has a section in the manual that tells an operator what to do, and each section belongs to an alarm.
 
 use std::collections::BTreeSet;
 
 use crate::tree::{RepositoryFile, files};
 use crate::{assert_clean, assert_objects};
 
-/// Where events have their names, and where it says which are no alarms.
+/// The file that names the events and lists those that are not alarms.
 const EVENTS: &str = "crates/polyarch-protocol/src/api/event.rs";
-/// Where those alarms have their names that no node can tell of itself: constants.
+/// The file with constants for the alarms that a node cannot raise about itself.
 const COMMAND: &str = "crates/polyarch-cli/src/commands/cluster/alarms.rs";
-/// Where the sections are.
+/// The page with the sections.
 const PAGE: &str = "docs/operations/alarms.md";
 
 /// The lines of a method.
@@ -24,7 +24,7 @@ fn variant(line: &str) -> Option<&str> {
     path.split(|c: char| !c.is_alphanumeric()).next()
 }
 
-/// What stands in the first quotes of a line.
+/// The first quoted text in a line.
 fn quoted(line: &str) -> Option<&str> {
     line.split('"').nth(1)
 }
@@ -63,7 +63,7 @@ fn each_alarm_has_a_section_that_says_what_to_do() {
     assert_clean(&check_sections(&files));
 }
 
-/// An alarm of a node, an event that is none, and an alarm of the command.
+/// A tree with an alarm of a node, an event that is not an alarm, and an alarm of the command.
 fn example(page: &str) -> [RepositoryFile; 3] {
     let events = r#"
     pub fn name(&self) -> &'static str {

@@ -1,7 +1,7 @@
-//! Rust source as the rules look at it: lines without comments, and without what only tests and simulations compile.
+//! Rust source as the rules read it: lines without comments, and without code that only tests and simulations compile.
 //!
-//! This is no parser. It relies on rustfmt, which `.ci/run` insists on: an item ends where a line closes it at the
-//! indentation at which it began.
+//! This is not a parser. It relies on rustfmt, which `.ci/run` enforces: an item ends at the line that closes it at its
+//! own indentation.
 
 use std::collections::BTreeSet;
 
@@ -14,11 +14,11 @@ pub(crate) struct CodeLine {
     pub(crate) place: String,
     /// The line without its comment.
     pub(crate) code: String,
-    /// Whether a comment stands on the line or directly above it.
+    /// Whether there is a comment on the line or directly above it.
     pub(crate) is_commented: bool,
 }
 
-/// What of these files ends up in a shipped binary: no tests, nothing behind features that are never shipped.
+/// The lines that end up in a shipped binary, which excludes tests and features that are never shipped.
 pub(crate) fn shipped_lines<'a>(files: impl IntoIterator<Item = &'a RepositoryFile>) -> Vec<CodeLine> {
     let sources: Vec<_> = files.into_iter().filter(|file| file.has_extension("rs")).collect();
     let mut lines = Vec::new();
@@ -94,7 +94,7 @@ fn module_path(declared_in: &str, module: &str) -> String {
     format!("{parent}/{module}")
 }
 
-/// Parts a line at its `//`, unless that stands in a string.
+/// Splits a line at its `//`, unless that is inside a string.
 fn split_comment(line: &str) -> (&str, Option<&str>) {
     let mut in_string = false;
     let mut previous = ' ';
@@ -111,7 +111,7 @@ fn split_comment(line: &str) -> (&str, Option<&str>) {
     (line, None)
 }
 
-/// Whether a text stands in a line by itself, not as a part of a longer name.
+/// Whether a line contains `word` other than as a part of a longer name.
 pub(crate) fn has_word(line: &str, word: &str) -> bool {
     let is_of_name = |character: char| character.is_alphanumeric() || character == '_';
     let goes_on = |rest: &str| word.ends_with(is_of_name) && rest.starts_with(is_of_name);
@@ -119,13 +119,13 @@ pub(crate) fn has_word(line: &str, word: &str) -> bool {
         .any(|(start, _)| !line[..start].ends_with(is_of_name) && !goes_on(&line[start + word.len()..]))
 }
 
-/// Split, for this file is searched as well.
+/// The patterns are split, because this file is searched too.
 const LEFTOVERS: &[(&str, &str)] = &[
     (concat!("to", "do!("), "finish it"),
     (concat!("unimpl", "emented!("), "finish it"),
     (concat!("db", "g!("), "remove it"),
     (
-        // With a reason, as for what only prints figures, it is fine.
+        // The attribute is allowed with a reason, for example for a test that only prints measurements.
         concat!("#[", "ignore]"),
         "a test that never runs shows nothing: fix it, remove it, or give it a command of its own",
     ),
@@ -148,7 +148,7 @@ fn is_server_source(path: &str) -> bool {
         .any(|name| path.starts_with(&format!("crates/polyarch-{name}/src/")))
 }
 
-/// In what a server runs, `unwrap` stands only beside the proof that it cannot fail. `expect` carries its own.
+/// In server code, `unwrap` needs a comment that explains why it cannot fail. `expect` has its message for that.
 fn check_unwraps(files: &[RepositoryFile]) -> Vec<String> {
     let lines = shipped_lines(files.iter().filter(|file| is_server_source(&file.path)));
     let bare = lines.iter().filter(|line| line.code.contains(".unwrap()") && !line.is_commented);

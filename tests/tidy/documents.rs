@@ -1,4 +1,4 @@
-//! Documents that can be reached, and links that lead somewhere.
+//! Every page is reachable, and every relative link has a target.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ const INDEXES: &[&str] = &["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"];
 /// A relative link of a document.
 struct Link {
     line: usize,
-    /// From the root of the repository; the document itself for a bare `#heading`.
+    /// Relative to the repository root. For a bare `#heading`, it is the document itself.
     path: String,
     heading: Option<String>,
 }
@@ -30,14 +30,14 @@ fn links(document: &RepositoryFile) -> Vec<Link> {
     links
 }
 
-/// `[text](target)` wherever it stands, and `[name]: target` at the beginning of a line.
+/// `[text](target)` anywhere in a line, and `[name]: target` at the beginning of a line.
 fn targets(line: &str) -> impl Iterator<Item = &str> {
     let defined = line.strip_prefix('[').and_then(|rest| rest.split_once("]: ")).map(|(_, target)| target);
     let inline = line.match_indices("](").map(|(start, _)| &line[start + 2..]);
     defined.into_iter().chain(inline).map(|target| target.split([')', ' ']).next().unwrap_or_default())
 }
 
-/// Numbered lines, without fenced blocks and without what stands between back-ticks.
+/// Numbered lines, without fenced blocks and inline code.
 fn lines_outside_code(text: &str) -> Vec<(usize, String)> {
     let mut in_fence = false;
     let mut lines = Vec::new();
@@ -67,7 +67,7 @@ fn resolve(document: &str, relative: &str) -> String {
     parts.join("/")
 }
 
-/// The names under which a document's headings can be linked, as the usual hosts make them.
+/// The anchors of a document's headings, as common Git hosts generate them.
 fn headings(text: &str) -> BTreeSet<String> {
     let mut in_fence = false;
     let mut headings = BTreeSet::new();

@@ -1,12 +1,12 @@
-//! What is built for simulations and tests never reaches the binary that people run.
+//! Features for simulations and tests never reach the shipped binary.
 
 use crate::tree::{Manifest, cargo, output, strings};
 use crate::{assert_clean, assert_objects};
 
-/// Features that make a build unfit for use: bugs that can be switched on, a disk that forgets, and the root's feature
-/// that asks for the former to show that the power-cut test sees them.
+/// Features that make a build unfit for use: seeded bugs, the simulated disk, and the root package's feature that
+/// enables seeded bugs to show that the power-cut test detects them.
 const NEVER_SHIPPED: &[&str] = &["seeded-bugs", "simulated-disk", "power-cut"];
-/// The crates that may ask for them. Nothing that is shipped may depend on one.
+/// The crates that may enable those features. No shipped crate may depend on one of them.
 const NOT_SHIPPED: &[&str] = &["polyarch-bench", "polyarch-sim", "polyarch-fuzz", "polyarch-rogue"];
 
 /// `polyarch-store/seeded-bugs`, `polyarch-store?/seeded-bugs` and `seeded-bugs` alike.
@@ -40,7 +40,7 @@ fn check_requests(manifests: &[Manifest]) -> Vec<String> {
     violations
 }
 
-/// `resolved`: one line for each crate of the binary, its name, `|`, its features with commas.
+/// `resolved` has one line for each crate of the binary: its name, `|` and its comma-separated features.
 fn check_resolved(resolved: &str) -> Vec<String> {
     let mut violations = Vec::new();
     for (package, features) in resolved.lines().filter_map(|line| line.split_once('|')) {

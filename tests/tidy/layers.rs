@@ -1,10 +1,10 @@
-//! Which crate may name which. The arrows point downwards, dev-dependencies included, and each outside world is named
-//! by one crate.
+//! The allowed dependencies between crates. They point to lower layers, dev-dependencies included, and each major
+//! external library is confined to the listed crates.
 
 use crate::tree::Manifest;
 use crate::{assert_clean, assert_objects};
 
-/// A crate names only crates of lower layers.
+/// A crate depends only on crates of lower layers.
 const LAYERS: &[(&str, u8)] = &[
     ("polyarch-crdt", 0),
     ("polyarch-toml", 0),
@@ -25,7 +25,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("polyarch-fuzz", 8),
 ];
 
-/// An outside world and the crates that may name it.
+/// Each confined external library, and the crates that may depend on it.
 const WORLDS: &[(&str, &[&str])] = &[
     ("crdts", &["polyarch-crdt"]),
     ("criterion", &["polyarch-bench"]),
@@ -33,7 +33,7 @@ const WORLDS: &[(&str, &[&str])] = &[
     ("sled", &["polyarch-store"]),
     ("fjall", &["polyarch-store"]),
     ("lsm-tree", &["polyarch-store"]),
-    // The transport checks what it is given; peers that follow no rules are made without it.
+    // The transport validates its input, so malicious peers are built without it.
     ("quinn", &["polyarch-transport", "polyarch-rogue"]),
     ("quinn-proto", &["polyarch-transport"]),
     ("rustls", &["polyarch-transport", "polyarch-rogue"]),
@@ -44,7 +44,7 @@ const WORLDS: &[(&str, &[&str])] = &[
     ("hyper", &["polyarch-http", "polyarch-node"]),
     ("hyper-util", &["polyarch-http", "polyarch-node"]),
     ("x509-parser", &["polyarch-transport"]),
-    // The simulator and the fuzzer are programs of their own.
+    // The simulator and the fuzzer are separate binaries.
     ("clap", &["polyarch-cli", "polyarch-fuzz", "polyarch-sim"]),
 ];
 
@@ -61,7 +61,7 @@ fn check_layers(manifests: &[Manifest]) -> Vec<String> {
             continue;
         };
         for dependency in manifest.dependencies() {
-            // A dependency on oneself with other features is the way to switch them on for tests.
+            // A dev-dependency on the crate itself is how features are enabled for its tests.
             if dependency.name == manifest.package && dependency.is_dev {
                 continue;
             }

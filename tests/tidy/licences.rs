@@ -1,9 +1,9 @@
-//! Under which licences the crates of the build may be used: the table of `deny.toml` against what cargo says of them.
+//! Compares the licences that cargo reports for the crates of the build with those that `deny.toml` allows.
 
 use crate::tree::{cargo, output, read, strings};
 use crate::{assert_clean, assert_objects};
 
-/// A crate and the expression under which it may be used.
+/// A crate and its licence expression.
 struct Licensed {
     package: String,
     expression: Option<String>,
@@ -26,7 +26,7 @@ fn check_licences(packages: &[Licensed], allowed: &[&str]) -> Vec<String> {
     refused.map(|package| format!("{}: {} is not allowed by deny.toml", package.package, of(package))).collect()
 }
 
-/// A licence that no crate needs is an open door.
+/// An allowed licence that no crate needs would admit new crates without review.
 fn check_needed(packages: &[Licensed], allowed: &[&str]) -> Vec<String> {
     let is_needed = |licence: &&&str| {
         let others: Vec<_> = allowed.iter().copied().filter(|other| other != *licence).collect();
@@ -36,7 +36,7 @@ fn check_needed(packages: &[Licensed], allowed: &[&str]) -> Vec<String> {
     needless.map(|licence| format!("deny.toml: no crate needs {licence}")).collect()
 }
 
-/// What is built for this machine; crates for other systems are not even downloaded.
+/// The packages that are built for this machine. Crates for other systems are not downloaded.
 fn packages_of_this_build() -> Vec<Licensed> {
     let version = output(std::process::Command::new(env!("CARGO")).arg("-vV"));
     let host = version.lines().find_map(|line| line.strip_prefix("host: ")).expect("cargo names its host");

@@ -1,16 +1,16 @@
-//! What `Cargo.lock` may hold: no version with a known hole, nothing that is banned, nothing from elsewhere.
+//! `Cargo.lock` has no version with a known vulnerability, no banned crate and no crate from another source.
 
 use crate::tree::{Manifest, read};
 use crate::{assert_clean, assert_objects};
 
-/// The first version of a crate that is sound enough for us.
+/// The minimum acceptable version of a crate.
 const FLOORS: &[(&str, &str)] =
     &[("quinn-proto", "0.11.15"), ("rustls-webpki", "0.103.13"), ("aws-lc-sys", "0.39.0"), ("bytes", "1.11.1")];
 
-/// A crate whose format is bound to one version: what it wrote, no other has been tested to read.
+/// Crates whose disk format is tied to one version. No other version has been tested to read it.
 const EXACT: &[(&str, &str)] = &[("sled", "1.0.0-alpha.124")];
 
-/// The index of public crates, as `Cargo.lock` names it. Split, for no file may name a registry's host.
+/// The index of public crates, as `Cargo.lock` names it. It is split, because no file may name a registry's host.
 const CRATES_INDEX: &str = concat!("registry+https://github.com/rust-lang/crates", ".io-index");
 
 /// A package in `Cargo.lock`.
@@ -37,7 +37,7 @@ fn parse_lock(text: &str) -> Vec<Locked> {
     packages.iter().map(parse).collect()
 }
 
-/// Orders versions as far as floors need it: a pre-release comes before its release.
+/// A sort key that suffices for minimum versions. A pre-release comes before its release.
 fn version_order(version: &str) -> (Vec<u64>, bool) {
     let version = version.split('+').next().unwrap_or_default();
     let (release, is_release) = version.split_once('-').map_or((version, true), |(release, _)| (release, false));
@@ -63,7 +63,7 @@ fn check_floors(lock: &[Locked]) -> Vec<String> {
     violations
 }
 
-/// The bans of `deny.toml`: a crate, and the crates through which it may come all the same.
+/// Checks the bans of `deny.toml`. Each names a crate, and the wrapper crates that may still depend on it.
 fn check_bans(lock: &[Locked], deny: &toml::Table) -> Vec<String> {
     let mut violations = Vec::new();
     for ban in deny["bans"]["deny"].as_array().expect("deny.toml bans crates") {

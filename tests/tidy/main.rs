@@ -1,10 +1,10 @@
-//! What holds for the tree as a whole, and no compiler checks: which crate may name which, what may come into the
-//! build, what the pure crates may not know, what documents may point to.
+//! Repository-wide rules that no compiler checks: the dependencies between crates, the external crates of the build,
+//! the purity of the core crates, and the references in documents.
 //!
-//! Each rule is a pure function from what was read to a list of violations, one line each, that says where and what to
-//! do. Each has a test over the tree and a counter-example that it must object to: a rule that cannot fail is no rule.
+//! Each rule is a pure function from file contents to a list of violations, each one line with the location and the
+//! remedy. Each rule has a test over the tree, and a counterexample that shows that the rule can fail.
 //!
-//! Nothing here needs a network. Which files count is asked of git: tracked ones, and new ones that are not ignored.
+//! No test needs a network. Git lists the files to check: tracked files, and new files that are not ignored.
 
 mod alarms;
 mod code;
@@ -24,13 +24,13 @@ mod text;
 mod tree;
 mod versions;
 
-/// Fails with all violations at once, so that one run shows all there is to do.
+/// Fails with all violations together, so that one run shows everything to fix.
 #[track_caller]
 fn assert_clean(violations: &[String]) {
     assert!(violations.is_empty(), "{} violation(s):\n  {}", violations.len(), violations.join("\n  "));
 }
 
-/// Fails unless exactly one violation was found, and it names what is wrong.
+/// Fails unless there is exactly one violation and it contains `naming`.
 #[track_caller]
 fn assert_objects(violations: &[String], naming: &str) {
     assert!(

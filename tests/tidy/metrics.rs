@@ -1,4 +1,4 @@
-//! The table of metrics: a row for each that a node serves, and nothing on its page that no node serves.
+//! The table of metrics has a row for each metric that a node serves, and its page names no other metric.
 
 use std::collections::BTreeSet;
 
@@ -6,11 +6,11 @@ use crate::code::shipped_lines;
 use crate::tree::{RepositoryFile, files};
 use crate::{assert_clean, assert_objects};
 
-/// Where the table is.
+/// The page with the table.
 const PAGE: &str = "docs/operations/metrics.md";
-/// Where metrics get their names.
+/// The sources that name the metrics.
 const SOURCES: &str = "crates/polyarch-node/src/metrics/";
-/// What the samples of a histogram add to its name.
+/// The suffixes of a histogram's samples.
 const SUFFIXES: [&str; 3] = ["_bucket", "_sum", "_count"];
 
 /// The metrics that a text names.
@@ -21,7 +21,7 @@ pub(crate) fn named(text: &str) -> BTreeSet<String> {
     samples.map(|sample| metric(sample).unwrap_or_else(|| sample.to_owned())).collect()
 }
 
-/// The metrics that stand in strings of the code; outside of strings such names are crates.
+/// The metrics in the code's string literals. Outside of strings, such names are crates.
 pub(crate) fn served(files: &[RepositoryFile]) -> BTreeSet<String> {
     let lines = shipped_lines(files.iter().filter(|file| file.path.starts_with(SOURCES)));
     lines.iter().flat_map(|line| line.code.split('"').skip(1).step_by(2).flat_map(named).collect::<Vec<_>>()).collect()

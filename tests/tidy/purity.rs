@@ -1,5 +1,5 @@
-//! The pure crates know no clock, disk, socket, thread or global randomness, and no order that differs from run to run.
-//! Time, randomness and storage are arguments; so every run can be replayed.
+//! The pure crates use no clock, disk, socket, thread or global randomness, and no order that differs between runs.
+//! Time, randomness and storage are arguments, so every run can be replayed.
 
 use crate::code::{has_word, shipped_lines};
 use crate::tree::{Manifest, RepositoryFile, files};
@@ -7,7 +7,7 @@ use crate::{assert_clean, assert_objects};
 
 const PURE: &[&str] = &["polyarch-crdt", "polyarch-protocol"];
 
-/// What a pure crate may depend on. None of these does anything but compute.
+/// The allowed dependencies of a pure crate. All of them only compute.
 const PURE_DEPENDENCIES: &[&str] = &[
     "blake3",
     "bytes",

@@ -1,14 +1,14 @@
-//! What no file of the repository may hold.
+//! Content that no file of the repository may have.
 
 use crate::tree::{RepositoryFile, files};
 use crate::{assert_clean, assert_objects};
 
 const FILE_BYTES_MAX: usize = 1 << 20;
 
-/// Places that exist on one machine only. Split, for this file is searched as well.
+/// Paths that exist only on one machine. They are split, because this file is searched too.
 const MACHINE_PATHS: &[&str] = &[concat!("/wo", "rk/"), concat!("/ro", "ot/")];
 
-/// Hosts of package registries: where packages come from is the business of whoever builds.
+/// Hosts of package registries. The choice of a registry belongs to the build environment.
 const REGISTRY_HOSTS: &[&str] = &[
     concat!("crates", ".io"),
     concat!("pypi", ".org"),
@@ -35,7 +35,7 @@ fn check_places(files: &[RepositoryFile]) -> Vec<String> {
     violations
 }
 
-/// Files that people edit. Data sets and frozen bytes stay as they came.
+/// Whether a file is edited source text. Data sets and frozen fixtures stay unchanged.
 fn is_edited(file: &RepositoryFile) -> bool {
     let name = file.path.rsplit('/').next().unwrap_or_default();
     ["rs", "toml", "md", "sh", "yml"].iter().any(|extension| file.has_extension(extension))

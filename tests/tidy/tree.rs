@@ -1,4 +1,4 @@
-//! The tree as it is read: files, and the manifests among them.
+//! The files of the repository, and its manifests.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::process::Command;
 
 /// A file of the repository.
 pub(crate) struct RepositoryFile {
-    /// From the root of the repository, with `/`.
+    /// Relative to the repository root, with `/`.
     pub(crate) path: String,
     pub(crate) bytes: Vec<u8>,
 }
@@ -17,7 +17,7 @@ impl RepositoryFile {
         Self { path: path.to_owned(), bytes: text.as_bytes().to_vec() }
     }
 
-    /// The content; bytes that are no UTF-8 are replaced.
+    /// The content, with invalid UTF-8 replaced.
     pub(crate) fn text(&self) -> String {
         String::from_utf8_lossy(&self.bytes).into_owned()
     }
@@ -46,7 +46,7 @@ pub(crate) fn files() -> Vec<RepositoryFile> {
     paths.dedup();
     let files: Vec<_> = paths
         .into_iter()
-        // Deleted and not yet committed: listed, and gone.
+        // Git still lists a file whose deletion is not committed.
         .filter_map(|path| Some(RepositoryFile { path: path.to_owned(), bytes: fs::read(root().join(path)).ok()? }))
         .collect();
     assert!(files.iter().any(|file| file.path == "Cargo.toml"), "git lists no files here: is this a clone?");
@@ -58,7 +58,7 @@ pub(crate) fn read(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// What a command prints; a failure ends the test with what it says.
+/// The output of a command. If the command fails, the test fails with its standard error.
 pub(crate) fn output(command: &mut Command) -> String {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -79,7 +79,7 @@ pub(crate) struct Manifest {
     pub(crate) table: toml::Table,
 }
 
-/// What a manifest says of one dependency.
+/// One dependency in a manifest.
 pub(crate) struct Dependency<'a> {
     pub(crate) name: &'a str,
     pub(crate) is_dev: bool,
@@ -87,12 +87,12 @@ pub(crate) struct Dependency<'a> {
 }
 
 impl Dependency<'_> {
-    /// Whether its version stands in the root's `[workspace.dependencies]`.
+    /// Whether its version is in the root's `[workspace.dependencies]`.
     pub(crate) fn is_of_workspace(&self) -> bool {
         self.spec.get("workspace").and_then(toml::Value::as_bool) == Some(true)
     }
 
-    /// The features that are asked for.
+    /// The requested features.
     pub(crate) fn features(&self) -> impl Iterator<Item = &str> {
         strings(self.spec.get("features"))
     }
@@ -112,7 +112,7 @@ impl Manifest {
         manifests.map(|file| Self::parse(&file.path, &file.text())).collect()
     }
 
-    /// All dependencies, also those for one platform only, and of build scripts.
+    /// All dependencies, including those of single platforms and of build scripts.
     pub(crate) fn dependencies(&self) -> Vec<Dependency<'_>> {
         let platforms = self.table.get("target").and_then(toml::Value::as_table).into_iter().flatten();
         let platforms = platforms.filter_map(|(_, platform)| platform.as_table());
@@ -126,7 +126,7 @@ impl Manifest {
         dependencies
     }
 
-    /// The features that this package offers, each with what it switches on.
+    /// The features of this package, each with the features that it enables.
     pub(crate) fn features(&self) -> impl Iterator<Item = (&str, Vec<&str>)> {
         let features = self.table.get("features").and_then(toml::Value::as_table).into_iter().flatten();
         features.map(|(name, enables)| (name.as_str(), strings(Some(enables)).collect()))

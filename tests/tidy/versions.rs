@@ -1,4 +1,4 @@
-//! Versions stand in one place, and every crate is under the one table of lints.
+//! Versions are declared in one place, and every crate uses the workspace's lints.
 
 use crate::tree::Manifest;
 use crate::{assert_clean, assert_objects};

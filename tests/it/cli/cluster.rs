@@ -1,4 +1,4 @@
-//! Commands about the cluster itself: topologies, members, events.
+//! Cluster commands: topologies, members and events.
 
 use serde_json::{Value, json};
 
@@ -66,7 +66,7 @@ pub(super) fn a_member_is_drained_removed_and_taken_back(cluster: &Cluster) {
         .collect();
     assert_eq!(listed, lines);
 
-    // Asked of the member itself, the end has to be heard by another one too.
+    // When the member drains itself, another member must also receive the end of the drain.
     let drained = cluster.polyarch(["node", "drain", "3", "--json", "--node", &at_3]).ok().json();
     assert!(drained["gtid"].is_string(), "{drained}");
     assert_eq!(member(cluster, 3, 3)["status"], "down");
@@ -84,7 +84,7 @@ pub(super) fn a_member_is_drained_removed_and_taken_back(cluster: &Cluster) {
     node("remove", "3").exits(3).says("error: member 3 is removed: it is already removed");
     let rejoin = cluster.polyarch(["node", "rejoin", "3", "--node", &at_3]).exits(3);
     rejoin.says("hint: a removed member cannot reach the other members");
-    // Whichever node the profile leads to: the member itself would not be heard.
+    // Use any node of the profile. The removed member could not readmit itself, because the others ignore it.
     cluster.polyarch(["node", "rejoin", "3"]).ok().keeps_silent();
     cluster.server_ids().iter().for_each(|at| until_known_as(cluster, *at, 3, "active"));
     cluster.wait_until_linked(EQUAL_MAX);
@@ -114,7 +114,7 @@ pub(super) fn two_topologies_at_once_are_an_alarm_at_every_node(cluster: &Cluste
 
     cluster.polyarch(["topology", "set", "mesh"]).ok();
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_MAX);
-    // A loaded machine may make a clock seem wrong for a moment.
+    // A loaded machine can briefly cause a clock alarm.
     let alarms = eventually("no alarm to hold", EQUAL_MAX, || {
         let alarms = cluster.polyarch(["alarms"]);
         (alarms.code == Some(0)).then_some(alarms)
@@ -124,7 +124,7 @@ pub(super) fn two_topologies_at_once_are_an_alarm_at_every_node(cluster: &Cluste
 
 pub(super) fn events_are_told_newest_last(cluster: &Cluster) {
     let all = events(cluster, 1, &["--limit", "1000"]);
-    // It may hear of the drain and of its end at one time.
+    // The node may receive the start and the end of the drain together.
     for told in ["the topology is star:2", "member 3 changed from active to d", "link to member 3 is up"] {
         let is_told = |event: &Value| text(event).starts_with(told) && event["alarm"] == false;
         assert!(all.iter().any(is_told), "{told}: {all:#?}");
@@ -146,7 +146,7 @@ pub(super) fn events_are_told_newest_last(cluster: &Cluster) {
     assert!(cluster.server_ids().iter().all(|id| merged.iter().any(|event| event["server_id"] == *id)));
 }
 
-/// Waits until these nodes have an alarm of this name, and says so by the exit status.
+/// Waits until these nodes have an alarm of this name, and the command's exit status reports it.
 fn until_alarmed(cluster: &Cluster, name: &str, nodes: &[u32]) {
     eventually(&format!("nodes {nodes:?} to have the alarm {name}"), EQUAL_MAX, || {
         let asked = cluster.polyarch(["alarms", "--json"]);

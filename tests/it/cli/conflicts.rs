@@ -1,4 +1,4 @@
-//! What two nodes wrote apart is listed by both, brought back, and settled by people.
+//! Conflicts from a partition of two nodes: both nodes list them, and operators restore and resolve values.
 
 use polyarch_client::KeyspaceKind;
 use serde_json::{Value, json};
@@ -35,7 +35,7 @@ async fn a_value_that_was_replaced_long_before_its_conflict_came_is_found_in_the
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     cluster.cut(1, 2);
     put(&cluster, 1, "carts", "ada", "figs");
-    // Many more than a node remembers of what was replaced.
+    // Replace many more values than the cache of recently replaced values holds.
     for value in ["first", "second"] {
         let batch = (0..1_000).fold(client.batch(), |batch, number| batch.put("others", number.to_string(), value));
         batch.commit().await.expect("it is writable");
@@ -132,7 +132,7 @@ fn claims_that_were_made_apart_are_both_shown(cluster: &Cluster) {
         let by: Vec<_> = conflict["claims"].as_array().unwrap().iter().map(|claim| &claim["by"]).collect();
         assert_eq!(by, ["admin", "app"], "node {at}");
     }
-    // Each claims it again or takes it back, and the other's claim stays.
+    // Each user can renew or release their own claim, and the other's claim stays.
     conflicts(cluster, 1, &["claim", "carts/ada", "--for", "1h"]).ok();
     conflicts(cluster, 1, &["release", "carts/ada"]).ok();
     conflicts(cluster, 1, &["claim", "carts/ada"]).exits(3).says("app has claimed this key");
@@ -150,7 +150,7 @@ fn a_conflict_is_resolved_and_a_new_write_opens_it_again(cluster: &Cluster) {
     let settled = conflicts(cluster, 1, &["show", "carts/ada", "--json"]).ok().json();
     assert_eq!((&settled["state"], &settled["settled_by"]["reviewer"]), (&json!("settled"), &json!("admin")));
 
-    // By somebody who had not seen that.
+    // A write that has not seen the resolution.
     cluster.polyarch(["put", "carts", "ada", "figs", "--nothing-seen", "--node", &cluster.address(1)]).ok();
     let open = conflicts(cluster, 1, &["list", "--state", "open", "--json"]).ok().json();
     assert_eq!((&open["keyspace"], &open["values"][0]["value"]), (&json!("carts"), &json!("figs")));
@@ -234,7 +234,7 @@ fn conflicts(cluster: &Cluster, at: u32, arguments: &[&str]) -> Finished {
     cluster.polyarch([&["conflicts"], arguments, &["--node", &node]].concat())
 }
 
-/// The review of one person at node 1, who types this and has this editor.
+/// Runs `review` at node 1 with this editor and this input.
 fn review(cluster: &Cluster, editor: &str, answers: &str) -> Finished {
     let mut command = command();
     command.env("POLYARCH_PROFILE", cluster.profile()).env("EDITOR", editor);
@@ -253,7 +253,7 @@ fn shown_by_both(cluster: &Cluster, keyspace: &str, key: &str) -> String {
     here.text()
 }
 
-/// The GTID by which node 1 knows a value of a conflict.
+/// The GTID of a conflicting value, according to node 1.
 fn gtid_of(cluster: &Cluster, id: &str, value: &str) -> String {
     let conflict = conflicts(cluster, 1, &["show", id, "--json"]).ok().json();
     let is_it = |sibling: &&Value| sibling["value"] == value;

@@ -1,11 +1,11 @@
-//! Documents, sets and counters from the command line, and what `explain`, `merge` and `doctor` say of concurrent
+//! Documents, sets and counters on the command line, and the output of `explain`, `merge` and `doctor` for concurrent
 //! writes.
 
 use serde_json::json;
 
 use crate::support::{Cluster, EQUAL_MAX, eventually};
 
-/// More than a few conflicts in a minute are an alarm, whatever their share.
+/// More than a few conflicts per minute raise an alarm, whatever their share of the writes.
 const CONFLICTS: usize = 12;
 
 #[test]

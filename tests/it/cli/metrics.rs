@@ -1,4 +1,4 @@
-//! What a node tells those who watch it.
+//! A node's metrics and health checks.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,15 +12,15 @@ use crate::support::{Cluster, EQUAL_MAX, eventually};
 
 const WRITES: u64 = 20;
 const READS: u64 = 30;
-/// What a node keeps open at a time.
+/// The node's limit of open connections.
 const CONNECTIONS_MAX: usize = 256;
-/// How long an answer may take on a loaded machine.
+/// How long a response may take on a loaded machine.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_told_to_shows_what_it_did_and_whether_it_takes_writes() {
     let mut cluster = Cluster::prepare(2);
-    // No node has that UDP port, and no test the TCP port of the same number.
+    // No node uses that UDP port, and no test uses the TCP port with the same number.
     let address = cluster.unused_address();
     cluster.node(2).configure(&format!("[metrics]\nlisten = \"{address}\""));
     cluster.begin("");
@@ -35,7 +35,7 @@ async fn a_node_that_is_told_to_shows_what_it_did_and_whether_it_takes_writes() 
         client.get("notes", "0").await.expect("it is readable");
     }
     eventually("the metrics to show what was done", EQUAL_MAX, || {
-        // Beside clients the cluster writes too, as when a member has caught up.
+        // The cluster writes records of its own too, for example when a member has caught up.
         let written = cluster.status(2)?["counters"]["written"].as_u64().filter(|written| *written > WRITES)?;
         let samples = [
             format!("polyarch_write_sets_written_total {written}"),
@@ -65,7 +65,7 @@ fn what_is_no_scrape_is_refused(address: &str) {
     let posted = ask(address, "POST /metrics HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n");
     assert!(status(&posted) == 405 && posted.to_lowercase().contains("allow: get"), "{posted}");
     assert_eq!(status(&ask(address, "\u{1}\u{2} this is no HTTP\r\n\r\n")), 400);
-    // A header without an end is not taken in.
+    // An endless header is rejected.
     let mut endless = connect(address);
     endless.set_write_timeout(Some(ANSWER_MAX)).expect("a socket has one");
     endless.write_all(b"GET /metrics HTTP/1.1\r\nX: ").expect("it is read");
@@ -94,7 +94,7 @@ fn connect(address: &str) -> TcpStream {
     TcpStream::connect(address).expect("it listens")
 }
 
-/// Sends a request as it is, and reads until the node closes the connection.
+/// Sends a raw request, and reads until the node closes the connection.
 fn exchange(mut stream: TcpStream, request: &str) -> String {
     stream.set_read_timeout(Some(ANSWER_MAX)).expect("a socket has one");
     stream.write_all(request.as_bytes()).expect("it is read");
@@ -108,12 +108,12 @@ fn status(answer: &str) -> u16 {
     code.and_then(|code| code.parse().ok()).unwrap_or_else(|| panic!("no answer: {answer:?}"))
 }
 
-/// On how many TCP ports a node's process listens.
+/// The number of TCP ports on which a node's process listens.
 fn tcp_listeners(cluster: &mut Cluster, server_id: u32) -> usize {
     let process = format!("/proc/{}", cluster.node(server_id).pid().expect("it runs"));
     let table = |name: &str| fs::read_to_string(format!("{process}/net/{name}")).unwrap_or_default();
     let sockets = table("tcp") + &table("tcp6");
-    // The fourth column is the state, 0A for one that listens, and the tenth names the socket.
+    // The fourth column is the state, where 0A means listening. The tenth column is the socket's inode.
     let rows = sockets.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
     let listening: BTreeSet<String> =
         rows.filter(|row| row.get(3) == Some(&"0A")).map(|row| format!("socket:[{}]", row[9])).collect();

@@ -164,9 +164,9 @@ fn an_export_can_be_imported(cluster: &Cluster) {
     cluster.polyarch(["export", "bulk", file, "--node", &at_1]).ok().says("2000 records");
 
     cluster.polyarch(["keyspace", "create", "copy", "--kind", "mv", "--node", &at_1]).ok();
-    // A context is of one keyspace.
+    // A context is valid only for its own keyspace.
     cluster.polyarch(["import", "copy", file, "--node", &at_1]).ok().says("from another keyspace or cluster");
-    // Twice: to repeat an import does no harm.
+    // Repeating an import is harmless.
     cluster.polyarch(["import", "copy", file, "--replace", "--node", &at_1]).ok();
     cluster.polyarch(["import", "copy", file, "--replace", "--node", &at_1]).ok();
     let values = |keyspace: &str| -> Vec<(Value, Vec<Value>)> {
@@ -235,7 +235,7 @@ fn what_cannot_be_printed_is_an_error_and_a_closed_pipe_is_none(cluster: &Cluste
     let node = format!("--node {}", cluster.address(1));
     cluster.polyarch(["put", "settings", "printed", "v", "--node", &cluster.address(1)]).ok();
     shell(cluster, &format!("polyarch export bulk {node} | head -n 1 >/dev/null; echo ok")).ok().keeps_silent();
-    // Where the system has no such device, there is no easy way to a write that fails.
+    // Without this device there is no simple way to make a write fail.
     if !Path::new("/dev/full").exists() {
         return;
     }
@@ -449,7 +449,7 @@ fn a_demo_that_is_interrupted_has_the_signals_exit_status(parent: &Path) {
     for (signal, status) in [("INT", 130), ("TERM", 143)] {
         let mut demo = begun(parent, &["demo", "--pause"]);
         let mut lines = lines_of(&mut demo);
-        // The first act is over, and it waits for Enter, which nobody presses.
+        // The first act is over, and the demo waits for an Enter that never comes.
         line_with(&mut lines, "  imported ");
         send(signal, demo.id());
         assert_eq!(code_of(&mut demo), Some(status), "SIG{signal}");
@@ -486,7 +486,7 @@ fn a_demo_that_is_kept_can_be_played_with_as_it_says(parent: &Path) {
     nothing_is_left(parent);
 }
 
-/// Ends what a demo left running, as it said.
+/// Stops the processes that a demo left running, with the command that it printed.
 struct EndOfPlay(String);
 
 impl Drop for EndOfPlay {
@@ -496,7 +496,7 @@ impl Drop for EndOfPlay {
     }
 }
 
-/// The binary with its files for the time being in `parent`.
+/// Starts the binary with its temporary files in `parent`.
 fn begun(parent: &Path, arguments: &[&str]) -> Child {
     let mut command = command();
     command.args(arguments).env("TMPDIR", parent);
@@ -508,7 +508,7 @@ fn lines_of(child: &mut Child) -> BufReader<ChildStdout> {
     BufReader::new(child.stdout.take().expect("stdout is piped"))
 }
 
-/// The next line that begins so.
+/// The next line that starts with `beginning`.
 fn line_with(lines: &mut BufReader<ChildStdout>, beginning: &str) -> String {
     let mut line = String::new();
     while !line.starts_with(beginning) {
@@ -537,7 +537,7 @@ fn nothing_is_left(directory: &Path) {
     assert_eq!(entries(directory), 0, "{:?}", fs::read_dir(directory).unwrap().collect::<Vec<_>>());
 }
 
-/// Runs a script in which `polyarch` is the binary, and the client is the cluster's.
+/// Runs a script in which `polyarch` is the binary under test, with the cluster's profile.
 fn shell(cluster: &Cluster, script: &str) -> Finished {
     run_shell(
         script,

@@ -6,18 +6,18 @@ use std::path::PathBuf;
 use super::namespace::{mount_tmpfs, unmount};
 use crate::support::Cluster;
 
-/// Bytes of ballast written at once, until there is no room for them either.
+/// The sizes of ballast writes. Each size is repeated until it no longer fits.
 const PIECES: [usize; 3] = [64 << 10, 4 << 10, 1];
 
-/// A small disk of a node's own, with what else takes its room. When it is dropped nothing new finds it, and whoever is
-/// still there keeps it.
+/// A node's own small disk, with a ballast file that consumes its space. Dropping it unmounts lazily, so processes that
+/// still use the disk keep it.
 pub(crate) struct SmallDisk {
     mounted_at: PathBuf,
     ballast: PathBuf,
 }
 
 impl SmallDisk {
-    /// Puts the data directory of a node that is not founded yet on an empty disk of so many MiB.
+    /// Puts the data directory of an uninitialized node on an empty disk of `mib` MiB.
     pub(crate) fn under(cluster: &mut Cluster, server_id: u32, mib: u64) -> Self {
         let mounted_at = cluster.directory().join(format!("disk-{server_id}"));
         let data = cluster.node(server_id).data_dir();
@@ -29,13 +29,13 @@ impl SmallDisk {
         Self { ballast: mounted_at.join("ballast"), mounted_at }
     }
 
-    /// Takes so much of its room.
+    /// Adds `mib` MiB of ballast.
     pub(crate) fn take(&self, mib: usize) {
         let mut ballast = self.open();
         (0..mib).for_each(|_| ballast.write_all(&vec![b'b'; 1 << 20]).expect("there is room"));
     }
 
-    /// Takes all the room that there is, and gives back so many bytes of it.
+    /// Fills the disk, and then frees `bytes` bytes.
     pub(crate) fn take_all_but(&self, bytes: u64) {
         let mut ballast = self.open();
         for piece in PIECES {
@@ -52,7 +52,7 @@ impl SmallDisk {
         ballast.set_len(taken.saturating_sub(bytes)).expect("a file can be cut");
     }
 
-    /// Gives back all that was taken.
+    /// Removes all ballast.
     pub(crate) fn give_back(&self) {
         fs::remove_file(&self.ballast).expect("there is ballast");
     }

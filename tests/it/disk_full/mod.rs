@@ -1,7 +1,7 @@
-//! Nodes whose disk is full: a real file system without room, under a real node.
+//! Nodes with a full disk, using real processes and a real file system.
 //!
-//! Each test mounts a tmpfs in a namespace of its own, so it needs no root where the kernel lets anybody make namespaces
-//! (`unshare -rm`). `POLYARCH_FULL_ROUNDS` says how often a disk is filled to its last byte (default 1).
+//! Each test mounts a tmpfs in its own namespace, so it needs no root if the kernel allows unprivileged namespaces
+//! (`unshare -rm`). `POLYARCH_FULL_ROUNDS` sets how often a disk is filled to its last byte (default 1).
 
 mod disk;
 pub(crate) mod namespace;
@@ -20,25 +20,25 @@ use polyarch_protocol::client::Refusal;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-/// The whole disk of node 1.
+/// The size of node 1's disk.
 const DISK_MIB: u64 = 48;
-/// How long a node may take to fill its disk, to notice room, to write checkpoints.
+/// How long a node may take to fill its disk, to detect free space or to write checkpoints.
 const WITHIN: Duration = Duration::from_secs(30);
-/// What each write that is to fill the disk takes of it, as it does not compress.
+/// The disk space that each filler write uses. Its value is incompressible.
 const FILLER_BYTES: usize = 64 << 10;
-/// Most writes of that size before something else takes all room: they fit on the disk, log and all.
+/// The maximum number of filler writes before the ballast fills the disk. They fit on the disk, including their log.
 const FILLED_MAX: u64 = 128;
-/// Most bytes that it leaves.
+/// The maximum number of bytes that the ballast leaves free.
 const LEFT_MAX: u64 = 2 << 20;
 
-/// Small records that fill many leaves of the state, and what each takes.
+/// The number and size of small records that fill many leaves of the state store.
 const SPREAD_KEYS: usize = 16_000;
 const SPREAD_BYTES: usize = 4 << 10;
-/// Every so many of them are written again, in each leaf some.
+/// The interval of the records that are overwritten, so that every leaf has some.
 const SPREAD_STEP: usize = 64;
-/// How many are written at once at first.
+/// The number of concurrent writes during the initial load.
 const SPREAD_BATCH: usize = 50;
-/// What the disk then has room for: more than a checkpoint counts.
+/// The free space after the initial load, which is more than a checkpoint's estimate.
 const SPREAD_LEFT: u64 = 13 << 20;
 
 /// Runs a test with each backend. The two runs are concurrent, because they mostly wait.
@@ -48,7 +48,7 @@ fn run_apart_on_each_backend(test: &str, story: impl AsyncFnOnce()) {
 
 /// A cluster of two whose first node has a small disk.
 struct Crowded {
-    // Goes first: the cluster's directory, in which it is mounted, goes with the cluster.
+    // Dropped first, because it is mounted in the cluster's directory, which is removed with the cluster.
     disk: Arc<SmallDisk>,
     cluster: Cluster,
 }
@@ -69,7 +69,7 @@ impl Crowded {
         Self { disk, cluster }
     }
 
-    /// Writes to one key of node 1 until it is refused, and notes all that is acknowledged.
+    /// Writes to one key of node 1 until a write is rejected, and records all acknowledged writes.
     async fn fill(&self, rng: &mut Rng, ledger: &mut Ledger) -> Refusal {
         let deadline = Instant::now() + WITHIN;
         while Instant::now() < deadline {
@@ -80,7 +80,7 @@ impl Crowded {
         panic!("node 1 still finds room");
     }
 
-    /// The same, of so many writes; why the first was refused that was.
+    /// Like `fill`, but stops after `writes` writes. Returns the first rejection, if any.
     async fn fill_up_to(&self, writes: u64, rng: &mut Rng, ledger: &mut Ledger) -> Option<Refusal> {
         let client = self.cluster.client_of(1);
         for _ in 0..writes {
@@ -93,7 +93,7 @@ impl Crowded {
         None
     }
 
-    /// Waits until node 1 takes a write.
+    /// Waits until node 1 accepts a write.
     async fn wait_until_writable(&self, ledger: &mut Ledger) {
         let client = self.cluster.client_of(1);
         let deadline = Instant::now() + WITHIN;
@@ -103,7 +103,7 @@ impl Crowded {
         }
     }
 
-    /// At the end: nothing acknowledged is lost on either node, both are equal, and their files are sound.
+    /// Checks that neither node has lost an acknowledged write, that both are equal, and that their files are intact.
     async fn check(mut self, ledger: &Ledger) {
         self.cluster.wait_until_equal(&[1, 2], WITHIN);
         for id in [1, 2] {
@@ -143,9 +143,9 @@ fn a_full_disk_stops_writes_and_nothing_else() {
         let alarms = crowded.cluster.polyarch(["alarms", "--node", &node]).exits(1).text();
         assert!(alarms.contains("ALARM disk-full  node 1 since 2"), "{alarms}");
 
-        // Its peer is written to, and it cannot follow.
+        // Node 2 accepts writes, which node 1 cannot store.
         let writers = Writers::start(&clients[1..], 2, "k", seed.wrapping_add(1));
-        // Far enough that many keys show it: several of these writes are of one key.
+        // The lag must be large enough to affect many keys, because several of these writes go to one key.
         let is_behind = |status: &Value| status["peers"][0]["behind"].as_u64() > Some(400);
         eventually("node 1 to fall behind", WITHIN, || crowded.cluster.status(1).filter(is_behind));
         ledger.merge(writers.finish().await);
@@ -163,7 +163,7 @@ fn a_full_disk_stops_writes_and_nothing_else() {
     });
 }
 
-/// As where its log output goes to a file on the same disk.
+/// Simulates log output that goes to a file on the full disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_serves_on_though_nothing_can_be_logged() {
     let mut cluster = Cluster::prepare(1);
@@ -176,7 +176,7 @@ async fn a_node_serves_on_though_nothing_can_be_logged() {
     cluster.stop();
 }
 
-/// As a full disk has it fail, which cannot be had at a chosen moment.
+/// Simulates a failure from a full disk, which cannot be caused at a chosen moment.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_that_failed_is_an_alarm_until_a_restart_though_the_cause_is_gone() {
     let mut cluster = Cluster::prepare(1);
@@ -243,7 +243,7 @@ fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
             for round in 0..rounds {
                 let writers = Writers::start(&clients, 2, "k", seed.wrapping_add(round));
                 assert_eq!(crowded.fill_up_to(rng.below(FILLED_MAX), &mut rng, &mut ledger).await, None);
-                // While it writes one checkpoint after the other.
+                // Fill the disk while the node writes checkpoints continuously.
                 let (disk, left) = (Arc::clone(&crowded.disk), rng.below(LEFT_MAX) * rng.below(2));
                 let taken = tokio::task::spawn_blocking(move || disk.take_all_but(left));
                 let refusal = crowded.fill(&mut rng, &mut ledger).await;
@@ -266,7 +266,7 @@ fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
                     crowded.cluster.node(1).serve();
                 }
                 crowded.wait_until_writable(&mut ledger).await;
-                // Checkpoints, behind which the log is cut.
+                // Cause checkpoints, after which the log is truncated.
                 assert_eq!(crowded.fill_up_to(FILLED_MAX / 2, &mut rng, &mut ledger).await, None);
                 let log = crowded.cluster.node(1).data_dir().join("log");
                 eventually("the log to be cut", WITHIN, || (bytes_of(&log) < DISK_MIB << 18).then_some(()));
@@ -281,8 +281,8 @@ fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
     );
 }
 
-/// sled writes a leaf of many records anew for one of them that has changed: more than a checkpoint counts. How
-/// much room it then still takes depends on when its checkpoints came, so on a fast machine it may not meet the end.
+/// sled rewrites a leaf of many records when one of them changes, which uses more space than a checkpoint estimates.
+/// How much more depends on the timing of the checkpoints, so a fast machine may not fill the disk.
 #[test]
 #[ignore = "takes 14 s, and depends on how the state came to lie"]
 fn a_state_that_finds_the_disk_full_is_whole_again_after_a_start_with_room() {
@@ -302,7 +302,7 @@ fn a_state_that_finds_the_disk_full_is_whole_again_after_a_start_with_room() {
             let written =
                 replace(&client, &spread_key(key), noise(&mut rng)[..SPREAD_BYTES].to_owned(), &mut ledger).await;
             match written {
-                // What it has not in memory it cannot read then.
+                // After that failure, the node cannot read records that are not in memory.
                 Err(error) if has_stopped(&mut crowded) => {
                     println!("{error}");
                     break;
@@ -325,7 +325,7 @@ fn spread_key(number: usize) -> String {
     format!("spread-{number:05}")
 }
 
-/// Writes some of many small records that are not there yet.
+/// Writes a range of new small records.
 async fn spread(client: &Client, numbers: Range<usize>, rng: &mut Rng, ledger: &mut Ledger) {
     let mut puts = JoinSet::new();
     for number in numbers {
@@ -338,7 +338,7 @@ async fn spread(client: &Client, numbers: Range<usize>, rng: &mut Rng, ledger: &
     puts.join_all().await.into_iter().for_each(|write| ledger.acked(write));
 }
 
-/// Replaces what a key holds.
+/// Replaces the values of a key.
 async fn replace(client: &Client, key: &str, value: String, ledger: &mut Ledger) -> Result<(), Error> {
     let read = client.get("k", key).await?;
     let shown = read.iter().flat_map(|record| record.siblings()).map(|sibling| sibling.dot).collect();
@@ -358,7 +358,7 @@ async fn replace(client: &Client, key: &str, value: String, ledger: &mut Ledger)
     }
 }
 
-/// Text that does not compress.
+/// Incompressible text.
 fn noise(rng: &mut Rng) -> String {
     (0..FILLER_BYTES / 16).map(|_| format!("{:016x}", rng.next())).collect()
 }

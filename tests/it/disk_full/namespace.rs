@@ -1,25 +1,26 @@
-//! A process that may mount file systems, for tests that anybody may run.
+//! Runs tests in a process that can mount file systems without root.
 
 use std::path::Path;
 use std::process::Command;
 
 use tempfile::TempDir;
 
-/// Set in the process that may mount. A test that finds it runs its story.
+/// Set in the process that can mount. A test that finds this variable runs its body.
 const INSIDE: &str = "POLYARCH_MAY_MOUNT";
-/// Leaves these tests out, for a system in which nothing may be mounted.
+/// Skips these tests, for systems that allow no mounts.
 const SKIP: &str = "POLYARCH_SKIP_MOUNTS";
 
-/// A namespace of users too, in which anybody may mount; where the kernel forbids that, root needs none.
+/// The first option adds a user namespace, in which any user can mount. If the kernel forbids that, the second works
+/// for root.
 const WAYS: [&[&str]; 2] = [&["--user", "--map-root-user", "--mount"], &["--mount"]];
 
-/// Runs this test once more, as a process of its own in a mount namespace of its own, and `story` there. What it mounts
-/// goes with it, however it ends.
+/// Reruns this test in a new process and mount namespace, and runs `body` there. The mounts disappear with the process,
+/// however it ends.
 pub(crate) fn run_apart(test: &str, story: impl AsyncFnOnce()) {
     run_apart_with(test, &[&[]], story);
 }
 
-/// The same, in one concurrent process for each set of environment variables.
+/// Like `run_isolated`, with one concurrent process for each set of environment variables.
 pub(crate) fn run_apart_with(test: &str, environments: &[&[(&str, &str)]], story: impl AsyncFnOnce()) {
     if std::env::var_os(INSIDE).is_some() {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
@@ -46,7 +47,7 @@ fn run_again(test: &str, way: &[&str], environment: &[(&str, &str)]) {
     let mut again = Command::new("unshare");
     again.args(way).arg(executable).args(["--exact", test, "--include-ignored", "--nocapture"]).env(INSIDE, "1");
     let output = again.envs(environment.iter().copied()).output().expect("it was there a moment ago");
-    // By way of the macros, so that it is shown with the rest of the test.
+    // Use the print macros, so that the test harness captures this output too.
     println!("{}", String::from_utf8_lossy(&output.stdout));
     eprintln!("{}", String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{environment:?}: see what it says above");
@@ -60,15 +61,15 @@ fn may_mount(way: &[&str]) -> bool {
     command.output().is_ok_and(|output| output.status.success())
 }
 
-/// Mounts an empty file system of so many MiB.
+/// Mounts an empty file system of `mib` MiB.
 pub(crate) fn mount_tmpfs(mib: u64, at: &Path) {
     let output = Command::new("mount").args(["-t", "tmpfs", "-o", &format!("size={mib}m"), "tmpfs"]).arg(at).output();
     let output = output.expect("every Linux has mount");
     assert!(output.status.success(), "mount: {}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// Takes a file system away, once nobody uses it any more. It would go with the namespace; but what it is mounted on
-/// could not be removed before.
+/// Unmounts a file system as soon as it is unused. It would disappear with the namespace, but its mount point could not
+/// be removed until then.
 pub(crate) fn unmount(at: &Path) {
     let _ = Command::new("umount").arg("--lazy").arg(at).output();
 }

@@ -1,4 +1,4 @@
-//! A process apart: with networks, mounts and processes of its own, which go with it however it ends. Needs root.
+//! An isolated process with its own network, mount and PID namespaces, which disappear however it ends. Needs root.
 //!
 //! ```text
 //! relay and clients ── bridge 10.77.0.0/16 ─┬─ veth ── node 1, 10.77.0.1, a namespace of its own
@@ -13,23 +13,23 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-/// Set in the process apart.
+/// Set in the isolated process.
 const INSIDE: &str = "POLYARCH_FAULT_ISOLATED";
 const PORT: u16 = 7_400;
 
-/// Whether this process is one apart.
+/// Whether this process is the isolated one.
 pub(crate) fn is_apart() -> bool {
     std::env::var_os(INSIDE).is_some()
 }
 
-/// Runs a test once more in a process apart. Its files are removed if it passes.
+/// Reruns a test in an isolated process. Its files are removed if it passes.
 pub(crate) fn run_apart(test: &str) {
     let mut files = TempDir::with_prefix("polyarch-fire-").expect("a temporary directory can be made");
     let executable = std::env::current_exe().expect("a process knows its program");
     let mut again = Command::new("unshare");
     again.args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]).arg(executable);
     again.args(["--exact", test, "--nocapture", "--ignored"]).env(INSIDE, "1").env("TMPDIR", files.path());
-    // So that an interrupt at the terminal comes to the one that ends the others.
+    // Use a separate process group, so that Ctrl-C reaches the process that ends the others.
     again.process_group(0);
     let status = again.status().expect("every Linux has unshare");
     if !status.success() {
@@ -38,7 +38,7 @@ pub(crate) fn run_apart(test: &str) {
     }
 }
 
-/// Networks for so many nodes. To be made once in a process apart.
+/// Creates the networks for `nodes` nodes. Call it once, in the isolated process.
 pub(crate) fn make_networks(nodes: u32) {
     for directory in ["/run", "/dev/shm"] {
         run("mount", &["-t", "tmpfs", "tmpfs", directory]);
@@ -63,33 +63,33 @@ pub(crate) fn make_networks(nodes: u32) {
     }
 }
 
-/// Where a node listens.
+/// A node's listen address.
 pub(crate) fn address_of(id: u32) -> SocketAddr {
     at(0, id)
 }
 
-/// Where the relay stands for a node.
+/// The relay's address that represents a node.
 pub(crate) fn door_of(id: u32) -> SocketAddr {
     at(1, id)
 }
 
-/// What becomes a program within the network of a node.
+/// The command prefix that runs a program in a node's network namespace.
 pub(crate) fn within(id: u32) -> Vec<String> {
     ["nsenter", &format!("--net=/run/netns/{}", network(id)), "--"].map(str::to_owned).to_vec()
 }
 
-/// Whether packets can be filtered: nftables is there.
+/// Whether nftables is installed to filter packets.
 pub(crate) fn has_filter() -> bool {
     has("nft")
 }
 
-/// Whether a program is there.
+/// Whether a program is in `PATH`.
 pub(crate) fn has(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|directory| directory.join(program).is_file())
 }
 
-/// Lets node `to` lose what comes to it from node `from`: so many datagrams of a thousand.
+/// Drops `of_thousand` per mille of the datagrams from node `from` to node `to`.
 pub(crate) fn lose(from: u32, to: u32, of_thousand: u64) {
     let source = door_of(from).ip();
     let drawn = match of_thousand {
@@ -99,7 +99,7 @@ pub(crate) fn lose(from: u32, to: u32, of_thousand: u64) {
     filter(to, &format!("add rule ip fire input ip saddr {source} {drawn}drop"));
 }
 
-/// Lets all come to a node again.
+/// Removes a node's packet filters.
 pub(crate) fn lose_nothing(id: u32) {
     filter(id, "flush chain ip fire input");
 }
@@ -119,7 +119,7 @@ fn at(third: u8, id: u32) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::new(10, 77, third, id as u8), PORT))
 }
 
-/// Where libfaketime is, if it is.
+/// The path of libfaketime, if it is installed.
 pub(crate) fn faketime() -> Option<String> {
     let given = std::env::var("POLYARCH_FAKETIME").ok();
     let usual = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";

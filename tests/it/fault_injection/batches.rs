@@ -1,4 +1,4 @@
-//! Batches over a group of keys whose numbers add up to nothing: whole on every node, at every moment.
+//! Batches over a group of keys whose numbers sum to zero. They must be atomic on every node at all times.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -13,7 +13,7 @@ use crate::support::writers::Rng;
 const GROUPS: u64 = 5;
 const KEYS: u64 = 3;
 
-/// By what the winner of an `lww` keyspace is chosen.
+/// The value that determines the winner in an `lww` keyspace.
 pub(crate) type Stamp = (Hlc, Origin);
 
 /// A batch that was sent.
@@ -25,13 +25,13 @@ struct Sent {
     stamp: Option<Stamp>,
 }
 
-/// Writes batches on one node, by turns to an `mv` and an `lww` keyspace.
+/// Writes batches on one node, alternating between an `mv` and an `lww` keyspace.
 pub(crate) struct Batches {
     name: String,
     client: Client,
     rng: Rng,
     count: u64,
-    /// To the `lww` keyspace: acknowledged, and of unknown outcome.
+    /// The batches to the `lww` keyspace that were acknowledged, and those with an unknown outcome.
     acked: Vec<Sent>,
     unknown: Vec<Sent>,
     gtids: Vec<Dot>,
@@ -52,7 +52,7 @@ impl Batches {
         let (group, is_lww) = (self.rng.below(GROUPS), self.rng.below(2) == 0);
         let id = format!("{}#{}", self.name, self.count);
         let keyspace = if is_lww { "sums" } else { "pairs" };
-        // Where something was deleted the next winner may have an older stamp, so from there nothing is.
+        // After a delete, the next winner may have an older timestamp, so nothing is deleted in the `lww` keyspace.
         let deletes = !is_lww && self.rng.below(5) == 0;
         let mut batch = self.client.batch();
         let mut left = 0;
@@ -82,7 +82,7 @@ impl Batches {
     }
 }
 
-/// Reads the keys of a group one after the other: what it saw of one it sees of all.
+/// Reads the keys of a group in sequence. A batch that is visible in one key must be visible in the others.
 pub(crate) struct SumReader {
     at: Wanderer,
 }
@@ -115,12 +115,12 @@ fn key(group: u64, at: u64) -> String {
     format!("group-{group}.{at}")
 }
 
-/// The winners that were checked last, and stay until a greater one comes.
+/// The winners of the last check. Each stays until a write with a greater timestamp replaces it.
 #[derive(Default)]
 pub(crate) struct Winners(BTreeMap<u64, Stamp>);
 
 impl Winners {
-    /// Each breach in words, of what all nodes show.
+    /// Describes each violation in the contents that all nodes agree on.
     pub(crate) fn check(
         &mut self,
         pairs: &Held,
@@ -155,7 +155,8 @@ impl Winners {
     }
 }
 
-/// Each breach in words: all keys of a group show the same batches, and each of these adds up to nothing.
+/// Describes each violation of atomicity: all keys of a group must have the same batches, and each batch must sum to
+/// zero.
 fn whole(held: &Held) -> Vec<String> {
     let mut breaches = Vec::new();
     let nothing = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! What nodes show, compared with each other and over time.
+//! Compares the contents of nodes with each other and over time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -12,17 +12,17 @@ use serde_json::Value;
 
 use crate::support::command;
 
-/// A live value as a client is shown it.
+/// A live value, as a client reads it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Sibling {
     pub(crate) hlc: Hlc,
     pub(crate) value: String,
 }
 
-/// What a node shows of a keyspace: of each key the siblings by GTID.
+/// A node's contents of a keyspace: the siblings of each key, by GTID.
 pub(crate) type Held = BTreeMap<String, BTreeMap<Dot, Sibling>>;
 
-/// All that a node shows of a keyspace.
+/// Reads a whole keyspace from a node.
 pub(crate) async fn held(client: &Client, keyspace: &str) -> Result<Held, Error> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let (mut scan, mut held) = (client.scan(keyspace, ""), Held::new());
@@ -33,21 +33,21 @@ pub(crate) async fn held(client: &Client, keyspace: &str) -> Result<Held, Error>
     Ok(held)
 }
 
-/// Whether an applied-set, the last GTID of each origin, has this one.
+/// Whether an applied-set, given as the last GTID of each origin, contains `gtid`.
 pub(crate) fn has(applied: &[Dot], gtid: Dot) -> bool {
     applied.iter().any(|last| last.origin == gtid.origin && gtid.seq <= last.seq)
 }
 
-/// What every GTID was seen to be, on any node, at any time.
+/// The payload of every GTID that was read, on any node and at any time.
 #[derive(Default)]
 pub(crate) struct Payloads {
-    /// By keyspace and key, since a batch has several.
+    /// Also by keyspace and key, because a batch has several.
     seen: BTreeMap<(Dot, String), u64>,
     stamps: BTreeMap<Dot, Hlc>,
 }
 
 impl Payloads {
-    /// Each breach in words.
+    /// Records the payloads and describes each violation.
     pub(crate) fn note(&mut self, keyspace: &str, held: &Held) -> Vec<String> {
         let mut breaches = Vec::new();
         for (key, siblings) in held {
@@ -63,7 +63,7 @@ impl Payloads {
         breaches
     }
 
-    /// Stamps of an origin rise with its write sets.
+    /// Checks that the timestamps of an origin increase with its write sets.
     pub(crate) fn stamps_rise(&self) -> Vec<String> {
         let pairs = self.stamps.iter().zip(self.stamps.iter().skip(1));
         let falls = |((one, was), (next, is)): &((&Dot, &Hlc), (&Dot, &Hlc))| one.origin == next.origin && is <= was;
@@ -71,7 +71,7 @@ impl Payloads {
     }
 }
 
-/// Compares the hashes of the chains of all origins that have grown since `checked`, over all nodes.
+/// Compares the chain hashes across all nodes, for each origin that has advanced since `checked`.
 pub(crate) async fn chains(
     clients: &[Client],
     applied: &[Dot],
@@ -91,7 +91,7 @@ pub(crate) async fn chains(
     Ok(breaches)
 }
 
-/// What a node must not say once all are equal.
+/// Describes the problems that a node reports. There must be none after convergence.
 pub(crate) fn complaints(status: &StatusView) -> Vec<String> {
     let id = status.server_id;
     let differs = status.peers.iter().filter(|peer| peer.equal == Some(false));
@@ -100,7 +100,7 @@ pub(crate) fn complaints(status: &StatusView) -> Vec<String> {
     differs.chain(paused.map(|feed| format!("node {id} has stopped the feed of {}", feed.origin))).collect()
 }
 
-/// Reads the logs of stopped nodes, and says of each GTID that has two payloads in them. Counts the GTIDs.
+/// Reads the logs of stopped nodes. Returns the number of GTIDs, and describes each GTID that has two payloads.
 pub(crate) fn compare_logs(directories: &[std::path::PathBuf]) -> (usize, Vec<String>) {
     let (mut payloads, mut breaches) = (BTreeMap::<String, u64>::new(), Vec::new());
     for directory in directories {
@@ -129,7 +129,7 @@ fn for_each_write_set(directory: &Path, mut each: impl FnMut(&Value)) {
     assert!(status.success(), "log dump {}: {status}", directory.display());
 }
 
-/// Each panic that a node's log tells of.
+/// The panics in a node's log.
 pub(crate) fn panics(log: &Path) -> Vec<String> {
     let Ok(file) = File::open(log) else { return Vec::new() };
     let lines = BufReader::new(file).lines().map_while(Result::ok);

@@ -1,4 +1,4 @@
-//! What is done to a cluster, drawn from a seed, and how it ends.
+//! Injects faults that are generated from a seed, and ends them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,9 +11,10 @@ use crate::fault_injection::field::{Field, Life};
 use crate::fault_injection::relay::Rules;
 use crate::support::writers::Rng;
 
-/// How far a clock goes, in seconds. Two clocks are never an hour apart, from where on stamps are not taken over.
+/// The maximum clock offset, in seconds. Two clocks are never an hour apart, because nodes do not adopt timestamps that
+/// far ahead.
 const CLOCK_MAX: u64 = 25 * 60;
-/// How long a member may take to hand over what it has before it is removed all the same.
+/// How long a member may take to drain before its removal is forced.
 const DRAINED_WITHIN: Duration = Duration::from_secs(4);
 
 macro_rules! kinds {
@@ -31,7 +32,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// All that can be done here.
+            /// The kinds that are available in this environment.
             pub(crate) fn all() -> Vec<Self> {
                 let mut all = Vec::new();
                 $(if $needs() {
@@ -91,7 +92,7 @@ fn with_nftables() -> bool {
     apart::is_apart() && apart::has_filter()
 }
 
-/// Which system call of which kind an error or a kill waits for. Goes on over the whole run.
+/// Selects the system call at which an error or a kill is injected. The sweep continues over the whole run.
 #[derive(Debug, Default)]
 pub(crate) struct Sweep {
     next: BTreeMap<Kind, usize>,
@@ -102,7 +103,7 @@ impl Sweep {
     const CALLS: [&'static str; 5] = ["pwrite64", "fdatasync", "fsync", "rename,renameat,renameat2", "ftruncate"];
     const NTH: [u64; 14] = [1, 2, 3, 5, 8, 12, 18, 27, 40, 60, 90, 135, 200, 300];
 
-    /// System calls, which of them, and a number for the trace.
+    /// Returns the names of the system calls, the occurrence to hit, and a number for the trace file.
     fn next(&mut self, kind: Kind) -> (&'static str, u64, u64) {
         let at = self.next.entry(kind).or_default();
         let (calls, nth) = (Self::CALLS[*at % Self::CALLS.len()], Self::NTH[*at / Self::CALLS.len() % Self::NTH.len()]);
@@ -112,7 +113,7 @@ impl Sweep {
     }
 }
 
-/// Of a disk that was replaced: which acknowledged writes may be gone. Those of its server that had reached nobody else.
+/// The acknowledged writes that may be lost with a replaced disk: those of its server that had reached no other node.
 #[derive(Debug, Clone)]
 pub(crate) struct Excuse {
     victim: u32,
@@ -120,7 +121,7 @@ pub(crate) struct Excuse {
 }
 
 impl Excuse {
-    /// Of a server whose disk was replaced, when these were the applied-sets of the others.
+    /// `reached` has the applied-sets of the other nodes at the time of the replacement.
     pub(crate) fn of(victim: u32, reached: Vec<Vec<Dot>>) -> Self {
         Self { victim, reached }
     }
@@ -135,10 +136,10 @@ pub(crate) struct Faults<'a> {
     pub(crate) field: &'a mut Field,
     rng: &'a mut Rng,
     sweep: &'a mut Sweep,
-    /// What was done, how often.
+    /// How often each fault was injected.
     pub(crate) counts: BTreeMap<String, u64>,
     pub(crate) excuse: Option<Excuse>,
-    /// What each node that was started with a call to be met was to meet.
+    /// The pending fault of each node that runs under strace.
     traced: BTreeMap<u32, String>,
     gone: BTreeSet<u32>,
     pub(crate) breaches: Vec<String>,
@@ -154,7 +155,7 @@ impl<'a> Faults<'a> {
         Self { field, rng, sweep, counts, excuse: None, traced, gone, breaches, resident_kib: 0, is_told }
     }
 
-    /// Some of the kinds there are.
+    /// A random subset of the available kinds.
     pub(crate) fn draw_kinds(&mut self) -> Vec<Kind> {
         let all = Kind::all();
         let mut drawn: Vec<Kind> = all.iter().copied().filter(|_| self.rng.below(3) == 0).collect();
@@ -169,12 +170,12 @@ impl<'a> Faults<'a> {
         Duration::from_millis(6_000 + self.rng.below(8_000))
     }
 
-    /// How long it is until the next fault.
+    /// The time until the next fault.
     pub(crate) fn draw_pause(&mut self) -> Duration {
         Duration::from_millis(100 + self.rng.below(1_500))
     }
 
-    /// Does one thing of these, or ends one.
+    /// Starts a fault of one of these kinds, or ends a fault.
     pub(crate) async fn step(&mut self, kinds: &[Kind]) {
         self.look();
         let kind = kinds[self.rng.below(kinds.len() as u64) as usize];
@@ -192,7 +193,7 @@ impl<'a> Faults<'a> {
         }
     }
 
-    /// Nodes run that nothing is done to; how much memory they have.
+    /// Checks that the nodes without a fault are running, and records their memory use.
     pub(crate) fn look(&mut self) {
         for id in self.field.ended_by_themselves() {
             self.breaches.push(format!("node {id} has ended by itself"));
@@ -200,7 +201,7 @@ impl<'a> Faults<'a> {
         self.resident_kib = self.resident_kib.max(self.field.resident_kib());
     }
 
-    /// Ends what is done to one node, or to the network.
+    /// Ends the fault of one node, or all network faults.
     fn relieve_any(&mut self) {
         let ids = self.field.ids();
         let ailing: Vec<u32> = ids.into_iter().filter(|id| self.field.life(*id) != Life::Serves).collect();
@@ -226,7 +227,7 @@ impl<'a> Faults<'a> {
         }
     }
 
-    /// Ends all.
+    /// Ends all faults.
     pub(crate) async fn heal(&mut self) {
         self.heal_network();
         for id in self.field.ids() {
@@ -236,7 +237,7 @@ impl<'a> Faults<'a> {
         self.look();
     }
 
-    /// Takes members back until all are active, as far as the others say. Says whether they are.
+    /// Readmits the members that other nodes report as inactive. Returns whether all members are active.
     pub(crate) async fn take_back(&mut self) -> bool {
         let mut statuses = Vec::new();
         for id in self.field.ids() {
@@ -255,7 +256,7 @@ impl<'a> Faults<'a> {
             let of_it = |status: &StatusView| status.peers.iter().find(|p| p.server_id == id).map(|p| p.status);
             let is_out = |status: &StatusView| of_it(status).is_some_and(|status| !status.takes_writes());
             if let Some(other) = statuses.iter().filter(says).find(|status| is_out(status)) {
-                // If it is refused that is seen at the next look.
+                // The next call detects a rejection.
                 let _ = self.field.client_of(other.server_id).change_member(id, MemberChange::Rejoin).await;
             }
         }
@@ -266,13 +267,13 @@ impl<'a> Faults<'a> {
         (!ids.is_empty()).then(|| ids[self.rng.below(ids.len() as u64) as usize])
     }
 
-    /// A node to which nothing is done.
+    /// A node without a fault.
     fn victim(&mut self) -> Option<u32> {
         let serving = self.field.serving();
         self.pick(&serving)
     }
 
-    /// Does it, if that is possible now.
+    /// Starts a fault. Returns `false` if that is not possible now.
     async fn begin(&mut self, kind: Kind) -> bool {
         match kind {
             Kind::Switch => self.switch().await,
@@ -310,7 +311,7 @@ impl<'a> Faults<'a> {
         true
     }
 
-    /// Copies the data of a node that is down, if there is no copy yet or to have a newer one.
+    /// Copies the data of a stopped node if there is no image yet, and sometimes to refresh the image.
     fn imagine(&mut self, id: u32) {
         if !self.field.has_image(id) || self.rng.below(4) == 0 {
             self.field.take_image(id);
@@ -441,19 +442,20 @@ impl<'a> Faults<'a> {
         true
     }
 
-    /// Once in a round, so that it is known what may be lost: all nodes were equal when it began.
+    /// Happens at most once per round. All nodes were equal when the round began, so the writes that may be lost are
+    /// known.
     async fn replace_disk(&mut self, kind: Kind) -> bool {
         let ids = self.field.ids();
         let candidates: Vec<u32> = match kind {
             Kind::OldDisk => ids.iter().copied().filter(|id| self.field.has_image(*id)).collect(),
-            // The first founds a cluster, the others join one.
+            // Node 1 would initialize a new cluster, whereas the others join.
             _ => ids.iter().copied().filter(|id| *id != 1).collect(),
         };
         let Some(id) = self.pick(&candidates) else { return false };
         if self.excuse.is_some() || self.field.life(id) != Life::Serves || self.gone.contains(&id) {
             return false;
         }
-        // Somebody has to answer the one that joins.
+        // Another node must be running to respond to the join.
         if kind == Kind::EmptyDisk && self.field.serving().len() < 2 {
             return false;
         }
@@ -472,7 +474,7 @@ impl<'a> Faults<'a> {
     }
 }
 
-/// For the report.
+/// The topology's name in the report.
 pub(crate) fn topology_name(topology: &Topology) -> &'static str {
     match topology {
         Topology::Mesh => "mesh",

@@ -1,4 +1,4 @@
-//! A cluster with a relay between its nodes, and, in a process apart, a network and a disk for each.
+//! A cluster with a relay between its nodes. In an isolated process, each node also has its own network and disk.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,12 +19,12 @@ use crate::support::disk::Disk;
 
 /// A disk's size.
 const DISK_MIB: u64 = 192;
-/// How long a new cluster may take to stand.
+/// How long a new cluster may take to form.
 const STANDS_WITHIN: Duration = Duration::from_secs(60);
-/// How long a node may take to answer one question.
+/// How long a node may take to respond to a request.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// What all nodes have.
+/// The keyspaces of the workload.
 pub(crate) const KEYSPACES: [(&str, KeyspaceKind); 5] = [
     ("adds", KeyspaceKind::Mv),
     ("churn", KeyspaceKind::Mv),
@@ -33,23 +33,23 @@ pub(crate) const KEYSPACES: [(&str, KeyspaceKind); 5] = [
     ("sums", KeyspaceKind::Lww),
 ];
 
-/// How a node is.
+/// The state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Life {
     Serves,
     /// Killed.
     Down,
-    /// Stands still.
+    /// Paused with SIGSTOP.
     Frozen,
-    /// Runs, or ran, with an error or a kill waiting for it in a file of this number.
+    /// Started under strace with a pending error or kill. The number identifies the trace file.
     Traced(u64),
     /// Has a full disk.
     Full,
 }
 
-/// A cluster under fire.
+/// A cluster into which faults are injected.
 pub(crate) struct Field {
-    // These go before the cluster's directory, in which they are mounted.
+    // Dropped before the cluster's directory, in which they are mounted.
     disks: BTreeMap<u32, Disk>,
     clocks: BTreeMap<u32, Clock>,
     pub(crate) relay: Relay,
@@ -57,12 +57,12 @@ pub(crate) struct Field {
     lives: BTreeMap<u32, Life>,
     images: BTreeMap<u32, PathBuf>,
     places: Vec<Place>,
-    /// A client that may ask any node.
+    /// A client that can use any node.
     pub(crate) client: Client,
 }
 
 impl Field {
-    /// A cluster that stands, in a mesh, with all keyspaces.
+    /// Starts a mesh and creates all keyspaces.
     pub(crate) async fn start(nodes: u32, settings: &str, has_clocks: bool, seed: u64, counts: &Arc<Counts>) -> Self {
         let mut cluster = Cluster::prepare(nodes);
         let places: Vec<Place> = (1..=nodes).map(|id| place(&cluster, id)).collect();
@@ -102,7 +102,7 @@ impl Field {
         self.cluster.server_ids()
     }
 
-    /// A client of one node with a connection of its own, which waits for no answer for long.
+    /// A client of one node, with its own connection and a short timeout.
     pub(crate) fn client_of(&self, id: u32) -> Client {
         self.client.with_timeout(ANSWER_MAX).only(&self.address(id))
     }
@@ -119,12 +119,12 @@ impl Field {
         self.lives[&id]
     }
 
-    /// The nodes that nothing is done to.
+    /// The nodes without a fault.
     pub(crate) fn serving(&self) -> Vec<u32> {
         self.ids().into_iter().filter(|id| self.life(*id) == Life::Serves).collect()
     }
 
-    /// Those of them that do not run all the same.
+    /// The nodes without a fault whose process has exited.
     pub(crate) fn ended_by_themselves(&mut self) -> Vec<u32> {
         self.serving().into_iter().filter(|id| !self.cluster.node(*id).is_running()).collect()
     }
@@ -144,7 +144,7 @@ impl Field {
         self.lives.insert(id, Life::Frozen);
     }
 
-    /// Ends whatever is done to a node.
+    /// Ends a node's fault.
     pub(crate) fn relieve(&mut self, id: u32) {
         match self.life(id) {
             Life::Serves => {}
@@ -162,7 +162,7 @@ impl Field {
         }
     }
 
-    /// Cuts the power of nodes that serve, all at the same moment, and turns it on again.
+    /// Cuts the power of running nodes simultaneously, and restarts them.
     pub(crate) fn cut_power(&mut self, ids: &[u32]) {
         ids.iter().for_each(|id| self.disks[id].cut_power());
         ids.iter().for_each(|id| self.kill(*id));
@@ -170,7 +170,7 @@ impl Field {
         ids.iter().for_each(|id| self.serve(*id));
     }
 
-    /// Starts a node anew so that something happens at its n-th system call of a kind, in any of its threads.
+    /// Restarts a node with a fault injected at the n-th system call of a kind, in any of its threads.
     pub(crate) fn trace(&mut self, id: u32, calls: &str, injected: &str, number: u64) {
         self.kill(id);
         let file = self.trace_file(number).to_string_lossy().into_owned();
@@ -185,12 +185,12 @@ impl Field {
         ]);
         let node = self.cluster.node(id);
         node.run_under(wrapper);
-        // What was to happen may have happened before it listens.
+        // The fault may occur before the node listens.
         let _ = node.try_serve();
         self.lives.insert(id, Life::Traced(number));
     }
 
-    /// Whether it has happened.
+    /// Whether the injected fault has occurred.
     pub(crate) fn has_struck(&self, id: u32) -> bool {
         let Life::Traced(number) = self.life(id) else { return false };
         let said = fs::read_to_string(self.trace_file(number)).unwrap_or_default();
@@ -201,20 +201,20 @@ impl Field {
         self.cluster.directory().join(format!("trace-{number}"))
     }
 
-    /// Takes the room of a node's disk but for so many bytes.
+    /// Fills a node's disk, leaving `left` bytes free.
     pub(crate) fn fill(&mut self, id: u32, left: u64) {
         self.disks[&id].take_all_but(left);
         self.lives.insert(id, Life::Full);
     }
 
-    /// Kills a node whose disk is full and starts it. It may say that it needs room, and end.
+    /// Kills and restarts a node whose disk is full. The node may report a lack of space and exit.
     pub(crate) fn start_on_full_disk(&mut self, id: u32) {
         let node = self.cluster.node(id);
         node.kill();
         let _ = node.try_serve();
     }
 
-    /// Gives it back. Where the state met the full disk the node says that it needs a restart.
+    /// Frees the disk space. If the state store ran out of space, the node logs that it needs a restart.
     fn give_room(&mut self, id: u32) {
         self.disks[&id].give_back();
         let log = fs::read_to_string(self.cluster.node(id).log()).unwrap_or_default();
@@ -225,7 +225,7 @@ impl Field {
         self.lives.insert(id, Life::Serves);
     }
 
-    /// Sets a node's clock so far ahead, or behind; says whether it has one that can be set.
+    /// Sets a node's clock offset, which may be negative. Returns whether the node has an adjustable clock.
     pub(crate) fn set_clock(&self, id: u32, seconds: i64) -> bool {
         self.clocks.get(&id).map(|clock| clock.set_ahead(seconds)).is_some()
     }
@@ -235,7 +235,7 @@ impl Field {
         self.images.contains_key(&id)
     }
 
-    /// Copies the data directory of a node that is down.
+    /// Copies the data directory of a stopped node.
     pub(crate) fn take_image(&mut self, id: u32) {
         let image = self.cluster.directory().join(format!("image-{id}"));
         let _ = fs::remove_dir_all(&image);
@@ -243,14 +243,14 @@ impl Field {
         self.images.insert(id, image);
     }
 
-    /// Replaces the data directory of a node that is down by the copy.
+    /// Replaces the data directory of a stopped node with its image.
     pub(crate) fn put_image_back(&mut self, id: u32) {
         self.empty(id);
         let (image, data) = (self.images[&id].clone(), self.data_dir(id));
         copy(&image.join("."), &data);
     }
 
-    /// Replaces the data directory of a node that is down by that of a member that joins.
+    /// Replaces the data directory of a stopped node with that of a newly joined member.
     pub(crate) fn join_anew(&mut self, id: u32) {
         self.empty(id);
         found(&mut self.cluster, &self.places, id);
@@ -270,12 +270,12 @@ impl Field {
         fs::canonicalize(self.cluster.node(id).data_dir()).expect("the node was founded")
     }
 
-    /// Where the data of all nodes is.
+    /// The data directories of all nodes.
     pub(crate) fn data_dirs(&mut self) -> Vec<PathBuf> {
         self.ids().into_iter().map(|id| self.data_dir(id)).collect()
     }
 
-    /// The greatest resident memory of any process that runs, in KiB.
+    /// The highest peak resident memory of any running node, in KiB.
     pub(crate) fn resident_kib(&mut self) -> u64 {
         let pids: Vec<u32> = self.ids().into_iter().filter_map(|id| self.cluster.node(id).pid()).collect();
         let resident = |pid: u32| {
@@ -293,12 +293,12 @@ impl Drop for Field {
             self.cluster.keep_files();
             eprintln!("what the nodes left is in {}", self.cluster.directory().display());
         }
-        // Before their disks go.
+        // Kill the nodes before their disks are unmounted.
         self.ids().into_iter().for_each(|id| self.cluster.node(id).kill());
     }
 }
 
-/// Apart each node has its address and the relay another; else both are on loopback.
+/// In an isolated process, the node and the relay have addresses on the bridge. Otherwise both are on loopback.
 fn place(cluster: &Cluster, id: u32) -> Place {
     if apart::is_apart() {
         return Place { server_id: id, node: apart::address_of(id), door: apart::door_of(id) };
@@ -308,8 +308,8 @@ fn place(cluster: &Cluster, id: u32) -> Place {
     Place { server_id: id, node, door }
 }
 
-/// Makes the data directory of a node, which asks the others where they are: the relay knows nobody who only asks. From
-/// then on it finds them by way of the relay.
+/// Initializes a node's data directory. The join uses the peers' direct addresses, because the relay forwards only
+/// datagrams from listen addresses. Afterwards the node connects through the relay.
 fn found(cluster: &mut Cluster, places: &[Place], id: u32) {
     let of_others = |address: fn(&Place) -> SocketAddr| -> Vec<SocketAddr> {
         places.iter().filter(|place| place.server_id != id).map(address).collect()
@@ -321,7 +321,7 @@ fn found(cluster: &mut Cluster, places: &[Place], id: u32) {
     node.place(at.node, at.door, &of_others(|place| place.door));
 }
 
-/// Puts the data directory of a node that is not founded yet on a disk of its own.
+/// Puts the data directory of an uninitialized node on its own disk.
 fn disk_under(cluster: &mut Cluster, id: u32) -> Disk {
     let disk = Disk::make(cluster.directory(), &format!("disk-{id}"), DISK_MIB);
     fs::create_dir(disk.path().join("data")).expect("there is room");

@@ -1,4 +1,4 @@
-//! All that clients do at once while a cluster is under fire.
+//! The concurrent client workloads that run during the faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,12 +19,12 @@ use crate::support::writers::{Pace, Writers};
 
 /// Sessions of each kind.
 const SESSIONS: u64 = 2;
-/// Pauses, so that all writers together write some hundred times a second.
+/// These pauses limit all writers together to a few hundred writes per second.
 const PACE: Pace = Pace { every: Duration::from_millis(35), padding: 800 };
 const BATCH_EVERY: Duration = Duration::from_millis(70);
 const SESSION_EVERY: Duration = Duration::from_millis(40);
 
-/// What was asked and answered on one cluster, over its rounds.
+/// The requests and responses of one cluster, over all its rounds.
 pub(crate) struct Story {
     seed: u64,
     parts: u64,
@@ -37,13 +37,13 @@ pub(crate) struct Story {
     winners: Winners,
 }
 
-/// Clients at work.
+/// The running clients.
 pub(crate) struct Load {
     writers: Writers,
     others: JoinSet<Part>,
     stop: Arc<AtomicBool>,
     tally: Arc<Tally>,
-    /// Of each session how often it came forward.
+    /// The number of completed steps of each session.
     steps: Vec<Arc<AtomicU64>>,
     rest: Story,
 }
@@ -74,7 +74,7 @@ impl Story {
         }
     }
 
-    /// Goes on with other sessions: what they have seen may be gone with a disk.
+    /// Continues with new sessions, because the old ones may have read writes that were lost with a disk.
     pub(crate) fn renew(&mut self, field: &Field) {
         let (seed, parts) = (self.seed, &mut self.parts);
         let mut at = || {
@@ -87,7 +87,7 @@ impl Story {
         self.sums = SumReader::new(at());
     }
 
-    /// Lets clients work on all nodes.
+    /// Starts clients on all nodes.
     pub(crate) fn start(mut self, field: &Field, round: u64) -> Load {
         let clients: Vec<_> = field.ids().into_iter().map(|id| field.client_of(id)).collect();
         let writers = Writers::start_paced(&clients, 1, "adds", self.seed ^ round << 40, PACE);
@@ -124,7 +124,7 @@ impl Story {
         adds.chain(chains).chain(churns).chain(batches).collect()
     }
 
-    /// Each breach in words, of what all nodes show; what was lost with a disk is as if it had never been.
+    /// Describes each violation in the contents that all nodes agree on. Writes that were lost with a disk are ignored.
     pub(crate) fn check(&mut self, shown: &[Held; 5], applied: &[Dot], lost: &BTreeSet<Dot>) -> Vec<String> {
         let [adds, churn, pairs, chains, sums] = shown;
         self.ledger.take_lost(applied);
@@ -145,12 +145,12 @@ impl Story {
 }
 
 impl Load {
-    /// How often each session came forward so far.
+    /// The number of steps that each session has completed.
     pub(crate) fn steps(&self) -> Vec<u64> {
         self.steps.iter().map(|steps| steps.load(Ordering::Relaxed)).collect()
     }
 
-    /// Lets each finish what it is at, and says what they counted.
+    /// Waits for the current request of each client, and returns the history and the counts.
     pub(crate) async fn finish(mut self) -> (Story, Counted) {
         self.stop.store(true, Ordering::Relaxed);
         let writers: JoinHandle<Ledger> = tokio::spawn(self.writers.finish());

@@ -1,15 +1,16 @@
-//! Real nodes under fire: faults of processes, network, disk and clock, drawn from a seed, while clients write to all
-//! nodes and remember what they were told. After each round all is healed; every node has to come back within a bound,
-//! all have to be equal, and what they show has to be what the clients were promised.
+//! Fault injection on real nodes. Process, network, disk and clock faults are generated from a seed, while clients
+//! write to all nodes and record the responses. After each round all faults end. Every node must then recover within a
+//! time limit, all nodes must converge, and their contents must match the promises.
 //!
 //! ```sh
 //! POLYARCH_FAULT_SECONDS=180 cargo test --test it fault_injection:: -- --nocapture
 //! POLYARCH_FAULT_SECONDS=300 cargo test --test it fault_injection:: -- --nocapture --ignored      # as root: all kinds of faults
 //! ```
 //!
-//! `POLYARCH_SEED` repeats the choices, `POLYARCH_FAULT_REPORT` names a file for the report, and `POLYARCH_FAULT_TRACE=1`
-//! prints each fault. As root the test makes namespaces, veth pairs and disks of its own, which go with its process. Needs
-//! iproute2, e2fsprogs and util-linux; with strace, nftables and libfaketime it does what these can do.
+//! `POLYARCH_SEED` repeats the random choices, `POLYARCH_FAULT_REPORT` names a file for the report, and
+//! `POLYARCH_FAULT_TRACE=1` prints each fault. As root, the test creates its own namespaces, veth pairs and disks,
+//! which disappear with its process. That form needs iproute2, e2fsprogs and util-linux, and adds more faults if
+//! strace, nftables and libfaketime are installed.
 
 mod apart;
 mod batches;
@@ -30,7 +31,7 @@ use std::time::Duration;
 
 use crate::support::writers::{Rng, size};
 
-/// The most nodes of a cluster.
+/// The maximum cluster size.
 const NODES_MAX: u32 = 5;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

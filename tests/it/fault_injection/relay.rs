@@ -1,14 +1,14 @@
-//! A relay for datagrams that stands between each two nodes and treats them badly.
+//! A relay that forwards the datagrams between each pair of nodes and injects network faults.
 //!
-//! Nodes find each other at the relay's addresses. What others see of node 3, whichever end dialled, comes from an IP
-//! address of the relay that stands for node 3 alone, so a packet filter behind it can tell members apart too:
+//! Nodes connect to each other at the relay's addresses. Whichever end dialled, the traffic of node 3 comes from a
+//! relay IP address that represents only node 3, so a packet filter after the relay can distinguish members too:
 //!
 //! ```text
 //! node 1 ──▶ door of 2 ─┐                         ┌─▶ node 2        node 1 dials
 //! node 1 ◀── door of 2 ─┴─ window from 1 to 2 ────┴── node 2        node 2 answers
 //! ```
 //!
-//! Each direction of each pair has rules of its own. What waits to be sent later is bounded; beyond it is lost.
+//! Each direction of each pair has its own rules. The queue of delayed datagrams is bounded, and drops the excess.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -23,29 +23,29 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::support::writers::Rng;
 
-/// Datagrams that may wait at once.
+/// The maximum number of delayed datagrams.
 const WAITING_MAX: usize = 8_192;
-/// No datagram is longer.
+/// The maximum size of a datagram.
 const DATAGRAM_MAX: usize = 65_536;
-/// What a datagram that is overtaken waits for, at most.
+/// The maximum delay of a reordered datagram.
 const OVERTAKEN_MS_MAX: u64 = 30;
 
-/// What is done to the datagrams of one direction. Rates are of a thousand.
+/// The faults of one direction. Rates are per mille.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Rules {
     pub(crate) is_blocked: bool,
-    /// Blocked and not, in turns of so many milliseconds.
+    /// Alternates between blocked and open at this interval, in milliseconds.
     pub(crate) flaps_ms: Option<u64>,
     pub(crate) lost: u64,
     pub(crate) doubled: u64,
     pub(crate) corrupted: u64,
-    /// Sent later than those behind them.
+    /// The rate of datagrams that are delayed so that later ones overtake them.
     pub(crate) overtaken: u64,
-    /// The least and the most by which each is late, in milliseconds.
+    /// The minimum and maximum delay of each datagram, in milliseconds.
     pub(crate) late_ms: (u64, u64),
 }
 
-/// What was done so far.
+/// The number of datagrams that each fault has affected.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
     pub(crate) passed: AtomicU64,
@@ -57,21 +57,21 @@ pub(crate) struct Counts {
     pub(crate) late: AtomicU64,
 }
 
-/// Where a node is.
+/// The addresses of a node.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Place {
     pub(crate) server_id: u32,
-    /// Where it listens.
+    /// The node's listen address.
     pub(crate) node: SocketAddr,
-    /// The relay's address that stands for it.
+    /// The relay's address that represents the node.
     pub(crate) door: SocketAddr,
 }
 
-/// A running relay; it ends when this is dropped.
+/// A running relay. Dropping it stops the relay.
 pub(crate) struct Relay {
     shared: Arc<Shared>,
     server_ids: Vec<u32>,
-    /// Dropped, it ends the thread.
+    /// Dropping this sender ends the thread.
     running: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -85,7 +85,7 @@ struct Shared {
     began: Instant,
 }
 
-/// A datagram that is to be sent later.
+/// A delayed datagram.
 struct Late {
     due: Instant,
     socket: Arc<UdpSocket>,
@@ -93,7 +93,7 @@ struct Late {
     bytes: Vec<u8>,
 }
 
-/// The sockets that carry what goes from one node to another.
+/// The sockets that carry the datagrams between nodes.
 struct Sockets {
     places: Vec<Place>,
     doors: BTreeMap<u32, Arc<UdpSocket>>,
@@ -101,7 +101,7 @@ struct Sockets {
 }
 
 impl Relay {
-    /// Opens the doors. Counts go on over several relays.
+    /// Binds the relay's sockets. Several relays can share `counts`.
     pub(crate) fn start(places: &[Place], seed: u64, counts: &Arc<Counts>) -> Self {
         let shared = Arc::new(Shared {
             rules: Mutex::default(),
@@ -129,13 +129,13 @@ impl Relay {
         Self { shared, server_ids, running: Some(running), thread: Some(thread) }
     }
 
-    /// Changes the rules of what goes from one node to another.
+    /// Changes the rules of one direction.
     pub(crate) fn rule(&self, from: u32, to: u32, change: impl Fn(&mut Rules)) {
         let mut rules = self.shared.rules.lock().expect("nothing panics with it");
         change(rules.entry((from, to)).or_default());
     }
 
-    /// Changes the rules of all directions that are named.
+    /// Changes the rules of all directions that match a predicate.
     pub(crate) fn rule_where(&self, is_named: impl Fn(u32, u32) -> bool, change: impl Fn(&mut Rules)) {
         let directions = self.server_ids.iter().flat_map(|from| self.server_ids.iter().map(move |to| (*from, *to)));
         for (from, to) in directions.filter(|(from, to)| from != to && is_named(*from, *to)) {
@@ -143,7 +143,7 @@ impl Relay {
         }
     }
 
-    /// Lets everything pass.
+    /// Removes all rules.
     pub(crate) fn heal(&self) {
         self.shared.rules.lock().expect("nothing panics with it").clear();
     }
@@ -152,7 +152,7 @@ impl Relay {
 impl Drop for Relay {
     fn drop(&mut self) {
         drop(self.running.take());
-        // So that its addresses are free for the next.
+        // Wait for the thread, so that the next relay can bind the same addresses.
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
@@ -169,7 +169,7 @@ impl Sockets {
         Self { places, doors, windows }
     }
 
-    /// Begins to carry datagrams, in both directions of each pair.
+    /// Starts to forward datagrams in both directions of each pair.
     fn carry(self: &Arc<Self>, shared: &Arc<Shared>) {
         for place in &self.places {
             let (sockets, shared) = (Arc::clone(self), Arc::clone(shared));
@@ -181,11 +181,11 @@ impl Sockets {
         }
     }
 
-    /// What nodes send to one that they dialled.
+    /// Forwards the datagrams that nodes send to a node that they dialled.
     async fn through_door(self: Arc<Self>, of: Place, shared: Arc<Shared>) {
         let (door, mut buffer) = (&self.doors[&of.server_id], vec![0; DATAGRAM_MAX]);
         loop {
-            // An error is what an earlier datagram met at a node that is down.
+            // An error means that an earlier datagram went to a stopped node.
             let Ok((bytes, source)) = door.recv_from(&mut buffer).await else { continue };
             let sender = self.places.iter().find(|place| place.node == source && place.server_id != of.server_id);
             let Some(sender) = sender else { continue };
@@ -194,7 +194,7 @@ impl Sockets {
         }
     }
 
-    /// What the node that was dialled, `to`, answers to the one that dialled.
+    /// Forwards the datagrams that the dialled node `to` sends back to `from`.
     async fn through_window(self: Arc<Self>, from: u32, to: u32, shared: Arc<Shared>) {
         let (window, mut buffer) = (&self.windows[&(from, to)], vec![0; DATAGRAM_MAX]);
         let place = |server_id| self.places.iter().find(|place| place.server_id == server_id).expect("it has a place");
@@ -209,7 +209,7 @@ impl Sockets {
 }
 
 impl Shared {
-    /// Decides about a datagram, and sends it now, later, twice or not at all.
+    /// Applies the rules to a datagram, and sends it now, later, twice or not at all.
     fn pass(&self, direction: (u32, u32), socket: &Arc<UdpSocket>, to: SocketAddr, bytes: &mut [u8]) {
         let rules = self.rules.lock().expect("nothing panics with it").get(&direction).cloned().unwrap_or_default();
         let counts = &self.counts;
@@ -242,7 +242,7 @@ impl Shared {
         counts.passed.fetch_add(1, Ordering::Relaxed);
         for copy in 0..copies as u64 {
             match late_ms + 3 * copy {
-                // A buffer that is full loses it, as on any way.
+                // A full socket buffer drops the datagram, as on any network.
                 0 => _ = socket.try_send_to(bytes, to),
                 late_ms => self.send_in(Duration::from_millis(late_ms), socket, to, bytes),
             }
@@ -261,7 +261,7 @@ impl Shared {
         self.is_due.notify_one();
     }
 
-    /// The next that is due, or when there will be one.
+    /// The next datagram that is due, or else the time at which one will be.
     fn next_late(&self) -> Result<Late, Option<Instant>> {
         let mut waiting = self.waiting.lock().expect("nothing panics with it");
         match waiting.peek() {
@@ -271,7 +271,7 @@ impl Shared {
     }
 }
 
-/// Sends what waits when it is due.
+/// Sends the delayed datagrams when they are due.
 async fn send_late(shared: Arc<Shared>) {
     loop {
         match shared.next_late() {

@@ -1,4 +1,4 @@
-//! What a run did and found, as Markdown; printed at its end, and written after each round to the file that
+//! The results of a run, as Markdown. They are printed at the end, and written after each round to the file that
 //! `POLYARCH_FAULT_REPORT` names.
 
 use std::collections::BTreeMap;
@@ -10,19 +10,19 @@ use std::time::{Duration, Instant};
 use crate::fault_injection::relay::Counts;
 use crate::fault_injection::tally::Counted;
 
-/// A run's figures. Told when it is dropped, also by a panic.
+/// The results of a run. They are printed on drop, also after a panic.
 pub(crate) struct Report {
     pub(crate) form: &'static str,
     pub(crate) seed: u64,
     pub(crate) began: Instant,
     pub(crate) clusters: u64,
     pub(crate) rounds: u64,
-    /// By name and number of nodes, in how many rounds.
+    /// The number of rounds, by topology and cluster size.
     pub(crate) topologies: BTreeMap<String, u64>,
     pub(crate) faults: BTreeMap<String, u64>,
     pub(crate) relayed: Arc<Counts>,
     pub(crate) counted: Counted,
-    /// Acknowledged writes that a replaced disk alone had.
+    /// Acknowledged writes that existed only on a replaced disk.
     pub(crate) excused: u64,
     pub(crate) gtids_read: u64,
     pub(crate) gtids_in_logs: u64,
@@ -105,7 +105,7 @@ impl Report {
 }
 
 impl Report {
-    /// Writes what there is so far, for a run that somebody ends.
+    /// Writes the results so far, in case the run is interrupted.
     pub(crate) fn save(&self, outcome: &str) -> String {
         let text = self.text(outcome);
         if let Some(path) = std::env::var_os("POLYARCH_FAULT_REPORT")

@@ -1,4 +1,4 @@
-//! A run: clusters, one after the other, each for some rounds of fire, healing and looking.
+//! A run: a sequence of clusters, each with several rounds of faults, recovery and checks.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -12,16 +12,16 @@ use crate::fault_injection::load::{Load, Story};
 use crate::fault_injection::report::Report;
 use crate::support::writers::Rng;
 
-/// After healing: until all members are active, take writes and serve every session.
+/// The time after the faults end within which all members must be active, accept writes and serve every session.
 const ALIVE_WITHIN: Duration = Duration::from_secs(90);
-/// After the last write: until all nodes are equal.
+/// The time after the last write within which all nodes must be equal.
 const EQUAL_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// How often each node and each session has to come forward to count as alive.
+/// The number of steps that each node and each session must complete to count as alive.
 const STEPS_MIN: u64 = 3;
 const ROUNDS_MAX: u64 = 8;
 
-/// Fires for so long, and panics if a promise broke.
+/// Injects faults for the duration `lasts`, and panics if a promise is violated.
 pub(crate) async fn run(form: &'static str, seed: u64, lasts: Duration) {
     let mut report = Report::new(form, seed);
     let (mut rng, mut sweep) = (Rng(seed), Sweep::default());
@@ -38,7 +38,7 @@ pub(crate) async fn run(form: &'static str, seed: u64, lasts: Duration) {
     }
 }
 
-/// One cluster and all that is known of it.
+/// One cluster and its recorded history.
 struct Battle<'a> {
     field: Field,
     story: Story,
@@ -62,7 +62,7 @@ impl<'a> Battle<'a> {
         battle
     }
 
-    /// Sets a topology that is drawn.
+    /// Sets a random topology.
     async fn shape(&mut self) {
         let topology = Faults::new(&mut self.field, self.rng, self.sweep).draw_topology();
         self.clients[0].set_topology(&topology).await.expect("nothing is done to the cluster yet");
@@ -81,7 +81,7 @@ impl<'a> Battle<'a> {
         let end = Instant::now() + faults.draw_length();
         while Instant::now() < end && faults.breaches.is_empty() {
             faults.step(&kinds).await;
-            // The time until the next fault, not a wait for anything.
+            // This is the interval between faults, not a wait for an event.
             tokio::time::sleep(faults.draw_pause()).await;
         }
         faults.heal().await;
@@ -116,7 +116,7 @@ impl<'a> Battle<'a> {
         self
     }
 
-    /// Waits until all nodes say that they have applied the same; that they hold the same is asserted.
+    /// Waits until all nodes report the same applied-set, and asserts that their digests are equal.
     async fn until_equal(&mut self) -> Vec<StatusView> {
         let deadline = Instant::now() + EQUAL_WITHIN;
         loop {
@@ -136,7 +136,7 @@ impl<'a> Battle<'a> {
         }
     }
 
-    /// Looks at all that all nodes show.
+    /// Reads and checks the contents of all nodes.
     async fn look(&mut self, applied: &[Dot], lost: &BTreeSet<Dot>) {
         let mut shown: Vec<[Held; 5]> = Vec::new();
         for client in &self.clients {
@@ -157,7 +157,7 @@ impl<'a> Battle<'a> {
         self.report.counted.breaches.extend(chains.expect("a node that is healed answers"));
     }
 
-    /// Stops the cluster and compares what is on the disks.
+    /// Stops the cluster and compares the data directories.
     fn end(mut self) {
         self.field.cluster.stop();
         self.field.cluster.verify_equal_histories();
@@ -185,10 +185,10 @@ impl<'a> Battle<'a> {
     }
 }
 
-/// Waits until all members are active, and every node and every session has come forward.
+/// Waits until all members are active, and every node and every session has made progress.
 async fn until_alive(faults: &mut Faults<'_>, load: &Load, clients: &[Client]) {
     let deadline = Instant::now() + ALIVE_WITHIN;
-    // Where a disk was replaced, sessions may have seen what is gone.
+    // If a disk was replaced, sessions may have read writes that are lost.
     let must_come_forward = faults.excuse.is_none();
     while !faults.take_back().await {
         if Instant::now() >= deadline {
@@ -217,7 +217,7 @@ async fn until_alive(faults: &mut Faults<'_>, load: &Load, clients: &[Client]) {
     }
 }
 
-/// What each node has written; nothing of one that does not answer.
+/// The number of writes of each node, or 0 if it does not respond.
 async fn written(clients: &[Client]) -> Vec<u64> {
     let mut written = Vec::new();
     for client in clients {
@@ -226,7 +226,7 @@ async fn written(clients: &[Client]) -> Vec<u64> {
     written
 }
 
-/// Of the nodes that answer.
+/// The statuses of the nodes that respond.
 async fn statuses(clients: &[Client]) -> Vec<StatusView> {
     let mut statuses = Vec::new();
     for client in clients {
@@ -235,7 +235,8 @@ async fn statuses(clients: &[Client]) -> Vec<StatusView> {
     statuses
 }
 
-/// Small files, so that faults meet checkpoints and new segments; in some clusters logs that are cut below who is away.
+/// Small files, so that faults coincide with checkpoints and new segments. Some clusters also truncate log that an
+/// absent member still needs.
 fn settings(rng: &mut Rng) -> String {
     let log_mib_max = [0, 1, 2, 4_096][rng.below(4) as usize];
     let checkpoint = 1 + rng.below(3);

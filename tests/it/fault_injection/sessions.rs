@@ -1,4 +1,5 @@
-//! Sessions that go from node to node: chains of causes over keys, read by others, and keys that are put and deleted.
+//! Sessions that move between nodes. Some write causal chains across keys, some read those chains, and some put and
+//! delete keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,15 +12,15 @@ use crate::fault_injection::registers::Register;
 use crate::fault_injection::tally::{Outcome, Tally};
 use crate::fault_injection::wanderer::Wanderer;
 
-/// Keys of a chain: each number is written to the first, then to the next.
+/// The number of keys in a chain. Each number is written to the keys in order.
 const LINKS: usize = 3;
 /// Keys that a session puts and deletes.
 const SLOTS: u64 = 6;
 
-/// What all nodes show of a keyspace: of each key the values.
+/// The values of each key of a keyspace, as all nodes return them.
 pub(crate) type Values = BTreeMap<String, BTreeSet<String>>;
 
-/// Keys that one session writes, those too that it does not write any more.
+/// The keys of one session, including those that it no longer writes.
 #[derive(Default)]
 pub(crate) struct Registers(BTreeMap<String, Register>);
 
@@ -28,7 +29,7 @@ impl Registers {
         self.0.values().flat_map(Register::gtids)
     }
 
-    /// Each breach in words; what is shown counts from now on.
+    /// Describes each violation, and makes the values that were read the new initial values.
     pub(crate) fn check(&mut self, shown: &Values, lost: &BTreeSet<Dot>) -> Vec<String> {
         let (mut breaches, nothing) = (Vec::new(), BTreeSet::new());
         for (key, register) in &mut self.0 {
@@ -42,7 +43,7 @@ impl Registers {
         breaches
     }
 
-    /// Writes to one key, and says whether nobody knows if that was done: the key is not to be written again.
+    /// Writes to one key. If the outcome is unknown, the caller must not write that key again.
     async fn write(&mut self, keyspace: &str, key: &str, value: Option<String>, at: &mut Wanderer, to: &Tally) -> Done {
         let (client, begun) = (at.anywhere(), Instant::now());
         let done = match &value {
@@ -73,9 +74,9 @@ enum Done {
 /// A session that writes 1 to three keys, one after the other, then 2, and so on.
 pub(crate) struct Chain {
     name: String,
-    /// Beyond it new keys are taken; the reader follows.
+    /// Each generation uses new keys. The reader follows this number.
     generation: Arc<AtomicU64>,
-    /// Writes that are done in this generation.
+    /// The number of completed writes in this generation.
     written: u64,
     pub(crate) registers: Registers,
     at: Wanderer,
@@ -94,12 +95,12 @@ impl Chain {
         ChainReader { name, generation, following: 0, seen: [0; LINKS], at, steps }
     }
 
-    /// How many steps were of use.
+    /// The number of successful steps.
     pub(crate) fn steps(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.steps)
     }
 
-    /// Goes on as another session, with other keys.
+    /// Continues with a new session and new keys.
     pub(crate) fn renew(&mut self, at: Wanderer) {
         self.at = at;
         self.next_generation();
@@ -124,7 +125,7 @@ impl Chain {
     }
 }
 
-/// Follows a chain: what it has seen it sees again, or what came later, and of what it sees it sees the causes.
+/// Reads a chain. Its reads must be monotonic, and must include the causes of each value that they return.
 pub(crate) struct ChainReader {
     name: String,
     generation: Arc<AtomicU64>,
@@ -139,7 +140,7 @@ impl ChainReader {
         Arc::clone(&self.steps)
     }
 
-    /// Goes on as another session.
+    /// Continues with a new session.
     pub(crate) fn renew(&mut self, at: Wanderer) {
         self.at = at;
         self.seen = [0; LINKS];
@@ -176,7 +177,7 @@ fn number(value: &[u8]) -> u64 {
     std::str::from_utf8(value).ok().and_then(|text| text.parse().ok()).unwrap_or(u64::MAX)
 }
 
-/// A session that puts and deletes, and reads before each write what it must.
+/// A session that puts and deletes keys, and checks the current value before each write.
 pub(crate) struct Churn {
     name: String,
     slots: BTreeMap<u64, u64>,
@@ -196,7 +197,7 @@ impl Churn {
         Arc::clone(&self.steps)
     }
 
-    /// Goes on as another session, with other keys.
+    /// Continues with a new session and new keys.
     pub(crate) fn renew(&mut self, at: Wanderer) {
         self.at = at;
         (0..SLOTS).for_each(|slot| *self.slots.entry(slot).or_default() += 1);

@@ -1,4 +1,4 @@
-//! That the relay does what it is told, and that the checks see what they are for.
+//! Tests that the relay applies its rules and that the checks detect violations.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use crate::fault_injection::relay::{Place, Relay, Rules};
 /// Longer than a datagram takes on loopback.
 const SILENCE: Duration = Duration::from_millis(300);
 
-/// Two nodes that are sockets.
+/// Two sockets that act as nodes.
 struct Pair {
     one: UdpSocket,
     other: UdpSocket,
@@ -38,7 +38,7 @@ impl Pair {
         Self { one, other, places, relay }
     }
 
-    /// Sends from node 1 to node 2 under these rules, and says what comes.
+    /// Sends from node 1 to node 2 under these rules, and returns the datagrams that arrive.
     async fn send(&self, bytes: &[u8], rules: &Rules) -> Vec<Vec<u8>> {
         self.relay.heal();
         self.relay.rule(1, 2, |of_direction| *of_direction = rules.clone());
@@ -64,7 +64,7 @@ async fn the_relay_does_what_it_is_told() {
     assert_eq!(pair.send(b"late", &Rules { late_ms: (20, 40), ..as_it_is.clone() }).await, [b"late"]);
     let corrupted = pair.send(b"corrupt", &Rules { corrupted: 1_000, ..as_it_is.clone() }).await;
     assert!(corrupted.len() == 1 && corrupted[0].len() == 7 && corrupted[0] != b"corrupt", "{corrupted:?}");
-    // What is blocked one way passes the other, as an answer.
+    // Blocking one direction does not block responses in the other.
     pair.relay.rule(1, 2, |rules| rules.is_blocked = true);
     pair.other.send_to(b"answer", pair.places[0].door).await.expect("loopback");
     let mut buffer = [0; 100];

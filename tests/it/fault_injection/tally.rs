@@ -1,27 +1,27 @@
-//! What clients counted, and the breaches that they saw while they worked.
+//! The counts of the clients, and the violations that they detected while running.
 
 use std::sync::Mutex;
 use std::time::Duration;
 
 use polyarch_client::{Error, Written};
 
-/// Shared by all that work at once.
+/// Shared by all concurrent clients.
 #[derive(Debug, Default)]
 pub(crate) struct Tally(Mutex<Counted>);
 
-/// Numbers of the report.
+/// The counts for the report.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Counted {
     pub(crate) acked: u64,
     pub(crate) unknown: u64,
     pub(crate) refused: u64,
     pub(crate) reads: u64,
-    /// Of acknowledged writes, in microseconds.
+    /// The latencies of acknowledged writes, in microseconds.
     pub(crate) took_us: Vec<u32>,
     pub(crate) breaches: Vec<String>,
 }
 
-/// What became of a write.
+/// The outcome of a write.
 pub(crate) enum Outcome {
     Acked(Written),
     Unknown,
@@ -41,7 +41,7 @@ impl Tally {
         self.note(|counted| counted.breaches.push(text));
     }
 
-    /// Counts a write, and says what became of it.
+    /// Counts a write and returns its outcome.
     pub(crate) fn outcome(&self, done: Result<Written, Error>, took: Duration) -> Outcome {
         let outcome = match done {
             Ok(written) => Outcome::Acked(written),

@@ -1,4 +1,4 @@
-//! A session whose every call goes to another node.
+//! A session that sends each request to a random node.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use polyarch_client::{Client, NodeAddress};
 
 use crate::support::writers::Rng;
 
-/// How long one node may take to answer before the session turns to another.
+/// How long a node may take to respond before the session moves on.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// Clients of one session, one for each node. What the session has seen goes along from node to node.
+/// One client per node, all sharing one session token.
 pub(crate) struct Wanderer {
     at: Vec<Client>,
     rng: Rng,
@@ -22,7 +22,7 @@ impl Wanderer {
         Self { at: nodes.iter().map(|node| session.only(node)).collect(), rng: Rng(seed) }
     }
 
-    /// The client of the next call, at a node that is drawn.
+    /// The client of a random node, for the next request.
     pub(crate) fn anywhere(&mut self) -> Client {
         let at = self.below(self.at.len() as u64) as usize;
         self.at[at].clone()

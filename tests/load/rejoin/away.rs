@@ -1,4 +1,4 @@
-//! A member that was away for longer than the others keep their log, and has writes that only it has.
+//! A member that is offline for longer than the others keep their log, and has writes that no other member has.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,9 +12,9 @@ use super::{EQUAL_WITHIN, turn};
 use crate::support::writers::{Rng, size};
 use crate::support::{Cluster, eventually};
 
-/// What the member writes while nobody hears it.
+/// The number of writes that the member accepts while it is isolated.
 const OWN: u64 = 50;
-/// How long the log of the others may take to leave behind what the member needs.
+/// How long the others may take to truncate the log that the member needs.
 const CUT_WITHIN: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -38,13 +38,13 @@ async fn donor_and_receiver_may_be_killed_at_any_moment() {
     let watch = Watch::start(&away.cluster, away.deleted);
     away.cluster.node(3).serve();
     for kill in 0..size("POLYARCH_REJOIN_KILLS", 4) {
-        // Somewhere within linking, fetching, joining: not a wait for anything.
+        // The kill should fall into connecting, fetching or merging. This is not a wait for an event.
         tokio::time::sleep(Duration::from_millis(rng.below(2_500))).await;
         let victim = [3, 3, 1, 2][rng.below(4) as usize];
         println!("seed {seed}, kill {kill}: node {victim}");
         away.cluster.node(victim).kill();
         away.cluster.node(victim).serve();
-        // What came while it was down, so that there is always something to fetch.
+        // Add writes that it has missed, so that there is always something to fetch.
         put(&away.cluster.client_of(1), &format!("kill-{kill}"), 500).await;
     }
     away.cluster.wait_until_equal(&[1, 2, 3], 2 * EQUAL_WITHIN);
@@ -52,7 +52,8 @@ async fn donor_and_receiver_may_be_killed_at_any_moment() {
     away.verify().await;
 }
 
-/// A cluster whose node 3 is down, lacks what is no longer in the log of the others, and has what they lack.
+/// A cluster whose node 3 is down. That node is missing write sets that the others have truncated, and has write sets
+/// that they are missing.
 struct Away {
     cluster: Cluster,
     written: u64,
@@ -72,14 +73,14 @@ impl Away {
         cluster.node(3).kill();
 
         let last = [1, 2].map(|id| last_segment(&mut cluster, id));
-        // Node 3 heals its own ends by being started anew.
+        // A restart heals node 3's own ends of the links.
         for id in [1, 2] {
             cluster.on_end(id, 3, &["heal", "--no-wait"]);
         }
         let client = cluster.client_of(1);
         delete(&client, "gone", deleted).await;
         put(&client, "new", written).await;
-        // Writes over writes until the segments that node 3 needs are gone.
+        // Overwrite keys until the segments that node 3 needs are deleted.
         let mut filler = 0;
         while [1, 2].map(|id| first_segment(&mut cluster, id)).iter().zip(&last).any(|(first, last)| first <= last) {
             filler += 1;
@@ -90,7 +91,8 @@ impl Away {
         Self { cluster, written, deleted }
     }
 
-    /// All nodes show the same: what was written, what node 3 wrote alone, and nothing deleted.
+    /// Checks that all nodes have the same contents: all writes, including those of the isolated node 3, and no deleted
+    /// key.
     async fn verify(&mut self) {
         let clients = [1, 2, 3].map(|id| self.cluster.client_of(id));
         let shown = all(&clients[0]).await;
@@ -106,7 +108,7 @@ impl Away {
     }
 }
 
-/// Looks at the deleted keys on every node, again and again.
+/// Polls the deleted keys on every node.
 struct Watch {
     stop: Arc<AtomicBool>,
     tasks: Vec<JoinHandle<usize>>,
@@ -132,11 +134,11 @@ impl Watch {
     }
 }
 
-/// Node 3 shows them until it hears of the deletes; whoever has heard shows them never again.
+/// Node 3 returns the keys until it receives the deletes. After that, they must never reappear.
 async fn watch(client: Client, id: u32, most: usize, stop: Arc<AtomicBool>) -> usize {
     let (mut most, mut looks) = (most, 0);
     while !stop.load(Ordering::Relaxed) {
-        // A node that is down shows nothing.
+        // The request fails while the node is down.
         let Ok(shown) = count(&client, "gone").await else { continue };
         assert!(shown <= most, "node {id} shows {shown} of the deleted keys, and showed {most} before");
         (most, looks) = (shown, looks + 1);
@@ -144,7 +146,7 @@ async fn watch(client: Client, id: u32, most: usize, stop: Arc<AtomicBool>) -> u
     looks
 }
 
-/// How many snapshots a node joined, by its ledger of events.
+/// The number of snapshots that a node has merged, according to its event log.
 pub(crate) fn joined_snapshots(cluster: &Cluster, id: u32) -> usize {
     let events = cluster.polyarch(["events", "--json", "--limit", "1000", "--node", &cluster.address(id)]);
     events.ok().text().matches("merged a snapshot").count()

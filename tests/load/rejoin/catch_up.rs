@@ -1,4 +1,4 @@
-//! What it costs to catch up by the log.
+//! The cost of catching up from the log.
 
 use std::time::{Duration, Instant};
 
@@ -10,11 +10,11 @@ use super::{EQUAL_WITHIN, turn_alone};
 use crate::support::cpu_seconds;
 use crate::support::writers::size;
 
-/// Bytes received for each byte that was missed, at most: headers, encryption and all.
+/// The maximum of bytes received per missed byte, including headers and encryption.
 const RATIO_MAX: f64 = 1.2;
-/// Clients that write at once.
+/// The number of concurrent clients.
 const WRITERS: u64 = 16;
-/// Writes of one client that are under way at once.
+/// The number of concurrent writes of each client.
 const PIPELINED: u64 = 16;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -49,7 +49,8 @@ async fn catching_up_moves_little_more_than_what_was_missed() {
         done.expect("a writer does not panic");
     }
     cluster.wait_until_equal(&[1, 2], EQUAL_WITHIN);
-    // One that feeds: where a nearer one comes up meanwhile, what is on its way from the other comes twice.
+    // Leave only one source. If a nearer source connected meanwhile, the data in flight from the other would arrive
+    // twice.
     cluster.node(2).stop();
     let missed_bytes = logged(&cluster.status(1).expect("node 1 answers")) - before;
 

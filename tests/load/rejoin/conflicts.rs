@@ -1,4 +1,4 @@
-//! Whatever members have missed, and however they caught up, each tells the conflicts that clients were shown.
+//! Every member reports the conflicts that clients have read, whatever it missed and however it caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +11,10 @@ use crate::support::Cluster;
 use crate::support::writers::{Rng, size};
 
 const KEYS: [&str; 4] = ["a", "b", "c", "d"];
-/// Reads and writes while a member is cut off, and as many while it catches up.
+/// The number of reads and writes while a member is cut off, and again while it catches up.
 const STEPS: usize = 60;
 
-/// Two values of a key, by their writes, the lesser first.
+/// Two values of a key, ordered by GTID.
 type Pair = [(Dot, Option<String>); 2];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -35,7 +35,7 @@ async fn check_history(nodes: u32) {
     for _ in 0..size("POLYARCH_REJOIN_CUTS", 2) {
         history.cut_off_and_heal().await;
     }
-    // What was read before the last cut is written over when no log has it any more.
+    // Overwrite values that were read before the last cut, now that no log has them.
     history.take_steps().await;
     history.cluster.wait_until_equal(&history.cluster.server_ids(), EQUAL_WITHIN);
 
@@ -53,14 +53,14 @@ async fn check_history(nodes: u32) {
     }
 }
 
-/// A cluster, and all that its clients know.
+/// A cluster and the history of its clients.
 struct History {
     cluster: Cluster,
     clients: BTreeMap<u32, Client>,
     rng: Rng,
-    /// What was read, and not yet written over.
+    /// The reads whose context has not been used for a write yet.
     reads: Vec<(&'static str, Record)>,
-    /// By keys, what stood together in the context of an acknowledged write.
+    /// By key, the pairs of values that were in the context of one acknowledged write.
     settled: BTreeMap<&'static str, BTreeSet<Pair>>,
 }
 
@@ -70,7 +70,7 @@ impl History {
         Self { cluster, clients, rng: Rng::from_environment().1, reads: Vec::new(), settled: BTreeMap::new() }
     }
 
-    /// One member is alone for so long that it needs a snapshot; when it has that, some member is killed.
+    /// Isolates one member until it needs a snapshot. After it has merged the snapshot, kills a random member.
     async fn cut_off_and_heal(&mut self) {
         let (alone, ids) = (self.any_node(), self.cluster.server_ids());
         let joined_before = joined_snapshots(&self.cluster, alone);
@@ -88,7 +88,7 @@ impl History {
         self.clients.insert(victim, self.cluster.client_of(victim));
     }
 
-    /// Writes until these nodes' logs have nothing of what they have now.
+    /// Writes until these nodes have truncated all of their current log.
     async fn cut_logs(&mut self, ids: &[u32]) {
         self.cluster.wait_until_equal(ids, EQUAL_WITHIN);
         let last: Vec<u64> = ids.iter().map(|id| last_segment(&mut self.cluster, *id)).collect();
@@ -110,7 +110,7 @@ impl History {
                     let read = self.clients[&at].get("k", key).await.expect("the node answers");
                     self.reads.extend(read.map(|record| (key, record)));
                 }
-                // Any read, however old, and wherever it was made.
+                // Use any earlier read, regardless of its age and node.
                 _ if !self.reads.is_empty() => {
                     let (key, read) = self.reads.swap_remove(self.rng.below(self.reads.len() as u64) as usize);
                     self.write(at, key, Some(read)).await;

@@ -1,7 +1,7 @@
-//! Bits that flip, files that are cut short, pages in each other's place: whatever a disk does to the files of a
-//! stopped node, it is detected, healed or irrelevant, and never served or sent.
+//! Flipped bits, truncated files and swapped pages in the files of a stopped node. Each corruption is detected,
+//! repaired or irrelevant, and corrupt data is never served or replicated.
 //!
-//! `POLYARCH_DAMAGES` says how many damages are tried (default 20), `POLYARCH_SEED` which.
+//! `POLYARCH_DAMAGES` sets the number of corruptions (default 20), and `POLYARCH_SEED` selects them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,20 +14,21 @@ use crate::support::{Cluster, command, eventually, finish};
 
 const KEYS: u64 = 2_000;
 const PAGE: usize = 4_096;
-/// Segments and checkpoints come often, log is removed, and a state whose pages lead round in a circle is soon found.
+/// Frequent segments and checkpoints, log truncation, and a short timeout to detect a state store whose pages form a
+/// cycle.
 const SMALL: &str = "[storage]\nlog_retention = \"members\"\nsegment_mib = 1\nmemtable_mib = 1\ncheckpoint_log_mib = 1\n\
                      open_timeout_ms = 2000\n";
 
-/// What became of a damaged directory.
+/// The outcome of a corruption.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Clone, Copy)]
 enum Outcome {
-    /// The node started, and was equal.
+    /// The node started and converged.
     Served,
-    /// It started, met the damage and said so, and was well after another start.
+    /// The node started, reported the corruption, and recovered after a restart.
     StartedAgain,
-    /// It refused to start, and was well after a repair.
+    /// The node did not start, and recovered after a repair.
     Repaired,
-    /// It refused, and a person had to put a small file back first.
+    /// The node did not start, and an operator had to restore a small file before the repair.
     PutBack,
 }
 
@@ -57,16 +58,16 @@ async fn whatever_a_disk_does_to_the_files_of_a_stopped_node_nothing_damaged_is_
         let outcome = bring_back(&mut cluster, &whole, &shown).await;
         println!("{number}: {outcome:?}");
         *outcomes.entry(outcome).or_insert(0) += 1;
-        // Others were sent nothing: node 3 has nothing that they had not.
+        // Node 3 had no data of its own, so the other nodes must be unchanged.
         assert_eq!(self::digest(&cluster), digest, "{what}");
         assert_eq!(try_all(&cluster.client_of(1)).await.unwrap(), shown, "{what}");
         cluster.node(3).kill();
     }
-    // Of which kind they are depends on the seed, and that they all ended well was asserted.
+    // The kinds of outcomes depend on the seed. The loop has asserted that each one ended in recovery.
     println!("{outcomes:?}");
 }
 
-/// Starts node 3 over damaged files, as an operator would, until it is equal to the others and shows the same.
+/// Recovers node 3 from corrupt files as an operator would, until it has the same contents as the others.
 async fn bring_back(cluster: &mut Cluster, whole: &Path, shown: &Shown) -> Outcome {
     let mut outcome = Outcome::Served;
     for _ in 0..4 {
@@ -86,7 +87,7 @@ async fn bring_back(cluster: &mut Cluster, whole: &Path, shown: &Shown) -> Outco
     panic!("node 3 is not well after four starts: {}", last_lines(&cluster.node(3).log()));
 }
 
-/// What node 3 shows once it has applied what the others have; nothing when it met damage.
+/// The contents of node 3 after it has caught up, or `None` if it detected corruption.
 async fn shown_once_equal(cluster: &mut Cluster) -> Option<Shown> {
     let is_equal = eventually("node 3 to be equal, or to say that it cannot", EQUAL_WITHIN, || {
         let (here, there) = (cluster.status(3), cluster.status(1)?);
@@ -103,7 +104,7 @@ async fn shown_once_equal(cluster: &mut Cluster) -> Option<Shown> {
     try_all(&cluster.client_of(3)).await.ok()
 }
 
-/// What the node's complaint asks for.
+/// Performs the repair that the node's error message asks for.
 fn mend(cluster: &mut Cluster, whole: &Path) -> Outcome {
     let repair = |cluster: &mut Cluster| {
         let mut command = command();
@@ -113,13 +114,13 @@ fn mend(cluster: &mut Cluster, whole: &Path) -> Outcome {
     if repair(cluster).code == Some(0) {
         return Outcome::Repaired;
     }
-    // Nobody but a copy knows whose the directory is.
+    // The directory's identity can only be restored from a copy.
     fs::copy(whole.join("identity.toml"), cluster.node(3).data_dir().join("identity.toml")).unwrap();
     repair(cluster).ok();
     Outcome::PutBack
 }
 
-/// Damages one file of a directory, and says how.
+/// Corrupts one file of a directory, and describes the corruption.
 fn damage(data: &Path, random: &mut Rng) -> String {
     let files = files(data);
     let path = loop {
@@ -129,7 +130,7 @@ fn damage(data: &Path, random: &mut Rng) -> String {
         }
     };
     let mut bytes = fs::read(path).unwrap();
-    // Beyond the last byte that is not zero there is nothing to damage, mostly.
+    // The bytes after the last nonzero byte are mostly unused.
     let used = bytes.iter().rposition(|byte| *byte != 0).map_or(bytes.len(), |last| last + 1) as u64;
     let at = random.below(used) as usize;
     let len = bytes.len();
@@ -161,7 +162,7 @@ fn damage(data: &Path, random: &mut Rng) -> String {
     format!("{}: {what}", path.strip_prefix(data).unwrap().display())
 }
 
-/// All files that count, in order.
+/// All files except the lock file, sorted.
 fn files(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
@@ -180,7 +181,7 @@ fn copy(from: &Path, to: &Path) {
     assert!(copied.success(), "cp -a {} {}", from.display(), to.display());
 }
 
-/// That of nodes 1 and 2, which nobody writes to.
+/// The digest of nodes 1 and 2, which receive no writes.
 fn digest(cluster: &Cluster) -> serde_json::Value {
     let equal = cluster.wait_until_equal(&[1, 2], EQUAL_WITHIN);
     equal[0]["digest"].clone()

@@ -1,4 +1,4 @@
-//! Write sets that no process wrote, put into the data of a node that does not run.
+//! Inserts forged write sets into the data directory of a stopped node.
 
 use std::path::Path;
 
@@ -6,14 +6,14 @@ use polyarch_crdt::{Dot, Hlc, Origin};
 use polyarch_protocol::{Change, Dependencies, Storage, WriteSet};
 use polyarch_store::{DiskStore, StoreConfig};
 
-/// The origin of a server that has most in a data directory, and how much.
+/// The origin of a server that has the most write sets in a data directory, and their number.
 pub(crate) fn newest_of(data: &Path, server_id: u32) -> (Origin, u64) {
     let (_store, frontier, _) = DiskStore::open_directory(data, &StoreConfig::default()).unwrap();
     let own = frontier.heads.applied().iter().filter(|dot| dot.origin.server_id == server_id);
     own.max_by_key(|dot| dot.seq).map(|dot| (dot.origin, dot.seq)).expect("it has written")
 }
 
-/// Writes as the process of that origin would: a write set for each change.
+/// Appends one write set per change, as the process of that origin would.
 pub(crate) fn append(data: &Path, origin: Origin, changes: Vec<Change>) {
     let (mut store, mut frontier, _) = DiskStore::open_directory(data, &StoreConfig::default()).unwrap();
     for change in changes {

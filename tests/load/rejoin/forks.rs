@@ -1,4 +1,4 @@
-//! One GTID with two payloads: a member that holds one side goes over to the other.
+//! One GTID with two payloads: a member that has one branch switches to the other.
 
 use std::fs;
 use std::process::Command;
@@ -13,7 +13,7 @@ use super::{EQUAL_WITHIN, turn};
 use crate::support::{command, eventually, finish};
 
 const COMMON: u64 = 300;
-/// What is written under the same GTIDs on either side.
+/// The number of writes on each branch, which use the same GTIDs.
 const KEPT: u64 = 5;
 const GIVEN_UP: u64 = 3;
 
@@ -29,7 +29,7 @@ async fn a_member_goes_over_to_the_other_side_of_a_fork_and_keeps_what_is_not_of
     let data = cluster.node(3).data_dir();
     let (origin, common) = newest_of(&data, 3);
 
-    // A disk that was copied together with its process: both go on with the same GTIDs.
+    // Simulate a disk that was cloned together with its process, so that both copies continue with the same GTIDs.
     let copy = cluster.directory().join("copy");
     assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
     let writes =
@@ -66,7 +66,7 @@ async fn a_member_goes_over_to_the_other_side_of_a_fork_and_keeps_what_is_not_of
     assert_eq!(given_up, GIVEN_UP);
     cluster.node(3).serve();
     for id in [1, 2] {
-        // Where its feed was not stopped there is nothing to be let go on.
+        // A retry has no effect on a node that has not quarantined the feed.
         cluster.polyarch(["quarantine", "retry", "--node", &cluster.address(id)]).ok();
     }
     put(&cluster.client_of(3), "after", 10).await;

@@ -1,4 +1,4 @@
-//! Members started from an old image of their data directory: what they had lost comes back to them, and is told.
+//! Members that start from an old image of their data directory recover their lost writes and report the loss.
 
 use super::load::{all, cluster, count, put};
 use super::{EQUAL_WITHIN, turn};
@@ -64,7 +64,7 @@ async fn all_members_started_from_images_of_different_ages_end_equal_with_all_th
         cluster.node(id).serve();
         cluster.wait_until_linked(EQUAL_WITHIN);
     }
-    // This is in no image, and is gone with the disks.
+    // These writes are in no image, and are lost with the disks.
     put(&cluster.client_of(2), "late", MEANWHILE).await;
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
     [1, 2, 3].into_iter().for_each(|id| cluster.node(id).kill());
@@ -79,7 +79,7 @@ async fn all_members_started_from_images_of_different_ages_end_equal_with_all_th
     finish(cluster).await;
 }
 
-/// The node has told its operator that it had lost writes of its own, and that they are back.
+/// Asserts that the node has reported the loss of its own writes, and their recovery.
 fn assert_told(cluster: &Cluster, id: u32) {
     let said = |words: &str| {
         let events = cluster.polyarch(["events", "--json", "--limit", "1000", "--node", &cluster.address(id)]);

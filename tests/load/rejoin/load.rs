@@ -1,4 +1,4 @@
-//! Many writes, fast: batches of several clients at once.
+//! Bulk writes, as concurrent batches.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,12 @@ use tokio::task::JoinSet;
 use super::EQUAL_WITHIN;
 use crate::support::Cluster;
 
-/// Changes of one batch.
+/// The number of changes in a batch.
 const BATCH: u64 = 100;
-/// Batches under way at once.
+/// The number of concurrent batches.
 const IN_FLIGHT: u64 = 8;
 
-/// A log that keeps little: what is away for some seconds falls behind its beginning.
+/// Settings that retain little log, so that a member which is offline for a few seconds needs a snapshot.
 pub(crate) const SHORT_LOG: &str = "[storage]\nlog_retention = \"members\"\nlog_mib_max = 1\nsegment_mib = 1\n\
                                     memtable_mib = 1\ncheckpoint_log_mib = 1\n";
 
@@ -22,7 +22,7 @@ pub(crate) async fn cluster(settings: &str) -> Cluster {
     cluster_of(3, settings).await
 }
 
-/// The same, of so many nodes.
+/// Like `cluster`, with `nodes` nodes.
 pub(crate) async fn cluster_of(nodes: u32, settings: &str) -> Cluster {
     let cluster = Cluster::start_with(nodes, settings);
     cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");
@@ -70,7 +70,7 @@ where
     }
 }
 
-/// How many keys with this prefix a node shows.
+/// The number of keys with this prefix on a node.
 pub(crate) async fn count(client: &Client, prefix: &str) -> Result<usize, polyarch_client::Error> {
     let mut scan = client.scan("k", prefix);
     let mut found = 0;
@@ -83,12 +83,12 @@ pub(crate) async fn count(client: &Client, prefix: &str) -> Result<usize, polyar
 /// For each key the siblings by GTID.
 pub(crate) type Shown = BTreeMap<Vec<u8>, BTreeMap<Dot, Vec<u8>>>;
 
-/// All that a node shows of `k`.
+/// A node's contents of `k`.
 pub(crate) async fn all(client: &Client) -> Shown {
     try_all(client).await.expect("the node answers")
 }
 
-/// The same, of a node that may not answer.
+/// Like `all`, for a node that may not respond.
 pub(crate) async fn try_all(client: &Client) -> Result<Shown, polyarch_client::Error> {
     let mut scan = client.scan("k", "");
     let mut found = BTreeMap::new();

@@ -1,6 +1,7 @@
-//! Members that come back: after a long time, from an old image, beside a member that never does, with damaged files.
+//! Members that rejoin: after a long absence, from an old image, with corrupt files, or while another member stays
+//! offline.
 //!
-//! `POLYARCH_REJOIN_KEYS` says how many keys are written while a member is away (default 10,000),
+//! `POLYARCH_REJOIN_KEYS` sets how many keys are written while a member is offline (default 10,000),
 //! `POLYARCH_REJOIN_KILLS` how often a donor or the receiver of a snapshot is killed (default 4), and
 //! `POLYARCH_REJOIN_CUTS` how often a member is cut off in a history of conflicts (default 2).
 
@@ -20,5 +21,5 @@ use std::time::Duration;
 
 use crate::{turn, turn_alone};
 
-/// How long nodes may take to be equal once nobody writes.
+/// How long nodes may take to converge after the last write.
 const EQUAL_WITHIN: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! A write set that members do not take: its origin is stopped on each, and goes on when an operator says so.
+//! A write set that members reject. Each member quarantines its origin until an operator retries it.
 
 use polyarch_crdt::{Dot, FieldPath};
 use polyarch_protocol::catalog::{BaseDefinition, SystemRecord, base_key};
@@ -20,7 +20,7 @@ async fn a_write_set_that_is_not_taken_stops_its_origin_alone_and_goes_on_by_a_r
     }
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
     cluster.node(3).kill();
-    // A base that holds the write set which node 2 is yet to write.
+    // Forge a base that contains a write set which node 2 has not written yet.
     let data = cluster.node(3).data_dir();
     let ((origin, seq), (other, next)) = (newest_of(&data, 3), newest_of(&data, 2));
     let name = Dot::new(origin, seq + 1);
@@ -40,17 +40,17 @@ async fn a_write_set_that_is_not_taken_stops_its_origin_alone_and_goes_on_by_a_r
         let line = eventually("the origin to be stopped", EQUAL_WITHIN, || stopped(id));
         assert!(line["reason"].as_str().is_some_and(|reason| reason.contains("had not applied")), "{line}");
     }
-    // A retry without a change of things ends as before.
+    // A retry fails again while the cause remains.
     cluster.polyarch(["quarantine", "retry", "--node", &cluster.address(1)]).ok();
     eventually("the origin to be stopped again", EQUAL_WITHIN, || stopped(1));
-    // All others go on.
+    // All other origins continue to replicate.
     put(&cluster.client_of(1), "meanwhile", COUNT).await;
     put(&cluster.client_of(2), "meanwhile-too", COUNT).await;
     let client = cluster.client_of(2);
     assert_eq!(count(&client, "meanwhile-too").await.unwrap() as u64, COUNT);
     cluster.wait_until_equal(&[1, 2], EQUAL_WITHIN);
     assert_eq!(count(&cluster.client_of(2), "meanwhile").await.unwrap() as u64, 2 * COUNT);
-    // What it holds is there now.
+    // The write set that the base contains exists now.
     for id in [1, 2] {
         cluster.polyarch(["quarantine", "retry", "--node", &cluster.address(id)]).ok();
     }

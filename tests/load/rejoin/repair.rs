@@ -1,4 +1,4 @@
-//! A member whose files are damaged, and that has what nobody else has: `polyarch repair` keeps it.
+//! `polyarch repair` keeps the writes that only a member with corrupt files has.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,13 +8,13 @@ use super::{EQUAL_WITHIN, turn};
 use crate::support::{Cluster, command, eventually, finish};
 
 const KEYS: u64 = 2_000;
-/// What only the damaged member has.
+/// The number of writes that only the corrupt member has.
 const ALONE: u64 = 300;
 const GROUP: u64 = 10;
-/// Segments and checkpoints come often.
+/// Settings for frequent segments and checkpoints.
 const SMALL: &str = "[storage]\nsegment_mib = 1\nmemtable_mib = 1\ncheckpoint_log_mib = 1\n";
 
-/// What is done to a data directory.
+/// A corruption of a data directory.
 type Damage = fn(&Path);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -25,7 +25,7 @@ async fn what_only_a_damaged_member_has_is_kept_and_the_rest_comes_from_the_othe
         (flip_in_the_last_segment, true),
         (remove_the_state, true),
         (lose_the_headers, true),
-        // What lay in the damaged places is nowhere else.
+        // The corrupted data has no other copy.
         (flip_in_each_file, false),
     ];
     for (damage, is_all_kept) in damages {
@@ -56,7 +56,7 @@ async fn what_only_a_damaged_member_has_is_kept_and_the_rest_comes_from_the_othe
 async fn what_follows_on_write_sets_that_are_nowhere_waits_is_told_and_can_be_taken_out() {
     let _turn = turn().await;
     let mut cluster = damaged_alone(|_| ()).await;
-    // In the middle of what only this node has: what follows has nothing to follow on.
+    // Corrupt the middle of the writes that only this node has, so that the later ones are missing a dependency.
     let segment = segments(&cluster.node(3).data_dir()).pop().expect("the log has segments");
     change(&segment, |bytes| {
         let end = bytes.iter().rposition(|byte| *byte != 0).expect("the segment has frames");
@@ -113,13 +113,13 @@ async fn a_sound_directory_is_left_alone_and_one_in_use_refused() {
     cluster.verify_equal_histories();
 }
 
-/// A cluster in which node 3 has written alone, was killed, and has damaged files.
+/// A cluster whose node 3 has accepted writes in isolation, was killed, and has corrupt files.
 async fn damaged_alone(damage: Damage) -> Cluster {
     let mut cluster = cluster(SMALL).await;
     put(&cluster.client_of(1), "shared", KEYS).await;
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
     cluster.isolate(3);
-    // One group after the other: a frame says what was synced before its group.
+    // Write several groups in sequence, because a frame records what was synced before its group.
     for group in 0..ALONE / GROUP {
         put(&cluster.client_of(3), &format!("alone-{group}"), GROUP).await;
     }
@@ -128,7 +128,7 @@ async fn damaged_alone(damage: Damage) -> Cluster {
     cluster
 }
 
-/// Waits until all that a repair found is applied, or the node has said that the rest waits for what nobody has.
+/// Waits until the salvage is applied, or the node reports that no member has the dependencies of the rest.
 fn wait_for_salvage(cluster: &Cluster, id: u32) {
     eventually("what a repair found to be applied, or told to be stuck", EQUAL_WITHIN, || {
         let is_applied = cluster.status(id)?["salvage"].is_null();
@@ -138,7 +138,7 @@ fn wait_for_salvage(cluster: &Cluster, id: u32) {
     });
 }
 
-/// Runs `polyarch repair` for a node that does not run.
+/// Runs `polyarch repair` for a stopped node.
 fn repair(cluster: &mut Cluster, id: u32, says: &str) {
     let mut command = command();
     command.args(["repair", "--config"]).arg(cluster.node(id).config());
@@ -160,14 +160,14 @@ fn change(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
     fs::write(path, bytes).unwrap();
 }
 
-/// Early in it, where all members have what was there.
+/// Flips a bit early in the segment, in data that all members have.
 fn flip_in_the_last_segment(data: &Path) {
     change(segments(data).last().unwrap(), |bytes| bytes[3_000] ^= 1);
 }
 
 fn remove_the_state(data: &Path) {
     fs::remove_dir_all(data.join("state")).unwrap();
-    // And the beginning of the log, from which it could be rebuilt.
+    // Also corrupt the start of the log, from which the state store could be rebuilt.
     change(&segments(data)[0], |bytes| bytes[3_000] ^= 1);
 }
 

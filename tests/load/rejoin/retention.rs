@@ -1,4 +1,5 @@
-//! A member that never comes back: what the others keep does not grow with what it misses, nor with what was deleted.
+//! A member that never rejoins. The disk use of the others grows neither with the writes that it misses nor with
+//! deleted data.
 
 use serde_json::Value;
 
@@ -7,23 +8,24 @@ use super::{EQUAL_WITHIN, turn};
 use crate::support::writers::size;
 use crate::support::{Cluster, bytes_of, command, eventually, finish};
 
-/// `log_mib_max`, the segment in use, and those that a checkpoint is not yet past.
+/// `log_mib_max`, the current segment, and the segments that no checkpoint covers yet.
 const LOG_BYTES_MAX: u64 = 8 << 20;
-/// Written over one key behind each round: several times what is in memory and log between two checkpoints.
+/// The overwrites of one key after each round. They total several times what memory and log hold between two
+/// checkpoints.
 const FILLERS: usize = 64;
 const FILLER_BYTES: usize = 64 << 10;
-/// What a second round may keep more than the first.
+/// The maximum growth from the first round to the second.
 const GROWTH_MAX: f64 = 1.1;
 
-/// What a node keeps after a round.
+/// What a node stores after a round.
 #[derive(Debug)]
 struct Kept {
     records: u64,
     #[expect(dead_code, reason = "it is printed; that it is bounded is waited for")]
     log_bytes: u64,
-    /// All small files beside log and state.
+    /// The small files other than the log and the state store.
     metadata_bytes: u64,
-    /// sled's own directory, which gives space back in its own time: for whoever reads what is printed.
+    /// The size of sled's directory. It is only printed, because sled frees space at unpredictable times.
     #[expect(dead_code, reason = "it is printed")]
     state_bytes: u64,
 }
@@ -41,7 +43,7 @@ async fn with_a_member_dead_for_ever_the_others_keep_no_more_after_each_round_of
         cluster.wait_until_equal(&[1, 2], EQUAL_WITHIN);
         delete(&cluster.client_of(2), "key", keys).await;
         cluster.wait_until_equal(&[1, 2], EQUAL_WITHIN);
-        // So much over one key that all before it is in checkpoints.
+        // Overwrite one key until checkpoints cover all earlier writes.
         for _ in 0..FILLERS {
             let filled = cluster.client_of(1).put("k", "filler", vec![b'f'; FILLER_BYTES]).await;
             filled.expect("node 1 takes writes");
@@ -49,7 +51,7 @@ async fn with_a_member_dead_for_ever_the_others_keep_no_more_after_each_round_of
         cluster.wait_until_equal(&[1, 2], EQUAL_WITHIN);
         for id in [1, 2] {
             assert_eq!(count(&cluster.client_of(id), "key").await.expect("the node answers"), 0);
-            // It looks at its log once a second.
+            // The node checks its log retention once a second.
             let log = cluster.node(id).data_dir().join("log");
             eventually("the log to be cut", EQUAL_WITHIN, || (bytes_of(&log) <= LOG_BYTES_MAX).then_some(()));
             cluster.node(id).stop();
@@ -63,7 +65,7 @@ async fn with_a_member_dead_for_ever_the_others_keep_no_more_after_each_round_of
         cluster.wait_until_equal(&[1, 2], EQUAL_WITHIN);
     }
     for (first, second) in rounds[..2].iter().zip(&rounds[2..]) {
-        // One record or one page is no growth. The log is bounded, and how much of it is there is a matter of when.
+        // One record or one page does not count as growth. The log is bounded, and its exact size depends on timing.
         let grows = |first: u64, second: u64, unit: u64| second as f64 > first as f64 * GROWTH_MAX + unit as f64;
         assert!(!grows(first.records, second.records, 1), "records: {first:?}, {second:?}");
         assert!(!grows(first.metadata_bytes, second.metadata_bytes, 4_096), "metadata: {first:?}, {second:?}");

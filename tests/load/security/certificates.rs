@@ -1,4 +1,4 @@
-//! Who may not even speak: every wrong certificate at the door of a node that serves others meanwhile.
+//! Connections with every kind of invalid certificate, while the node serves other clients.
 
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -14,17 +14,17 @@ use crate::security::{turn_alone, window};
 
 const PEER: &str = "polyarch-peer/2";
 const CLIENT: &str = "polyarch-client/1";
-/// What a node may grow by for some hundred handshakes at a time: buffers of TLS and QUIC, which the allocator keeps.
+/// The allowed memory growth for a few hundred concurrent handshakes: TLS and QUIC buffers that the allocator keeps.
 const GROWTH_MIB_MAX: u64 = 16;
 
-/// A caller who is not wanted.
+/// A caller that the node must reject.
 struct Unwanted {
     who: &'static str,
     identity: Option<RawIdentity>,
     alpn: &'static str,
-    /// What the caller is told: a TLS alert of RFC 8446, or a code to close with.
+    /// The error that the caller receives: a TLS alert of RFC 8446, or a close code.
     told: Told,
-    /// What the node's log says.
+    /// The expected text in the node's log.
     logged: &'static str,
 }
 
@@ -61,7 +61,7 @@ async fn whoever_has_no_right_certificate_is_refused_with_a_reason_and_nobody_re
     field.close();
 }
 
-/// Its certificate is good, and it is to be shown each time.
+/// A client with a valid certificate must present it on every connection.
 async fn never_resumes(resumer: Resumer) {
     let ended = Instant::now() + window();
     let mut attempts = 0;

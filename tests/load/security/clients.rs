@@ -1,4 +1,4 @@
-//! Clients whose certificate is good, and who then keep to nothing.
+//! Clients that have a valid certificate and ignore all limits.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,19 +13,19 @@ use crate::security::field::{Field, TARGET};
 use crate::security::{turn_alone, window};
 
 const CLIENT: &str = "polyarch-client/1";
-/// Connections of a client at a time, where one would do.
+/// The number of concurrent connections of a client, although one would suffice.
 const CONNECTIONS: usize = 4;
-/// What a connection may hold in QUIC's windows, one each way.
+/// The memory of a connection's QUIC windows, one in each direction.
 const WINDOWS_MIB: u64 = 2 * 4;
-/// Streams of each: as many as there may be.
+/// The streams of each connection, which is the maximum allowed.
 const STREAMS: usize = 16;
-/// What requests of one client may take, whole or not.
+/// The memory limit for the requests of one client, complete or partial.
 const REQUESTS_MIB: u64 = 64;
-/// What answers to one client may take that it does not read: on 32 streams one, and less than another.
+/// The memory limit for a client's unread responses: on each of 32 streams, one response and part of another.
 const ANSWERS_MIB: u64 = 32 * 2;
-/// What the allocator and QUIC take beside.
+/// The overhead of the allocator and QUIC.
 const BESIDE_MIB: u64 = 16;
-/// So long after an attack a connection is closed at the latest: the node was told to wait for a second.
+/// The time after an attack within which the connection must be closed. The node's stall timeout is one second.
 const CLOSED_WITHIN: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -34,7 +34,7 @@ async fn a_client_that_keeps_to_no_limits_takes_bounded_memory_and_loses_its_con
     let _turn = turn_alone().await;
     let mut field = Field::open().await;
     let (target, logged) = (field.target(), field.log_len());
-    // Nobody has allowed this one anything; the other may read and write.
+    // `eve` has no role, and `app` may read and write.
     let (eve, app) = (field.client_certificate("eve"), field.client_certificate("app"));
     let client = field.cluster.client_of(TARGET);
     client.put("k", "long", vec![7; 1 << 20]).await.expect("the node takes writes");
@@ -52,8 +52,8 @@ async fn a_client_that_keeps_to_no_limits_takes_bounded_memory_and_loses_its_con
     assert!(ends.iter().any(|end| end.contains("stalled for 1s")), "{ends:#?}");
 
     let long = Request::Get { keyspace: "k".to_owned(), key: "long".into() };
-    // Of digests each is 64 KiB long, and not read from the disk but made by the driver. What a ledger has is read on
-    // threads of its own.
+    // A digest response has 64 KiB, and comes from the driver instead of the disk. The conflict ledger is read on
+    // separate threads.
     let conflicts = Request::Conflicts(ConflictQuery {
         keyspace: None,
         key: None,
@@ -82,8 +82,8 @@ async fn begins_a_gigabyte(target: SocketAddr, identity: &RawIdentity) -> String
     ended(&caller).await
 }
 
-/// Does the same on many connections of a client, and says how each of them ended: in the node's words, unless those were
-/// lost.
+/// Runs `act` on several connections of a client. Returns how each connection ended, with the node's reason unless it
+/// was lost.
 async fn of_many<F>(target: SocketAddr, identity: &RawIdentity, act: impl Fn(RawCaller) -> F) -> Vec<String>
 where
     F: Future<Output = String> + Send + 'static,
@@ -100,7 +100,7 @@ async fn half_requests(mut caller: RawCaller) -> String {
     let (len, half) = (16u32 << 20, vec![0; 8 << 20]);
     let bytes = [&len.to_le_bytes()[..], &half].concat();
     for _ in 0..STREAMS {
-        // It may be closed by then, or wait for room for ever.
+        // The connection may be closed by now, or the write may block forever.
         if timeout(window() / 8, caller.begin(&bytes)).await.is_ok_and(|begun| begun.is_err()) {
             break;
         }
@@ -108,12 +108,12 @@ async fn half_requests(mut caller: RawCaller) -> String {
     ended(&caller).await
 }
 
-/// Asks for the same again and again.
+/// Repeats one request without reading the responses.
 async fn unread_answers(mut caller: RawCaller, request: Request) -> String {
     let frame = ClientRequest { id: 1, wait_ms: 0, token: None, request }.encode();
     let frame = [&(frame.len() as u32).to_le_bytes()[..], &frame].concat();
     for _ in 0..STREAMS {
-        // The node reads no further once answers wait.
+        // The node stops reading while responses are queued.
         if timeout(window() / 8, caller.begin(&frame.repeat(500))).await.is_ok_and(|begun| begun.is_err()) {
             break;
         }

@@ -1,4 +1,4 @@
-//! The cluster under attack, and what is measured of it.
+//! The cluster under attack and its measurements.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -14,16 +14,16 @@ use crate::security::load::Load;
 use crate::security::{SLOWER_MAX, window};
 use crate::support::{Cluster, EQUAL_MAX, eventually};
 
-/// Small memtables, so that what is allowed for an attack is not little beside them; and a client that stalls loses its
-/// connection within an attack.
+/// The memtables are small, so that they do not hide the memory growth from an attack. The stall timeout is shorter
+/// than an attack.
 const SETTINGS: &str = "[storage]\nmemtable_mib = 4\nsegment_mib = 4\ncheckpoint_log_mib = 16\n\
                         log_retention = \"all\"\n\n\
                         [limits]\nclient_stall_ms = 1000\n";
-/// With a disk that syncs this fast a few milliseconds of another process are most of a percentile.
+/// On a disk with fast syncs, a delay of a few milliseconds from another process dominates a percentile.
 const P99_FLOOR: Duration = Duration::from_millis(8);
-/// Between two looks at the node's memory.
+/// The interval between samples of the node's memory use.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// What `certs dev` calls it.
+/// The cluster name that `certs dev` uses.
 const CLUSTER: &str = "dev";
 /// The node that is attacked.
 pub(crate) const TARGET: u32 = 1;
@@ -36,10 +36,10 @@ pub(crate) struct Field {
 }
 
 impl Field {
-    /// Measures how the honest clients fare before anything happens.
+    /// Starts the cluster and measures the baseline latency of the honest clients.
     pub(crate) async fn open() -> Self {
         let mut cluster = Cluster::prepare(3);
-        // So that each refusal is in the log, and not the first of a second alone.
+        // Log every rejection, instead of only the first one per second.
         cluster.node(TARGET).set_environment("RUST_LOG", "info,polyarch_transport=debug");
         cluster.begin(SETTINGS);
         cluster.client_of(TARGET).create_keyspace("k", KeyspaceKind::Lww).await.expect("the node takes writes");
@@ -52,8 +52,8 @@ impl Field {
         Self { cluster, load, calm }
     }
 
-    /// Lets something happen, for as long as an attack lasts at least, and checks that nobody else notices. Memory may
-    /// grow by so many MiB.
+    /// Runs an attack for at least one window, and checks that the honest clients are unaffected. Memory may grow by
+    /// `growth_mib_max` MiB.
     pub(crate) async fn under<T>(&mut self, name: &str, growth_mib_max: u64, attack: impl Future<Output = T>) -> T {
         let pid = self.cluster.node(TARGET).pid().expect("it runs");
         let (resident, begun) = (resident_kib(pid), Instant::now());
@@ -75,7 +75,7 @@ impl Field {
         );
         assert!(growth_kib <= growth_mib_max << 10, "{name}: the node grew by {growth_kib} KiB");
         if p99 > self.calm.max(P99_FLOOR) * SLOWER_MAX {
-            // Something else may have the machine since: then it is as slow without the attack.
+            // Other load on the machine may have started since. In that case the baseline is slower too.
             self.calm = self.calm.max(calm(&self.load).await);
             println!("{name}: p99 {:.1?} after it", self.calm);
         }
@@ -83,7 +83,7 @@ impl Field {
         outcome
     }
 
-    /// Waits until the honest clients fare as before anything happened.
+    /// Waits until the latency of the honest clients is back at the baseline.
     pub(crate) async fn until_calm(&self) {
         let deadline = Instant::now() + EQUAL_MAX;
         while calm(&self.load).await > self.calm.max(P99_FLOOR) * 2 {
@@ -91,7 +91,7 @@ impl Field {
         }
     }
 
-    /// Nothing honest failed, and all nodes are equal.
+    /// Checks that no honest request failed and that all nodes are equal.
     pub(crate) fn close(self) {
         let mut cluster = self.end_load();
         cluster.wait_until_equal(&cluster.server_ids(), EQUAL_MAX);
@@ -99,25 +99,25 @@ impl Field {
         cluster.verify_equal_histories();
     }
 
-    /// Nothing honest failed.
+    /// Ends the load and checks that no honest request failed.
     pub(crate) fn end_load(self) -> Cluster {
         let answers = self.load.finish();
         assert!(answers > 1_000, "{answers} honest calls are too few to say anything");
         self.cluster
     }
 
-    /// Where the node is attacked.
+    /// The address of the attacked node.
     pub(crate) fn target(&self) -> SocketAddr {
         self.cluster.address(TARGET).parse().expect("it is an address")
     }
 
-    /// A certificate that the cluster's authority would issue to a client.
+    /// A client certificate as the cluster's CA would issue it.
     pub(crate) fn client_certificate(&self, name: &str) -> RawIdentity {
         let uses = [ExtendedKeyUsagePurpose::ClientAuth];
         RawIdentity::forge(self.cluster.directory(), &[self.name(&format!("client/{name}"))], &uses, 0)
     }
 
-    /// What a node or client of this cluster has to show, issued as operators do it.
+    /// The credentials of a node or client of this cluster, issued as an operator would.
     pub(crate) fn credentials(&self, who: &str) -> Credentials {
         let (directory, identity) = (self.cluster.directory(), format!("polyarch://{CLUSTER}/{who}"));
         let identity = identity.parse().expect("it is an identity");
@@ -126,12 +126,12 @@ impl Field {
         Credentials::load(directory.join("ca.pem"), files.certificate, files.key).expect("they were just issued")
     }
 
-    /// The name of a node or client of this cluster, as certificates have it.
+    /// The name of a node or client of this cluster in a certificate.
     pub(crate) fn name(&self, who: &str) -> SanType {
         uri(&format!("polyarch://{CLUSTER}/{who}"))
     }
 
-    /// Waits until the node's log has these words behind its first `from` bytes.
+    /// Waits until the node's log contains `words` after its first `from` bytes.
     pub(crate) fn log_says(&mut self, from: usize, words: &str) {
         let path = self.cluster.node(TARGET).log();
         eventually(&format!("`{words}` in the node's log"), Duration::from_secs(5), || {
@@ -140,13 +140,13 @@ impl Field {
         });
     }
 
-    /// How much the node has logged.
+    /// The length of the node's log, in bytes.
     pub(crate) fn log_len(&mut self) -> usize {
         fs::metadata(self.cluster.node(TARGET).log()).expect("the node has a log").len() as usize
     }
 }
 
-/// How honest clients fare while nothing happens.
+/// The p99 latency of the honest clients without an attack.
 async fn calm(load: &Load) -> Duration {
     let begun = Instant::now();
     tokio::time::sleep(window()).await;

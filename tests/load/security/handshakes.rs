@@ -1,4 +1,4 @@
-//! Callers who want all places: for handshakes, which they never end, and for connections.
+//! Callers that try to exhaust the slots for handshakes, which they never complete, and for connections.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use tokio::task::JoinSet;
 use crate::security::field::Field;
 use crate::security::{turn_alone, window};
 
-/// Handshakes at a time: twice of what a node has places for.
+/// The number of concurrent handshakes, which is twice the node's limit.
 const CALLERS: usize = 512;
-/// What a handshake that waits takes, at most 64 from one address, and what QUIC keeps of them for a while.
+/// The memory of pending handshakes, at most 64 per address, and the state that QUIC keeps for a while after them.
 const GROWTH_MIB_MAX: u64 = 16;
-/// What a connection takes that is idle, 128 times, and what handshakes leave behind.
+/// The memory of 128 idle connections, and what their handshakes leave allocated.
 const CONNECTED_MIB_MAX: u64 = 32;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -39,7 +39,7 @@ async fn neither_one_address_nor_one_client_can_take_all_places() {
     field.close();
 }
 
-/// Takes as many connections as it gets, and goes on asking for more. Says how many it got.
+/// Opens as many connections as possible and keeps trying to open more. Returns the number that it opened.
 async fn connects_again(target: SocketAddr, eve: Credentials, friend: Credentials) -> usize {
     let ended = Instant::now() + window();
     let dial = async |endpoint: &Endpoint| endpoint.connect(target, Expect::AnyNode, Alpn::Client).await;
@@ -59,8 +59,8 @@ async fn connects_again(target: SocketAddr, eve: Credentials, friend: Credential
     held.len()
 }
 
-/// Begins handshakes and never ends one, while another comes from another address. Says how much of what the node
-/// answered went nowhere.
+/// Starts handshakes without completing them, while another caller connects from another address. Returns how much of
+/// the node's traffic was discarded.
 async fn never_ends_a_handshake(target: SocketAddr, eve: Credentials, member: Credentials) -> usize {
     let ended = Instant::now() + window();
     let swallower = Swallower::start(target).await;
@@ -79,7 +79,7 @@ async fn never_ends_a_handshake(target: SocketAddr, eve: Credentials, member: Cr
     swallower.swallowed.load(Ordering::Relaxed)
 }
 
-/// A wire to a node that lets callers prove their address and then swallows all that the node says.
+/// A relay to a node that lets callers validate their address and then discards everything that the node sends.
 struct Swallower {
     address: SocketAddr,
     swallowed: Arc<AtomicUsize>,

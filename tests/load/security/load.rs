@@ -1,4 +1,4 @@
-//! Honest clients: they write and read, and note how long each answer took.
+//! Honest clients that write, read and record their latencies.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,18 +11,18 @@ use tokio::task::JoinSet;
 
 /// Clients at each node.
 const CLIENTS: usize = 3;
-/// Few, so that what the node keeps of them does not grow.
+/// Few keys, so that the node's data does not grow.
 const KEYS: u64 = 100;
 const VALUE_BYTES: usize = 200;
-/// Between two calls of a client: they measure the node, and not how many calls the machine can do.
+/// The pause between two requests of a client, so that the latency measures the node and not a saturated machine.
 const PAUSE: Duration = Duration::from_millis(2);
-/// What else the machine does for a moment spoils one slice, what a node does all the time spoils all.
+/// A brief disturbance on the machine affects one slice, whereas a slow node affects all slices.
 const SLICE: Duration = Duration::from_millis(250);
 
-/// When an answer came, and how long it took.
+/// The time and the latency of a response.
 type Answer = (Instant, Duration);
 
-/// On a thread of its own, so that what an attacker computes beside it delays none of it.
+/// The load runs on its own thread, so that the attacker's computations do not delay it.
 pub(crate) struct Load {
     thread: JoinHandle<()>,
     answers: Arc<Mutex<Vec<Answer>>>,
@@ -46,7 +46,7 @@ impl Load {
         let answers = self.answers.lock().expect("nobody panics with it");
         let of_slice = |from: Instant| {
             let within = answers.iter().filter(|(at, _)| (from..from + SLICE).contains(at));
-            // With none, as long as it may be.
+            // A slice without responses counts as the maximum latency.
             rank(within.map(|(_, took)| *took).collect(), 99).unwrap_or(SLICE)
         };
         let slices = (end - begin).as_millis() / SLICE.as_millis();
@@ -54,7 +54,7 @@ impl Load {
         rank(slices, 50).expect("it lasts longer than a slice")
     }
 
-    /// Ends the load. Says how many answers there were.
+    /// Ends the load and returns the number of responses.
     pub(crate) fn finish(self) -> usize {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("no honest call fails");
@@ -92,7 +92,7 @@ async fn work(client: Client, name: String, answers: Arc<Mutex<Vec<Answer>>>, st
     }
 }
 
-/// The value that so many in a hundred are not above.
+/// The given percentile of the values.
 fn rank(mut values: Vec<Duration>, percent: usize) -> Option<Duration> {
     values.sort();
     values.get((values.len() * percent / 100).min(values.len().saturating_sub(1))).copied()

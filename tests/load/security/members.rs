@@ -1,4 +1,4 @@
-//! Members whose certificate is good, and who then lie, leave out, keep to no limits, or do not listen.
+//! Members with a valid certificate that send false data, omit write sets, ignore limits or do not read.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -16,16 +16,17 @@ use crate::security::rogue::{Rogue, write_set};
 use crate::security::{turn_alone, window};
 use crate::support::{Cluster, EQUAL_MAX, command, eventually, finish};
 
-/// What links and their buffers take that come and go, and a frame that was begun.
+/// The memory of short-lived links, their buffers and one partial frame.
 const GROWTH_MIB_MAX: u64 = 32;
-/// What a link may hold that its peer does not read: QUIC's window, and a group of a feed.
+/// The memory of a link whose peer does not read: the QUIC window and one group of a feed.
 const LINK_MIB: u64 = 17;
-/// What is written for those who do not read: so much more than a link may hold that it would be seen.
+/// The data written for the members that do not read. It far exceeds `LINK_MIB`, so unbounded buffering would be
+/// detected.
 const LONG_MIB: u64 = 48;
-/// The epoch of all that is made up here.
+/// The epoch of all forged write sets.
 const EPOCH: u32 = 0xbad;
 
-/// What whoever has a member's certificate knows of the node.
+/// What a holder of a member's certificate can know about the node.
 #[derive(Debug, Clone, Copy)]
 struct Node {
     address: SocketAddr,
@@ -76,7 +77,7 @@ async fn members_that_lie_or_keep_to_no_limits_lose_their_links_and_change_nothi
     for number in 0..LONG_MIB {
         client.put("k", format!("long-{number}"), vec![number as u8; 1 << 20]).await.expect("the node takes writes");
     }
-    // The other nodes are still fed with that, and disks write it.
+    // That data is still being replicated to the other nodes and written to their disks.
     field.until_calm().await;
     let deaf = [21, 22, 23, 24].map(|id| member(&field, id));
     let growth = deaf.len() as u64 * LINK_MIB + GROWTH_MIB_MAX;
@@ -95,19 +96,19 @@ async fn a_member_that_tells_two_nodes_different_histories_is_found_out() {
         tells(one, credentials.clone(), &["x1", "x2"]).await;
         tells(two, credentials, &["y1", "y2", "y3"]).await;
     };
-    // What the first is told must not have come to the second already.
+    // The second node must not receive the first node's version beforehand.
     field.cluster.isolate(2);
     field.under("a member with two histories", GROWTH_MIB_MAX, attack).await;
     field.cluster.heal(2);
 
-    // The node that has less of it wants more from the other, whose chain is another.
+    // The node with the shorter history subscribes to the other node, whose hash chain differs.
     let (liar, mut cluster) = (Origin::new(31, EPOCH).to_string(), field.end_load());
     let is_forked = |cluster: &Cluster, id| {
         let paused = cluster.status(id)?["paused"].as_array().expect("it is a list").clone();
         paused.iter().any(|paused| paused["cause"] == "fork" && paused["origin"] == liar.as_str()).then_some(())
     };
     eventually("the fork to be found", EQUAL_MAX, || is_forked(&cluster, TARGET));
-    // An operator keeps what the second was told.
+    // An operator keeps the second node's branch.
     for id in [1, 3] {
         if is_forked(&cluster, id).is_some() {
             cluster.node(id).stop();
@@ -120,7 +121,7 @@ async fn a_member_that_tells_two_nodes_different_histories_is_found_out() {
         }
     }
     for id in cluster.server_ids() {
-        // Where its feed was not stopped there is nothing to be let go on.
+        // A retry has no effect on a node that has not quarantined the feed.
         cluster.polyarch(["quarantine", "retry", "--node", &cluster.address(id)]).ok();
     }
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_MAX);
@@ -128,7 +129,7 @@ async fn a_member_that_tells_two_nodes_different_histories_is_found_out() {
     cluster.verify_equal_histories();
 }
 
-/// Gives a node write sets of its own, and leaves once they are taken.
+/// Sends the member's own write sets to a node, and disconnects when they are applied.
 async fn tells(node: Node, credentials: Credentials, keys: &[&str]) {
     let (mut rogue, subscription, origin) = subscribed(node, credentials, keys.len() as u64).await;
     let dots = (1..).map(|seq| Dot::new(origin, seq));
@@ -138,7 +139,7 @@ async fn tells(node: Node, credentials: Credentials, keys: &[&str]) {
     rogue.heartbeat_with(last).await;
 }
 
-/// Its hello names another server than its certificate.
+/// The hello names a different server id than the certificate.
 async fn says_it_is_another(node: Node, credentials: Credentials) {
     let mut rogue = Rogue::link(credentials, node.address).await;
     rogue.greet(node.cluster, TARGET, AppliedSet::new()).await;
@@ -146,7 +147,7 @@ async fn says_it_is_another(node: Node, credentials: Credentials) {
     assert!(end.contains("certificate has server id 11, but its hello has 1"), "{end}");
 }
 
-/// After the first write set of its own comes the third.
+/// The member sends its first write set and then its third.
 async fn leaves_a_write_set_out(node: Node, credentials: Credentials) {
     let (rogue, subscription, origin) = subscribed(node, credentials, 9).await;
     let sent = [1, 3].map(|seq| write_set(Dot::new(origin, seq), node.keyspace, "gap"));
@@ -155,7 +156,7 @@ async fn leaves_a_write_set_out(node: Node, credentials: Credentials) {
     assert!(end.contains("feed has a gap"), "{end}");
 }
 
-/// Before a write set of its own it feeds one that the node itself would write one day. Only the former is taken.
+/// The member forges a future write set of the node itself, and then sends one of its own. Only its own is applied.
 async fn writes_in_the_name_of_another(node: Node, credentials: Credentials) {
     let (mut rogue, subscription, origin) = subscribed(node, credentials, 1).await;
     let (forged, own) = (Dot::new(node.newest.origin, node.newest.seq + 1_000_000), Dot::new(origin, 1));
@@ -182,7 +183,7 @@ async fn feeds_too_much_at_once(node: Node, credentials: Credentials) {
     assert!(end.contains("a frame of 17825793 bytes was announced, the limit is 17825792"), "{end}");
 }
 
-/// They want all that the node wrote, and read none of it.
+/// The members subscribe to all of the node's writes and read none of them.
 async fn subscribe_and_do_not_read(node: Node, members: [Credentials; 4]) {
     let ended = Instant::now() + window();
     let mut deaf = Vec::new();
@@ -193,7 +194,7 @@ async fn subscribe_and_do_not_read(node: Node, members: [Credentials; 4]) {
         rogue.say(&PeerMessage::Subscribe(subscribe)).await;
         deaf.push(rogue);
     }
-    // So much goes to them until QUIC's windows are full.
+    // The node sends this much before the QUIC windows are full.
     let is_fed = |rogue: &Rogue| rogue.connection.stats().bytes_received > 4 << 20;
     while Instant::now() < ended || !deaf.iter().all(is_fed) {
         assert!(ended.elapsed() < EQUAL_MAX, "the node does not feed them");
@@ -201,7 +202,7 @@ async fn subscribe_and_do_not_read(node: Node, members: [Credentials; 4]) {
     }
 }
 
-/// It wants more of a history that is not the node's.
+/// The member subscribes from a chain head that is not in the node's history.
 async fn goes_on_from_another_history(node: Node, credentials: Credentials) {
     let mut rogue = Rogue::link(credentials, node.address).await;
     rogue.greet(node.cluster, rogue.server_id, AppliedSet::new()).await;
@@ -215,7 +216,7 @@ async fn goes_on_from_another_history(node: Node, credentials: Credentials) {
     assert_eq!(refused.await, RefuseReason::Fork(node.newest));
 }
 
-/// A member that has written so many write sets, as it says, and whom the node wants to hear of that.
+/// A member that claims to have `written` write sets, and to which the node has subscribed.
 async fn subscribed(node: Node, credentials: Credentials, written: u64) -> (Rogue, u64, Origin) {
     let mut rogue = Rogue::link(credentials, node.address).await;
     let origin = Origin::new(rogue.server_id, EPOCH);
@@ -224,12 +225,12 @@ async fn subscribed(node: Node, credentials: Credentials, written: u64) -> (Rogu
     (rogue, subscription, origin)
 }
 
-/// A member's certificate, as a thief would have it: nobody has heard of this one.
+/// The certificate of an unknown member, as a thief would have it.
 fn member(field: &Field, server_id: u32) -> Credentials {
     field.credentials(&format!("node/{server_id}"))
 }
 
-/// What a node says that it has applied.
+/// The applied-set in a node's status.
 fn applied(status: &Value) -> Vec<Dot> {
     let gtids = status["applied"].as_array().expect("it is a list").iter();
     gtids.map(|gtid| gtid.as_str().expect("it is text").parse().expect("it is a GTID")).collect()

@@ -1,11 +1,11 @@
-//! Attacks on one of three real nodes while honest clients write to all of them and read.
+//! Attacks on one of three real nodes, while honest clients write and read on all three.
 //!
-//! Each is refused, with a reason that the attacker or the operator sees; the node's memory grows by no more than a bound
-//! that has a name; and to the honest clients it is as if nothing happened: nothing fails, and their 99th percentile is at
-//! most [`SLOWER_MAX`] times that of the calm before.
+//! Each attack is rejected with a reason that the attacker or the operator can see, and the node's memory growth stays
+//! within a named bound. The honest clients see no errors, and their p99 latency is at most [`SLOWER_MAX`] times the
+//! baseline.
 //!
-//! `POLYARCH_SECURITY_SECONDS` says how long each attack goes on (default 3). Latencies are compared, so one test runs at a
-//! time.
+//! `POLYARCH_SECURITY_SECONDS` sets the duration of each attack (default 3). The tests compare latencies, so they run
+//! one at a time.
 
 mod certificates;
 mod clients;
@@ -20,10 +20,11 @@ use std::time::Duration;
 use crate::support::writers::size;
 use crate::turn_alone;
 
-/// The honest clients' 99th percentile under attack, in times of that before.
+/// The maximum ratio of the honest clients' p99 latency under attack to the baseline.
 const SLOWER_MAX: u32 = 3;
 
-/// How long an attack goes on: not a wait for anything. Within a second one stall of a disk would be a percentile.
+/// The duration of an attack, not a wait for an event. In only one second, a single disk stall would determine the
+/// percentile.
 fn window() -> Duration {
     Duration::from_secs(size("POLYARCH_SECURITY_SECONDS", 3))
 }

@@ -1,4 +1,4 @@
-//! A member whose certificate is good, and which then says what it likes.
+//! A malicious member, which has a valid certificate and sends arbitrary messages.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use polyarch_protocol::{Change, Dependencies, Effect, WriteSet};
 use polyarch_transport::{Alpn, Connection, Credentials, Endpoint, Expect, FrameReader, FrameWriter, TransportConfig};
 use tokio::time::timeout;
 
-/// How long the node may take for whatever is waited for.
+/// The timeout for each expected action of the node.
 const SOON: Duration = Duration::from_secs(10);
 
 /// A link of such a member to a node.
@@ -20,12 +20,12 @@ pub(crate) struct Rogue {
     pub(crate) control: FrameWriter,
     heard: FrameReader,
     pub(crate) connection: Connection,
-    /// Where it is dialled from.
+    /// The endpoint from which the link was dialled.
     _endpoint: Endpoint,
 }
 
 impl Rogue {
-    /// Opens a link and says nothing yet.
+    /// Opens a link without sending a message.
     pub(crate) async fn link(credentials: Credentials, node: SocketAddr) -> Self {
         let server_id = credentials.identity().server_id().expect("it is a node's certificate");
         let listen = "127.0.0.1:0".parse().expect("it is an address");
@@ -37,11 +37,11 @@ impl Rogue {
 
     pub(crate) async fn say(&mut self, message: &PeerMessage) {
         self.control.queue(&message.encode());
-        // The node may have closed the link, which the test then looks at.
+        // The node may have closed the link, which the test checks later.
         let _ = self.control.flush().await;
     }
 
-    /// Says who it is, or who it would like to be, and how far.
+    /// Sends a hello with a real or false identity, and a heartbeat with the applied-set.
     pub(crate) async fn greet(&mut self, cluster_id: ClusterId, server_id: u32, applied: AppliedSet) {
         let boot_id = u128::from(self.server_id) << 64 | 7;
         self.say(&PeerMessage::Hello(Hello { cluster_id: Some(cluster_id), server_id, boot_id })).await;
@@ -49,7 +49,7 @@ impl Rogue {
             .await;
     }
 
-    /// Waits until the node says something that is wanted.
+    /// Waits for a message that `wanted` accepts.
     pub(crate) async fn hear<T>(&mut self, mut wanted: impl FnMut(PeerMessage) -> Option<T>) -> T {
         let heard = async {
             loop {
@@ -64,7 +64,7 @@ impl Rogue {
         timeout(SOON, heard).await.expect("the node says it")
     }
 
-    /// Waits until the node wants to be fed an origin, and says under which number.
+    /// Waits until the node subscribes to an origin, and returns the subscription's number.
     pub(crate) async fn subscription_to(&mut self, origin: Origin) -> u64 {
         let names = |subscribe: &Subscribe| subscribe.origins.iter().any(|(wanted, _)| *wanted == origin);
         self.hear(|message| match message {
@@ -74,18 +74,18 @@ impl Rogue {
         .await
     }
 
-    /// Waits until the node says that it has a write set.
+    /// Waits until the node's heartbeat includes a write set.
     pub(crate) async fn heartbeat_with(&mut self, dot: Dot) {
         self.hear(|message| match message {
             PeerMessage::Heartbeat(heartbeat) => heartbeat.applied.includes(dot).then_some(()),
-            // It names a base, beside which what is new stands.
+            // This heartbeat names a base, and lists the newer write sets separately.
             PeerMessage::BasedHeartbeat(heartbeat) => heartbeat.applied.rest.includes(dot).then_some(()),
             _ => None,
         })
         .await;
     }
 
-    /// Begins a feed with these write sets. The stream lasts as long as what is returned.
+    /// Starts a feed with these write sets. The stream stays open until the result is dropped.
     pub(crate) async fn feed(&self, subscription: u64, write_sets: &[WriteSet]) -> FrameWriter {
         let write_sets = write_sets.iter().map(|write_set| write_set.encode()).collect();
         let mut feed = self.connection.open_uni().await.expect("the link is up");
@@ -94,7 +94,7 @@ impl Rogue {
         feed
     }
 
-    /// Waits for the end of the link, and says in words how it came.
+    /// Waits until the link is closed, and returns the reason.
     pub(crate) async fn closed(&self) -> String {
         timeout(SOON, self.connection.closed()).await.expect("the node closes the link").to_string()
     }

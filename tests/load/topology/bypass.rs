@@ -1,4 +1,4 @@
-//! A member is killed mid-stream: the others close ranks at once, and it has its place again when it returns.
+//! A member is killed under load. The others bypass it promptly, and it regains its position when it restarts.
 
 use std::time::{Duration, Instant};
 
@@ -13,12 +13,12 @@ use crate::topology::{EQUAL_WITHIN, assert_nothing_lost, cluster_with_keyspace, 
 /// The deadline for the others to be linked as planned and fed again. Most of that time is the idle timeout, and the rest
 /// depends on the machine's load. The tests of the link plan bound the rest in virtual time.
 const BYPASSED_WITHIN: Duration = Duration::from_secs(15);
-/// How long links that are not needed any more may stay besides.
+/// The additional time for which links that are no longer needed may stay open.
 const SHAPED_WITHIN: Duration = Duration::from_secs(15);
 
 struct Case {
     nodes: u32,
-    /// As a command line says it.
+    /// The topology as command-line arguments.
     words: &'static str,
     topology: &'static str,
     victim: u32,
@@ -60,7 +60,7 @@ async fn kill_and_return(case: &Case) {
     of_all.until_written(100).await;
     let bypass = kill(&mut cluster, case, &of_live).await;
     let fed_once = fed_once(case, &of_live).await;
-    // The victim has a place in the plan until its last link has timed out, which can be after the bypass.
+    // The victim stays in the plan until its last link has timed out, which can be after the bypass.
     let shown = cluster.polyarch(["topology", "show", "--json", "--node", &cluster.address(live[0])]).ok().json();
     let is_up = |link: &Value| link["planned"] != true || link["up"] == true;
     assert!(shown["links"].as_array().is_some_and(|links| links.iter().all(is_up)), "{shown:#}");
@@ -102,13 +102,13 @@ async fn kill(cluster: &mut Cluster, case: &Case, of_live: &Watch) -> Duration {
     killed.elapsed()
 }
 
-/// Whether a node has these writes, and takes nothing from the victim any more.
+/// Whether a node has these writes and no longer replicates from the victim.
 fn is_fed(status: &StatusView, victim: u32, markers: &[Dot]) -> bool {
     let has = |marker: &Dot| status.applied.iter().any(|last| last.origin == marker.origin && marker.seq <= last.seq);
     markers.iter().all(has) && status.feeds.iter().all(|feed| feed.from.is_some_and(|from| from != victim))
 }
 
-/// Waits for the final links, and then sees that in a window of load nothing comes to a node twice.
+/// Waits for the final links, and then checks that no node receives a write set twice during a window of load.
 async fn fed_once(case: &Case, of_live: &Watch) -> u64 {
     of_live.until_shaped(case.topology, SHAPED_WITHIN).await;
     let begin = of_live.now().await;

@@ -11,7 +11,7 @@ use crate::topology::{EQUAL_WITHIN, cluster_with_keyspace, set_topology, turn};
 
 const NODES: usize = 5;
 const SHAPED_WITHIN: Duration = Duration::from_secs(20);
-/// So large that headers, acknowledgements and heartbeats are little beside them.
+/// Large enough that headers, acknowledgements and heartbeats are negligible.
 const VALUE_BYTES: usize = 16 << 10;
 const WRITES_OF_EACH: usize = 200;
 /// Bytes on the wire for each byte that has to cross.
@@ -43,7 +43,7 @@ async fn bytes_on_links_are_close_to_one_crossing_for_each_receiver() {
     cluster.verify_equal_histories();
 }
 
-/// Waits until every origin whose server is linked is fed by that server, and every other over some link.
+/// Waits until each origin is replicated directly from its server if that is linked, and otherwise over any link.
 async fn until_fed_by_nearest(watch: &Watch) {
     let is_nearest = |statuses: &Statuses| {
         statuses.values().all(|status| {
@@ -57,7 +57,7 @@ async fn until_fed_by_nearest(watch: &Watch) {
     watch.until("feeds from the nearest", SHAPED_WITHIN, is_nearest).await;
 }
 
-/// Values that do not compress, on all nodes at once.
+/// Writes incompressible values on all nodes concurrently.
 async fn write(clients: &[Client], seed: u64) {
     let mut writers = JoinSet::new();
     for (at, client) in clients.iter().cloned().enumerate() {
@@ -72,7 +72,7 @@ async fn write(clients: &[Client], seed: u64) {
     writers.join_all().await;
 }
 
-/// Bytes that all nodes sent on links, by those of the write sets that crossed.
+/// The ratio of the bytes sent on all links to the bytes of the write sets that had to cross them.
 fn crossings(before: &Statuses, after: &Statuses) -> f64 {
     let grown =
         |of: fn(&StatusView) -> u64| -> u64 { after.iter().map(|(id, status)| of(status) - of(&before[id])).sum() };

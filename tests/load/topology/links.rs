@@ -1,4 +1,4 @@
-//! Links that come and go, or that one end refuses: the others find ways around them.
+//! Nodes route around links that flap or that one end rejects.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use crate::topology::watch::{Statuses, Watch, linked};
 use crate::topology::{EQUAL_WITHIN, assert_nothing_lost, cluster_with_keyspace, set_topology, turn, window};
 
 const SHAPED_WITHIN: Duration = Duration::from_secs(20);
-/// How long the nodes may take to be equal once the links are stable and nobody writes.
+/// How long the nodes may take to converge after the links are stable and writes have stopped.
 const CONVERGED_WITHIN: Duration = Duration::from_secs(30);
 
 /// A cluster in this topology, with writers on all its nodes.
@@ -43,7 +43,7 @@ async fn links_that_flap_leave_nothing_behind_once_they_are_stable() {
         }
         is_cut[link] = !is_cut[link];
         flaps += 1;
-        // The time until the next change, not a wait for anything.
+        // This is the interval between changes, not a wait for an event.
         tokio::time::sleep(Duration::from_millis(200 + rng.below(1_800))).await;
     }
     cluster.mend(1, 2);
@@ -95,7 +95,7 @@ async fn a_link_that_one_end_refuses_is_gone_around() {
     let (mut cluster, watch, writers) = loaded(4, "ring", "ring", seed).await;
     let all = cluster.server_ids();
     watch.until_written(50).await;
-    // The end with the greater server id dials first, so each is the one that refuses in turn.
+    // The end with the greater server id dials first, so test each end as the one that rejects.
     for (refuses, dials) in [(1, 2), (2, 1)] {
         cluster.on_end(refuses, dials, &["cut"]);
         watch.until("the link to go", SHAPED_WITHIN, |s| !linked(&s[&dials]).contains(&refuses)).await;
@@ -118,7 +118,7 @@ async fn a_link_that_one_end_refuses_is_gone_around() {
     cluster.verify_equal_histories();
 }
 
-/// A node that is dialled in vain, and one that dials in vain, do not fill their ledgers with it.
+/// Asserts that rejected dials flood the event log of neither node.
 fn assert_refusals_are_few(cluster: &Cluster, refuses: u32, dials: u32) {
     for server_id in [refuses, dials] {
         let said = cluster.polyarch(["events", "--json", "--limit", "200", "--node", &cluster.address(server_id)]).ok();

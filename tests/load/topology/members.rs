@@ -1,4 +1,4 @@
-//! Members that are drained, removed and taken back, and two living processes of one member.
+//! Draining, removing and readmitting members, and two running processes with one server id.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -99,8 +99,8 @@ async fn until_known_as(watch: &Watch, status: MemberStatus) {
     watch.until(&format!("member 3 to be {}", status.as_str()), SHAPED_WITHIN, is_known).await;
 }
 
-/// Two nodes have joined and not yet heard of the cluster, and meet each other while its only member is down.
-/// That one knows nobody to dial.
+/// Two nodes have joined but have not yet received the cluster's data, and connect to each other while its only member
+/// is down. That member has no peers to dial.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_meet_each_other_before_any_member_still_find_the_cluster() {
     let _turn = turn().await;
@@ -153,7 +153,7 @@ async fn two_living_processes_of_one_member_take_no_writes_until_one_is_gone() {
     let others = [1, 3].map(|id| alarms(&cluster, &cluster.address(id)));
     assert!(others.iter().any(|alarms| names_both(alarms)), "no other member names both addresses: {others:#?}");
     drop(twin);
-    // A node holds still for 15 s after it was last told.
+    // A node rejects writes for 15 s after the last report of a duplicate.
     eventually("node 2 to take writes again", Duration::from_secs(40), || {
         writes_refused(&cluster, &addresses[0])?.is_none().then_some(())
     });
@@ -163,13 +163,13 @@ async fn two_living_processes_of_one_member_take_no_writes_until_one_is_gone() {
     cluster.verify_equal_histories();
 }
 
-/// Why the process at this address takes no writes, if it does not; `None` when it does not answer.
+/// Why the process at this address rejects writes, if it does. `None` if it does not respond.
 fn writes_refused(cluster: &Cluster, address: &str) -> Option<Option<String>> {
     let finished = cluster.polyarch(["status", "--json", "--timeout", "2s", "--node", address]);
     (finished.code == Some(0)).then(|| finished.json()["writes_refused"].as_str().map(str::to_owned))
 }
 
-/// The alarms that the process at this address has told, as text.
+/// The alarms that the process at this address has logged, as text.
 fn alarms(cluster: &Cluster, address: &str) -> String {
     cluster.polyarch(["events", "--alarms", "--json", "--node", address]).ok().text()
 }
@@ -180,7 +180,7 @@ fn client_at(cluster: &Cluster, address: &str) -> Client {
     Client::connect(profile).expect("a client needs no node yet").only(&address)
 }
 
-/// A second living process of a node, with a copy of its data; killed when dropped.
+/// A second running process of a node, with a copy of its data. It is killed on drop.
 struct Twin(Child);
 
 impl Twin {
@@ -208,7 +208,7 @@ impl Twin {
 
 impl Drop for Twin {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,9 +1,9 @@
-//! Topologies over real processes: links and feeds as planned, members killed, links cut on either end, a peer that
-//! stands still, the live switch, drain, and two processes with one server id.
+//! Topologies with real processes: planned links and feeds, killed members, links cut at either end, a paused peer,
+//! topology changes under load, drains, and duplicate server ids.
 //!
-//! Each test has windows of load. `POLYARCH_TOPOLOGY_SECONDS` says how long each lasts (default 2 to 6, by test). They
-//! are for the most part waits for timers of the nodes, so two run at once, whatever the machine; more would measure each
-//! other. The test that compares latencies runs alone.
+//! Each test has windows of load. `POLYARCH_TOPOLOGY_SECONDS` sets their length (default 2 to 6, depending on the
+//! test). The tests mostly wait for the nodes' timers, so two run concurrently on any machine; more would disturb each
+//! other's measurements. The test that compares latencies runs alone.
 
 mod bypass;
 mod bytes;
@@ -21,10 +21,10 @@ use crate::support::writers::size;
 use crate::{turn, turn_alone};
 use polyarch_client::KeyspaceKind;
 
-/// How long nodes may take to be equal once nobody writes.
+/// How long nodes may take to converge after the last write.
 const EQUAL_WITHIN: Duration = Duration::from_secs(20);
 
-/// The length of a window of load: not a wait for anything.
+/// The length of a window of load, not a wait for an event.
 fn window(seconds: u64) -> Duration {
     Duration::from_secs(size("POLYARCH_TOPOLOGY_SECONDS", seconds))
 }
@@ -42,7 +42,7 @@ fn set_topology(cluster: &Cluster, words: &str) {
     cluster.polyarch(["topology", "set"].into_iter().chain(words.split(' '))).ok();
 }
 
-/// Nothing that was acknowledged is missing on any of these nodes, and nothing is there that nobody wrote.
+/// Asserts that each of these nodes has every acknowledged write, and no value that was never written.
 async fn assert_nothing_lost(cluster: &Cluster, ledger: &Ledger, server_ids: &[u32], seed: u64) {
     for server_id in server_ids {
         let breaches = ledger.breaches(&cluster.client_of(*server_id), "k").await;

@@ -1,4 +1,4 @@
-//! A peer that stands still, as a hanging disk or a swapping machine does, costs the others nothing.
+//! A stalled peer, such as one with a hanging disk or a swapping machine, does not affect the others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,16 +11,16 @@ use crate::support::Cluster;
 use crate::topology::watch::{Statuses, Watch};
 use crate::topology::{EQUAL_WITHIN, cluster_with_keyspace, turn_alone, window};
 
-/// Small, so that what is allowed is little beside what would pile up.
+/// Small sizes, so that the allowed growth is far below that of an unbounded backlog.
 const SETTINGS: &str = "[storage]\nmemtable_mib = 4\nsegment_mib = 4\ncheckpoint_log_mib = 16\n";
-/// Four memtables, which is the most that a node may have, and what connections, sled and the allocator may add.
+/// The node's maximum of four memtables, plus the overhead of connections, sled and the allocator.
 const GROWTH_KIB_MAX: u64 = (4 * 4 + 48) << 10;
 const BYTES_MIN: u64 = 2 * (GROWTH_KIB_MAX << 10);
 const WRITERS: usize = 8;
 const VALUE_BYTES: usize = 4 << 10;
-/// Few, so that the state, and what of it is cached, stays small.
+/// Few keys, so that the state store and its cache stay small.
 const KEYS: u64 = 100;
-/// Times of acknowledgement in a slice are compared with those of another.
+/// The length of the slices whose latencies are compared.
 const SLICE: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -34,14 +34,14 @@ async fn a_peer_that_stands_still_delays_no_writer_and_fills_no_memory() {
     let load = Load::start(&clients);
     watch.until_written(2_000).await;
     let before = Instant::now();
-    // The load's time, not a wait for anything.
+    // This is the duration of the load, not a wait for an event.
     tokio::time::sleep(lasts).await;
     let resident = resident_kib(&mut cluster);
     let bytes = log_bytes(&watch).await;
     let stopped = Instant::now();
     cluster.node(3).signal("STOP");
     tokio::time::sleep(lasts).await;
-    // What the peer does not take has to be much more than what may be kept.
+    // The peer's backlog must far exceed the allowed memory growth.
     let is_enough = |s: &Statuses| s.values().zip(&bytes).all(|(s, was)| s.counters.log_bytes >= was + BYTES_MIN);
     watch.until("the log to grow", Duration::from_secs(60), is_enough).await;
     let (resident_after, bytes_after) = (resident_kib(&mut cluster), log_bytes(&watch).await);
@@ -66,20 +66,20 @@ async fn a_peer_that_stands_still_delays_no_writer_and_fills_no_memory() {
     cluster.verify_equal_histories();
 }
 
-/// An acknowledgement, and how long it took.
+/// The time and the latency of an acknowledgement.
 type Ack = (Instant, Duration);
 
-/// What writers saw in a part of the test.
+/// The writers' measurements in one phase of the test.
 #[derive(Debug)]
 #[allow(dead_code)] // Some is only printed.
 struct Phase {
     writes: usize,
-    /// The median of the 99th percentiles of its slices: what else the machine does for a moment spoils one of them, what
-    /// a node does all the time spoils all.
+    /// The median of the 99th percentiles of the slices. A brief disturbance on the machine affects one slice, whereas
+    /// a slow node affects all slices.
     p99: Duration,
-    /// That of each slice, in milliseconds.
+    /// The 99th percentile of each slice, in milliseconds.
     p99_ms: Vec<u128>,
-    /// Of all its writes.
+    /// The 99th percentile of all writes.
     p99_pooled: Duration,
     /// The longest time without any acknowledgement.
     longest_gap: Duration,
@@ -104,13 +104,13 @@ impl Phase {
     }
 }
 
-/// The value that so many in a hundred are not above. With none, as long as it may be.
+/// The given percentile of the values, or the maximum latency if there are none.
 fn rank(mut values: Vec<Duration>, percent: usize) -> Duration {
     values.sort();
     values.get((values.len() * percent / 100).min(values.len().saturating_sub(1))).copied().unwrap_or(SLICE)
 }
 
-/// Resident memory of the nodes that go on.
+/// The resident memory of the nodes that are not paused.
 fn resident_kib(cluster: &mut Cluster) -> [u64; 2] {
     [1, 2].map(|id| {
         let pid = cluster.node(id).pid().expect("it runs");
@@ -125,7 +125,7 @@ async fn log_bytes(watch: &Watch) -> Vec<u64> {
     statuses.values().map(|status| status.counters.log_bytes).collect()
 }
 
-/// Writers that note when each write was acknowledged, and how long it took.
+/// Writers that record the time and the latency of each acknowledgement.
 struct Load {
     tasks: JoinSet<Vec<Ack>>,
     stop: Arc<AtomicBool>,

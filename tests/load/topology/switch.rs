@@ -1,4 +1,4 @@
-//! The topology of a cluster under full load is switched while it runs.
+//! Topology changes in a running cluster under full load.
 
 use std::time::{Duration, Instant};
 
@@ -9,10 +9,10 @@ use crate::support::writers::{Rng, Writers};
 use crate::topology::watch::{Watch, surplus};
 use crate::topology::{EQUAL_WITHIN, assert_nothing_lost, cluster_with_keyspace, set_topology, turn};
 
-/// From the command to the last link that is not needed any more, on a loaded machine.
+/// The time from the command until the last unneeded link closes, on a loaded machine.
 const SHAPED_WITHIN: Duration = Duration::from_secs(20);
 
-/// As a command line and as the plan says it.
+/// Each topology as command-line arguments and in its text form.
 const STEPS: [(&str, &str); 4] = [
     ("ring", "ring"),
     ("star --hubs 2,1", "star:2,1"),

@@ -1,4 +1,4 @@
-//! What nodes say of links, feeds and counters, looked at again and again.
+//! Polls the links, feeds and counters that nodes report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -7,18 +7,18 @@ use polyarch_client::{Client, StatusView, Topology};
 
 use crate::support::Cluster;
 
-/// Between two looks.
+/// The polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// How long a node may take to answer before it counts as silent.
+/// The timeout of a status request.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// How long a node may be silent that is expected to live.
+/// How long a node that should be running may fail to respond.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(20);
 
-/// What each of the watched nodes says.
+/// The status of each watched node.
 pub(crate) type Statuses = BTreeMap<u32, StatusView>;
 
-/// Some nodes of a cluster, each asked by a client of its own.
+/// Some nodes of a cluster, with one client for each.
 pub(crate) struct Watch {
     clients: BTreeMap<u32, Client>,
 }
@@ -29,7 +29,7 @@ impl Watch {
         Self { clients: server_ids.iter().map(client).collect() }
     }
 
-    /// What all say now; `None` when one does not answer.
+    /// The current statuses, or `None` if a node does not respond.
     pub(crate) async fn look(&self) -> Option<Statuses> {
         let mut statuses = Statuses::new();
         for (server_id, client) in &self.clients {
@@ -38,12 +38,12 @@ impl Watch {
         Some(statuses)
     }
 
-    /// What all say as soon as they answer.
+    /// The statuses, as soon as all nodes respond.
     pub(crate) async fn now(&self) -> Statuses {
         self.until("all to answer", ANSWERED_WITHIN, |_| true).await
     }
 
-    /// Looks until it is so, and returns what was said then.
+    /// Polls until the statuses satisfy a condition, and returns them.
     pub(crate) async fn until(&self, what: &str, within: Duration, is_so: impl Fn(&Statuses) -> bool) -> Statuses {
         let deadline = Instant::now() + within;
         loop {
@@ -56,7 +56,7 @@ impl Watch {
         }
     }
 
-    /// Waits until the links among these nodes are the planned ones and no others, and returns what they say.
+    /// Waits until these nodes have exactly the planned links, and returns their statuses.
     pub(crate) async fn until_shaped(&self, topology: &str, within: Duration) -> Statuses {
         let topology: Topology = topology.parse().expect("tests name topologies");
         let statuses = self.until(&format!("{topology} to be"), within, |s| is_shaped(s, &topology)).await;
@@ -67,7 +67,7 @@ impl Watch {
         statuses
     }
 
-    /// Waits until each of these nodes has written so many write sets more than now: the load has begun.
+    /// Waits until each node has written `write_sets` more write sets, which shows that the load has started.
     pub(crate) async fn until_written(&self, write_sets: u64) {
         let before = self.now().await;
         let written = |status: &StatusView| status.counters.written;
@@ -78,7 +78,7 @@ impl Watch {
     }
 }
 
-/// Whether every node follows this topology and the planned links are up, perhaps beside others.
+/// Whether every node follows this topology and the planned links are up. Other links may be up too.
 pub(crate) fn has_planned_links(statuses: &Statuses, topology: &Topology) -> bool {
     let live: BTreeSet<u32> = statuses.keys().copied().collect();
     statuses.values().all(|status| {
@@ -95,7 +95,7 @@ fn is_shaped(statuses: &Statuses, topology: &Topology) -> bool {
     has_planned_links(statuses, topology) && links == 2 * topology.edges(&live).len()
 }
 
-/// How many links a node has, written down apart from the plan.
+/// The expected number of a node's links, computed independently of the planner.
 fn links_of(server_id: u32, topology: &Topology, live: &[u32]) -> usize {
     match topology {
         Topology::Mesh => live.len() - 1,
@@ -108,7 +108,7 @@ fn links_of(server_id: u32, topology: &Topology, live: &[u32]) -> usize {
     }
 }
 
-/// Whom a node has links to.
+/// The peers to which a node has links.
 pub(crate) fn linked(status: &StatusView) -> BTreeSet<u32> {
     status.peers.iter().filter(|peer| peer.linked).map(|peer| peer.server_id).collect()
 }
@@ -118,13 +118,13 @@ pub(crate) fn applied(status: &StatusView) -> u64 {
     status.applied.iter().map(|last| last.seq).sum()
 }
 
-/// Write sets that a node's process has counted as applied, less those in its applied-set. When nobody writes, this
-/// differs between two looks at one process only if a write set was applied twice.
+/// The write sets that a node's process has counted as applied, minus those in its applied-set. Without writes in
+/// progress, this differs between two samples of one process only if a write set was applied twice.
 pub(crate) fn surplus(status: &StatusView) -> i64 {
     (status.counters.written + status.counters.received) as i64 - applied(status) as i64
 }
 
-/// Of each node the write sets that came to it and that it had.
+/// The number of duplicate write sets that each node has received.
 pub(crate) fn skipped(statuses: &Statuses) -> BTreeMap<u32, u64> {
     statuses.iter().map(|(id, status)| (*id, status.counters.skipped)).collect()
 }
