@@ -1,4 +1,5 @@
-//! How long each case takes: `cargo bench -p polyarch-bench --features criterion`, with a part of a name for some of them.
+//! Measures the time of each case: `cargo bench -p polyarch-bench --features criterion`. A part of a name selects
+//! cases.
 
 use criterion::Criterion;
 use polyarch_bench::CASES;

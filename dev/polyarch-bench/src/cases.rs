@@ -1,4 +1,4 @@
-//! What each case does. A row in `docs/internals/profiling.md` says it in a few words.
+//! The benchmark cases. Each has a row with a short description in `docs/internals/profiling.md`.
 
 use std::hint::black_box;
 use std::iter;
@@ -25,7 +25,7 @@ use polyarch_store::{Store, StoreConfig};
 use crate::nowhere::Nowhere;
 use crate::{Case, Run};
 
-/// All of them. One whose work changes gets another name: its count says nothing of the old one's.
+/// All cases. Rename a case when its work changes, because its count is no longer comparable with the old one.
 pub const CASES: [Case; 10] = [
     Case { name: "record-apply", prepare: record_apply },
     Case { name: "write-set-apply", prepare: write_set_apply },
@@ -39,14 +39,14 @@ pub const CASES: [Case; 10] = [
     Case { name: "client-write", prepare: client_write },
 ];
 
-/// Whose write sets they all are.
+/// The origin of all write sets.
 const ORIGIN: Origin = Origin::new(1, 0x9f2c_01ab);
 const KEYSPACE: KeyspaceId = KeyspaceId { dot: Dot::new(ORIGIN, 1), index: 0 };
 const NOW: Now = Now { wall_ms: 1_764_950_400_000, mono_ms: 10_000 };
-/// Write sets that a busy node syncs, shows and sends together.
+/// The number of write sets that a busy node syncs, publishes and sends together.
 const GROUP: usize = 16;
 
-/// A record takes a value in the place of the one that its writer saw.
+/// Replaces the value of a record that the writer has read.
 fn record_apply() -> Run {
     let (path, value, mut seen) = (FieldPath::opaque(), value(), Vec::new());
     let (mut record, mut applied) = (Record::default(), AppliedSet::new());
@@ -60,7 +60,7 @@ fn record_apply() -> Run {
     })
 }
 
-/// A write set goes into the records of a store, with all that is kept beside them: digest, hash chain and conflict ledger.
+/// Applies a write set to a store, including its digest, hash chain and conflict ledger.
 fn write_set_apply() -> Run {
     let (mut store, mut frontier) = store();
     let mut write_set = write_set(1);
@@ -83,7 +83,7 @@ fn write_set_decode() -> Run {
     run(move || WriteSet::decode(&bytes).expect("it was encoded above"))
 }
 
-/// The log takes a group of write sets, and writes them.
+/// Appends a group of write sets to the log, and syncs it.
 fn log_append() -> Run {
     let mut log = log();
     let (bytes, heads) = (write_set(2).encode(), ChainHeads::default());
@@ -95,7 +95,7 @@ fn log_append() -> Run {
     })
 }
 
-/// The records of a group become visible, in the place of older ones.
+/// Publishes the records of a group, replacing older versions.
 fn memtable_put() -> Run {
     let (memtable, entries) = memtable();
     run(move || {
@@ -106,14 +106,14 @@ fn memtable_put() -> Run {
     })
 }
 
-/// A reader looks for a record that was written lately.
+/// Reads a recently written record.
 fn memtable_get() -> Run {
     let (memtable, entries) = memtable();
     let (key, _) = entries[entries.len() / 3].clone();
     run(move || memtable.get(&key))
 }
 
-/// A document of 20 fields is put together; one of them was written concurrently, and a rule merges it.
+/// Assembles a document of 20 fields. One field has concurrent values, which a rule merges.
 fn document_show() -> Run {
     let mut record = Record::default();
     for field in 0..20 {
@@ -127,7 +127,7 @@ fn document_show() -> Run {
     })
 }
 
-/// A feed finds a group of write sets in the log, and makes the frame that a peer is sent.
+/// Reads a group of write sets from the log as a feed does, and encodes the frame for a peer.
 fn feed_group() -> Run {
     let (mut log, mut heads) = (log(), ChainHeads::default());
     for write_set in (1..=GROUP as u64).map(write_set) {
@@ -143,7 +143,7 @@ fn feed_group() -> Run {
     })
 }
 
-/// A client's write, alone in its group: from the frame of the request to that of the answer.
+/// A client's write in a group of its own, from the request frame to the response frame.
 fn client_write() -> Run {
     let mut replica = replica();
     let change =
@@ -160,7 +160,7 @@ fn client_write() -> Run {
     })
 }
 
-/// What `work` gives back has to be made, whoever wants it.
+/// Wraps `work` so that the optimizer cannot remove its result.
 fn run<T>(mut work: impl FnMut() -> T + 'static) -> Run {
     Box::new(move || drop(black_box(work())))
 }
@@ -174,7 +174,7 @@ fn value() -> Bytes {
     vec![b'v'; 100].into()
 }
 
-/// As an origin writes them again and again: a value in the place of the one before.
+/// A typical write set, which replaces the previous value of its origin.
 fn write_set(seq: u64) -> WriteSet {
     let before = (seq > 1).then(|| Dot::new(ORIGIN, seq - 1));
     let change = Change {
@@ -192,7 +192,7 @@ fn write_set(seq: u64) -> WriteSet {
     }
 }
 
-/// Puts a value beside all that a field has.
+/// Adds a sibling to a field.
 fn put(record: &mut Record, dot: Dot, path: &str, value: &Bytes) {
     let change = FieldChange { path: &path.into(), supersedes: &[], put: Some(value) };
     let _outcome = record.apply(dot, Hlc::new(NOW.wall_ms, 0), &change, &AppliedSet::new());
@@ -202,7 +202,7 @@ fn log() -> Log<Nowhere> {
     Log::open(Nowhere, LogConfig::default(), None).expect("nothing fails").0
 }
 
-/// One over a state that nobody asks, with 1,024 records.
+/// A memtable with 1,024 records, over a state store that is never read.
 fn memtable() -> (Memtable<()>, Vec<Entry>) {
     let mut record = Record::default();
     put(&mut record, Dot::new(ORIGIN, 1), "", &value());
@@ -245,7 +245,7 @@ fn replica() -> Replica<MemoryStore> {
     replica
 }
 
-/// Hands a request over, syncs, and does what is then due, as a node's driver does.
+/// Handles a request, syncs and polls the outputs, as a node's driver does.
 fn answer(replica: &mut Replica<MemoryStore>, input: impl FnOnce(RequestTag) -> Input) -> Response {
     replica.handle(input(RequestTag { connection: 1, request: 1 }), NOW);
     let end = replica.storage_mut().sync().expect("nothing fails");

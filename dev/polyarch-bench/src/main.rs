@@ -1,7 +1,7 @@
-//! `instructions`: how many instructions each case takes, and how many more than in the last release.
+//! `instructions`: the instruction count of each case, and its change since the last release.
 //!
-//! callgrind counts what a whole process does. So a case is done by two, twice as often by the second: the difference has
-//! neither their start in it nor what they prepared.
+//! callgrind counts a whole process. Each case therefore runs in two processes, twice as often in the second. The
+//! difference excludes the start-up and the preparation.
 
 use std::env;
 use std::error::Error;
@@ -11,7 +11,7 @@ use std::process::{Child, Command, ExitCode, Stdio};
 
 use polyarch_bench::{CASES, table};
 
-/// How often the first process does a case.
+/// How often the first process runs a case.
 const RUNS: u64 = 100;
 
 fn main() -> ExitCode {
@@ -32,8 +32,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Counts all cases and prints them beside the last release's table, which becomes this one if it is to be saved. One that
-/// does not run keeps none from being counted, and is the only reason to fail once there is a valgrind.
+/// Counts all cases and prints them next to the last release's counts, which `saves` replaces. A failing case does not
+/// stop the others. It is the only cause of an error, apart from a missing valgrind.
 fn compare(saves: bool) -> Result<(), Box<dyn Error>> {
     check_valgrind()?;
     let mut page = fs::read_to_string(table::PAGE)?;
@@ -57,7 +57,7 @@ fn compare(saves: bool) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Who lacks it is told what to install, and not that ten cases do not run.
+/// Reports a missing valgrind with the remedy, instead of ten failed cases.
 fn check_valgrind() -> Result<(), Box<dyn Error>> {
     match Command::new("valgrind").arg("--version").output() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -82,7 +82,7 @@ fn count(case: &str) -> Result<u64, Box<dyn Error>> {
     Ok(twice?.saturating_sub(once?) / RUNS)
 }
 
-/// Starts a process that does a case so often, under callgrind.
+/// Starts a process under callgrind that runs a case `runs` times.
 fn counted(case: &str, runs: u64) -> io::Result<Child> {
     Command::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
@@ -92,7 +92,7 @@ fn counted(case: &str, runs: u64) -> io::Result<Child> {
         .spawn()
 }
 
-/// What callgrind says at the end of a process.
+/// The count that callgrind prints when the process ends.
 fn collected(process: Child) -> Result<u64, Box<dyn Error>> {
     let output = process.wait_with_output()?;
     let said = String::from_utf8_lossy(&output.stderr);
@@ -100,7 +100,7 @@ fn collected(process: Child) -> Result<u64, Box<dyn Error>> {
     collected.filter(|_| output.status.success()).ok_or_else(|| said.into())
 }
 
-/// Does a case so often.
+/// Runs a case `runs` times.
 fn run(name: &str, runs: &str) -> Result<(), Box<dyn Error>> {
     let case = CASES.into_iter().find(|case| case.name == name).ok_or_else(|| format!("there is no case `{name}`"))?;
     let mut run = (case.prepare)();

@@ -2,8 +2,7 @@ use std::io;
 
 use polyarch_store::files::{Files, LogFile};
 
-/// A directory that takes all that is put into it, at once, and keeps nothing. Whoever reads a log finds its last frames
-/// in memory.
+/// A directory that accepts every write immediately and stores nothing. Log readers find the last frames in memory.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Nowhere;
 

@@ -1,21 +1,21 @@
 //! The table of the last release: rows of `docs/internals/profiling.md` that begin with a case's name.
 //!
-//! It has a count of each case in the build of the tests, which is there in CI, and one in a release build, which is what
-//! people run. Neither says anything of the other.
+//! Each case has one count for the test build, which CI has, and one for the release build, which users run. The two
+//! are not comparable.
 
-/// The page that has it.
+/// The page with the table.
 pub const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/profiling.md");
 
-/// The cell of a row that is of builds like this one. Before it lie the line's beginning, the name, and what is done.
+/// The index of the cell for this build profile. The start of the line, the name and the description come before it.
 const CELL: usize = if cfg!(debug_assertions) { 3 } else { 4 };
 
-/// What a case took when the last release was made, if the page says so.
+/// A case's count in the last release, if the page has one.
 pub fn count(page: &str, case: &str) -> Option<u64> {
     let cells = page.lines().find_map(|line| row(line, case))?;
     cells.get(CELL)?.trim().parse().ok()
 }
 
-/// The page with another count of a case.
+/// The page with the count of a case replaced.
 pub fn with_count(page: &str, case: &str, count: u64) -> String {
     let count = format!(" {count} ");
     let line = |line| match row(line, case) {

@@ -1,4 +1,4 @@
-//! The cases do what they say, as often as anybody likes, and each has its row in the table of the last release.
+//! Each case can be repeated any number of times, and has a row in the table of the last release.
 
 use std::fs;
 

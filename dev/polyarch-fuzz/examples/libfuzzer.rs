@@ -1,7 +1,7 @@
-//! The program that libFuzzer drives, one for all targets, so that one build is enough.
+//! The binary that libFuzzer drives. It serves all targets, so that one build is enough.
 //!
-//! `cargo run -p polyarch-fuzz -- run` builds it with `--cfg libfuzzer` and says in an environment variable which target it
-//! is. Built in any other way it fails.
+//! `cargo run -p polyarch-fuzz -- run` builds it with `--cfg libfuzzer` and selects the target with an environment
+//! variable. Any other build of it fails when it is run.
 #![cfg_attr(libfuzzer, no_main)]
 
 #[cfg(libfuzzer)]

@@ -1,9 +1,8 @@
-//! What an input may cost: memory and time are counted, and compared with a bound.
+//! Measures the memory and the time of an input, and compares them with bounds.
 //!
-//! A reader of hostile bytes that does not panic may still be told to allocate a gigabyte, or to look at a kilobyte for
-//! a minute. So each target runs under an allocator that counts, and a clock. Counted is what the thread that runs the
-//! target does: its memory as asked for, at its peak beyond what was there before, and its processor time, which other
-//! work on the machine does not lengthen.
+//! A parser that does not panic on hostile bytes may still allocate a gigabyte, or spend a minute on a kilobyte. Each
+//! target therefore runs under a counting allocator and a clock. Only the target's thread is measured: the peak of its
+//! requested memory above the initial level, and its CPU time, which other work on the machine does not increase.
 #![allow(unsafe_code, reason = "a global allocator cannot be written without it, nor the clock be asked")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -11,43 +10,43 @@ use std::cell::Cell;
 use std::mem::MaybeUninit;
 use std::time::Duration;
 
-/// The most that one input may take of the processor. What is slower can be used to keep a node busy.
+/// The maximum CPU time of one input. A slower input could be used to keep a node busy.
 pub const TIME_MAX: Duration = Duration::from_secs(1);
 
-/// How often an input is run again that left something behind: what is made once, on first use, stays.
+/// How often an input that retains memory is repeated. State that is initialized on first use is not a leak.
 const RUNS_THAT_LEAK: usize = 3;
 
-/// What an input may hold of memory at its peak: so much in any case, and so much for each of its bytes.
+/// The peak memory that an input may use: a fixed part, and a part for each input byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryBound {
-    /// Bytes for an input of none.
+    /// The bytes allowed for an empty input.
     pub ahead: usize,
-    /// Bytes more for each byte of it.
+    /// The additional bytes allowed for each input byte.
     pub per_byte: usize,
 }
 
 impl MemoryBound {
-    /// Of an input of so many bytes.
+    /// The bound for an input of `len` bytes.
     pub fn of(self, len: usize) -> usize {
         self.ahead + self.per_byte * len
     }
 }
 
-/// What an input cost.
+/// The cost of an input.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Cost {
-    /// The most memory that was held at once, beyond what was before.
+    /// The peak memory above the initial level.
     pub peak_bytes: usize,
-    /// What is held more than before.
+    /// The memory that is still allocated afterwards.
     pub left_bytes: isize,
-    /// Processor time.
+    /// The CPU time.
     pub time: Duration,
 }
 
-/// Runs `target` on an input and says what it cost.
+/// Runs `target` on an input and returns the cost.
 ///
 /// # Panics
-/// When it cost more than it may, or leaves memory behind each time it is run; and when the target does.
+/// If the input exceeds a bound or leaks memory on every run, or if the target panics.
 pub fn check(name: &str, bound: MemoryBound, target: fn(&[u8]), data: &[u8]) -> Cost {
     let cost = measured(|| target(data));
     let max = bound.of(data.len());
@@ -76,7 +75,7 @@ fn measured(work: impl FnOnce()) -> Cost {
     Cost { peak_bytes, left_bytes: LIVE.get() - before, time: processor_time().saturating_sub(began) }
 }
 
-/// What this thread has had of the processor.
+/// The CPU time of this thread.
 fn processor_time() -> Duration {
     let mut time = MaybeUninit::<libc::timespec>::uninit();
     // SAFETY: the structure is as long as the call writes.
@@ -87,7 +86,7 @@ fn processor_time() -> Duration {
     Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// The system's allocator, which counts.
+/// The system allocator with counters.
 struct Counting;
 
 thread_local! {
@@ -96,7 +95,7 @@ thread_local! {
 }
 
 fn note(bytes: isize) {
-    // A thread frees something yet when its own variables are gone.
+    // A thread can still free memory after its thread-local variables are destroyed.
     let live = LIVE.try_with(|live| {
         live.set(live.get() + bytes);
         live.get()
@@ -105,7 +104,7 @@ fn note(bytes: isize) {
     let _gone = PEAK.try_with(|peak| peak.set(peak.get().max(live)));
 }
 
-// SAFETY: every call is handed on to the system's allocator as it came.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         note(layout.size() as isize);
@@ -126,7 +125,7 @@ unsafe impl GlobalAlloc for Counting {
     }
 
     unsafe fn realloc(&self, allocated: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // Both are there while it is copied.
+        // Both allocations exist during the copy.
         note(size as isize);
         note(-(layout.size() as isize));
         // SAFETY: the caller's promise.

@@ -1,12 +1,11 @@
-//! Fuzzing of all that reads bytes from outside: frames, files, texts, and what members and clients make of them.
+//! Fuzzing of all code that reads external bytes: frames, files, text, and the input from members and clients.
 //!
-//! A [`Target`] is a function of bytes that panics when something is wrong: when a reader panics, when what it read is
-//! written as something else, or when a node comes out of it with less than its laws promise. Each runs under a bound of
-//! memory and time ([`bounds`]).
+//! A [`Target`] is a function of bytes that panics on a defect: a parser panics, a decoded value does not survive
+//! re-encoding, or a node violates an invariant. Each runs under bounds on memory and time ([`bounds`]).
 //!
-//! The same functions run in two ways. `cargo test -p polyarch-fuzz` gives them the inputs in `corpus/`, which fuzzing
-//! found and people chose, and those that the golden fixtures make ([`seeds`]). `cargo run -p polyarch-fuzz -- run` builds
-//! this crate once more, instrumented, and lets libFuzzer look for new ones.
+//! The same functions run in two ways. `cargo test -p polyarch-fuzz` replays the selected inputs in `corpus/` and those
+//! derived from the golden fixtures ([`seeds`]). `cargo run -p polyarch-fuzz -- run` rebuilds this crate with
+//! instrumentation, and lets libFuzzer search for new inputs.
 
 pub mod bounds;
 pub mod corpus;
@@ -17,18 +16,18 @@ pub mod targets;
 
 use bounds::{Cost, MemoryBound};
 
-/// A function of bytes, and what it may cost.
+/// A function of bytes, with its bounds.
 #[derive(Debug, Clone, Copy)]
 pub struct Target {
-    /// Its name: that of the function, of its file in `corpus/`, and on the command line.
+    /// The name of the function and of its file in `corpus/`, also used on the command line.
     pub name: &'static str,
     /// The function.
     pub run: fn(&[u8]),
-    /// Bytes of an input at most.
+    /// The maximum length of an input, in bytes.
     pub len_max: usize,
-    /// What an input may hold of memory.
+    /// The memory bound of an input.
     pub memory: MemoryBound,
-    /// Inputs to begin with.
+    /// The initial inputs.
     pub seeds: fn() -> Vec<Vec<u8>>,
 }
 
@@ -42,10 +41,10 @@ const fn target(
     Target { name, run, len_max, memory: MemoryBound { ahead: memory.0, per_byte: memory.1 }, seeds }
 }
 
-/// The environment variable that tells the instrumented program which target it is.
+/// The environment variable that selects the target in the instrumented binary.
 pub const TARGET_VARIABLE: &str = "POLYARCH_FUZZ_TARGET";
 
-/// All of them.
+/// All targets.
 pub const TARGETS: &[Target] = &[
     target("wire_frames", targets::wire_frames, 4_096, (64 << 10, 200), seeds::frames),
     target("compressed_groups", targets::compressed_groups, 1_024, (64 << 10, 5_000), seeds::compressed_groups),
@@ -70,10 +69,10 @@ impl Target {
         TARGETS.iter().find(|target| target.name == name)
     }
 
-    /// Runs it on an input, within its bounds.
+    /// Runs the target on an input, and checks its bounds.
     ///
     /// # Panics
-    /// When something is wrong.
+    /// If the target detects a defect or exceeds a bound.
     pub fn check(&self, data: &[u8]) -> Cost {
         bounds::check(self.name, self.memory, self.run, data)
     }

@@ -1,4 +1,4 @@
-//! `fuzz`: builds the targets instrumented and lets libFuzzer run them, replays inputs, and keeps the corpora small.
+//! `fuzz`: builds instrumented targets and runs them with libFuzzer, replays inputs, and minimises the corpora.
 
 mod instrumented;
 mod runner;

@@ -1,4 +1,4 @@
-//! The command line: what is built, which processes run, and what is said of them.
+//! The command line, which builds the targets, runs the processes and reports their results.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
@@ -14,13 +14,14 @@ use polyarch_fuzz::{TARGET_VARIABLE, TARGETS, Target};
 
 use crate::instrumented::{build, fuzz_directory};
 
-/// Wall-clock seconds after which an input hangs. What is merely slow is seen by its processor time.
+/// The wall-clock seconds after which an input counts as hanging. The CPU time bound detects inputs that are merely
+/// slow.
 const HANGS_AFTER: u32 = 30;
-/// Memory of a whole process, with libFuzzer's own.
+/// The memory limit of a whole process, including libFuzzer.
 const PROCESS_MIB_MAX: u32 = 1_024;
-/// Inputs of a corpus at most: it is for people and repositories, not a copy of all that was ever found.
+/// The maximum number of inputs in a corpus, which is committed and must stay small enough to review.
 const INPUTS_MAX: usize = 150;
-/// Lines of a log that are shown of a process that failed.
+/// The number of log lines printed for a failed process.
 const LINES_SHOWN: usize = 40;
 
 /// Fuzz the code that parses external input
@@ -133,11 +134,11 @@ fn keep(target: &Target, file: &Path, name: &str) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Where a target's files are.
+/// The paths of a target's files.
 struct Places {
     /// The committed inputs, unpacked for libFuzzer.
     corpus: PathBuf,
-    /// What is found, from one run to the next.
+    /// The inputs that libFuzzer has found, kept between runs.
     found: PathBuf,
     seeds: PathBuf,
     artifacts: PathBuf,
@@ -165,7 +166,7 @@ impl Places {
     }
 }
 
-/// What came of a run.
+/// The result of a run.
 struct Outcome {
     target: &'static Target,
     succeeded: bool,
@@ -240,7 +241,7 @@ fn fuzz(program: &Path, target: &'static Target, seconds: u32) -> io::Result<Out
     })
 }
 
-/// What a run failed with, and how to see it again.
+/// Prints why a run failed, and how to reproduce it.
 fn explain(outcome: &Outcome) -> io::Result<()> {
     let name = outcome.target.name;
     let said = fs::read(&outcome.log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())?;
@@ -254,8 +255,8 @@ fn explain(outcome: &Outcome) -> io::Result<()> {
     Ok(())
 }
 
-/// Replaces each corpus by some inputs of it, of the seeds and of what was found: those that together reach the most.
-/// What somebody gave a name stays too: what showed a fault may reach nothing new once that is mended.
+/// Replaces each corpus with those of its inputs, seeds and new finds that together give the most coverage. Named
+/// inputs stay too, because an input that exposed a bug may add no coverage after the fix.
 fn minimise(targets: &[&'static Target]) -> io::Result<bool> {
     let program = build()?;
     for target in targets {
@@ -283,13 +284,13 @@ fn minimised(old: &Corpus, chosen: &[PathBuf]) -> io::Result<Corpus> {
     Ok(corpus)
 }
 
-/// Whether somebody gave an input its name: libFuzzer calls what it finds by its hash, and seeds have numbers.
+/// Whether an input was named with `keep`. libFuzzer names its finds by their hash, and seeds have numbers.
 fn is_named(name: &str) -> bool {
     let is_hash = name.len() == 40 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
     !is_hash && !name.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Lets libFuzzer tell what each input reaches, in its control file.
+/// Runs a libFuzzer merge, and returns its control file with the coverage of each input.
 fn merged(program: &Path, target: &Target, places: &Places) -> io::Result<String> {
     let directory = fuzz_directory().join("merged").join(target.name);
     let control = fuzz_directory().join(format!("{}.merge", target.name));
@@ -302,7 +303,7 @@ fn merged(program: &Path, target: &Target, places: &Places) -> io::Result<String
     }
     fs::create_dir_all(&directory)?;
     let log = File::create(&places.log).map_err(|error| named(&places.log, &error))?;
-    // How often an edge is taken counts while one looks for inputs, and not when few are to be kept.
+    // Edge counters help to search for inputs, but not to select a few of them.
     let status = Command::new(program)
         .args(["-merge=1", "-use_counters=0"])
         .arg(format!("-merge_control_file={}", control.display()))
@@ -319,10 +320,10 @@ fn merged(program: &Path, target: &Target, places: &Places) -> io::Result<String
     }
 }
 
-/// Of the inputs that a control file tells of, those that add most to what shorter ones reach, at most [`INPUTS_MAX`].
+/// The inputs of a control file that add the most coverage beyond shorter inputs, at most [`INPUTS_MAX`].
 ///
-/// It has the number of inputs, a number that says nothing here, their paths, and then, among other lines, `FT` with the
-/// number of an input and each thing that it reaches and none before it did, shorter ones first.
+/// The file has the number of inputs, an irrelevant number and the inputs' paths. Among the lines after them, each `FT`
+/// line has an input's number and the features that no earlier input covered. Shorter inputs come first.
 fn chosen_inputs(control: &str) -> Vec<PathBuf> {
     let mut lines = control.lines();
     let count: usize = lines.next().and_then(|line| line.parse().ok()).unwrap_or(0);

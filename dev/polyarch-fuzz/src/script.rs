@@ -1,18 +1,18 @@
-//! An input taken as a script: a source of choices.
+//! An input interpreted as a script, which is a source of choices.
 //!
-//! Most random bytes are refused at the first check, a checksum above all. A target that is to come further makes what
-//! it tests from choices, and the fuzzer changes those. Where the bytes end every choice is 0, the first.
+//! Most random bytes fail the first check, especially a checksum. To get further, a target builds its test data from
+//! choices, which the fuzzer mutates. After the end of the input, every choice is 0.
 
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin};
 
-/// What is left of an input.
+/// The unread part of an input.
 #[derive(Debug, Clone)]
 pub struct Script<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Script<'a> {
-    /// All of an input.
+    /// A script over a whole input.
     pub fn new(data: &'a [u8]) -> Self {
         Self { rest: data }
     }
@@ -22,14 +22,14 @@ impl<'a> Script<'a> {
         self.rest.is_empty()
     }
 
-    /// Up to so many bytes, as they are.
+    /// Up to `len` raw bytes.
     pub fn bytes(&mut self, len: usize) -> &'a [u8] {
         let (taken, rest) = self.rest.split_at(len.min(self.rest.len()));
         self.rest = rest;
         taken
     }
 
-    /// All that is left.
+    /// All remaining bytes.
     pub fn rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.rest)
     }
@@ -39,7 +39,7 @@ impl<'a> Script<'a> {
         self.bytes(1).first().copied().unwrap_or(0)
     }
 
-    /// A number below `bound`, which is at most 256; 0 where `bound` is.
+    /// A number below `bound`, which is at most 256. Returns 0 if `bound` is 0.
     pub fn below(&mut self, bound: usize) -> usize {
         usize::from(self.byte()).checked_rem(bound).unwrap_or(0)
     }
@@ -49,7 +49,7 @@ impl<'a> Script<'a> {
         usize::from(self.byte()) | usize::from(self.byte()) << 8
     }
 
-    /// Any number: most are small, and some at the edge of what 64 bits can hold.
+    /// An arbitrary number. Most are small, and some are near the limits of 32 or 64 bits.
     pub fn any_number(&mut self) -> u64 {
         match self.byte() {
             small @ 0..=199 => u64::from(small),
@@ -75,7 +75,7 @@ impl<'a> Script<'a> {
         among.get(self.below(among.len().min(256))).cloned()
     }
 
-    /// Up to so many bytes, with their length before them.
+    /// Up to `len_max` bytes, preceded by their length.
     pub fn chunk(&mut self, len_max: usize) -> &'a [u8] {
         let len = match len_max {
             0..256 => self.below(len_max + 1),
@@ -84,14 +84,14 @@ impl<'a> Script<'a> {
         self.bytes(len)
     }
 
-    /// One of few origins, so that they meet.
+    /// An origin from a small set, so that collisions are likely.
     pub fn origin(&mut self) -> Origin {
         let choice = self.below(24);
         let server_id = 1 + choice as u32 % 4;
         Origin::new(server_id, 1 + choice as u32 / 4 % 3)
     }
 
-    /// A write set of one of few origins; at times of one that cannot be.
+    /// A dot of one of those origins, or occasionally an arbitrary one.
     pub fn dot(&mut self) -> Dot {
         match self.one_in(16) {
             true => Dot::new(Origin::new(self.any_number() as u32, self.any_number() as u32), self.any_number()),
@@ -99,7 +99,7 @@ impl<'a> Script<'a> {
         }
     }
 
-    /// Up to so many of them.
+    /// Up to `len_max` dots.
     pub fn dots(&mut self, len_max: usize) -> Vec<Dot> {
         (0..self.below(len_max + 1)).map(|_| self.dot()).collect()
     }
@@ -109,7 +109,7 @@ impl<'a> Script<'a> {
         self.dots(4).into_iter().collect()
     }
 
-    /// A stamp, near the time at which runs begin.
+    /// An HLC timestamp, usually near the start time of a run.
     pub fn hlc(&mut self) -> Hlc {
         match self.one_in(16) {
             true => Hlc::new(self.any_number() >> 16, self.number() as u16),
@@ -123,7 +123,7 @@ impl<'a> Script<'a> {
     }
 }
 
-/// When runs begin, Unix milliseconds.
+/// The start time of a run, in Unix milliseconds.
 pub const WALL_MS: u64 = 1_764_950_400_000;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Inputs to begin with: the golden bytes of the formats, and texts as the documentation has them.
+//! The initial inputs: the golden bytes of the formats, and text from the documentation.
 
 use polyarch_protocol::client::{ClientRequest, ClientResponse};
 use polyarch_store::files::simulated::SplitMix64;
@@ -26,7 +26,7 @@ const FIXTURES: [&str; 14] = [
     "write_set.v1.hex",
 ];
 
-/// Scripts: no bytes are better than others, but a script of some length comes further.
+/// Random scripts. Their content does not matter, but a longer script gets further.
 pub fn scripts() -> Vec<Vec<u8>> {
     let script = |seed: u64| -> Vec<u8> {
         let mut random = SplitMix64::new(seed);
@@ -96,7 +96,7 @@ pub fn compressed_groups() -> Vec<Vec<u8>> {
     groups.into_iter().flatten().map(|frame| frame[2..].to_vec()).collect()
 }
 
-/// A file of each kind, with the byte that says which.
+/// A file of each kind, prefixed with the byte that selects the kind.
 pub fn configurations() -> Vec<Vec<u8>> {
     let node = "listen = \"127.0.0.1:7400\"\nname = \"db1\"\ndata_dir = \"data\"\nca = \"ca.pem\"\ncert = \"node-1.pem\"\nkey = \
                 \"node-1.key\"\npeers = [\"db2:7400\"]\n[storage]\ndurability = \"sync\"\n[limits]\nvalue_bytes_max = 100\n";
@@ -116,7 +116,7 @@ pub fn configurations() -> Vec<Vec<u8>> {
     files.into_iter().enumerate().chain(nodes).map(|(kind, text)| [&[kind as u8], text.as_bytes()].concat()).collect()
 }
 
-/// A name of each kind, with the byte that says which.
+/// A name of each kind, prefixed with the byte that selects the kind.
 pub fn names() -> Vec<Vec<u8>> {
     let names = [
         "polyarch://demo/node/1",
@@ -132,7 +132,7 @@ pub fn names() -> Vec<Vec<u8>> {
     names.into_iter().enumerate().chain(ranges).map(|(kind, name)| [&[kind as u8], name.as_bytes()].concat()).collect()
 }
 
-/// Documents and patches, each line with the byte that says which.
+/// Documents and patches, each line prefixed with the byte that selects the operation.
 pub fn documents() -> Vec<Vec<u8>> {
     let lines = [
         r#"0{"a":{"b":1,"c":[1,{}]},"d":null}"#,

@@ -1,7 +1,7 @@
-//! Segments of a log, written from their drawing in `docs/internals/disk-format.md` and not by the log's own code.
+//! Log segments, written from the specification in `docs/internals/disk-format.md` without the log's own code.
 //!
-//! A checksum lets next to nothing through that a fuzzer makes up. Here the numbers in headers and frames are choices,
-//! and the checksums come out right all the same, unless a choice says otherwise.
+//! Almost no random input passes a checksum. Here the numbers in headers and frames are choices, and the checksums are
+//! still valid unless a choice selects otherwise.
 
 use polyarch_protocol::{ChainHeads, LogPosition};
 
@@ -9,27 +9,27 @@ use crate::script::Script;
 
 const HEADER_BYTES: usize = 40;
 
-/// A file of a log, as it grows.
+/// A segment file under construction.
 #[derive(Debug, Clone)]
 pub struct SegmentWriter {
     number: u64,
     salt: u32,
     bytes: Vec<u8>,
-    /// What the next frame names as the one before it.
+    /// The link to the previous frame that the next frame will contain.
     link: u32,
 }
 
-/// What stands in a frame's or segment's header instead of what should.
+/// A falsification of the header of a frame or segment.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Forged {
-    /// In place of one of its 32-bit words: which, and what.
+    /// The index of a 32-bit word, and its replacement.
     pub word: Option<(usize, u32)>,
     /// Whether the checksums are left as they were.
     pub keeps_checksums: bool,
 }
 
 impl Forged {
-    /// Mostly nothing.
+    /// Usually falsifies nothing.
     pub fn of(script: &mut Script<'_>) -> Self {
         match script.one_in(8) {
             false => Self::default(),
@@ -49,7 +49,7 @@ impl Forged {
 }
 
 impl SegmentWriter {
-    /// A segment behind another, which ends where and with what link `previous` says.
+    /// Starts a segment. Its header has the end offset and the last link of `previous`.
     pub fn begin(number: u64, previous: Option<&Self>, salt: u32, heads: &ChainHeads, forged: Forged) -> Self {
         let mut bytes = Vec::new();
         bytes.extend_from_slice(b"polyalog");
@@ -76,7 +76,7 @@ impl SegmentWriter {
         segment
     }
 
-    /// Adds a frame, which says that the log was synced up to `synced`. Says where it ends.
+    /// Adds a frame which records that the log was synced up to `synced`. Returns the frame's end.
     pub fn frame(&mut self, write_set: &[u8], synced: LogPosition, forged: Forged) -> LogPosition {
         let at = self.end();
         let mut header = [0; HEADER_BYTES];
@@ -103,7 +103,7 @@ impl SegmentWriter {
         self.end()
     }
 
-    /// Bytes that are no frame.
+    /// Adds bytes that are not a frame.
     pub fn rubbish(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
         self.pad();
@@ -119,7 +119,7 @@ impl SegmentWriter {
         format!("{:010}.log", self.number)
     }
 
-    /// The file, with so many zeros behind its end.
+    /// The file's contents, followed by `zeros` zero bytes.
     pub fn file(&self, zeros: usize) -> Vec<u8> {
         let mut bytes = self.bytes.clone();
         bytes.resize(bytes.len() + zeros, 0);
@@ -131,7 +131,7 @@ impl SegmentWriter {
     }
 }
 
-/// The file of a snapshot that holds these parts; the checksum of each goes on where the one before ended.
+/// A snapshot file with these parts. The checksum of each part continues that of the previous part.
 pub fn snapshot_file<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut file = b"polysnap".to_vec();
     file.extend_from_slice(&1_u32.to_le_bytes());

@@ -1,4 +1,4 @@
-//! Every input that was found and kept, and every seed, through its target: within its bounds, and without a panic.
+//! Replays every corpus input and every seed. Each must stay within its target's bounds and cause no panic.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,12 +6,12 @@ use std::fs;
 use polyarch_fuzz::corpus::Corpus;
 use polyarch_fuzz::{TARGETS, Target};
 
-/// Corpora are committed: what they may take of the repository, all together.
+/// The size limit of all committed corpora together.
 const CORPUS_BYTES_MAX: u64 = 2 << 20;
-/// Inputs without which a corpus tells nothing.
+/// The minimum number of inputs of a useful corpus.
 const INPUTS_MIN: usize = 20;
 
-/// Runs all inputs of a target; says what the most expensive of them cost.
+/// Runs all inputs of a target, and prints the highest costs.
 fn replay(name: &str) {
     let target = Target::find(name).expect("there is such a target");
     let corpus = Corpus::read(&Corpus::path(name)).unwrap_or_else(|error| panic!("{error}"));

@@ -1,10 +1,10 @@
-//! Peers that follow no rules, for tests: certificates that no authority should issue, callers that check nobody and
-//! present whatever they like, and servers that serve whoever comes.
+//! Malicious peers for tests: certificates that no CA should issue, clients that verify nothing and present any
+//! certificate, and servers that accept every client.
 //!
-//! It is made of QUIC and TLS alone. `polyarch-transport` refuses to do any of this, and its own checks are what is
-//! tested. Nothing that is shipped depends on it.
+//! The crate uses QUIC and TLS directly, because `polyarch-transport` prevents all of this, and its checks are the
+//! subject of the tests. No shipped crate depends on this one.
 //!
-//! **Panics** are how everything here fails: it is the test that is wrong then.
+//! **Panics** report all failures here, because a failure means that the test is wrong.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -21,12 +21,12 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, SignatureScheme};
 
-/// What a node's certificate may be used for.
+/// The extended key usages of a node's certificate.
 pub const BOTH_USES: [ExtendedKeyUsagePurpose; 2] =
     [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
 
-/// The word that a connection is closed is sent once, and again to whoever says something. A caller that does not read is
-/// likely to lose it, and would learn of the end by its idle time-out.
+/// A connection's close frame is sent once, and again in response to each packet. Without keep-alives, a caller that
+/// does not read would probably miss it, and detect the close only by its idle timeout.
 const SAY_SOMETHING_EVERY: Duration = Duration::from_millis(20);
 
 /// A certificate and its key.
@@ -37,8 +37,8 @@ pub struct RawIdentity {
 }
 
 impl RawIdentity {
-    /// Issued by the authority whose `ca.pem` and `ca.key` are in a directory, as it would never do it: with any names
-    /// and uses, and valid from a day before to a day after a moment that was so many days ago.
+    /// Issues a certificate with arbitrary names and usages, signed with the `ca.pem` and `ca.key` in a directory. It
+    /// is valid for one day on either side of the moment `age_days` days ago.
     pub fn forge(authority: &Path, names: &[SanType], uses: &[ExtendedKeyUsagePurpose], age_days: i32) -> Self {
         let read = |name| std::fs::read_to_string(authority.join(name)).expect("the authority's files are there");
         let key = KeyPair::from_pem(&read("ca.key")).expect("it is a key");
@@ -63,12 +63,12 @@ impl RawIdentity {
     }
 }
 
-/// A name as ours are.
+/// A URI name, which is the kind that Polyarch uses.
 pub fn uri(text: &str) -> SanType {
     SanType::URI(text.try_into().expect("it is ASCII"))
 }
 
-/// A host's name.
+/// A DNS name.
 pub fn dns(text: &str) -> SanType {
     SanType::DnsName(text.try_into().expect("it is ASCII"))
 }
@@ -81,7 +81,7 @@ fn loopback() -> SocketAddr {
     "127.0.0.1:0".parse().expect("it is an address")
 }
 
-/// What a caller does that accepts any server, keeps tickets, and presents this certificate, if any.
+/// The configuration of a caller that accepts any server, keeps tickets, and presents this certificate, if any.
 pub fn raw_client_config(identity: Option<&RawIdentity>, alpn: &str) -> rustls::ClientConfig {
     let builder = rustls::ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
@@ -99,7 +99,7 @@ pub fn raw_client_config(identity: Option<&RawIdentity>, alpn: &str) -> rustls::
     config
 }
 
-/// A caller on loopback. To be called on a tokio runtime.
+/// A client endpoint on loopback. Needs a tokio runtime.
 pub fn raw_client(config: rustls::ClientConfig) -> quinn::Endpoint {
     let mut endpoint = quinn::Endpoint::client(loopback()).expect("loopback has ports");
     let crypto = QuicClientConfig::try_from(config).expect("it speaks TLS 1.3");
@@ -110,7 +110,7 @@ pub fn raw_client(config: rustls::ClientConfig) -> quinn::Endpoint {
     endpoint
 }
 
-/// How a caller fares at a server that does not want it: what ends its connection. Waits for that.
+/// Connects to a server that should reject the caller, and waits for the error that ends the connection.
 pub async fn raw_connect_error(
     server: SocketAddr,
     identity: Option<&RawIdentity>,
@@ -131,7 +131,7 @@ pub fn alert(error: &quinn::ConnectionError) -> Option<u64> {
     }
 }
 
-/// The code with which the other side's program closed the connection.
+/// The code with which the remote application closed the connection.
 pub fn close_code(error: &quinn::ConnectionError) -> Option<u64> {
     match error {
         quinn::ConnectionError::ApplicationClosed(close) => Some(close.error_code.into()),
@@ -139,7 +139,7 @@ pub fn close_code(error: &quinn::ConnectionError) -> Option<u64> {
     }
 }
 
-/// A caller whose certificate is good, and who then sends bytes of its choice and reads nothing.
+/// A caller with a valid certificate that sends arbitrary bytes and reads nothing.
 pub struct RawCaller {
     connection: quinn::Connection,
     /// Streams that it keeps open.
@@ -148,54 +148,54 @@ pub struct RawCaller {
 }
 
 impl RawCaller {
-    /// Connects. To be called on a tokio runtime.
+    /// Connects. Needs a tokio runtime.
     ///
     /// # Errors
-    /// When the connection is refused or lost.
+    /// If the connection is rejected or lost.
     pub async fn dial(server: SocketAddr, identity: &RawIdentity, alpn: &str) -> Result<Self, quinn::ConnectionError> {
         let client = raw_client(raw_client_config(Some(identity), alpn));
         let connection = client.connect(server, "whoever").expect("it can be dialled").await?;
-        // Whoever is admitted is told so on the first stream.
+        // The server confirms the admission on the first stream.
         connection.accept_uni().await?;
         Ok(Self { connection, streams: Vec::new(), _client: client })
     }
 
-    /// Opens a stream, writes these bytes and leaves the stream open. Waits while the server takes no more.
+    /// Opens a stream, writes these bytes and leaves the stream open. Waits while the server's flow control blocks it.
     ///
     /// # Errors
-    /// What the connection's end says, in words.
+    /// The reason for which the connection ended.
     pub async fn begin(&mut self, bytes: &[u8]) -> Result<(), String> {
         let stream = self.connection.open_bi().await.map_err(|error| error.to_string())?;
-        // Kept before it is written to: a stream that is dropped ends, and this one is not to.
+        // Store the stream before writing, because dropping it would end it.
         self.streams.push(stream);
         let (send, _) = self.streams.last_mut().expect("it was just added");
         send.write_all(bytes).await.map_err(|error| error.to_string())
     }
 
-    /// Waits for the end of the connection and says, in words, how it came.
+    /// Waits until the connection is closed, and returns the reason.
     pub async fn closed(&self) -> String {
         self.connection.closed().await.to_string()
     }
 }
 
-/// A caller that would rather resume a session than show its certificate again, and send data before it is known.
+/// A caller that tries to resume a session instead of presenting its certificate again, and to send early data.
 pub struct Resumer {
     client: quinn::Endpoint,
     server: SocketAddr,
 }
 
 impl Resumer {
-    /// It keeps the tickets that it is given, and has none yet. To be called on a tokio runtime.
+    /// Creates a caller that stores the tickets it receives, and has none yet. Needs a tokio runtime.
     pub fn new(server: SocketAddr, identity: &RawIdentity, alpn: &str) -> Self {
         let mut config = raw_client_config(Some(identity), alpn);
         config.enable_early_data = true;
         Self { client: raw_client(config), server }
     }
 
-    /// Connects, hears what the server says first, and closes. Says whether early data could be sent.
+    /// Connects, reads the server's first message, and closes. Returns whether the server accepted early data.
     ///
     /// # Errors
-    /// When the connection is refused or lost.
+    /// If the connection is rejected or lost.
     pub async fn connect(&self) -> Result<bool, quinn::ConnectionError> {
         let connecting = self.client.connect(self.server, "whoever").expect("it can be dialled");
         let (connection, was_early) = match connecting.into_0rtt() {
@@ -210,8 +210,8 @@ impl Resumer {
     }
 }
 
-/// A server on loopback that serves whoever comes, with session tickets, and counts full handshakes. To be called on a
-/// tokio runtime.
+/// A server on loopback that accepts every client, issues session tickets, and counts full handshakes. Needs a tokio
+/// runtime.
 pub fn raw_server(identity: &RawIdentity, alpn: &str) -> (quinn::Endpoint, Arc<Anyone>) {
     let anyone = Arc::new(Anyone::default());
     let (chain, key) = identity.parts();
@@ -228,10 +228,10 @@ pub fn raw_server(identity: &RawIdentity, alpn: &str) -> (quinn::Endpoint, Arc<A
     (quinn::Endpoint::server(config, loopback()).expect("loopback has ports"), anyone)
 }
 
-/// Accepts any certificate, and counts how often it was asked.
+/// Accepts any certificate, and counts the verifications.
 #[derive(Debug, Default)]
 pub struct Anyone {
-    /// How often.
+    /// The number of verifications.
     pub asked: AtomicUsize,
 }
 

@@ -1,6 +1,6 @@
-//! Bugs that a run can switch on, to show that it would see them.
+//! Seeded bugs, which a run can enable to show that the checkers detect them.
 //!
-//! They exist only with the cargo feature `seeded-bugs`, which the simulator asks for and no shipped binary has.
+//! They exist only with the cargo feature `seeded-bugs`, which the simulator enables and no shipped binary has.
 
 use std::cell::Cell;
 
@@ -11,12 +11,12 @@ use crate::coordination::{self, invariants};
 use crate::ownership;
 use crate::redis;
 
-/// A bug and the trap it stands for.
+/// A seeded bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bug {
     /// Its name.
     pub name: &'static str,
-    /// What is wrong when it is on.
+    /// The defect that it introduces.
     pub what: &'static str,
 }
 
@@ -77,8 +77,8 @@ impl Bug {
         }
     }
 
-    /// Where `polyarch-sim bugs --near` begins: close below a seed that shows the bug, or 0. When the generators change it
-    /// may be far again; without `--near` it is told where the first is.
+    /// The first seed of `polyarch-sim bugs --near`: just below a seed that exposes the bug, or 0. A change of the
+    /// generators can move that seed; `bugs` without `--near` prints the first one.
     pub fn first_seed(self) -> u64 {
         match self.name {
             "twins-take-writes" => 550,
@@ -93,7 +93,7 @@ impl Bug {
     }
 }
 
-/// All bugs there are.
+/// All seeded bugs.
 pub const BUGS: [Bug; 78] = [
     Bug { name: "no-sync", what: "the log says that it is synced and is not" },
     Bug { name: "no-sync-at-recovery", what: "what a start finds in the page cache is taken for durable" },
@@ -208,18 +208,19 @@ thread_local! {
     static IS_ODD_RUN: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Switches a bug on in this thread, or all off.
+/// Enables a bug in this thread, or disables all bugs.
 pub fn switch_on(bug: Option<Bug>) {
     IS_ODD_RUN.set(IS_ODD_RUN.get() ^ bug.is_some());
     polyarch_crdt::switch_on(bug.map(|bug| bug.name));
 }
 
-/// Says yes in every other run with a bug in this thread: something that no seed gives.
+/// Returns `true` in every second run with a bug in this thread. It is a source of nondeterminism that no seed
+/// controls.
 pub(crate) fn is_odd_run() -> bool {
     IS_ODD_RUN.get()
 }
 
-/// Switches on what the store keeps in its configuration.
+/// Enables the bugs that are part of the store's configuration.
 pub(crate) fn switch_in_store(config: &mut StoreConfig) {
     config.log.bugs.no_sync = seeded_bug("no-sync");
     config.log.bugs.no_sync_at_recovery = seeded_bug("no-sync-at-recovery");

@@ -1,12 +1,11 @@
-//! A run by its seed and by what is left out of it.
+//! A run, defined by its seed and by the parts that are omitted.
 //!
-//! Each part of a run draws from a stream of its own, so that leaving something out changes nothing
-//! of what the others draw. What is kept is named by number: the n-th fault that the seed draws, the
-//! n-th act of its operators, the n-th step of a client.
+//! Each part of a run has its own random stream, so omitting one does not change the others. The remaining parts are
+//! identified by number: the n-th fault, the n-th operator action, the n-th step of a client.
 //!
-//! A case is written to a file that says in words what happens in it, so that it can be read without
-//! being run. The words are not read back: a simulator that draws something else in the same places has
-//! made the case another one, and [`CaseFile::tells`] is there to notice that.
+//! A case file also describes the events, so that it can be read without running it. The description is not parsed. If
+//! a change of the simulator generates other events at the same positions, it is a different case, which
+//! [`CaseFile::tells`] detects.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -26,30 +25,31 @@ use crate::scenario::Scenario;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Case {
-    /// Draws all that happens.
+    /// The seed that generates all events.
     pub seed: u64,
-    /// A bug that is switched on.
+    /// The enabled bug.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bug: Option<String>,
-    /// How many nodes there are, where not as many as the seed draws. It draws for all of them anew.
+    /// Overrides the generated number of nodes. The events are then generated anew for that number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<usize>,
-    /// When all faults end, in microseconds, where not after so many operations and faults as the seed draws.
+    /// The time at which all faults end, in microseconds. By default they end after the generated number of operations
+    /// and faults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heals_at_us: Option<u64>,
-    /// What the seed draws for the world and does not happen in this one.
+    /// The generated properties of the scenario that are disabled.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub quiet: BTreeSet<Quiet>,
-    /// The faults that happen; all, where nothing is said.
+    /// The faults that happen. By default all do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub faults: Option<BTreeSet<u64>>,
-    /// The acts of operators that happen.
+    /// The operator actions that happen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acts: Option<BTreeSet<u64>>,
     /// The steps of clients that happen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<BTreeSet<Step>>,
-    /// Whether only [judges](crate::judges) look at it.
+    /// Whether only the [history checkers](crate::judges) check the run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub judges_alone: bool,
 }
@@ -65,12 +65,12 @@ pub struct Step {
 }
 
 impl Case {
-    /// All that a seed draws.
+    /// The complete run of a seed.
     pub fn of_seed(seed: u64, bug: Option<Bug>) -> Self {
         Self { seed, bug: bug.map(|bug| bug.name.to_owned()), ..Self::default() }
     }
 
-    /// The world in which it happens.
+    /// The scenario of the run.
     pub fn scenario(&self) -> Scenario {
         let mut scenario = Scenario::draw(&mut Rng::stream(self.seed, "scenario", &[]));
         scenario.draw_links(&mut Rng::stream(self.seed, "links", &[]));
@@ -93,10 +93,10 @@ impl Case {
         scenario
     }
 
-    /// The bug that is switched on.
+    /// The enabled bug.
     ///
     /// # Errors
-    /// When there is none of that name.
+    /// If no bug has that name.
     pub fn known_bug(&self) -> Result<Option<Bug>, UnknownBug> {
         let Some(name) = &self.bug else { return Ok(None) };
         let known = bugs::find(name);
@@ -108,7 +108,7 @@ impl Case {
         self.faults.as_ref().is_none_or(|kept| kept.contains(&nth))
     }
 
-    /// Whether the n-th act happens.
+    /// Whether the n-th operator action happens.
     pub fn keeps_act(&self, nth: u64) -> bool {
         self.acts.as_ref().is_none_or(|kept| kept.contains(&nth))
     }
@@ -119,7 +119,7 @@ impl Case {
     }
 }
 
-/// A case names a bug that there is not, or is no more.
+/// A case names a bug that does not exist.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("there is no bug `{name}` to switch on")]
 pub struct UnknownBug {
@@ -148,23 +148,23 @@ impl TryFrom<String> for Step {
     }
 }
 
-/// A case with what it showed, as it is kept in a file.
+/// The contents of a case file: a case and its violation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CaseFile {
-    /// The invariant that broke.
+    /// The violated invariant.
     pub invariant: String,
-    /// What was seen instead.
+    /// A description of the violation.
     pub what: String,
     /// The commit it was found at.
     pub commit: String,
-    /// What happens, in words.
+    /// A description of the events.
     pub script: String,
     /// The run.
     pub case: Case,
 }
 
-/// Why a file does not say which case it is.
+/// An error with a case file.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CaseFileError {
@@ -173,15 +173,15 @@ pub enum CaseFileError {
     Io {
         /// Which file.
         path: String,
-        /// Why.
+        /// The cause.
         error: std::io::Error,
     },
-    /// It is not of the form of a case.
+    /// The file does not have the format of a case.
     #[error("{path}: {error}")]
     Form {
         /// Which file.
         path: String,
-        /// Where and what.
+        /// The position and the cause.
         error: Box<toml::de::Error>,
     },
 }
@@ -190,17 +190,17 @@ impl CaseFile {
     /// Reads a file.
     ///
     /// # Errors
-    /// When there is none, or it is of another form.
+    /// If the file cannot be read or has another format.
     pub fn read(path: &Path) -> Result<Self, CaseFileError> {
         let name = || path.display().to_string();
         let text = std::fs::read_to_string(path).map_err(|error| CaseFileError::Io { path: name(), error })?;
         toml::from_str(&text).map_err(|error| CaseFileError::Form { path: name(), error: Box::new(error) })
     }
 
-    /// Writes it to a file, in the place of what was there.
+    /// Creates or replaces a file.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// If the file cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), CaseFileError> {
         let at = |error| CaseFileError::Io { path: path.display().to_string(), error };
         path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(at)?;
@@ -212,8 +212,8 @@ impl CaseFile {
         toml::to_string(self).expect("a case is a table of plain values")
     }
 
-    /// Whether a run tells the same story, word by word, as the one that the case was made of, up to where
-    /// something broke. If not, the simulator draws something else in the same places, and the case shows nothing.
+    /// Whether a run has exactly the recorded description, up to the violation. If not, the simulator generates other
+    /// events at the same positions, and the case tests nothing.
     pub fn tells(&self, script: &str) -> bool {
         let told = self.script.lines().filter(|line| !line.contains("  BREAKS "));
         told.zip(script.lines().map(Some).chain(std::iter::repeat(None))).all(|(told, now)| Some(told) == now)

@@ -1,7 +1,7 @@
-//! What clients asked and what they were told, in their own words.
+//! The clients' requests and responses.
 //!
-//! It is all that [judges](crate::judges) look at: what a client library shows of a cluster, and nothing of the
-//! insides of its nodes.
+//! The [history checkers](crate::judges) see only this: what a client library returns, and no internal state of the
+//! nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,29 +18,29 @@ pub const DOC: &str = "profiles";
 /// The keyspace of kind `counter`.
 pub const COUNTER: &str = "visits";
 
-/// A key in its keyspace; of a document a field, which is a register of its own.
+/// A key in its keyspace, or a field of a document, which is a separate register.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
     /// [`LWW`], [`MV`], [`DOC`] or [`COUNTER`].
     pub keyspace: &'static str,
     /// The key.
     pub name: String,
-    /// The field, a JSON Pointer; empty for what is no document.
+    /// The field as a JSON Pointer. Empty outside of documents.
     pub field: String,
 }
 
 /// A request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Asked {
-    /// To be shown a key.
+    /// Reads a key.
     Get(Key),
-    /// To change keys at once, each of them at most once.
+    /// Changes several distinct keys atomically.
     Write(Vec<Change>),
-    /// To add 1 to a counter.
+    /// Adds 1 to a counter.
     Increment(Key),
 }
 
-/// What is to become of a key.
+/// A change of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     /// The key.
@@ -54,70 +54,70 @@ pub struct Change {
 /// What a change replaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Over {
-    /// Whatever the node holds.
+    /// All values that the node has.
     Held,
-    /// Nothing: it joins what is there.
+    /// Nothing. The value becomes a sibling.
     Nothing,
-    /// What an earlier read had shown, by that one's number: its context is passed on.
+    /// The values of the earlier read with this number, whose context is passed on.
     Shown(usize),
 }
 
-/// A request and what became of it.
+/// A request and its outcome.
 #[derive(Debug, Clone)]
 pub struct Operation {
-    /// Who asked.
+    /// The client.
     pub client: usize,
-    /// When.
+    /// The time of the request.
     pub at_us: u64,
-    /// Which node, by its server id.
+    /// The server id of the node.
     pub node: u32,
-    /// Whether the session's token went with it.
+    /// Whether the request carried the session token.
     pub has_token: bool,
-    /// What.
+    /// The request.
     pub asked: Asked,
-    /// What the node said.
+    /// The node's response.
     pub answer: Answer,
 }
 
 /// What a client knows of the outcome.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Answer {
-    /// Nothing: no answer came, or one that leaves it open. It may happen yet.
+    /// There was no response, or an inconclusive one. The request may still take effect.
     #[default]
     Unknown,
-    /// That nothing was done.
+    /// The request had no effect.
     Refused,
-    /// That it is written, and as what; `None` when there was nothing to delete.
+    /// The write's GTID and timestamp, or `None` if there was nothing to delete.
     Written(Option<(Dot, Hlc)>),
     /// The values of the key.
     Shown(Vec<Value>),
-    /// The number of a counter.
+    /// The value of a counter.
     Counted(i128),
 }
 
-/// A value as a client is shown it.
+/// A value as a client reads it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Value {
     /// The GTID of the write that put it.
     pub dot: Dot,
-    /// That write's stamp.
+    /// That write's HLC timestamp.
     pub hlc: Hlc,
     /// The value.
     pub text: String,
 }
 
-/// Something that happened to a client, in the order in which it did.
+/// An event of a client. The history lists them in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Moment {
     /// It sent this request.
     Asks(usize),
-    /// It heard the answer.
+    /// It received the response.
     Hears(usize),
-    /// It gave up its session, and begins another.
+    /// It abandoned its session and began another.
     BeginsSession(usize),
 }
 
-/// What all clients asked and were told.
+/// The requests and responses of all clients.
 #[derive(Debug, Default)]
 pub struct ClientHistory {
     operations: Vec<Operation>,
@@ -127,7 +127,7 @@ pub struct ClientHistory {
 }
 
 impl ClientHistory {
-    /// A client sends a request. Returns its number.
+    /// Records a request, and returns its number.
     pub fn asks(&mut self, operation: Operation) -> usize {
         let number = self.operations.len();
         match &operation.asked {
@@ -139,7 +139,7 @@ impl ClientHistory {
         number
     }
 
-    /// The answer comes. With a context a later write can say what it replaces.
+    /// Records a response. If it has a context, a later write can use that to replace the values.
     pub fn hears(&mut self, number: usize, answer: Answer, has_context: bool) {
         let operation = &mut self.operations[number];
         operation.answer = answer;
@@ -149,7 +149,7 @@ impl ClientHistory {
         self.moments.push(Moment::Hears(number));
     }
 
-    /// A client goes on without what it has seen.
+    /// Records that a client begins a new session.
     pub fn begins_session(&mut self, client: usize) {
         self.moments.push(Moment::BeginsSession(client));
     }
@@ -159,34 +159,34 @@ impl ClientHistory {
         &self.operations
     }
 
-    /// All that happened to clients.
+    /// All events of clients.
     pub fn moments(&self) -> &[Moment] {
         &self.moments
     }
 
-    /// Every key that anybody asked for.
+    /// Every key that a client requested.
     pub fn keys(&self) -> impl Iterator<Item = &Key> {
         self.keys.iter()
     }
 
-    /// Reads of a key that brought a context, in order.
+    /// The reads of a key that returned a context, in order.
     pub fn with_context(&self, key: &Key) -> &[usize] {
         self.with_context.get(key).map_or(&[], Vec::as_slice)
     }
 }
 
 impl Key {
-    /// A key that shows the last write.
+    /// A key that returns the last write.
     pub fn lww(name: impl Into<String>) -> Self {
         Self { keyspace: LWW, name: name.into(), field: String::new() }
     }
 
-    /// A key that shows every write that nobody replaced.
+    /// A key that returns every write that was not superseded.
     pub fn mv(name: impl Into<String>) -> Self {
         Self { keyspace: MV, name: name.into(), field: String::new() }
     }
 
-    /// A field of a document: it shows every write that nobody replaced.
+    /// A field of a document, which returns every write that was not superseded.
     pub fn field(document: impl Into<String>, field: &str) -> Self {
         Self { keyspace: DOC, name: document.into(), field: field.to_owned() }
     }
@@ -201,7 +201,7 @@ impl Key {
         self.keyspace == COUNTER
     }
 
-    /// Whether it shows the last write alone.
+    /// Whether the key returns only the last write.
     pub fn is_lww(&self) -> bool {
         self.keyspace == LWW
     }
@@ -213,7 +213,7 @@ impl Asked {
         Self::Write(vec![Change { key, put, over }])
     }
 
-    /// What it changes; nothing, where it reads.
+    /// The changes of the request. A read has none.
     pub fn changes(&self) -> &[Change] {
         match self {
             Self::Get(_) | Self::Increment(_) => &[],

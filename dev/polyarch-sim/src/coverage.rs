@@ -1,5 +1,5 @@
-//! How often each kind of thing was drawn, and how often it happened: a kind that never happens finds
-//! nothing, and nobody would notice.
+//! Counts how often each kind of event was selected and how often it occurred. Without this, a kind that never occurs
+//! would find no bugs, and would go unnoticed.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
@@ -15,28 +15,28 @@ use crate::scenario::{ACTS, FAULTS, LogRemoval, SHAPES, Scenario};
 use crate::workloads::WORKLOADS;
 use crate::world::Report;
 
-/// From so many seeds on each kind must have happened.
+/// The number of seeds from which every kind must have occurred.
 const SEEDS_MIN: u64 = 1_000;
 
-/// A kind of thing that a world may have, or that may happen in it.
+/// A possible property of a scenario, or a kind of event in it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Kind {
-    /// What it is: a fault, a topology.
+    /// The category, such as a fault or a topology.
     pub what: &'static str,
-    /// Which one.
+    /// The name within the category.
     pub name: String,
 }
 
-/// How often.
+/// The counts of one kind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Times {
-    /// Seeds that drew it.
+    /// The number of seeds that selected the kind.
     pub drawn: u64,
-    /// How often it happened in them.
+    /// How often it occurred in those seeds.
     pub happened: u64,
 }
 
-/// Of every kind, how often.
+/// The counts of every kind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Coverage(BTreeMap<Kind, Times>);
 
@@ -53,7 +53,7 @@ impl fmt::Display for Kind {
 }
 
 impl Default for Coverage {
-    /// Every kind there is, none of which happened.
+    /// All kinds, with counts of zero.
     fn default() -> Self {
         let faults = FAULTS.iter().map(|(fault, _)| Kind::new("fault", fault));
         let acts = ACTS.iter().map(|(act, _)| Kind::new("act", act));
@@ -90,7 +90,7 @@ fn of_disk(name: &str) -> Kind {
     Kind { what: "disk", name: name.to_owned() }
 }
 
-/// What a world draws, and how often it happened.
+/// The kinds that a scenario selected, and how often each occurred.
 pub(crate) fn counted(scenario: &Scenario, report: &Report) -> BTreeMap<Kind, Times> {
     let mut counted = BTreeMap::new();
     let mut add = |kind, happened: usize| {
@@ -173,7 +173,7 @@ impl Coverage {
         self.0.get(&Kind::new("outcome", outcome)).map_or(0, |times| times.happened)
     }
 
-    /// Adds what one seed drew and did.
+    /// Adds the counts of one seed.
     pub fn add(&mut self, counted: &BTreeMap<Kind, Times>) {
         for (kind, times) in counted {
             let sum = self.0.entry(kind.clone()).or_default();
@@ -182,7 +182,7 @@ impl Coverage {
         }
     }
 
-    /// Kinds that never happened in so many seeds; none, where those are too few to say.
+    /// The kinds that never occurred. Empty if `seeds` is too few to tell.
     pub fn missing(&self, seeds: u64) -> Vec<&Kind> {
         let never = self.0.iter().filter(|(_, times)| times.happened == 0).map(|(kind, _)| kind);
         never.filter(|_| seeds >= SEEDS_MIN).collect()
@@ -193,7 +193,7 @@ impl Coverage {
         (self.0.len(), self.0.values().filter(|times| times.happened > 0).count())
     }
 
-    /// What happened least often.
+    /// The kind that occurred least often.
     pub fn rarest(&self) -> Option<(&Kind, Times)> {
         self.0.iter().min_by_key(|(_, times)| times.happened).map(|(kind, times)| (kind, *times))
     }

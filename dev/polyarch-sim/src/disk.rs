@@ -19,25 +19,25 @@ use polyarch_store::{
 
 /// The shipped store over simulated devices.
 pub type SimStore = Store<SimulatedDisk, MemoryState>;
-/// Reads its records.
+/// Reads the store's records.
 pub type SimStateReader = StateReader<MemoryState>;
-/// Reads its log.
+/// Reads the store's log.
 pub type SimLogReader = LogReader<SimulatedDisk>;
-/// Writes its checkpoints.
+/// Writes the store's checkpoints.
 pub type SimCheckpointJob = CheckpointJob<SimulatedDisk, MemoryState>;
 
-/// A snapshot on its way in.
+/// An incoming snapshot.
 pub type SimIncoming = SnapshotReceiver<SimulatedDisk>;
-/// What a repair left waiting.
+/// The salvage that a repair left.
 pub type SimSalvage = SalvageReader<SimulatedDisk>;
-/// Joins one.
+/// Merges a snapshot.
 pub type SimJoinJob = JoinJob<SimulatedDisk, MemoryState>;
-/// One that is joined.
+/// A merged snapshot.
 pub type SimJoined = Joined<SimulatedDisk, MemoryState>;
 
-/// Bytes that a power cut keeps or loses as a whole.
+/// The unit that a power cut keeps or loses atomically.
 pub(crate) const PAGE_BYTES: usize = 512;
-/// The disks that a node has had, told apart by what is added to the seed.
+/// Seed offsets that distinguish the disks of a node.
 const NEXT_DISK: u64 = 1;
 const SALVAGE_DISK: u64 = 1 << 63;
 
@@ -45,14 +45,14 @@ const SALVAGE_DISK: u64 = 1 << 63;
 #[derive(Debug)]
 pub struct Devices {
     files: SimulatedDisk,
-    /// What waits since a repair.
+    /// The salvage from a repair.
     salvage: SimulatedDisk,
     state: MemoryState,
     seed: u64,
 }
 
-/// What a node's devices held at some moment, as a backup or a virtual machine's snapshot holds it.
-/// The default is an empty disk.
+/// The contents of a node's devices at one moment, like a backup or a virtual machine snapshot. The default is an empty
+/// disk.
 #[derive(Debug, Clone, Default)]
 pub struct Image {
     files: Vec<(String, Vec<u8>)>,
@@ -65,16 +65,16 @@ pub struct Image {
 pub enum Part {
     /// Segments of the log.
     Log,
-    /// The small files that say what must be there.
+    /// The marker files, which record what must exist.
     Marks,
-    /// A snapshot on its way in.
+    /// An incoming snapshot.
     Snapshot,
-    /// What waits since a repair.
+    /// The salvage from a repair.
     Salvage,
 }
 
 impl Part {
-    /// Of a file that is not of the salvage, which has its own disk.
+    /// The part of a file on the main disk. The salvage has its own disk.
     fn of(name: &str) -> Option<Self> {
         match name {
             "checkpoint.toml" | "log.toml" => Some(Self::Marks),
@@ -90,7 +90,7 @@ pub fn segment_number(name: &str) -> Option<u64> {
     name.strip_suffix(".log")?.parse().ok()
 }
 
-/// Where a repair reads, and what it makes.
+/// The input and the output of a repair.
 struct Parts<'a> {
     devices: &'a Devices,
     made_log: SimulatedDisk,
@@ -148,8 +148,8 @@ impl Devices {
         Store::open(self.files.clone(), MemoryOpener::new(self.state.clone()), config)
     }
 
-    /// The power fails: what is not synced is lost, in part or whole. Says whether a file was torn, and whether
-    /// a page of one was kept and one before it lost.
+    /// Cuts the power, which loses some or all unsynced data. Returns whether a file was torn, and whether a page
+    /// survived although an earlier one was lost.
     pub fn power_cut(&self, state: Rollback) -> (bool, bool) {
         let before = self.files.counts();
         self.files.crash();
@@ -159,26 +159,26 @@ impl Devices {
         (after.torn_crashes > before.torn_crashes, after.reordered_crashes > before.reordered_crashes)
     }
 
-    /// The power fails, and nothing that is not synced is left.
+    /// Cuts the power and loses all unsynced data.
     pub fn lose_unsynced(&self) {
         self.files.lose_unsynced();
         self.state.crash(Rollback::Unflushed);
     }
 
-    /// The process ends, the system goes on: the page cache keeps what was written.
+    /// Ends the process. The machine keeps running, so the page cache keeps the written data.
     pub fn kill(&self) {
         self.files.restart();
         self.salvage.restart();
         self.state.crash(Rollback::Unflushed);
     }
 
-    /// What the devices hold now, synced or not.
+    /// The current contents of the devices, including unsynced data.
     pub fn image(&self) -> Image {
         Image { files: contents(&self.files), salvage: contents(&self.salvage), state: self.state.copy() }
     }
 
-    /// Puts an image in the place of what is there, durably. Without the state it begins empty, as
-    /// where only the log was backed up: it is a cache of that.
+    /// Durably replaces the contents with an image. Without `with_state` the state store starts empty, as after a
+    /// backup of only the log, of which it is a cache.
     pub fn restore(&mut self, image: &Image, with_state: bool) {
         self.replace_files(&image.files);
         self.replace_salvage(&image.salvage);
@@ -204,7 +204,7 @@ impl Devices {
         }
     }
 
-    /// The segments of the log that are there.
+    /// The existing segments of the log.
     pub fn segments(&self) -> BTreeSet<u64> {
         self.names(Part::Log).iter().filter_map(|name| segment_number(name)).collect()
     }
@@ -214,7 +214,7 @@ impl Devices {
         self.disk_of(part).contents(name).unwrap_or_default()
     }
 
-    /// Puts other bytes into a file behind everybody's back.
+    /// Corrupts a file by overwriting some of its bytes.
     pub fn damage(&self, part: Part, name: &str, at: &Range<usize>, bytes: &[u8]) {
         self.disk_of(part).damage(name, |file| file[at.clone()].copy_from_slice(bytes));
     }
@@ -226,7 +226,7 @@ impl Devices {
         }
     }
 
-    /// What the state says of itself, and whether its records go with that for sure.
+    /// The state store's checkpoint, and whether its records are certain to match it.
     pub fn checkpoint(&self) -> Option<(Checkpoint, bool)> {
         let state = MemoryOpener::new(self.state.clone()).open().ok()?;
         let held = state.checkpoint().ok()??;
@@ -234,8 +234,8 @@ impl Devices {
         Some((held, is_sound))
     }
 
-    /// Makes a directory that opens again of one that is damaged, as `polyarch repair` does; says whether the
-    /// state was kept. With `stops_after` the power goes after so many changes: then nothing has changed.
+    /// Repairs a corrupt directory as `polyarch repair` does, and returns whether the state store was kept. With
+    /// `stops_after`, the power fails after that many disk operations, and the directory stays unchanged.
     ///
     /// # Errors
     /// See [`RepairError`].
@@ -254,7 +254,7 @@ impl Devices {
         }
         let parts = Parts { devices: self, made_log, made_salvage, has_salvage: Cell::new(false) };
         let repaired = make_repair(&parts, held, &config.log, None, &mut |_| true)?;
-        // What is put in place is what a power cut right now would leave.
+        // Install only what would survive a power cut now.
         parts.made_log.crash();
         parts.made_salvage.crash();
         let new_log = contents(&parts.made_log);
@@ -272,7 +272,7 @@ impl Devices {
         log: Vec<(String, Vec<u8>)>,
         salvage: Option<Vec<(String, Vec<u8>)>>,
     ) {
-        // A snapshot on its way in has a directory of its own, which a repair leaves alone.
+        // An incoming snapshot has its own directory, which a repair does not touch.
         let snapshot = contents(&self.files).into_iter().filter(|(name, _)| Part::of(name) == Some(Part::Snapshot));
         let files: Vec<_> = log.into_iter().chain(snapshot).collect();
         self.replace_files(&files);
@@ -282,10 +282,10 @@ impl Devices {
         write_marks(&self.files, kept).expect("a new disk takes them");
     }
 
-    /// What waits since a repair, if anything does.
+    /// Opens the salvage, if there is one.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// If it cannot be read.
     pub fn open_salvage(&self) -> Result<Option<SimSalvage>, LogError> {
         match self.names(Part::Salvage).is_empty() {
             true => Ok(None),
@@ -293,7 +293,7 @@ impl Devices {
         }
     }
 
-    /// What waits, each with where it ends.
+    /// The salvaged write sets, each with its end position.
     pub fn salvaged(&self) -> Vec<(Bytes, LogPosition)> {
         let Ok(Some(reader)) = self.open_salvage() else { return Vec::new() };
         let (mut at, mut found) = (LogPosition::default(), Vec::new());
@@ -307,7 +307,7 @@ impl Devices {
         found
     }
 
-    /// Removes what waited.
+    /// Removes the salvage.
     pub fn remove_salvage(&mut self) {
         self.replace_salvage(&[]);
     }

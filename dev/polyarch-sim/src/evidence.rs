@@ -1,6 +1,5 @@
-//! What is known of a node's disk from the outside: where each write set stands in its log, what was damaged
-//! there, and what waits to be applied. From this, and not from what the node says, it is worked out what a
-//! damage may cost.
+//! An external model of a node's disk: the position of each write set in the log, the corrupted parts, and the salvage.
+//! The permitted effects of a corruption are derived from this model, not from the node's reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -11,7 +10,7 @@ use polyarch_protocol::LogPosition;
 
 use crate::registers::Written;
 
-/// Bytes of a frame before its write set, and what frames begin at a multiple of: see `docs/internals/disk-format.md`.
+/// The size of a frame header and the alignment of frames. See `docs/internals/disk-format.md`.
 const FRAME_HEADER_BYTES: u64 = 40;
 const ALIGNMENT: u64 = 8;
 
@@ -19,42 +18,42 @@ const ALIGNMENT: u64 = 8;
 #[derive(Debug, Clone, Default)]
 pub struct Evidence {
     log: BTreeMap<Dot, Place>,
-    /// Segments that something was changed in before their first frame.
+    /// The segments that were corrupted before their first frame.
     headers: BTreeSet<u64>,
-    /// Where the last checkpoint was that a file beside the log knows of.
+    /// The position of the last checkpoint that a marker file records.
     noted: LogPosition,
-    /// What a repair found, by what is known of it, and the node has yet to apply.
+    /// The write sets that a repair salvaged and the node has yet to apply.
     waiting: BTreeMap<Dot, Waiting>,
-    /// The log does not begin where the node did, or something beside it was joined.
+    /// The log does not have the node's whole history, because it was truncated or a snapshot was merged.
     pub is_cut_off: bool,
-    /// The small files beside the log were damaged.
+    /// The marker files were corrupted.
     pub marks_are_damaged: bool,
-    /// The state was damaged, or rolled back further than it may.
+    /// The state store was corrupted, or rolled back further than allowed.
     pub state_is_damaged: bool,
-    /// A snapshot on its way in was damaged.
+    /// An incoming snapshot was corrupted.
     pub snapshot_is_damaged: bool,
-    /// What waits was damaged.
+    /// The salvage was corrupted.
     pub salvage_is_damaged: bool,
-    /// Damaged segments were to go, and may still be there.
+    /// The deletion of corrupt segments failed, so they may still exist.
     keeps_damage: bool,
 }
 
-/// Where a write set stands in a log.
+/// The position of a write set in a log.
 #[derive(Debug, Clone, Copy)]
 struct Place {
     begins: u64,
     end: LogPosition,
-    /// Up to where the log was synced when this was written.
+    /// The log's synced position when this write set was appended.
     synced: LogPosition,
     is_damaged: bool,
 }
 
-/// A write set that waits.
+/// A salvaged write set.
 #[derive(Debug, Clone)]
 pub struct Waiting {
-    /// It.
+    /// The write set.
     pub written: Rc<Written>,
-    /// It is damaged where it stands, and need not be applied.
+    /// The salvaged copy is corrupt, so the node need not apply it.
     pub is_damaged: bool,
     place: Place,
 }
@@ -71,12 +70,12 @@ impl Place {
 }
 
 impl Evidence {
-    /// The log took a write set, of so many bytes.
+    /// Records that a write set of `bytes` bytes was appended to the log.
     pub fn appended(&mut self, dot: Dot, bytes: usize, end: LogPosition, synced: LogPosition) {
         self.log.insert(dot, Place::new(bytes, end, synced));
     }
 
-    /// The node came up with these write sets: what else had stood in its log does not stand there any more.
+    /// Records that the node started with these write sets. All others are no longer in its log.
     pub fn recovered(&mut self, has: impl Fn(Dot) -> bool) {
         self.log.retain(|dot, _| has(*dot));
         let (log, headers) = (&self.log, &mut self.headers);
@@ -86,27 +85,27 @@ impl Evidence {
         self.keeps_damage = false;
     }
 
-    /// Segments went.
+    /// Records that segments were deleted.
     pub fn removed(&mut self, segments: &[u64]) {
         self.log.retain(|_, place| !segments.contains(&place.end.segment));
         self.headers.retain(|segment| !segments.contains(segment));
         self.is_cut_off |= !segments.is_empty();
     }
 
-    /// Segments were to go, and the disk failed meanwhile.
+    /// Records that the disk failed while segments were being deleted.
     pub fn may_have_gone(&mut self, segments: &[u64]) {
         self.keeps_damage |= self.log_is_damaged();
         self.removed(segments);
     }
 
-    /// These came with a snapshot, so they do not stand in the log.
+    /// Records write sets that arrived in a snapshot, and are therefore not in the log.
     pub fn adopted<'a>(&mut self, gained: impl IntoIterator<Item = &'a Dot>) {
         gained.into_iter().for_each(|dot| _ = self.log.remove(dot));
         self.is_cut_off = true;
         self.snapshot_is_damaged = false;
     }
 
-    /// Something was changed in a segment of the log.
+    /// Records a corruption in a segment of the log.
     pub fn log_damaged(&mut self, segment: u64, bytes: &Range<u64>) {
         let of_segment = |place: &&mut Place| place.end.segment == segment;
         let first = self.log.values().filter(|place| place.end.segment == segment).map(|place| place.begins).min();
@@ -118,7 +117,7 @@ impl Evidence {
         }
     }
 
-    /// Something was changed in a segment of what waits.
+    /// Records a corruption in a segment of the salvage.
     pub fn salvage_damaged(&mut self, segment: u64, bytes: &Range<u64>) {
         self.salvage_is_damaged = true;
         let first = self.waiting.values().filter(|waiting| waiting.place.end.segment == segment);
@@ -128,28 +127,28 @@ impl Evidence {
         }
     }
 
-    /// Whether anything in the log is damaged that is still of use.
+    /// Whether a part of the log that is still needed is corrupt.
     pub fn log_is_damaged(&self) -> bool {
         !self.headers.is_empty() || self.log.values().any(|place| place.is_damaged)
     }
 
-    /// Whether anything is that mends only by hand.
+    /// Whether there is corruption that only an operator can repair.
     pub fn is_damaged(&self) -> bool {
         self.log_is_damaged() || self.marks_are_damaged || self.state_is_damaged || self.salvage_is_damaged
     }
 
-    /// Whether a start may refuse.
+    /// Whether the node may fail to start.
     pub fn may_refuse(&self) -> bool {
         self.log_is_damaged() || self.marks_are_damaged || self.state_is_damaged || self.keeps_damage
     }
 
-    /// A checkpoint was noted, in a small file beside the log that says how far that was synced.
+    /// Records a checkpoint, whose marker file states how far the log was synced.
     pub fn checkpointed(&mut self, at: LogPosition) {
         self.noted = at;
     }
 
-    /// Whether a log may end before the first of `rest`, all that it had from there on, and nobody notice: that
-    /// one cannot be found, and nothing that is whole says that it was synced.
+    /// Whether the log may undetectably end before `rest`, its remaining write sets. That is so if the first of them is
+    /// unreadable and no intact data shows that it was synced.
     pub fn may_end_before<'a>(&self, rest: impl IntoIterator<Item = &'a Dot>) -> bool {
         let mut rest = rest.into_iter().map(|dot| self.log.get(dot));
         let Some(Some(first)) = rest.next() else { return false };
@@ -158,36 +157,36 @@ impl Evidence {
         is_lost && !is_noted && !rest.flatten().any(|place| self.is_witness(place, first))
     }
 
-    /// Whether what stands at a place, or before it in its segment, says that an earlier one was synced. A frame is
-    /// whole by itself, whatever became of its segment's header; and a header is written when all before it is synced.
+    /// Whether the frame at `place`, or the header of its segment, shows that an earlier frame was synced. A frame is
+    /// valid independently of its segment's header, and a header is written only after all earlier segments are synced.
     fn is_witness(&self, place: &Place, earlier: &Place) -> bool {
         let by_frame = !place.is_damaged && place.synced >= earlier.end;
         let by_header = place.end.segment > earlier.end.segment && !self.headers.contains(&place.end.segment);
         by_frame || by_header
     }
 
-    /// What stands whole in the log, in segments that are there.
+    /// The intact write sets in the existing segments of the log.
     pub fn whole<'a>(&'a self, segments: &'a BTreeSet<u64>) -> impl Iterator<Item = Dot> + 'a {
         let there = self.log.iter().filter(|(_, place)| segments.contains(&place.end.segment));
         there.filter(|(_, place)| !place.is_damaged).map(|(dot, _)| *dot)
     }
 
-    /// Whether a write set stands in the log, whole or not.
+    /// Whether a write set is in the log, intact or not.
     pub fn is_in_log(&self, dot: Dot) -> bool {
         self.log.contains_key(&dot)
     }
 
-    /// What waits.
+    /// The salvaged write sets.
     pub fn waiting(&self) -> &BTreeMap<Dot, Waiting> {
         &self.waiting
     }
 
-    /// Whether it waits here and is whole.
+    /// Whether a write set is in the salvage and intact.
     pub fn waits(&self, dot: Dot) -> bool {
         self.waiting.get(&dot).is_some_and(|waiting| !waiting.is_damaged)
     }
 
-    /// A repair made a log that goes on behind these, or an empty one, and let these wait.
+    /// Records a repair. The new log continues after the kept state, or is empty, and `waiting` is the salvage.
     pub fn repaired(&mut self, keeps_state: bool, waiting: impl IntoIterator<Item = (Rc<Written>, LogPosition)>) {
         let waiting = waiting.into_iter().map(|(written, end)| {
             let place = Place::new(written.bytes.len(), end, LogPosition::default());
@@ -196,7 +195,7 @@ impl Evidence {
         *self = Self { waiting: waiting.collect(), is_cut_off: keeps_state, ..Self::default() };
     }
 
-    /// All that waited is applied, and gone.
+    /// Records that the salvage was applied and removed.
     pub fn salvage_removed(&mut self) {
         self.waiting.clear();
         self.salvage_is_damaged = false;
@@ -217,7 +216,7 @@ mod tests {
         Dot::new(Origin::new(1, 7), seq)
     }
 
-    /// Three write sets of 24 bytes in frames of 64, behind a header of 100: one group of two, then one.
+    /// Three write sets of 24 bytes in frames of 64, after a header of 100 bytes: a group of two, then a group of one.
     fn three() -> Evidence {
         let mut evidence = Evidence::default();
         evidence.appended(dot(1), 24, at(164), at(100));

@@ -1,25 +1,25 @@
-//! The kinds of faults there are, how often each is drawn, and in which worlds.
+//! The kinds of faults, their weights, and the scenarios in which they can happen.
 
 use crate::scenario::LogRemoval;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Fault {
-    /// A link breaks; it may be dialled again at once.
+    /// A link breaks, and may be dialled again immediately.
     LoseLink,
     /// Messages from one node to another do not arrive, those the other way do.
     OneWay,
-    /// A node hears nobody.
+    /// A node receives no messages.
     Isolate,
-    /// The nodes fall into two parts.
+    /// The nodes are partitioned into two groups.
     Halves,
-    /// The way between two nodes comes and goes, several times.
+    /// The path between two nodes fails and recovers several times.
     Flapping,
-    /// Two nodes that are linked are linked once more.
+    /// Two linked nodes get a second link.
     DoubleLink,
-    /// A link breaks with write sets on their way, which are asked for again.
+    /// A link breaks with write sets in flight, which are requested again.
     LoseLinkInFeed,
-    /// Messages take long.
+    /// Messages are delayed.
     SlowNetwork,
     /// The power fails on one node.
     PowerCut,
@@ -31,7 +31,7 @@ pub enum Fault {
     PowerCutInRecovery,
     /// The power fails while a checkpoint is written.
     PowerCutInCheckpoint,
-    /// A process ends, its machine goes on.
+    /// A process is killed, and its machine keeps running.
     Kill,
     /// A sync fails; the node is restarted, and some time later the power may fail.
     SyncFails,
@@ -39,57 +39,57 @@ pub enum Fault {
     WriteFails,
     /// A disk is full for a while.
     DiskFull,
-    /// A state store comes up as it was some checkpoints ago.
+    /// A state store reopens at an earlier checkpoint.
     StateRollsBack,
     /// A state store does not open.
     StateDamaged,
-    /// A segment of a node's log is not as it was written: bits, or a page.
+    /// Bits or a page of a log segment are corrupted.
     DamageLog,
-    /// The same of a small file beside it.
+    /// A marker file is corrupted.
     DamageMarks,
-    /// The same of a snapshot on its way in.
+    /// An incoming snapshot is corrupted.
     DamageSnapshot,
-    /// The same of what waits since a repair.
+    /// The salvage from a repair is corrupted.
     DamageSalvage,
     /// A wall clock jumps ahead.
     ClockAhead,
     /// A wall clock jumps back.
     ClockBack,
-    /// A wall clock stands still.
+    /// A wall clock stops.
     ClockFreeze,
-    /// A wall clock jumps to and fro, by hours at times.
+    /// A wall clock oscillates, sometimes by hours.
     ClockStrobe,
     /// A machine is suspended.
     Pause,
     /// An operator takes a link down.
     OperatorCut,
-    /// A node comes up on an older image of its disk; some images are used again.
+    /// A node restarts from an older image of its disk. Some images are reused.
     SetBack,
-    /// All nodes come up on older images of their disks, each of another age.
+    /// All nodes restart from older disk images of different ages.
     SetBackAll,
-    /// A node comes up with an empty disk.
+    /// A node restarts with an empty disk.
     LoseDisk,
-    /// A copy of a node's disk is started on another machine, beside it.
+    /// A copy of a node's disk is started on another machine, while the original keeps running.
     Clone,
-    /// A node lets go of all log that its store can do without, whoever lacks it.
+    /// A node deletes all log that its store does not need, even if other members are missing it.
     CutLog,
-    /// All nodes do.
+    /// All nodes delete their log in that way.
     CutAllLogs,
-    /// The power fails while a node joins a snapshot.
+    /// The power fails while a node merges a snapshot.
     PowerCutInJoin,
-    /// The power fails while a node adopts one.
+    /// The power fails while a node installs a snapshot.
     PowerCutInAdoption,
     /// A node's process ends while it sends a snapshot.
     KillDonor,
-    /// A node's process ends while it takes one in.
+    /// A node's process ends while it receives a snapshot.
     KillReceiver,
 }
 
 impl Fault {
-    /// Whether it happens in a world that treats its logs so.
+    /// Whether the fault can happen in a scenario with this log removal policy.
     pub(crate) fn happens_with(self, removal: LogRemoval) -> bool {
         match self {
-            // What all had is needed again.
+            // After these faults, a node needs log again that every member already had.
             Self::SetBack | Self::SetBackAll | Self::LoseDisk | Self::Clone | Self::StateDamaged => {
                 removal != LogRemoval::WhatAllHave
             }
@@ -106,20 +106,19 @@ impl Fault {
         }
     }
 
-    /// Whether a write that was acknowledged may be gone with it.
+    /// Whether the fault can lose an acknowledged write.
     pub(crate) fn may_destroy(self) -> bool {
         let is_of_disk = matches!(self, Self::SetBack | Self::SetBackAll | Self::LoseDisk | Self::Clone);
         is_of_disk || self == Self::StateDamaged || self.may_need_snapshots()
     }
 
-    /// Whether what comes of it may need a snapshot, which members of the first version do not send: a repair lets
-    /// a log begin anew.
+    /// Whether recovery may need a snapshot, because a repair starts a new log. Members of version 1 send no snapshots.
     pub(crate) fn may_need_snapshots(self) -> bool {
         matches!(self, Self::DamageLog | Self::DamageMarks | Self::DamageSnapshot | Self::DamageSalvage)
     }
 }
 
-/// All kinds of faults, with how often each is drawn.
+/// All kinds of faults, with their weights.
 pub const FAULTS: [(Fault, u64); 39] = [
     (Fault::LoseLink, 8),
     (Fault::OneWay, 5),

@@ -1,5 +1,5 @@
-//! How many machines a world has, and how they are linked at first: the shapes of the test matrix, written
-//! down here as pairs, whatever the code under test makes of them.
+//! The number of machines in a scenario and their initial links. The shapes of the test matrix are listed here as
+//! pairs, independently of the code under test.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,29 +9,29 @@ use polyarch_protocol::Topology;
 use crate::invariants::links_are_as_planned::Pair;
 use crate::rng::Rng;
 
-/// How many machines there are, and how they are linked at first.
+/// The number of machines and their initial links.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Formation {
     /// Two to five, in any topology.
     Drawn,
-    /// Three, each with each.
+    /// A mesh of three.
     Mesh3,
-    /// Five, each with each.
+    /// A mesh of five.
     Mesh5,
-    /// Five, each with the next.
+    /// A ring of five.
     Ring5,
-    /// The same, and one link across.
+    /// A ring of five with one link across.
     RingWithChord5,
-    /// Five, two of them hubs, of which one is spare.
+    /// A star of five with two hubs, one of which is spare.
     StarWithSpareHub5,
-    /// Four in a row.
+    /// A chain of four.
     Chain4,
-    /// Three and three, each three a mesh, and one link between them.
+    /// Two meshes of three, with one link between them.
     TwoMeshes,
 }
 
 impl Formation {
-    /// All of them.
+    /// All formations.
     pub const ALL: [Self; 8] = [
         Self::Drawn,
         Self::Mesh3,
@@ -43,14 +43,14 @@ impl Formation {
         Self::TwoMeshes,
     ];
 
-    /// One of them.
+    /// A random formation.
     pub(crate) fn draw(rng: &mut Rng) -> Self {
         let weights = [40, 14, 7, 8, 8, 8, 9, 6];
         let weighted: Vec<(Self, u64)> = Self::ALL.into_iter().zip(weights).collect();
         rng.weighted(&weighted)
     }
 
-    /// How many machines.
+    /// The number of machines.
     pub(crate) fn draw_nodes(self, rng: &mut Rng) -> usize {
         match self {
             Self::Drawn => rng.weighted(&[(2, 12), (3, 53), (4, 20), (5, 15)]),
@@ -61,8 +61,8 @@ impl Formation {
         }
     }
 
-    /// The topology that an operator sets first, over server ids in the order in which they stand; `None`
-    /// where any may be.
+    /// The topology that an operator sets first, with the server ids in the order of the machines. `None` if any
+    /// topology is allowed.
     pub(crate) fn topology(self, order: &[u32]) -> Option<Topology> {
         let edges = || self.links(order).into_iter().collect();
         match self {
@@ -75,14 +75,14 @@ impl Formation {
         }
     }
 
-    /// Which machines can reach each other at all, where that is not everyone: sites behind one link, cables in
-    /// a row. In half of the worlds for which it would make a difference.
+    /// The pairs of machines that can reach each other, if the network is not fully connected, as with sites behind one
+    /// link or a chain of cables. This applies in half of the scenarios in which it makes a difference.
     pub(crate) fn draw_reach(self, rng: &mut Rng, order: &[u32]) -> Option<BTreeSet<Pair>> {
         let is_partial = !matches!(self, Self::Drawn | Self::Mesh3 | Self::Mesh5);
         (rng.chance(500) && is_partial).then(|| self.links(order))
     }
 
-    /// The pairs that are linked, or can be: of a star each spoke with both hubs.
+    /// The pairs that are linked or can be. In a star, each spoke can be linked to both hubs.
     fn links(self, order: &[u32]) -> BTreeSet<Pair> {
         let places: &[(usize, usize)] = match self {
             Self::Drawn => &[],
@@ -114,7 +114,7 @@ impl fmt::Display for Formation {
     }
 }
 
-/// Server ids from 1 on, in any order.
+/// The server ids from 1 on, in random order.
 pub(crate) fn draw_order(rng: &mut Rng, nodes: usize) -> Vec<u32> {
     let mut order: Vec<u32> = (1..=nodes as u32).collect();
     for at in (1..nodes).rev() {

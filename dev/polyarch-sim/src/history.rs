@@ -13,7 +13,7 @@ use crate::invariants::{
 };
 use crate::registers::{FieldKey, Meant, Registers, Seen, Shown, Written};
 
-/// All that was seen from outside: who wrote what, who applied it when, who was told.
+/// All external observations: which node wrote and applied each write set, and which writes were acknowledged.
 #[derive(Debug, Default)]
 pub struct History {
     writes: BTreeMap<Dot, Rc<Written>>,
@@ -21,40 +21,40 @@ pub struct History {
     nodes: Vec<NodeHistory>,
     acked: BTreeSet<Dot>,
     excused: BTreeSet<Dot>,
-    /// What crashes of interval nodes took back.
+    /// The writes that were lost in crashes of nodes with interval durability.
     lost: BTreeSet<Dot>,
-    /// Who superseded whom.
+    /// The writes that superseded each value.
     pub graves: Graves,
 }
 
-/// One node's part of it.
+/// One node's part of the history.
 #[derive(Debug, Default, Clone)]
 pub struct NodeHistory {
-    /// What its log was given, in order.
+    /// The write sets that were appended to its log, in order.
     order: Vec<Rc<Written>>,
-    /// The greatest stamp of each server in that.
+    /// The greatest timestamp of each server in `order`.
     stamps: BTreeMap<u32, Hlc>,
-    /// How much of that was synced.
+    /// The length of the synced prefix of `order`.
     synced: usize,
-    /// How much of that its clients could see.
+    /// The length of the prefix that clients could read.
     published_len: usize,
-    /// What its process wrote itself since it started, in order.
+    /// The writes of its current process, in order.
     own: Vec<Dot>,
-    /// It is an image's, put in the place of what there was.
+    /// Whether this history belongs to an image that replaced the node's disk.
     is_set_back: bool,
-    /// What a snapshot brings that it is adopting, if that ends.
+    /// The write sets of the snapshot that is being installed, which the node has if the installation completes.
     adopting: Option<Vec<Rc<Written>>>,
     staged: Registers,
     published: Registers,
     durable: Registers,
 }
 
-/// What a client's write was meant to do, in the client's words.
+/// The intended effect of a client's write.
 #[derive(Debug, Clone)]
 pub enum Intent {
-    /// To change registers, each as it says.
+    /// Changes registers.
     Changes(Vec<IntendedChange>),
-    /// To add to a counter, however it keeps its number.
+    /// Adds to a counter, independently of how the counter is stored.
     Increment(RecordKey),
 }
 
@@ -78,12 +78,12 @@ pub enum Replaces {
     Held,
     /// Nothing.
     Nothing,
-    /// What a read had shown.
+    /// The values that a read returned.
     Shown(Vec<Dot>),
 }
 
 impl History {
-    /// A history of `nodes` nodes that did nothing yet.
+    /// An empty history of `nodes` nodes.
     pub fn new(nodes: usize) -> Self {
         Self { nodes: vec![NodeHistory::default(); nodes], ..Self::default() }
     }
@@ -93,10 +93,10 @@ impl History {
         &self.nodes[at]
     }
 
-    /// A node gave its log a write set. Returns it, as it was meant.
+    /// Records a write set that a node appended to its log. Returns it with its intended effect.
     ///
     /// # Errors
-    /// When that breaks an invariant.
+    /// If that violates an invariant.
     pub fn appended(
         &mut self,
         at: usize,
@@ -134,18 +134,18 @@ impl History {
         Ok(written)
     }
 
-    /// A node's log said that all it was given is synced.
+    /// Records that a node's log reported everything as synced.
     pub fn synced(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         for written in &node.order[node.synced..] {
             node.durable.apply(written);
-            // What had gone with a disk was on its way here, and is to be kept from now on.
+            // A write set that seemed lost with a disk was in flight to this node, and must be kept from now on.
             self.excused.remove(&written.dot);
         }
         node.synced = node.order.len();
     }
 
-    /// A node showed its clients all that it was given.
+    /// Records that a node made all appended write sets visible to its clients.
     pub fn published(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         for written in &node.order[node.published_len..] {
@@ -154,11 +154,11 @@ impl History {
         node.published_len = node.order.len();
     }
 
-    /// A node begins to adopt a snapshot that its donor had up to `heads`, with nothing staged. It has
-    /// all of it then, or nothing of it.
+    /// Records that a node with nothing staged starts to install a snapshot that reaches `heads`. The installation is
+    /// atomic.
     ///
     /// # Errors
-    /// When the snapshot has what was never written.
+    /// If the snapshot has a write set that was never written.
     pub fn adopts(&mut self, at: usize, server_id: u32, heads: &ChainHeads) -> Checked {
         let had = self.nodes[at].staged.seen();
         let mut gained = Vec::new();
@@ -173,12 +173,12 @@ impl History {
         Ok(())
     }
 
-    /// It has not.
+    /// Records that the installation did not happen.
     pub fn adopts_not(&mut self, at: usize) {
         self.nodes[at].adopting = None;
     }
 
-    /// Its disk has these: all of what it was adopting, or nothing.
+    /// Ends an installation according to the disk's contents `has`, which include the whole snapshot or none of it.
     pub fn adoption_ends(&mut self, at: usize, has: &Seen) {
         let adopting = self.nodes[at].adopting.as_ref();
         match adopting.is_some_and(|gained| gained.iter().all(|written| has.includes(written.dot))) {
@@ -187,7 +187,7 @@ impl History {
         }
     }
 
-    /// It has: what came is durable and shown, at once. Returns that.
+    /// Records a completed installation, whose write sets become durable and visible together. Returns them.
     pub fn adopted(&mut self, at: usize) -> Vec<Rc<Written>> {
         let node = &mut self.nodes[at];
         let gained = node.adopting.take().unwrap_or_default();
@@ -203,11 +203,11 @@ impl History {
         gained
     }
 
-    /// A node started again and says that it has `heads`.
+    /// Records that a node restarted and reports `heads`.
     ///
     /// # Errors
-    /// When something is missing that was synced, or more than its durability allows, or it has what
-    /// it never had in this order.
+    /// If a synced write set is missing, more is lost than the node's durability allows, or the node has write sets
+    /// that it never had in this order.
     pub fn recovered(&mut self, at: usize, server_id: u32, durability: Durability, heads: &ChainHeads) -> Checked {
         let recovered = Seen::from(heads.applied());
         self.adoption_ends(at, &recovered);
@@ -228,9 +228,9 @@ impl History {
         self.check_chains(server_id, heads)
     }
 
-    /// Notes what a process wrote that did not outlive it.
+    /// Records the writes that did not survive their process.
     fn take_back(&mut self, at: usize, server_id: u32, durability: Durability, recovered: &Seen) -> Checked {
-        // What is here after all is to be kept from now on. An image may have what the disk then lost, too.
+        // Whatever was recovered must be kept from now on. An image may also have writes that the disk lost later.
         self.excused.retain(|dot| !recovered.includes(*dot));
         if std::mem::take(&mut self.nodes[at].is_set_back) {
             self.lost.retain(|dot| !recovered.includes(*dot));
@@ -248,10 +248,10 @@ impl History {
         }
     }
 
-    /// All nodes have one history of each origin.
+    /// Checks that all nodes have the same history of each origin.
     ///
     /// # Errors
-    /// When a chain hash differs from one that was seen before.
+    /// If a chain hash differs from one that was seen before.
     pub fn check_chains(&mut self, server_id: u32, heads: &ChainHeads) -> Checked {
         for (origin, head) in heads.iter() {
             let dot = Dot::new(origin, head.seq);
@@ -261,10 +261,10 @@ impl History {
         Ok(())
     }
 
-    /// A node's disk was replaced by an older image of itself. What only that disk had is lost, and
-    /// no node is to blame.
+    /// Records that a node's disk was replaced by an older image. The loss of writes that only that disk had is not a
+    /// violation.
     pub fn set_back(&mut self, at: usize, image: NodeHistory) {
-        // What the image's process wrote, the one that ran on may have synced and sent since.
+        // The process that kept running may since have synced and sent what the image's process wrote.
         let image = NodeHistory { own: Vec::new(), is_set_back: true, ..image };
         let lost = std::mem::replace(&mut self.nodes[at], image);
         for written in &lost.order {
@@ -274,31 +274,31 @@ impl History {
         }
     }
 
-    /// Two machines change their disks.
+    /// Records that two machines swap their disks.
     pub fn swap(&mut self, one: usize, other: usize) {
         self.nodes.swap(one, other);
         self.nodes[one].is_set_back = true;
         self.nodes[one].own.clear();
     }
 
-    /// What was lost with a disk turns out not to be: it waits somewhere.
+    /// Records that a write set was not lost with a disk after all, because a salvage has it.
     pub fn is_not_lost(&mut self, dot: Dot) {
         self.excused.remove(&dot);
     }
 
-    /// Nobody has these any more, unless some node has them on its disk.
+    /// Records these write sets as lost, unless some node has them on its disk.
     pub fn lost_with_a_disk(&mut self, dots: impl IntoIterator<Item = Dot>) {
         let is_gone = |dot: &Dot| !self.nodes.iter().any(|node| node.durable.seen().includes(*dot));
         let gone: Vec<Dot> = dots.into_iter().filter(is_gone).collect();
         self.excused.extend(gone);
     }
 
-    /// The GTIDs of all that was ever written, on whatever node.
+    /// The GTIDs of all writes on all nodes.
     pub fn writes(&self) -> impl Iterator<Item = Dot> {
         self.writes.keys().copied()
     }
 
-    /// A write set, as it was meant.
+    /// A write set with its intended effect.
     pub fn written(&self, dot: Dot) -> Option<&Rc<Written>> {
         self.writes.get(&dot)
     }
@@ -311,72 +311,71 @@ impl History {
         others.any(|other| !other.saw.includes(dot) && !one.saw.includes(other.dot))
     }
 
-    /// Whether a write set was ever written, wherever it is now.
+    /// Whether a write set was ever written, even if it is lost now.
     pub fn is_written(&self, dot: Dot) -> bool {
         self.writes.contains_key(&dot)
     }
 
-    /// Whether some of an epoch was written that a node does not have.
+    /// Whether an epoch has write sets that a node does not have.
     pub fn is_missing(&self, at: usize, origin: Origin) -> bool {
         self.is_written(Dot::new(origin, self.nodes[at].durable.seen().seq(origin) + 1))
     }
 
-    /// A client was told that its write is written.
+    /// Records that a write was acknowledged to its client.
     pub fn acked(&mut self, dot: Dot) {
         self.acked.insert(dot);
     }
 
-    /// What clients were told is written, but for what was lost with a disk, or by a crash of an
-    /// interval node before its sync.
+    /// The acknowledged writes, except those that were lost with a disk, or in a crash before their sync under interval
+    /// durability.
     pub fn acked_and_kept(&self) -> impl Iterator<Item = &Dot> {
         self.acked.difference(&self.excused).filter(|dot| !self.lost.contains(dot))
     }
 
-    /// Whether a write set went with a disk, or with a crash of an interval node, and nobody has it.
+    /// Whether a write set was lost with a disk or in a crash under interval durability, and no node has it.
     pub fn is_lost(&self, dot: Dot) -> bool {
         self.excused.contains(&dot) || self.lost.contains(&dot)
     }
 
-    /// What went with a disk, or with a crash of an interval node before its sync.
+    /// The write sets that were lost with a disk, or in a crash before their sync under interval durability.
     pub fn destroyed(&self) -> impl Iterator<Item = &Dot> {
         self.excused.union(&self.lost)
     }
 
-    /// What crashes of interval nodes took back.
+    /// The write sets that were lost in crashes under interval durability.
     pub fn lost(&self) -> impl Iterator<Item = &Dot> {
         self.lost.iter()
     }
 
-    /// How many writes clients were told are written and crashes of interval nodes took back.
+    /// The number of acknowledged writes that were lost in crashes under interval durability.
     pub fn acked_and_lost_count(&self) -> usize {
         self.acked.intersection(&self.lost).count()
     }
 
-    /// How many writes clients were told are written.
+    /// The number of acknowledged writes.
     pub fn acked_count(&self) -> usize {
         self.acked.len()
     }
 }
 
 impl NodeHistory {
-    /// What the node should show to a replica: all that it was given.
+    /// The state that the replica should see: all appended write sets.
     pub fn staged(&self) -> &Registers {
         &self.staged
     }
 
-    /// What the node should show to clients: what is synced, or all that it was given, as its
-    /// durability has it.
+    /// The state that clients should see: the synced or all appended write sets, depending on the node's durability.
     pub fn published(&self) -> &Registers {
         &self.published
     }
 
-    /// What the node may show to peers: all that is synced.
+    /// The state that peers may see: the synced write sets.
     pub fn durable(&self) -> &Registers {
         &self.durable
     }
 
-    /// What the cluster's own records say of a member, under all that the node was given. Where
-    /// others wrote while the member did, they wrote what an operator wants.
+    /// A member's status according to the system records in the node's staged state. If other nodes wrote the record
+    /// concurrently with the member, their value wins, because it comes from an operator.
     pub fn member_status(&self, server_id: u32) -> Option<MemberStatus> {
         let live = self.staged.live(&FieldKey::system(&catalog::member_key(server_id)));
         let by_rank = |shown: &Shown| (shown.dot.origin.server_id != server_id, shown.hlc, shown.dot.origin);
@@ -386,7 +385,7 @@ impl NodeHistory {
         }
     }
 
-    /// What they say of the topology: mesh, unless it was set.
+    /// The topology according to those records. The default is a mesh.
     pub fn topology(&self) -> Topology {
         let live = self.staged.live(&FieldKey::system(&catalog::topology_key()));
         let latest = live.into_iter().max_by_key(|shown| (shown.hlc, shown.dot.origin));
@@ -400,18 +399,18 @@ impl NodeHistory {
         note_stamp(&mut self.stamps, written);
     }
 
-    /// What the node has, or will have when it comes up: of what was staged when an image of it was made nobody knows
-    /// how much is on that.
+    /// The write sets that the node has, or will have when it starts. An image may have any part of what was staged
+    /// when it was taken.
     fn has_for_sure(&self) -> &Seen {
         if self.is_set_back { self.durable.seen() } else { self.staged.seen() }
     }
 
-    /// Whether it had begun to adopt a snapshot when its process ended.
+    /// Whether the node was installing a snapshot when its process ended.
     pub fn is_adopting(&self) -> bool {
         self.adopting.is_some()
     }
 
-    /// The same, had its log ended after so many write sets.
+    /// This history, truncated after `len` write sets.
     pub fn up_to(&self, len: usize) -> Self {
         let order = self.order[..len].to_vec();
         let registers = Registers::of(&order);
@@ -432,22 +431,22 @@ impl NodeHistory {
         &self.own
     }
 
-    /// Whether this is what its process wrote last.
+    /// Whether this is the last write of the node's process.
     pub fn just_wrote(&self, dot: Dot) -> bool {
         self.own.last() == Some(&dot)
     }
 
-    /// What its log was given and has not synced.
+    /// The write sets that were appended and not synced.
     pub fn unsynced(&self) -> &[Rc<Written>] {
         &self.order[self.synced..]
     }
 
-    /// All that its log was given, in order.
+    /// All appended write sets, in order.
     pub fn order(&self) -> &[Rc<Written>] {
         &self.order
     }
 
-    /// Works out what a new write was meant to do, over what its node had.
+    /// Derives the intended effect of a new write from its node's state.
     fn meant(&self, decoded: &WriteSet, bytes: &Bytes, intent: Option<&Intent>) -> Result<Written, Violation> {
         let is_system = decoded.changes.iter().any(|change| change.keyspace == KeyspaceId::SYSTEM);
         let changes = match intent {
@@ -490,8 +489,9 @@ impl NodeHistory {
         Ok(changes)
     }
 
-    /// The dots that a change replaces: what was superseded already is left out, unless it was shown with siblings.
-    /// Where a write has named those together it may be either, and `named` says how many the node has.
+    /// The dots that a change replaces. Dots that were already superseded are omitted, unless they were read with
+    /// siblings. If an earlier write named those together, either result is possible, and `named` has the number that
+    /// the node used.
     fn names(&self, intended: &IntendedChange, named: usize) -> Vec<Dot> {
         let live = self.staged.live_dots(&intended.place);
         let mut names = match (&intended.replaces, intended.kind) {
@@ -512,7 +512,7 @@ impl NodeHistory {
     }
 }
 
-/// A write set in its own words.
+/// The effect of a write set, taken from its own changes.
 fn as_written(decoded: &WriteSet) -> Vec<Meant> {
     let meant = |change: &Change| Meant {
         place: FieldKey::of(change),
@@ -522,7 +522,7 @@ fn as_written(decoded: &WriteSet) -> Vec<Meant> {
     decoded.changes.iter().map(meant).collect()
 }
 
-/// `other`: a change beside those that its client asked for.
+/// Fails if there is `other`, a change that the client did not request.
 fn check_names_only(decoded: &WriteSet, other: Option<&Change>) -> Checked {
     match other.map(FieldKey::of) {
         None => Ok(()),

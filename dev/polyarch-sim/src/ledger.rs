@@ -1,4 +1,4 @@
-//! The ledger of runs: a table in Markdown, one line for each run of many seeds.
+//! The run history: a Markdown table with one row for each run of many seeds.
 
 use std::fmt;
 use std::fs::OpenOptions;
@@ -10,45 +10,45 @@ use serde::Serialize;
 
 use crate::run::Totals;
 
-/// One line.
+/// One row.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Entry {
-    /// When, as YYYY-MM-DD.
+    /// The date, as YYYY-MM-DD.
     pub date: String,
-    /// Which code.
+    /// The commit.
     pub commit: String,
     /// The seeds.
     pub seeds: Range<u64>,
-    /// How many.
+    /// The number of seeds.
     pub count: u64,
-    /// How many broke an invariant.
+    /// The number of seeds that violated an invariant.
     pub failed: usize,
-    /// How many were run twice and compared.
+    /// The number of seeds that were run twice and compared.
     pub twice: u64,
-    /// Client operations answered.
+    /// The number of completed client operations.
     pub operations: u64,
-    /// Writes that clients were told are written.
+    /// The number of acknowledged writes.
     pub acked: u64,
-    /// Faults.
+    /// The number of faults.
     pub faults: u64,
-    /// Acts of operators.
+    /// The number of operator actions.
     pub acts: u64,
     /// Hours of virtual time.
     pub simulated_hours: f64,
     /// How long it took.
     pub seconds: f64,
-    /// Kinds that happened, of how many there are, and the rarest.
+    /// How many of all kinds occurred, and the rarest kind.
     pub coverage: String,
 }
 
-/// The table's head.
+/// The table's header.
 pub const HEAD: &str = "\
 | date | commit | seeds | count | failed | run twice | operations | acked | faults | acts | simulated hours | seconds | kinds that happened |
 |---|---|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---|
 ";
 
 impl Entry {
-    /// The line of a run.
+    /// The row of a run.
     pub fn new(date: String, commit: String, totals: &Totals, seconds: f64) -> Self {
         let (all, happened) = totals.coverage.count();
         let rarest = totals.coverage.rarest().map(|(kind, times)| format!(", rarest: {kind}, {}", times.happened));
@@ -69,7 +69,7 @@ impl Entry {
         }
     }
 
-    /// The line, with what failed.
+    /// The row as JSON, with the failures.
     pub fn to_json(&self, totals: &Totals) -> String {
         #[derive(Serialize)]
         struct Failed<'a> {
@@ -137,10 +137,10 @@ impl fmt::Display for Entry {
     }
 }
 
-/// Appends a line to the table at the end of a file; a file that there is not begins with the head.
+/// Appends a row to the table at the end of a file. A new file starts with the header.
 ///
 /// # Errors
-/// When the file cannot be written.
+/// If the file cannot be written.
 pub fn append(path: &Path, entry: &Entry) -> io::Result<()> {
     let is_new = !path.exists();
     let mut file = OpenOptions::new().create(true).append(true).open(path)?;

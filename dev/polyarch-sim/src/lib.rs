@@ -1,27 +1,27 @@
 //! A seeded simulator of whole clusters.
 //!
-//! It runs the shipped replica, feeds, log and store, over a virtual network, clock and disk, with
-//! everything going wrong that can, and judges what comes out by what is promised. A seed is a run:
-//! it replays to the same trace hash. The way of FoundationDB's and TigerBeetle's simulators.
+//! It runs the production replica, feeds, log and store over a virtual network, clock and disk, injects faults, and
+//! checks the results against the promises. A seed determines a run, which replays to the same trace hash. The approach
+//! is that of FoundationDB's and TigerBeetle's simulators.
 //!
-//! - [`scenario`]: what a seed draws, as data: [`formation`], [`fault`] and all the rest
+//! - [`scenario`]: the parameters that a seed generates, including the [`formation`] and the kinds of [`fault`]
 //! - [`world`]: nodes, network, clients and faults on one virtual clock
-//! - [`workloads`]: what clients do, one a file
-//! - [`invariants`]: what must hold, one a file
-//! - [`judges`]: what clients were promised, judged by what they were told and nothing else
+//! - [`workloads`]: the behaviour of clients, one per file
+//! - [`invariants`]: the checks of the nodes' state, one per file
+//! - [`judges`]: the history checkers, which compare only the responses to clients with the promises
 //! - [`coordination`]: scenarios for barriers, schema changes, quiesce, write concern, expiry and watch
 //! - [`ownership`]: scenarios for key ranges, compare-and-set, ids and idempotency keys
 //! - [`redis`]: scenarios for the counters, collections and deadlines of Redis commands
 //! - [`certified`]: scenarios for certified keyspaces, with their Raft voters
-//! - [`registers`], [`History`]: what should be seen, worked out from the outside
-//! - [`evidence`]: what a damaged disk may cost, worked out from the outside too
-//! - [`script`], [`story`]: small worlds in which nothing happens but what is said
-//! - [`exhaustive`]: every order of a few events on three nodes
-//! - [`topologies`]: what each topology costs, counted in healthy clusters
-//! - [`bugs`]: bugs that a run can switch on, to show that it sees them
+//! - [`registers`], [`History`]: the expected state, derived from external observations
+//! - [`evidence`]: the permitted effects of disk corruption, derived in the same way
+//! - [`script`], [`story`]: small scenarios with only scripted events
+//! - [`exhaustive`]: every ordering of a few events on three nodes
+//! - [`topologies`]: the cost of each topology, measured in healthy clusters
+//! - [`bugs`]: seeded bugs, which show that the checkers detect defects
 //!
-//! **Architecture Invariant:** nothing here reads a wall clock, a random source of the system, or a
-//! `HashMap` in iteration order; all chance comes from the seed.
+//! **Architecture Invariant:** nothing here reads a wall clock, a random source of the system, or a `HashMap` in
+//! iteration order. All randomness comes from the seed.
 
 pub mod bugs;
 pub mod case;

@@ -1,4 +1,4 @@
-//! `polyarch-sim`: tells a story, runs seeds, replays and shrinks one, and shows which bugs it would see.
+//! `polyarch-sim`: runs an example scenario, runs, replays and shrinks seeds, and shows which bugs it detects.
 
 mod commands;
 
@@ -143,7 +143,7 @@ fn count_topologies(nodes: &[u64], json: bool) -> ExitCode {
     }
 }
 
-/// Says of each bug which judge sees it, if one does.
+/// Prints which history checker, if any, detects each bug.
 fn judge_bugs(seeds: u64) -> ExitCode {
     take_panics();
     println!("{:<32} {:<36} after seeds", "bug", "judged by");
@@ -158,7 +158,7 @@ fn judge_bugs(seeds: u64) -> ExitCode {
 }
 
 fn catch_bugs(seeds: u64, jobs: Option<usize>, near: bool) -> ExitCode {
-    // A panic is one way to be caught; its message is in the table.
+    // A panic is one way to detect a bug, and its message is in the table.
     take_panics();
     println!("{:<32} {:<36} after seeds", "bug", "caught by");
     let mut missed = 0;
@@ -169,7 +169,7 @@ fn catch_bugs(seeds: u64, jobs: Option<usize>, near: bool) -> ExitCode {
         });
         clear_progress();
         match totals.failures.first() {
-            // Such a seed has found something else, and says nothing of this bug.
+            // Such a seed has found another defect, and proves nothing about this bug.
             Some(failure) if run_seeds(failure.seed..failure.seed + 1, 1, None, 1, &|_| {}).passed == 0 => {
                 missed += 1;
                 println!("{:<32} seed {} FAILS WITHOUT IT: {}", bug.name, failure.seed, failure.violation);

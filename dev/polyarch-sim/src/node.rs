@@ -21,7 +21,7 @@ use crate::history::Intent;
 use crate::registers::Seen;
 use crate::world::{Salvaging, Snapshots};
 
-/// A machine with a place in the cluster.
+/// A machine of the cluster.
 #[derive(Debug)]
 pub struct Node {
     /// Its server id.
@@ -32,9 +32,9 @@ pub struct Node {
     pub clock: WallClock,
     /// The process, while one runs.
     pub process: Option<Process>,
-    /// How many processes were started; tells events for an earlier one apart.
+    /// The number of processes that were started. It identifies stale events of earlier processes.
     pub boot: u64,
-    /// Nothing happens here until then, as on a suspended machine.
+    /// The node does nothing until this time, like a suspended machine.
     pub paused_until_us: u64,
 }
 
@@ -43,21 +43,21 @@ pub struct Node {
 pub struct WallClock {
     /// Added to the true time.
     pub offset_ms: i64,
-    /// The clock moves in steps of so many milliseconds.
+    /// The clock's resolution, in milliseconds.
     pub step_ms: u64,
-    /// Where it stands still, if it does.
+    /// The time at which the clock has stopped, if it has.
     pub frozen_ms: Option<u64>,
-    /// It jumps to and fro each so many microseconds, by so many milliseconds, if it does.
+    /// The interval in microseconds and the size in milliseconds of the clock's oscillation, if any.
     pub strobe: Option<(u64, i64)>,
-    /// The least that a process here read of it.
+    /// The least time that a process has read from the clock.
     pub least_ms: u64,
 }
 
-/// Unix milliseconds at which runs begin.
+/// The start time of a run, in Unix milliseconds.
 const EPOCH_MS: u64 = 1_764_950_400_000;
 
 impl WallClock {
-    /// What it shows.
+    /// The clock's reading.
     pub fn read(&self, now_us: u64) -> u64 {
         let true_ms = EPOCH_MS + now_us / 1_000;
         let strobe_ms = match self.strobe {
@@ -77,33 +77,33 @@ pub struct Process {
     pub reader: SimStateReader,
     /// Reads the durable log, for feeds.
     pub log: SimLogReader,
-    /// What waits to be handled, with what a client meant by it.
+    /// The queued inputs, each with its client's intent.
     pub inputs: VecDeque<(Input, Option<Intent>)>,
     /// A sync is running.
     pub is_syncing: bool,
-    /// Before then an interval node does not sync again.
+    /// The earliest time of the next sync, under interval durability.
     pub sync_due_us: u64,
-    /// Up to where the log is synced.
+    /// The synced position of the log.
     pub durable_end: LogPosition,
-    /// Up to where the log goes whose write sets readers see.
+    /// The log position up to which readers see write sets.
     pub published_end: LogPosition,
     /// What is published to readers.
     pub published: AppliedSet,
-    /// What the system keyspace says, as published.
+    /// The published contents of the system keyspace.
     pub catalog: Arc<Catalog>,
-    /// Requests that wait for what their session has seen.
+    /// The requests that wait for their session token.
     pub waiting: Vec<WaitingRequest>,
-    /// Writes that the replica was handed and has not answered.
+    /// The writes that the replica has received and not responded to.
     pub unanswered: BTreeSet<RequestTag>,
     /// Links to other nodes.
     pub links: BTreeMap<LinkId, LinkEnd>,
-    /// Checkpoint that is to be run.
+    /// The checkpoint that is about to run.
     pub checkpoint: Option<SimCheckpointJob>,
-    /// One is to begin as soon as all is synced.
+    /// A checkpoint should start as soon as everything is synced.
     pub is_checkpoint_due: bool,
-    /// What it sends and takes of snapshots.
+    /// The incoming and outgoing snapshots.
     pub snapshots: Snapshots,
-    /// What it has yet to apply of what a repair found.
+    /// The salvage that the process has yet to apply.
     pub salvaging: Option<Salvaging>,
     /// The log failed: no more writes until a restart.
     pub has_failed: bool,
@@ -112,13 +112,13 @@ pub struct Process {
 /// A request that waits for its token, or for its turn.
 #[derive(Debug, Clone)]
 pub struct WaitingRequest {
-    /// Who asks.
+    /// The request's client and number.
     pub tag: RequestTag,
-    /// What, as it came.
+    /// The encoded request.
     pub frame: Bytes,
     /// When the node gives up.
     pub deadline_us: u64,
-    /// What the client means by it, if it writes.
+    /// The client's intent, if the request is a write.
     pub intent: Option<Intent>,
 }
 
@@ -131,38 +131,38 @@ pub struct LinkEnd {
     pub side: usize,
     /// The node at the other end.
     pub peer: usize,
-    /// What is spoken on it.
+    /// The negotiated protocol version.
     pub version: PeerVersion,
-    /// What is served on it.
+    /// The feed that is served on the link.
     pub serving: Option<Serving>,
     /// How many streams were opened on it.
     pub streams: u64,
     /// The newest of the peer's feed streams on which bytes have arrived.
     pub reads_stream: u64,
-    /// Groups that came and wait for their turn, each with its stream.
+    /// The received groups that are queued for the replica, each with its stream.
     pub arrived: VecDeque<(u64, Bytes)>,
-    /// Streams of the groups that the replica has and has not yet taken.
+    /// The streams of the groups that the replica has received and not yet consumed.
     pub in_hand: VecDeque<u64>,
 }
 
-/// A feed on its way.
+/// A feed that is being served.
 #[derive(Debug)]
 pub struct Serving {
     /// The shipped feed.
     pub feed: Feed,
-    /// The stream its groups go on.
+    /// The stream that carries its groups.
     pub stream: u64,
     /// What was sent on it.
     pub sent: Seen,
-    /// Groups sent and not yet taken by the other side.
+    /// The groups that were sent and not yet consumed by the other side.
     pub in_flight: usize,
 }
 
 impl Node {
-    /// Starts a process, as a machine does that finds its data directory.
+    /// Starts a process on the existing data directory.
     ///
     /// # Errors
-    /// When the store does not open.
+    /// If the store does not open.
     pub fn start(&mut self, config: ReplicaConfig, store: &StoreConfig, now: Now) -> Result<StateReport, OpenError> {
         let (store, frontier, report) = self.devices.open(store)?;
         let (reader, log, durable_end) = (store.reader(), store.log_reader(), store.durable_end());
@@ -232,7 +232,7 @@ impl Process {
         scan.run(|after, budget| self.reader.scan(&ScanRange::everything().after(after.clone()), budget).ok())
     }
 
-    /// Whether all that came in is handled and synced.
+    /// Whether all input is handled and synced.
     pub fn is_at_rest(&self) -> bool {
         !self.is_syncing && self.inputs.is_empty() && !self.is_staged()
     }
@@ -244,11 +244,11 @@ impl std::fmt::Debug for Process {
     }
 }
 
-/// The shipped store, with an ear to what the replica gives its log.
+/// The production store, with a record of what the replica appends to its log.
 pub struct Observed {
     /// The store.
     pub store: SimStore,
-    /// What was appended since it was last asked, each with where it ends.
+    /// The write sets that were appended since the last inspection, each with its end position.
     pub appended: Vec<(Bytes, LogPosition)>,
 }
 

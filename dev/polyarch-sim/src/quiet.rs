@@ -1,4 +1,4 @@
-//! What a seed draws for its world that a shrunken case can do without, piece by piece.
+//! The generated properties of a scenario that shrinking can disable one by one.
 
 use polyarch_protocol::Durability;
 use polyarch_protocol::peer::PeerVersion;
@@ -8,46 +8,46 @@ use crate::formation::Formation;
 use crate::scenario::{Scenario, Shape};
 use crate::workloads::Workload;
 
-/// Something that does not happen in a case, or happens as it does in a healthy cluster.
+/// A property that a case disables, or resets to that of a healthy cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Quiet {
     /// No node joins late.
     LateJoin,
-    /// The topology that is set is a mesh, and everybody reaches everybody.
+    /// The topology is a mesh, and the network is fully connected.
     Topology,
     /// Every node syncs before it acknowledges.
     Interval,
-    /// All nodes speak the newest version.
+    /// All nodes use the newest protocol version.
     Versions,
-    /// No request and no answer is lost.
+    /// No request and no response is lost.
     Loss,
     /// No message is slow.
     SlowMessages,
     /// Messages take a millisecond at most.
     Delays,
-    /// Syncs take no more than that.
+    /// Syncs take a millisecond at most.
     Syncs,
     /// Wall clocks agree.
     Clocks,
-    /// Clients ask one thing after the other.
+    /// Clients send one request at a time.
     Pipelines,
     /// Clients stay with their nodes.
     Switches,
     /// There is one key.
     Keys,
-    /// Parts of snapshots are large, and follow each other at once.
+    /// The parts of snapshots are large, and follow each other immediately.
     Parts,
-    /// Groups of feeds are large, and all may wait.
+    /// The groups of feeds are large, and all of them can be buffered.
     Groups,
-    /// All clients do anything, on keys that they share.
+    /// All clients run the general workload on shared keys.
     Workloads,
     /// No link has limited bandwidth.
     SlowLinks,
 }
 
 impl Quiet {
-    /// All there is to calm.
+    /// All properties that can be disabled.
     pub const ALL: [Self; 16] = [
         Self::LateJoin,
         Self::Topology,
@@ -67,7 +67,7 @@ impl Quiet {
         Self::SlowLinks,
     ];
 
-    /// Takes it out of a world.
+    /// Disables the property in a scenario.
     pub fn calm(self, scenario: &mut Scenario) {
         let nodes = scenario.nodes;
         match self {
@@ -93,7 +93,7 @@ impl Quiet {
     }
 }
 
-/// Leaves a world so many of its nodes, the first ones, who reach each other.
+/// Reduces a scenario to its first `nodes` nodes, which are then fully connected.
 pub(crate) fn leave_nodes(scenario: &mut Scenario, nodes: usize) {
     if nodes < scenario.nodes {
         (scenario.formation, scenario.reach) = (Formation::Drawn, None);

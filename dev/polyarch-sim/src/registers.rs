@@ -1,8 +1,7 @@
-//! What the nodes should show, worked out from the outside.
+//! The expected state of the nodes, derived from external observations.
 //!
-//! **Architecture Invariant:** nothing here calls the apply, the join, the applied-set or the views
-//! of the code under test. All of it rests on one sentence: *a register shows the writes that no
-//! applied write superseded*.
+//! **Architecture Invariant:** nothing here calls the apply, the join, the applied-set or the views of the code under
+//! test. Everything follows from one rule: *a register has the writes that no applied write superseded*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,7 +11,7 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin, Record};
 use polyarch_protocol::{Change, KeyspaceId, RecordKey};
 
-/// Where a register lies: a field of a record, without a name for an opaque value.
+/// The address of a register: a record and a field. The field of an opaque value has no name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FieldKey {
     /// The record.
@@ -22,12 +21,12 @@ pub struct FieldKey {
 }
 
 impl FieldKey {
-    /// Where a change is made.
+    /// The register of a change.
     pub fn of(change: &Change) -> Self {
         Self { key: change.record_key(), field: change.field.clone() }
     }
 
-    /// A record of the cluster's own.
+    /// The register of a system record.
     pub fn system(key: &[u8]) -> Self {
         Self { key: RecordKey::new(KeyspaceId::SYSTEM, key), field: FieldPath::opaque() }
     }
@@ -48,13 +47,13 @@ impl Seen {
         dot.seq <= self.seq(dot.origin)
     }
 
-    /// Adds a write set and, by the rule that there are no gaps, all before it of its origin.
+    /// Adds a write set and, because there are no gaps, all earlier ones of its origin.
     pub fn add(&mut self, dot: Dot) {
         let seq = self.0.entry(dot.origin).or_default();
         *seq = (*seq).max(dot.seq);
     }
 
-    /// Adds all of another.
+    /// Adds all write sets of another set.
     pub fn join(&mut self, other: &Self) {
         other.iter().for_each(|dot| self.add(dot));
     }
@@ -82,27 +81,27 @@ impl fmt::Debug for Seen {
     }
 }
 
-/// A write set as the simulator saw it come into being.
+/// A write set as the simulator observed its creation.
 #[derive(Debug)]
 pub struct Written {
     /// Its identity.
     pub dot: Dot,
-    /// Its stamp.
+    /// Its HLC timestamp.
     pub hlc: Hlc,
     /// The bytes under that identity.
     pub bytes: Bytes,
     /// What its origin had applied when it wrote it, observed and not read from the write set.
     pub saw: Seen,
-    /// What it was meant to change.
+    /// Its intended changes.
     pub changes: Vec<Meant>,
 }
 
-/// A change as the client meant it.
+/// A change as the client intended it.
 #[derive(Debug)]
 pub struct Meant {
     /// The register.
     pub place: FieldKey,
-    /// The writes that the client named, or that its node held when it said "whatever you hold".
+    /// The writes that the client's context named, or that the node held if the client replaced all values.
     pub names: Vec<Dot>,
     /// The value; `None` for a delete.
     pub put: Option<Bytes>,
@@ -113,7 +112,7 @@ pub struct Meant {
 pub struct Shown {
     /// The write set that put it.
     pub dot: Dot,
-    /// Its stamp.
+    /// Its HLC timestamp.
     pub hlc: Hlc,
     /// The value.
     pub value: Bytes,
@@ -140,7 +139,7 @@ impl Registers {
         registers
     }
 
-    /// Takes in one write.
+    /// Applies one write.
     pub fn apply(&mut self, written: &Written) {
         self.seen.add(written.dot);
         for change in &written.changes {
@@ -157,12 +156,12 @@ impl Registers {
         }
     }
 
-    /// The writes taken in.
+    /// The applied writes.
     pub fn seen(&self) -> &Seen {
         &self.seen
     }
 
-    /// What a register should show, in the order of dots.
+    /// The expected values of a register, in the order of dots.
     pub fn live(&self, place: &FieldKey) -> Vec<Shown> {
         let Some(register) = self.registers.get(place) else { return Vec::new() };
         let shown =
@@ -170,17 +169,17 @@ impl Registers {
         shown.collect()
     }
 
-    /// The dots that a register should show.
+    /// The expected dots of a register.
     pub fn live_dots(&self, place: &FieldKey) -> Vec<Dot> {
         self.registers.get(place).map_or_else(Vec::new, |register| register.live.keys().copied().collect())
     }
 
-    /// Whether a write was replaced there, be it that it has come or not.
+    /// Whether a write is superseded in this register, even if it has not arrived yet.
     pub fn is_superseded(&self, place: &FieldKey, dot: Dot) -> bool {
         self.registers.get(place).is_some_and(|register| register.superseded.contains(&dot))
     }
 
-    /// Registers with something to show.
+    /// The registers that have a live value.
     pub fn live_places(&self) -> impl Iterator<Item = &FieldKey> {
         self.registers.iter().filter(|(_, register)| !register.live.is_empty()).map(|(place, _)| place)
     }

@@ -1,13 +1,13 @@
-/// A seeded source of chance: xoshiro256** (Blackman, Vigna 2018), seeded by SplitMix64.
+/// A seeded random number generator: xoshiro256** (Blackman, Vigna 2018), seeded by SplitMix64.
 ///
-/// Everything random in a run comes from here, so the seed is the run.
+/// All randomness of a run comes from here, so the seed determines the run.
 #[derive(Debug, Clone)]
 pub struct Rng {
     state: [u64; 4],
 }
 
 impl Rng {
-    /// The source that a seed names.
+    /// The generator of a seed.
     pub fn new(seed: u64) -> Self {
         let mut mixed = seed;
         let state = std::array::from_fn(|_| {
@@ -20,8 +20,8 @@ impl Rng {
         Self { state }
     }
 
-    /// The stream of a part of a run: of `name`, and of which of those that have it. What other parts draw
-    /// does not change what this one does, so a part can be left out of a run and the rest stays as it was.
+    /// The random stream of one part of a run, identified by `name` and `which`. It is independent of the other
+    /// streams, so a part can be omitted from a run without changing the rest.
     pub fn stream(seed: u64, name: &str, which: &[u64]) -> Self {
         let mut hash = 0xcbf2_9ce4_8422_2325 ^ seed;
         let bytes = name.bytes().chain(which.iter().flat_map(|number| number.to_le_bytes()));
@@ -73,7 +73,7 @@ impl Rng {
         }
     }
 
-    /// One of `items`, each as often as its weight says. At least one weight is above 0.
+    /// One of `items`, with a probability in proportion to its weight. At least one weight must be above 0.
     pub fn weighted<T: Copy>(&mut self, items: &[(T, u64)]) -> T {
         let total = items.iter().map(|(_, weight)| weight).sum();
         let mut at = self.below(total);
@@ -86,7 +86,7 @@ impl Rng {
         unreachable!("the weights add up to the total")
     }
 
-    /// A source of its own for a part of the run, so that the part draws the same whatever others do.
+    /// A separate generator for a part of the run, whose numbers do not depend on the other parts.
     pub fn fork(&mut self) -> Self {
         Self::new(self.bits())
     }

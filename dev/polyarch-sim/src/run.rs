@@ -18,16 +18,16 @@ use crate::scenario::Act;
 use crate::trace::Sink;
 use crate::world::{Happening, Report, SnapshotReport, World};
 
-/// A seed whose run broke an invariant.
+/// A seed whose run violated an invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     /// The seed.
     pub seed: u64,
-    /// The bug that was switched on, if any.
+    /// The enabled bug, if any.
     pub bug: Option<&'static str>,
-    /// What broke.
+    /// The violation.
     pub violation: Violation,
-    /// The fingerprint of all that happened until then.
+    /// The hash of the trace up to the violation.
     pub trace_hash: u64,
 }
 
@@ -45,7 +45,7 @@ impl fmt::Display for Failure {
 /// Runs one seed.
 ///
 /// # Errors
-/// When an invariant does not hold, or the code under test panics.
+/// If an invariant is violated, or the code under test panics.
 pub fn run_seed(seed: u64, bug: Option<Bug>, sink: Sink) -> Result<Report, Box<Failure>> {
     let run = run_case(&Case::of_seed(seed, bug), bug, sink);
     match run.violation {
@@ -56,22 +56,23 @@ pub fn run_seed(seed: u64, bug: Option<Bug>, sink: Sink) -> Result<Report, Box<F
     }
 }
 
-/// A run that came to its end, or to what it was not to come to.
+/// A run that has ended, normally or with a violation.
 #[derive(Debug)]
 pub struct Run {
-    /// What happened until then.
+    /// The statistics of the run.
     pub report: Report,
-    /// What of it a case could have left out.
+    /// The events that a case could omit.
     pub happened: Vec<Happening>,
-    /// When all faults ended, if it came so far.
+    /// When all faults ended, if the run got that far.
     pub healed_at_us: Option<u64>,
     /// When it ended.
     pub ended_at_us: u64,
-    /// What broke, if anything did.
+    /// The violation, if any.
     pub violation: Option<Violation>,
 }
 
-/// Runs seeds at which only [judges](crate::judges) look, until one of them objects; says after how many.
+/// Runs seeds with only the [history checkers](crate::judges) until one fails. Returns the number of seeds and the
+/// violation.
 pub fn first_judged(seeds: Range<u64>, bug: Option<Bug>) -> Option<(u64, Violation)> {
     seeds.clone().find_map(|seed| {
         let case = Case { judges_alone: true, ..Case::of_seed(seed, bug) };
@@ -80,7 +81,7 @@ pub fn first_judged(seeds: Range<u64>, bug: Option<Bug>) -> Option<(u64, Violati
     })
 }
 
-/// Runs a case with a bug switched on.
+/// Runs a case with a bug enabled.
 pub fn run_case(case: &Case, bug: Option<Bug>, sink: Sink) -> Run {
     bugs::switch_on(bug);
     let mut world = World::new(case, sink);
@@ -102,14 +103,14 @@ pub fn run_case(case: &Case, bug: Option<Bug>, sink: Sink) -> Run {
     }
 }
 
-/// What a panic of the code under test breaks.
+/// The invariant that a panic of the code under test violates.
 pub const NO_PANIC: &str = "no_panic";
 
 thread_local! {
     static PANICKED_AT: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Panics print nothing from now on: each is a violation, which says where it was.
+/// Suppresses the output of panics from now on. Each panic becomes a violation that includes its location.
 pub fn take_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let location = panic.location().map(|at| format!(" ({}:{})", at.file(), at.line()));
@@ -123,7 +124,7 @@ pub(crate) fn message(panic: &(dyn std::any::Any + Send)) -> String {
     format!("{}{at}", text.unwrap_or("without a message"))
 }
 
-/// What many seeds added up to.
+/// The totals of many seeds.
 #[derive(Debug, Clone, Default)]
 pub struct Totals {
     /// Seeds that were run.
@@ -132,7 +133,7 @@ pub struct Totals {
     pub twice: u64,
     /// Seeds that passed.
     pub passed: u64,
-    /// Client operations answered.
+    /// Completed client operations.
     pub operations: u64,
     /// Faults.
     pub faults: u64,
@@ -144,33 +145,33 @@ pub struct Totals {
     pub virtual_ms: u64,
     /// Starts of nodes.
     pub starts: u64,
-    /// Writes that clients were told are written.
+    /// Acknowledged writes.
     pub acked: u64,
-    /// Those of them that crashes of interval nodes took back.
+    /// Acknowledged writes that were lost in crashes under interval durability.
     pub acked_and_lost: u64,
     /// Seeds in which a node joined late.
     pub late_joins: u64,
-    /// What operators did, by kind.
+    /// Operator actions, by kind.
     pub acts: BTreeMap<Act, u64>,
     /// Times that all others knew of a member's removal.
     pub removals: u64,
     /// Log segments removed.
     pub segments_removed: u64,
-    /// Of these, those that went while the node had no link to some member.
+    /// Log segments that were removed while the node had no link to some member.
     pub segments_removed_from_afar: u64,
-    /// Log segments cut, whoever lacked them.
+    /// Log segments that were deleted even if a member was missing them.
     pub segments_cut: u64,
     /// Bases that were published.
     pub bases: u64,
-    /// Seeds in which any was.
+    /// Seeds in which a base was published.
     pub seeds_with_bases: u64,
-    /// What became of snapshots.
+    /// The outcomes of snapshots.
     pub snapshots: SnapshotReport,
-    /// Seeds by the topology in the end, its first word.
+    /// Seeds by the first word of their final topology.
     pub topologies: BTreeMap<String, u64>,
-    /// How often each kind of thing was drawn and happened, in seeds that passed.
+    /// How often each kind of event was selected and occurred, in the seeds that passed.
     pub coverage: Coverage,
-    /// What broke, in the order of seeds.
+    /// The failures, in the order of seeds.
     pub failures: Vec<Failure>,
 }
 
@@ -238,29 +239,29 @@ impl Totals {
     }
 }
 
-/// Of so many seeds one is run twice and compared.
+/// One in this many seeds is run twice and compared.
 pub const TWICE_EACH: u64 = 100;
 
 /// Which seeds are run, and how.
 pub struct Plan<'a> {
-    /// Which.
+    /// The seeds.
     pub seeds: Range<u64>,
-    /// Threads.
+    /// The number of threads.
     pub jobs: usize,
-    /// The bug that is switched on.
+    /// The enabled bug.
     pub bug: Option<Bug>,
-    /// Failures after which no other seed is begun.
+    /// The number of failures after which no further seed is started.
     pub failures_max: usize,
-    /// Of so many seeds one is run twice and compared; 0 for none.
+    /// One in this many seeds is run twice and compared. 0 disables that.
     pub twice_each: u64,
-    /// Whether another seed is begun.
+    /// Returns whether to start another seed.
     pub goes_on: &'a (dyn Fn() -> bool + Sync),
-    /// Is told of each seed that is done.
+    /// Called after each seed.
     pub progress: &'a (dyn Fn(&Totals) + Sync),
 }
 
 impl Plan<'_> {
-    /// Runs them. Those that were begun are run to their ends, so they are all from the first on.
+    /// Runs the seeds. Every started seed is finished, so the completed seeds are a prefix of the range.
     pub fn run(&self) -> Totals {
         let (next, is_enough) = (AtomicU64::new(self.seeds.start), AtomicBool::new(false));
         let (seeds, coverage) = (self.seeds.start..self.seeds.start, Coverage::required_from(self.seeds.start));
@@ -296,7 +297,7 @@ impl Plan<'_> {
     }
 }
 
-/// Runs a seed twice: what is not drawn from it differs.
+/// Runs a seed twice, to detect anything that does not depend on the seed alone.
 fn run_twice(seed: u64, bug: Option<Bug>) -> Result<Report, Box<Failure>> {
     let one = run_seed(seed, bug, Sink::Nowhere);
     let other = run_seed(seed, bug, Sink::Nowhere);
@@ -309,7 +310,7 @@ fn run_twice(seed: u64, bug: Option<Bug>) -> Result<Report, Box<Failure>> {
     }
 }
 
-/// Runs seeds on `jobs` threads, telling `progress` how many are done, and ends after `failures_max`.
+/// Runs seeds on `jobs` threads, reports the completed count to `progress`, and stops after `failures_max` failures.
 pub fn run_seeds(
     seeds: Range<u64>,
     jobs: usize,

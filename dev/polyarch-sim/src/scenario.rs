@@ -1,7 +1,7 @@
-//! What a seed draws before anything happens: the world's size and tempers, as data.
+//! The parameters of a run, which the seed generates before the first event.
 //!
-//! Swarm testing (Groce et al. 2012): each seed leaves out some kinds of faults and actions and
-//! draws its own rates for the others, for what never happens together is never found together.
+//! Swarm testing (Groce et al. 2012): each seed omits some kinds of faults and actions and generates its own rates for
+//! the others, because a bug that needs a combination is found only if that combination occurs.
 
 use std::collections::BTreeSet;
 
@@ -19,49 +19,49 @@ use crate::workloads::{WORKLOADS, Workload};
 
 pub use crate::fault::{FAULTS, Fault};
 
-/// Events after which a run that has not ended never does.
+/// The number of events after which a run counts as endless.
 const EVENTS_MAX: u64 = 3_000_000;
-/// In how many of 1,000 worlds machines may be cloned.
+/// The share of scenarios in which machines may be cloned, per mille.
 const CLONES_PERMILLE: u64 = 150;
-/// In how many of 1,000 worlds in which logs are cut donors take seconds for a snapshot.
+/// The share of scenarios with log truncation in which donors take seconds for a snapshot, per mille.
 const LONG_WALKS_PERMILLE: u64 = 300;
-/// In how many of 1,000 worlds some links have limited bandwidth.
+/// The share of scenarios in which some links have limited bandwidth, per mille.
 const SLOW_LINKS_PERMILLE: u64 = 150;
-/// In how many of 1,000 worlds nodes may speak peer protocol 2.
+/// The share of scenarios in which nodes may use peer protocol 2, per mille.
 const VERSION_2_PERMILLE: u64 = 250;
 
-/// What nodes let go of their logs.
+/// The part of their logs that nodes remove.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogRemoval {
     /// Nothing.
     Nothing,
-    /// What every member has, once all have joined. Then no disk is set back and no state is lost
-    /// whole, for what mends those is a snapshot.
+    /// What every member has, once all have joined. No disk is then restored and no state store is lost, because
+    /// recovery would need a snapshot.
     WhatAllHave,
-    /// That, and from time to time all that a store can do without: whoever lacks it needs a snapshot.
+    /// The same, and occasionally all log that the store does not need. A member that is missing it needs a snapshot.
     Cuts,
 }
 
-/// A kind of topology. Which hubs or links is drawn when it is set, over the members there are then.
+/// A kind of topology. Its hubs or links are generated when it is set, from the members at that time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Shape {
     /// Every member with every other.
     Mesh,
-    /// Each with the next.
+    /// Each member with the next.
     Ring,
-    /// One hub, whoever comes first.
+    /// One hub, which is the first member.
     Star,
-    /// One hub, of those that are named if one of them can be reached.
+    /// One hub, which is one of the named hubs if any is reachable.
     StarWithHubs,
-    /// Links that are drawn, and that lead from everyone to everyone.
+    /// Random links that connect all members.
     Custom,
 }
 
-/// Topologies, with how often each is drawn.
+/// The kinds of topologies, with their weights.
 pub(crate) const SHAPES: [(Shape, u64); 5] =
     [(Shape::Mesh, 10), (Shape::Ring, 4), (Shape::Star, 2), (Shape::StarWithHubs, 2), (Shape::Custom, 4)];
 
-/// What an operator does.
+/// An operator action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Act {
     /// Sets another topology.
@@ -70,13 +70,13 @@ pub enum Act {
     SwitchTwoTopologies,
     /// Drains a member.
     Drain,
-    /// Removes a member with force, most times one that is cut off.
+    /// Removes a member by force, usually one that is cut off.
     Remove,
-    /// Takes back who was drained or removed.
+    /// Readmits a drained or removed member.
     Rejoin,
 }
 
-/// All acts, with how often each is drawn.
+/// All operator actions, with their weights.
 pub(crate) const ACTS: [(Act, u64); 5] =
     [(Act::SwitchTopology, 4), (Act::SwitchTwoTopologies, 2), (Act::Drain, 3), (Act::Remove, 3), (Act::Rejoin, 6)];
 
@@ -89,7 +89,7 @@ pub enum Action {
     Put,
     /// Deletes a key.
     Delete,
-    /// Writes and deletes several keys at once.
+    /// Writes and deletes several keys atomically.
     Batch,
 }
 
@@ -100,24 +100,24 @@ pub enum Choice {
     Held,
     /// Nothing.
     Nothing,
-    /// What the client was shown last.
+    /// The values of the client's last read.
     Fresh,
-    /// What the client was shown some time ago.
+    /// The values of an older read of the client.
     Stale,
-    /// What anyone was shown, on any node.
+    /// The values of any client's read, on any node.
     Foreign,
 }
 
-/// One run's world. Times are in microseconds where nothing else is said.
+/// The parameters of one run. Times are in microseconds unless stated otherwise.
 #[derive(Debug, Clone)]
 pub struct Scenario {
     /// How many nodes.
     pub nodes: usize,
     /// How many clients.
     pub clients: usize,
-    /// Client operations answered before all is healed.
+    /// The number of completed client operations before all faults end.
     pub operations: usize,
-    /// Faults before all is healed.
+    /// The number of faults before all faults end.
     pub faults: usize,
     /// Keys in each keyspace.
     pub keys: usize,
@@ -125,27 +125,27 @@ pub struct Scenario {
     pub fault_kinds: Vec<(Fault, u64)>,
     /// Time between faults.
     pub fault_gap_us: (u64, u64),
-    /// How long a fault that lasts does last.
+    /// The duration of a lasting fault.
     pub fault_lasts_us: (u64, u64),
     /// How long a node stays down.
     pub down_us: (u64, u64),
     /// How many machines there are, and how they are linked at first.
     pub formation: Formation,
-    /// Their server ids, in the order in which they stand in it.
+    /// The server ids of the machines, in their order in the formation.
     pub order: Vec<u32>,
-    /// Which can reach each other at all, where that is not everyone.
+    /// The pairs that can reach each other, if the network is not fully connected.
     pub reach: Option<BTreeSet<Pair>>,
-    /// Whether there is a machine for clones: a copy of a disk that runs beside the first.
+    /// Whether there is a machine for clones, which run a copy of a disk while the original keeps running.
     pub has_clones: bool,
-    /// The topology that is set once clients begin, where the formation does not say.
+    /// The topology that is set when the clients start, unless the formation has one.
     pub shape: Shape,
-    /// What operators do, with weights; in many runs nothing.
+    /// The operator actions, with weights. Many runs have none.
     pub acts: Vec<(Act, u64)>,
-    /// Time between two of their acts.
+    /// The time between two operator actions.
     pub act_gap_us: (u64, u64),
-    /// Nodes that everybody dials who has no link: the first so many.
+    /// The number of seed nodes, which are the first nodes. A node without a link dials them.
     pub seeds_max: usize,
-    /// Events after which a run that has not ended never does.
+    /// The number of events after which a run counts as endless.
     pub events_max: u64,
     /// How long messages take.
     pub delay_us: (u64, u64),
@@ -157,18 +157,18 @@ pub struct Scenario {
     pub slow_links: Option<SlowLinks>,
     /// When each node acknowledges.
     pub durability: Vec<Durability>,
-    /// What each node speaks with others at most: while an upgrade is under way, not all the same.
+    /// The highest protocol version of each node. They differ during a rolling upgrade.
     pub versions: Vec<PeerVersion>,
     /// How often a node with [`Durability::Interval`] syncs.
     pub sync_interval_us: u64,
-    /// When the last node is first started, counted from when clients begin: it joins with an empty
-    /// disk what has been at work without it. `None`: with the others.
+    /// When the last node first starts, counted from the start of the clients. It joins the running cluster with an
+    /// empty disk. With `None` it starts with the others.
     pub joins_late_us: Option<u64>,
     /// How long a sync takes.
     pub sync_us: (u64, u64),
-    /// Inputs that share a sync, at most.
+    /// The maximum number of inputs that share a sync.
     pub inputs_max: u64,
-    /// When a silent link is given up.
+    /// The idle timeout of a link.
     pub link_patience_us: u64,
     /// Steps of the wall clocks, in milliseconds.
     pub clock_step_ms: u64,
@@ -176,21 +176,21 @@ pub struct Scenario {
     pub clock_offset_ms: u64,
     /// Time between checkpoints of a node.
     pub checkpoint_gap_us: (u64, u64),
-    /// What nodes let go of their logs.
+    /// The part of their logs that nodes remove.
     pub log_removal: LogRemoval,
-    /// How often nodes say how far they are to those they have no link to, in milliseconds.
+    /// The interval at which nodes report their progress to members without a link, in milliseconds.
     pub progress_interval_ms: u64,
     /// Bytes of a snapshot's part.
     pub part_bytes: usize,
     /// Time between two parts that a donor reads.
     pub walk_gap_us: (u64, u64),
-    /// Whether nothing happens but what a script says.
+    /// Whether only scripted events happen.
     pub is_scripted: bool,
     /// Bytes of a log segment.
     pub segment_bytes: u64,
     /// Bytes of the log kept in memory.
     pub tail_bytes: usize,
-    /// Bytes between two marks of the log.
+    /// The bytes between two seek points of the log.
     pub mark_bytes: u64,
     /// Bytes of write sets in a feed's group.
     pub feed_group_bytes: usize,
@@ -202,21 +202,21 @@ pub struct Scenario {
     pub choices: Vec<(Choice, u64)>,
     /// Time between two operations of a client.
     pub think_us: (u64, u64),
-    /// How many of 1,000 operations follow the one before at once.
+    /// How many of 1,000 operations follow the previous one immediately.
     pub burst_permille: u64,
-    /// Operations of one client that may be under way.
+    /// The maximum number of concurrent operations of one client.
     pub pipeline: usize,
     /// How many of 1,000 operations a client does on another node than before.
     pub switch_permille: u64,
     /// How many of 1,000 requests carry the session's token.
     pub token_permille: u64,
-    /// How many of 1,000 requests or answers are lost.
+    /// How many of 1,000 requests or responses are lost.
     pub lost_permille: u64,
     /// Closed epochs that make a base due.
     pub base_epochs_min: usize,
-    /// What clients do, each one thing all the time, with weights.
+    /// The workloads, with weights. Each client runs one of them throughout.
     pub workloads: Vec<(Workload, u64)>,
-    /// Whether nobody looks into nodes, and only what clients are told is judged.
+    /// Whether only the history checkers run, and no invariant inspects the nodes.
     pub judges_are_alone: bool,
     /// The settings of a coordination scenario.
     pub coordination: Option<coordination::Settings>,
@@ -227,7 +227,7 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// Draws a world.
+    /// Generates a scenario.
     pub fn draw(rng: &mut Rng) -> Self {
         let formation = Formation::draw(rng);
         let nodes = formation.draw_nodes(rng);
@@ -247,9 +247,9 @@ impl Scenario {
             };
             has_what_it_takes && kind.happens_with(log_removal)
         });
-        // Walks over a node's records that take longer than partitions, while keys and logs change below them.
+        // Snapshot scans that outlast partitions, while the keys and the log change.
         let walks_are_long = is_cut && rng.chance(LONG_WALKS_PERMILLE);
-        // Small ones, or there is nothing to let go of.
+        // Segments must be small, or there is nothing to remove.
         let (segment_bytes_max, checkpoint_gaps) = match is_cut {
             true if walks_are_long => (1_500, [((20_000, 150_000), 5), ((50_000, 300_000), 4)]),
             true => (3_000, [((50_000, 300_000), 5), ((200_000, 1_000_000), 4)]),
@@ -330,8 +330,8 @@ impl Scenario {
             redis: None,
         };
         if is_mixed && scenario.reach.is_some() {
-            // Over links of version 1 nobody hears that a member which it holds for removed was taken back: where it
-            // reaches only such members, it stays cut off until it is upgraded.
+            // Links of version 1 do not report that a removed member was readmitted. A member that reaches only such
+            // nodes stays cut off until it is upgraded.
             scenario.acts.retain(|(act, _)| *act != Act::Remove);
         }
         scenario
@@ -339,7 +339,7 @@ impl Scenario {
 }
 
 impl Scenario {
-    /// Draws the slow links and the nodes of peer protocol 2. Both combine with every fault and act.
+    /// Generates the slow links and the nodes of peer protocol 2. Both combine with every fault and operator action.
     pub(crate) fn draw_links(&mut self, rng: &mut Rng) {
         self.slow_links = rng.chance(SLOW_LINKS_PERMILLE).then(|| SlowLinks::draw(rng, self.nodes));
         if rng.chance(VERSION_2_PERMILLE) {
@@ -354,8 +354,8 @@ impl Scenario {
         self.coordination.is_none() && self.ownership.is_none() && self.redis.is_none()
     }
 
-    /// Leaves the world to the judges. What a fault may destroy is worked out by those who look into nodes, so nothing
-    /// is destroyed in it.
+    /// Restricts the run to the history checkers. Only the invariants can determine what a fault destroyed, so all
+    /// faults that destroy data are disabled.
     pub(crate) fn leave_to_judges(&mut self) {
         self.judges_are_alone = true;
         self.fault_kinds.retain(|(kind, _)| !kind.may_destroy());
@@ -363,7 +363,7 @@ impl Scenario {
         self.has_clones = false;
     }
 
-    /// A quiet world to count in: links of one delay, and every node but the first dials that one.
+    /// A fault-free scenario for measurements. All links have the same delay, and every other node dials the first.
     pub fn counted(nodes: usize, delay_us: u64) -> Self {
         Self {
             delay_us: (delay_us, delay_us),
@@ -376,7 +376,7 @@ impl Scenario {
         }
     }
 
-    /// A quiet world for a script: nothing happens but what it says.
+    /// A fault-free scenario in which only scripted events happen.
     pub fn scripted(nodes: usize) -> Self {
         Self {
             nodes,
@@ -439,7 +439,7 @@ impl Scenario {
     }
 }
 
-/// In four of five worlds every node syncs before it acknowledges; in the others some do, or none.
+/// In four of five scenarios, every node syncs before it acknowledges. In the others, some or none do.
 fn draw_durability(rng: &mut Rng, nodes: usize) -> Vec<Durability> {
     let permille = rng.weighted(&[(0, 16), (600, 3), (1_000, 1)]);
     let drawn = (0..nodes).map(|_| match rng.chance(permille) {
@@ -449,7 +449,7 @@ fn draw_durability(rng: &mut Rng, nodes: usize) -> Vec<Durability> {
     drawn.collect()
 }
 
-/// In three of four worlds every node is of the newest version; in the others some are, or none.
+/// In three of four scenarios, every node has the newest version. In the others, some or none do.
 fn draw_versions(rng: &mut Rng, nodes: usize) -> Vec<PeerVersion> {
     let permille = rng.weighted(&[(0, 15), (400, 4), (1_000, 1)]);
     let drawn = (0..nodes).map(|_| match rng.chance(permille) {
@@ -459,8 +459,8 @@ fn draw_versions(rng: &mut Rng, nodes: usize) -> Vec<PeerVersion> {
     drawn.collect()
 }
 
-/// In half of the worlds operators do nothing. Log that every member has may be log that a removed
-/// one lacks: where it goes and nobody sends snapshots nobody is removed.
+/// Half of the scenarios have no operator actions. A removed member may be missing log that all others have, so no
+/// member is removed if that log is deleted and no snapshots are sent.
 fn draw_acts(rng: &mut Rng, log_removal: LogRemoval) -> Vec<(Act, u64)> {
     let mut acts = match rng.chance(500) {
         true => swarm(rng, &ACTS, 200),
@@ -470,8 +470,8 @@ fn draw_acts(rng: &mut Rng, log_removal: LogRemoval) -> Vec<(Act, u64)> {
     acts
 }
 
-/// Leaves out some of `items`, `permille` of each 1,000, and draws new weights for the others.
-/// The first item stays, so that there is always one.
+/// Omits each of `items` with a probability of `permille`, and generates new weights for the others. The first item
+/// always stays, so that the result is not empty.
 pub(crate) fn swarm<T: Copy>(rng: &mut Rng, items: &[(T, u64)], permille: u64) -> Vec<(T, u64)> {
     let mut drawn = Vec::new();
     for (at, (item, weight)) in items.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Scripts as data: what is done on which node, and what it shows.
+//! Scripts as data: operations on nodes, and their output.
 //!
 //! ```text
 //! cut a b; a put carts/k=1; b put carts/k=2; heal; a get carts/k
@@ -7,16 +7,15 @@
 //! Nodes are `a`, `b`, `c`, keyspaces `carts` (`mv`) and `settings` (`lww`). Statements end with `;`
 //! or a line:
 //!
-//! - `N put KEYSPACE/KEY=VALUE` replaces what the node holds; with `as shown` behind it what the
-//!   last `get` of the key had shown, with `beside` nothing
-//! - `N delete KEYSPACE/KEY`, with the same endings
+//! - `N put KEYSPACE/KEY=VALUE` replaces the node's values. With the suffix `as shown` it replaces the values of the
+//!   key's last `get`, and with `beside` it replaces nothing
+//! - `N delete KEYSPACE/KEY`, with the same suffixes
 //! - `N get KEYSPACE/KEY` prints `N KEYSPACE/KEY: VALUES`
-//! - `N topology TOPOLOGY`, `N drain M`, `N remove M` (with force) and `N rejoin M` print why they are
-//!   refused, if they are; `links` prints the links that are up
+//! - `N topology TOPOLOGY`, `N drain M`, `N remove M` (forced) and `N rejoin M` print the error if they are rejected;
+//!   `links` prints the links that are up
 //! - `cut N M`, `heal`, `power-cut N`, `rest` (lets a few seconds pass), and `digests`, which prints whether all nodes are equal
 //!
-//! The API may change under them; scripts stay. All invariants of [`crate::invariants`] are checked
-//! at every step.
+//! Scripts stay unchanged when the API changes. All invariants of [`crate::invariants`] are checked at every step.
 
 use std::fmt::Write;
 
@@ -26,10 +25,10 @@ use crate::invariants::Violation;
 use crate::trace::Sink;
 use crate::world::{Replace, World};
 
-/// Runs a script on so many nodes; returns what it prints.
+/// Runs a script on `nodes` nodes, and returns its output.
 ///
 /// # Errors
-/// When an invariant does not hold, or the script cannot be read.
+/// If an invariant is violated, or the script cannot be parsed.
 pub fn run(nodes: usize, script: &str) -> Result<String, Violation> {
     let mut world = World::scripted(nodes, Sink::Nowhere)?;
     let mut printed = String::new();

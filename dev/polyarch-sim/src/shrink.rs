@@ -1,9 +1,9 @@
-//! From a run that breaks an invariant to a small one that breaks the same.
+//! Reduces a run that violates an invariant to a small one that violates the same invariant.
 //!
-//! Delta debugging (Zeller, Hildebrandt, *Simplifying and Isolating Failure-Inducing Input*, 2002) over
-//! what a [`Case`] can leave out: nodes, whole clients, faults and acts of operators, single steps of
-//! clients, and tempers of the world. Each part draws from its own stream, so what is left happens as
-//! before, as far as nodes do not answer otherwise; where the invariant then holds, the part stays.
+//! Delta debugging (Zeller, Hildebrandt, *Simplifying and Isolating Failure-Inducing Input*, 2002) over the parts that
+//! a [`Case`] can omit: nodes, whole clients, faults, operator actions, single client steps, and properties of the
+//! scenario. Each part has its own random stream, so the remaining parts happen as before, unless the nodes respond
+//! differently. If the invariant holds without a part, that part stays.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -17,25 +17,25 @@ use crate::scenario::Scenario;
 use crate::trace::Sink;
 use crate::world::Drawn;
 
-/// Fewer nodes than that are no cluster.
+/// The minimum size of a cluster.
 const NODES_MIN: usize = 2;
-/// Before all faults end this much time passes after the last that happens.
+/// The time between the last remaining event and the end of all faults.
 const HEALS_AFTER_US: u64 = 200_000;
 
-/// A run that was shrunk as far as it went.
+/// The result of shrinking.
 #[derive(Debug)]
 pub struct Shrunken {
-    /// What is left.
+    /// The reduced case.
     pub case: Case,
-    /// How it runs.
+    /// Its run.
     pub run: Run,
-    /// What broke in it.
+    /// Its violation.
     pub violation: Violation,
-    /// Runs that it took.
+    /// The number of runs that shrinking took.
     pub runs: usize,
-    /// What happened at first.
+    /// The original size.
     pub before: Size,
-    /// What happens now.
+    /// The reduced size.
     pub after: Size,
 }
 
@@ -44,9 +44,9 @@ pub struct Shrunken {
 pub struct Size {
     /// Nodes.
     pub nodes: usize,
-    /// Faults and acts of operators.
+    /// Faults and operator actions.
     pub faults: usize,
-    /// What clients ask.
+    /// Client requests.
     pub steps: usize,
 }
 
@@ -57,7 +57,7 @@ impl Size {
     }
 }
 
-/// Shrinks a case for as long as `goes_on` says so of the number of runs. `None` when it does not fail.
+/// Shrinks a case while `goes_on` returns `true` for the number of runs. Returns `None` if the case does not fail.
 pub fn shrink(case: &Case, bug: Option<Bug>, goes_on: &dyn Fn(usize) -> bool) -> Option<Shrunken> {
     let run = run_case(case, bug, Sink::Nowhere);
     let violation = run.violation.clone()?;
@@ -73,7 +73,7 @@ pub fn shrink(case: &Case, bug: Option<Bug>, goes_on: &dyn Fn(usize) -> bool) ->
 /// What two runs have in common that fail in the same way.
 fn symptom(violation: &Violation) -> String {
     match violation.invariant {
-        // A panic's message names what was there, and where.
+        // A panic's message has values and locations, whose digits can differ.
         NO_PANIC => violation.what.chars().filter(|c| !c.is_ascii_digit()).collect(),
         invariant => invariant.to_owned(),
     }
@@ -84,7 +84,7 @@ struct Shrinker<'a> {
     goes_on: &'a dyn Fn(usize) -> bool,
     runs: usize,
     symptom: String,
-    /// The smallest that fails.
+    /// The smallest failing case so far.
     case: Case,
     run: Run,
 }
@@ -107,7 +107,7 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Takes a case if it fails in the same way.
+    /// Adopts a case if it fails in the same way.
     fn attempt(&mut self, case: Case) -> bool {
         if case == self.case || !(self.goes_on)(self.runs) {
             return false;
@@ -129,7 +129,7 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Names what happens in the run, in the place of "all that is drawn".
+    /// Replaces the default "all generated events" with an explicit list of the run's events.
     fn name_what_happens(&mut self) {
         let heals_at_us = self.run.healed_at_us.unwrap_or(self.run.ended_at_us + 1);
         let kept = self.happened();
@@ -162,7 +162,7 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Leaves out what it can of one kind, in ever smaller pieces.
+    /// Omits as many events of one kind as possible, in ever smaller chunks.
     fn leave_out(&mut self, is_of_kind: impl Fn(&Drawn) -> bool) {
         let (mut kept, others): (Vec<Drawn>, Vec<Drawn>) = self.happened().into_iter().partition(&is_of_kind);
         let mut piece = kept.len().div_ceil(2);
@@ -194,7 +194,7 @@ impl Shrinker<'_> {
     }
 }
 
-/// The case in which of faults, acts and steps only these happen.
+/// The case with only these faults, operator actions and steps.
 fn keeping(case: &Case, kept: &[Drawn]) -> Case {
     let (mut faults, mut acts, mut steps) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::<Step>::new());
     for drawn in kept {
@@ -207,7 +207,7 @@ fn keeping(case: &Case, kept: &[Drawn]) -> Case {
     Case { faults: Some(faults), acts: Some(acts), steps: Some(steps), ..case.clone() }
 }
 
-/// A run in words: the world, what happens in it, and how it ends.
+/// Describes a run: its scenario, its events and its end.
 pub fn tell(case: &Case, run: &Run) -> String {
     let scenario = case.scenario();
     let mut text = String::new();

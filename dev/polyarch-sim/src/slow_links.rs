@@ -9,7 +9,7 @@ use polyarch_crdt::Dot;
 
 use crate::rng::Rng;
 
-/// One in so many write sets of an origin is large.
+/// One in this many write sets of an origin is large.
 const LARGE_WRITE_SET_EACH: u64 = 40;
 
 /// The properties of each direction of each slow link.
@@ -28,7 +28,7 @@ pub struct SlowLinks {
 }
 
 impl SlowLinks {
-    /// Draws slow links for at least one of so many machines.
+    /// Generates slow links for at least one of `nodes` machines.
     pub(crate) fn draw(rng: &mut Rng, nodes: usize) -> Self {
         let permille = rng.weighted(&[(0, 2), (400, 1), (1_000, 1)]);
         let first = rng.index(nodes);
@@ -47,7 +47,7 @@ impl SlowLinks {
         len as u64 + if dot.seq.is_multiple_of(LARGE_WRITE_SET_EACH) { self.padding_bytes } else { 0 }
     }
 
-    /// The time to transmit so many bytes.
+    /// The time to transmit `bytes` bytes.
     pub(crate) fn transmission_us(&self, bytes: u64) -> u64 {
         bytes * 1_000_000 / self.bytes_per_s
     }

@@ -1,4 +1,4 @@
-//! A small story of two masters, always the same: cut apart, in conflict, healed, settled.
+//! A fixed example scenario: two masters are partitioned, write a conflict, reconnect and resolve it.
 
 use std::fmt::{self, Write};
 
@@ -8,14 +8,14 @@ use crate::world::{Replace, World};
 
 /// The two masters.
 const NAMES: [&str; 2] = ["A", "B"];
-/// What they share.
+/// The keyspace and the key that they share.
 const KEYSPACE: &str = "carts";
 const KEY: &str = "alice";
 
-/// Tells the story.
+/// Runs the scenario and returns its description.
 ///
 /// # Errors
-/// When an invariant does not hold in it.
+/// If an invariant is violated.
 pub fn tell() -> Result<String, Violation> {
     let mut story = Story { world: World::scripted(NAMES.len(), Sink::Nowhere)?, text: String::new() };
     story.run()?;

@@ -1,9 +1,8 @@
-//! What each topology costs, counted: links, crossings, messages, hops, and the time until all have
-//! a write.
+//! Measures the cost of each topology: links, transmissions, messages, hops, and the time until all nodes have a write.
 //!
-//! A healthy cluster is assembled, comes to rest, is left alone for a while, and then takes a
-//! constant load: nodes write in turn. Only virtual time is counted, so the figures are the same on
-//! every machine. Frames of feeds are counted as they are before any compression.
+//! A healthy cluster is assembled, converges, idles for a while, and then runs a constant load in which the nodes write
+//! in turn. Only virtual time is measured, so the results are the same on every machine. The frames of feeds are
+//! counted before any compression.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +14,7 @@ use crate::invariants::Violation;
 use crate::invariants::links_are_as_planned::Pair;
 use crate::world::World;
 
-/// How long a parcel takes on a link.
+/// The one-way delay of a link.
 pub const DELAY_US: u64 = 10_000;
 /// Bytes of each value that is written.
 pub const VALUE_BYTES: usize = 1_024;
@@ -23,10 +22,10 @@ pub const VALUE_BYTES: usize = 1_024;
 pub const WRITE_GAP_MS: u64 = 20;
 /// Writes that are counted.
 pub const WRITES: usize = 192;
-/// How long the cluster is left alone.
+/// How long the cluster idles.
 pub const IDLE_MS: u64 = 4_000;
 
-/// What is counted in.
+/// The cluster to measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cluster {
     /// How many nodes.
@@ -38,9 +37,9 @@ pub struct Cluster {
 /// How nodes are linked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Layout {
-    /// Every one with every other.
+    /// Every node with every other.
     Mesh,
-    /// Each with the next.
+    /// Each node with the next.
     Ring,
     /// The first with all others.
     Star,
@@ -51,46 +50,46 @@ pub enum Layout {
 /// All of them.
 pub const LAYOUTS: [Layout; 4] = [Layout::Mesh, Layout::Ring, Layout::Star, Layout::RingWithChord];
 
-/// What was counted. Rates are per second.
+/// The measurements. Rates are per second.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Count {
-    /// In what.
+    /// The measured cluster.
     pub cluster: Cluster,
     /// Links in the cluster.
     pub links: usize,
-    /// Links of the node that has most.
+    /// The highest number of links of any node.
     pub links_per_node_max: usize,
     /// Write sets that were counted.
     pub write_sets: usize,
     /// Times that write sets were sent over a link.
     pub crossings: u64,
-    /// Bytes of feeds, by what it takes to send each write set once to each other node.
+    /// The bytes of feeds, relative to sending each write set once to each other node.
     pub bytes_ratio: f64,
-    /// Control messages in the cluster while nobody writes.
+    /// Control messages in the idle cluster.
     pub control_idle: f64,
     /// The same under load.
     pub control: f64,
     /// Their bytes.
     pub control_bytes: f64,
-    /// How many times a write set was passed on to come to another node, on average.
+    /// The mean number of hops of a write set to another node.
     pub hops_mean: f64,
-    /// At most.
+    /// The maximum number of hops.
     pub hops_max: u64,
-    /// Until all have a write on their disks: of half of the writes at most, in milliseconds.
+    /// The median time until all nodes have a write on disk, in milliseconds.
     pub until_all_p50_ms: f64,
-    /// Of any.
+    /// The maximum of that time.
     pub until_all_max_ms: f64,
 }
 
-/// Counts in one cluster.
+/// Measures one cluster.
 ///
 /// # Errors
-/// When an invariant does not hold, or the cluster does not come to rest.
+/// If an invariant is violated, or the cluster does not converge.
 pub fn count(cluster: Cluster) -> Result<Count, Violation> {
     World::count(&cluster)
 }
 
-/// Counts in a cluster of each layout, side by side.
+/// Measures a cluster of each layout, concurrently.
 pub fn count_each(nodes: usize) -> [Result<Count, Violation>; LAYOUTS.len()] {
     thread::scope(|scope| {
         let counting = LAYOUTS.map(|layout| scope.spawn(move || count(Cluster { nodes, layout })));
@@ -98,7 +97,7 @@ pub fn count_each(nodes: usize) -> [Result<Count, Violation>; LAYOUTS.len()] {
     })
 }
 
-/// What the figures of the table mean.
+/// Explains the numbers in the table.
 pub fn how_it_is_counted() -> String {
     format!(
         "Virtual time, so the same on every machine. A parcel takes {} ms on a link; a value has {VALUE_BYTES} bytes; \
@@ -120,7 +119,7 @@ impl Cluster {
         }
     }
 
-    /// In a ring of three there is no across.
+    /// A ring of three has no chord.
     fn ring_with_chord(&self) -> Vec<Pair> {
         let last = self.nodes as u32;
         let mut edges: Vec<Pair> = (1..=last).map(|id| (id, id % last + 1)).collect();
@@ -144,8 +143,8 @@ impl Layout {
 }
 
 impl Count {
-    /// Works it out. `ways`: of each write set its bytes, hops, and microseconds until all had it.
-    /// `under_load`: control messages and bytes; `fed`: crossings and bytes of feeds.
+    /// Computes the results. `ways` has each write set's bytes, hops, and microseconds until all nodes had it.
+    /// `under_load` has the control messages and their bytes, and `fed` the transmissions and bytes of feeds.
     pub(crate) fn of(
         cluster: &Cluster,
         links: &[Pair],
@@ -179,17 +178,17 @@ impl Count {
         }
     }
 
-    /// Times that a write set was sent over a link, on average. One less than nodes is the least.
+    /// The mean number of transmissions of a write set. The minimum is one less than the number of nodes.
     pub fn crossings_per_write_set(&self) -> f64 {
         self.crossings as f64 / self.write_sets as f64
     }
 
-    /// The table's head, in Markdown.
+    /// The table's header, in Markdown.
     pub const HEAD: &str = "\
 | nodes | topology | links | links per node, max | crossings per write set | bytes, of one crossing per node | control messages/s, idle | control messages/s | per node | control KiB/s per node | hops mean | max | until all have a write, p50 | max |
 |---:|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|";
 
-    /// The same as a JSON object.
+    /// The measurements as a JSON object.
     pub fn to_json(&self) -> String {
         format!(
             "{{\"nodes\":{},\"topology\":\"{}\",\"links\":{},\"links_per_node_max\":{},\"write_sets\":{},\

@@ -1,8 +1,8 @@
 use std::fmt::{self, Write};
 
-/// Everything that happened in a run, in order: as a hash always, as text on demand.
+/// All events of a run, in order. The trace is always hashed, and printed on demand.
 ///
-/// Two runs of one seed have equal hashes, or something in them was not drawn from the seed.
+/// Two runs of one seed have equal hashes, unless something in them does not depend on the seed alone.
 #[derive(Debug, Default)]
 pub struct Trace {
     hash: Hash,
@@ -31,7 +31,7 @@ impl Default for Hash {
 
 impl Write for Hash {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        // FNV-1a: a fingerprint of one's own run, nothing that an adversary chooses.
+        // FNV-1a is sufficient, because no adversary chooses the input.
         for byte in text.bytes() {
             self.0 = (self.0 ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
@@ -45,7 +45,7 @@ impl Trace {
         Self { sink, ..Self::default() }
     }
 
-    /// Notes what happened at `now_us`.
+    /// Records an event at `now_us`.
     pub fn note(&mut self, now_us: u64, what: fmt::Arguments<'_>) {
         self.lines += 1;
         let written = writeln!(self.hash, "{now_us} {what}");
@@ -55,12 +55,12 @@ impl Trace {
         }
     }
 
-    /// The fingerprint of all that was noted.
+    /// The hash of all recorded events.
     pub fn hash(&self) -> u64 {
         self.hash.0
     }
 
-    /// How much was noted.
+    /// The number of recorded events.
     pub fn lines(&self) -> u64 {
         self.lines
     }

@@ -16,10 +16,10 @@ use crate::segments::snapshot_file;
 const FILE: &str = "backup.snapshot";
 const MANIFEST: &str = "manifest.toml";
 
-/// An input is a script of the parts that a backup's file holds, and of what its manifest says beside the truth.
+/// An input is a script of the parts in a backup's file, and of the false statements in its manifest.
 ///
-/// A backup is sound exactly when its file can be read from beginning to end and its manifest says what is in it; then
-/// its log goes on where its records are. With another byte anywhere in the file it is not.
+/// A backup is valid exactly if its file can be read to the end and its manifest describes the file. Its log then
+/// continues from its records. Changing any byte of the file makes it invalid.
 pub fn backups(data: &[u8]) {
     let mut script = Script::new(data);
     let directory = tempfile::tempdir().expect("there is room for temporary files");
@@ -47,10 +47,10 @@ pub fn backups(data: &[u8]) {
     }
 }
 
-/// What [`manifest`] can say that is not so.
+/// The number of false statements that [`manifest`] can make.
 const LIES: usize = 8;
 
-/// The truth but for one lie, if `lie` is one.
+/// A correct manifest, except for the false statement that `lie` selects, if any.
 fn manifest(survey: &BackupSurvey, lie: usize) -> String {
     let off = |number: u64, at: usize| number.wrapping_add(u64::from(lie == at)) & i64::MAX as u64;
     let gtids = |set: &AppliedSet, at: usize| {
@@ -76,7 +76,7 @@ fn manifest(survey: &BackupSurvey, lie: usize) -> String {
     )
 }
 
-/// What is verified can be restored: an empty node that joins it has what it holds.
+/// A verified backup can be restored: an empty node that merges it has its contents.
 fn restored(directory: &Directory, survey: &BackupSurvey, file: &[u8]) {
     let backup = SnapshotReceiver::read_backup(directory.clone()).expect("the disk answers").expect("it is there");
     assert!(backup.is_whole() && backup.heads() == Some(&survey.end));

@@ -1,16 +1,16 @@
-//! Documents and what their writers do to them, as JSON text.
+//! Documents and their edits, as JSON text.
 
 use polyarch_crdt::document::{self, DocumentError, FieldEdit, field_writes, latest};
 use polyarch_crdt::merge::{MergeRules, Merged};
 use polyarch_crdt::{AppliedSet, CausalContext, Dot, FieldChange, Hlc, Origin, Record};
 use serde_json::{Map, Value};
 
-/// Changes of one document at most: each leaves something to be looked at by the next.
+/// The maximum number of changes to a document. Each adds state that the next one has to examine.
 const CHANGES_MAX: usize = 64;
 
-/// An input is lines, each a byte that says how, and JSON. A document that is put in place of what is held is shown as it
-/// was put, whatever others had left there; a patch does what RFC 7396 says; of writes that did not see each other every
-/// rule that ships makes something.
+/// Each line of an input is a byte that selects the operation, followed by JSON. A put that replaces all held values
+/// reads back unchanged, whatever other writers left. A patch follows RFC 7396. Every built-in rule gives a result for
+/// concurrent writes.
 pub fn documents(data: &[u8]) {
     let mut writer = Writer::default();
     for line in data.split(|byte| *byte == b'\n').take(CHANGES_MAX) {
@@ -35,9 +35,9 @@ pub fn documents(data: &[u8]) {
 struct Writer {
     record: Record,
     applied: AppliedSet,
-    /// What some client was shown, and holds on to.
+    /// The context that a client has read and retained.
     seen: CausalContext,
-    /// Whether all there is was seen by whoever wrote last.
+    /// Whether the last writer had seen all values.
     is_settled: bool,
 }
 
@@ -76,7 +76,7 @@ impl Writer {
         };
     }
 
-    /// Writes what is within the limits; says whether it was.
+    /// Applies the edits if they are within the limits, and returns whether they were.
     fn write(&mut self, edits: Result<Vec<FieldEdit>, DocumentError>, seen: &CausalContext) -> bool {
         let Ok(edits) = edits else { return false };
         let origin = Origin::new(1, 1);
@@ -91,7 +91,7 @@ impl Writer {
     }
 }
 
-/// As RFC 7396 has it in section 2.
+/// The algorithm of RFC 7396, section 2.
 fn patched(target: Value, patch: &Value) -> Value {
     let Value::Object(patch) = patch else { return patch.clone() };
     let mut target = if let Value::Object(target) = target { target } else { Map::new() };

@@ -1,4 +1,4 @@
-//! Frames: what members and clients say to each other, byte by byte.
+//! The frames that members and clients exchange, as raw bytes.
 
 use std::fmt::Debug;
 
@@ -11,10 +11,10 @@ use polyarch_protocol::peer::{FeedGroup, PeerMessage, PeerVersion};
 use polyarch_protocol::{SnapshotFetch, SnapshotPart, SnapshotRequest, WriteSet, compress_part, decompress_part};
 use polyarch_transport::{FRAME_HEADER_BYTES, FrameDecoder, FrameError};
 
-/// An input is a frame, whose first byte says which reader it is for, and a stream of frames.
+/// An input is used both as a frame, whose first byte selects the decoder, and as a stream of frames.
 ///
-/// What a reader takes, it writes as something that it reads as the same. The frames of a stream do not depend on the
-/// pieces in which it came.
+/// Whatever a decoder accepts survives encoding and decoding again. The frames of a stream do not depend on how the
+/// stream is split.
 pub fn wire_frames(data: &[u8]) {
     frame(data);
     let frames = stream(data, data.len().max(1));
@@ -35,7 +35,7 @@ pub fn compressed_groups(data: &[u8]) {
     }
 }
 
-/// The frames of a stream that comes in pieces of so many bytes.
+/// The frames of a stream that arrives in pieces of `piece` bytes.
 fn stream(bytes: &[u8], piece: usize) -> Vec<Bytes> {
     let mut decoder = FrameDecoder::default();
     let mut frames = Vec::new();
@@ -62,7 +62,7 @@ fn stream(bytes: &[u8], piece: usize) -> Vec<Bytes> {
     frames
 }
 
-/// What is read is written as something that reads the same.
+/// Checks that a decoded value survives encoding and decoding again.
 fn read_again<T: PartialEq + Debug, E: Debug>(
     bytes: &[u8],
     decode: impl Fn(&[u8]) -> Result<T, E>,
@@ -74,7 +74,7 @@ fn read_again<T: PartialEq + Debug, E: Debug>(
     Some(read)
 }
 
-/// Reads a frame as its kind byte says.
+/// Decodes a frame according to its kind byte.
 pub(super) fn frame(bytes: &[u8]) {
     match bytes.first() {
         Some(b'P') => peer_message(bytes),
@@ -90,7 +90,7 @@ pub(super) fn frame(bytes: &[u8]) {
             read_again(bytes, |bytes| Expiry::decode(bytes).ok_or(()), |expiry| expiry.encode().to_vec());
             read_again(bytes, |bytes| Cursor::from_bytes(bytes).ok_or(()), Cursor::to_bytes);
         }
-        // Each reader refuses what is another's.
+        // Each decoder rejects other kinds.
         _ => {
             assert!(PeerMessage::decode(bytes).is_err() && ClientRequest::decode(bytes).is_err());
             assert!(ClientResponse::decode(bytes).is_err() && SystemRecord::decode(bytes).is_err());

@@ -11,15 +11,14 @@ use polyarch_protocol::{
 
 use crate::script::Script;
 
-/// Write sets of a history at most: each is applied twice and looked at in all pairs.
+/// The maximum number of write sets in a history. Each is applied twice and compared with all others.
 const WRITE_SETS_MAX: usize = 48;
 
-/// An input is a script of write sets, each with changes of few fields, what it depends on, and dots that it supersedes,
-/// also such as have not come yet.
+/// An input is a script of write sets. Each has changes to a few fields, dependencies, and superseded dots, including
+/// dots that have not arrived yet.
 ///
-/// The oracle is one sentence: a field shows the values that no applied write set superseded. In two orders, and joined
-/// from two halves, the records are equal and so are their digests; and a record comes through pieces and through its
-/// bytes as it was.
+/// The oracle is that a field has the values that no applied write set superseded. Two orders of delivery, and a merge
+/// of two halves, give equal records and digests. A record also survives splitting into pieces and encoding.
 pub fn histories(data: &[u8]) {
     let mut script = Script::new(data);
     let history = history(&mut script);
@@ -38,7 +37,7 @@ pub fn histories(data: &[u8]) {
 /// A write set and its bytes.
 type Written = (WriteSet, Bytes);
 
-/// Each write set depends on those that its writer had, which is said in full: its own origin's, and some of others.
+/// Each write set lists its dependencies in full: the earlier write sets of its origin, and some of other origins.
 fn history(script: &mut Script<'_>) -> Vec<Written> {
     let mut written: Vec<Written> = Vec::new();
     let mut seqs: BTreeMap<Origin, u64> = BTreeMap::new();
@@ -87,7 +86,7 @@ impl Records for Table {
     }
 }
 
-/// What a history comes to.
+/// The result of applying a history.
 struct Replayed {
     frontier: Frontier,
     records: BTreeMap<RecordKey, Record>,
@@ -95,7 +94,7 @@ struct Replayed {
 }
 
 impl Replayed {
-    /// Applies all that can be, `next` choosing among what is ready.
+    /// Applies as many write sets as possible. `next` chooses among those that are ready.
     fn of(history: &[Written], next: impl Fn(&[usize]) -> usize) -> Self {
         let (mut frontier, mut table, mut applied) = (Frontier::default(), Table::default(), Vec::new());
         loop {
@@ -135,7 +134,7 @@ impl Replayed {
         fields.flat_map(|(key, field)| field.siblings().iter().map(move |sibling| (key, field.path(), sibling)))
     }
 
-    /// The records without what only awaits dots that have come.
+    /// The records without the entries that only await dots which have arrived.
     fn settled(&self) -> BTreeMap<RecordKey, Record> {
         settled(&self.records, self.frontier.heads.applied())
     }
@@ -163,7 +162,7 @@ fn unsuperseded(history: &[Written], applied: &[usize]) -> BTreeSet<(RecordKey, 
     live.map(|(dot, change)| (change.record_key(), change.field.clone(), dot)).collect()
 }
 
-/// Two nodes that each applied a part, joined, hold what one holds that applied all.
+/// Merging two nodes that each applied a part gives the state of one node that applied everything.
 fn joined(history: &[Written], whole: &Replayed, share: u8) {
     let is_of =
         |write_set: &WriteSet, parity: u32| write_set.dot.origin.server_id % 2 == parity || share.is_multiple_of(3);
@@ -172,7 +171,7 @@ fn joined(history: &[Written], whole: &Replayed, share: u8) {
     let mut applied = one.frontier.heads.applied().clone();
     applied.join(two.frontier.heads.applied());
     if applied != *whole.frontier.heads.applied() {
-        // What depends on both parts was applied in neither.
+        // Neither node could apply a write set that depends on both parts.
         return;
     }
     let nothing = Record::default();

@@ -1,4 +1,4 @@
-//! Logs as a disk may show them: forged, torn, cut and mixed up, with checksums that are right or not.
+//! Logs as a faulty disk may return them: forged, torn, truncated and reordered, with valid or invalid checksums.
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin};
@@ -20,10 +20,10 @@ const SALT: u32 = 0x5a17;
 const FRAMES_MAX: usize = 40;
 const DAMAGES_MAX: usize = 6;
 
-/// An input is a script of how a log was written and what befell its files since.
+/// An input is a script of how a log was written and how its files were corrupted afterwards.
 ///
-/// It opens, or says why not, and looking at it says the same. What opens is the same when it is opened again, goes on
-/// from there, and holds nothing that a salvage does not find. The store over it opens with the digest of its records.
+/// The log opens or returns an error, and an inspection agrees. A log that opens is the same when it is reopened,
+/// accepts appends, and has no frame that a salvage misses. The store over it opens with the digest of its records.
 pub fn log_recovery(data: &[u8]) {
     let mut script = Script::new(data);
     let known_synced = match script.below(4) {
@@ -35,18 +35,18 @@ pub fn log_recovery(data: &[u8]) {
     store(&written.copy());
 }
 
-/// The configuration of what is small.
+/// A log configuration with small sizes.
 pub(super) fn small_log() -> LogConfig {
     LogConfig { segment_bytes: 2_048, allocate_bytes: 512, mark_bytes: 512, salt: SALT, ..LogConfig::default() }
 }
 
-/// A store's, with its log; its memtable goes to the state often.
+/// A store configuration with a small log and frequent checkpoints.
 pub(super) fn small_store() -> StoreConfig {
     let checkpoint = CheckpointConfig { memtable_bytes_max: 600, ..CheckpointConfig::default() };
     StoreConfig { log: small_log(), checkpoint, ..StoreConfig::default() }
 }
 
-/// A log's files, and what its sound part adds up to.
+/// A log's files, and the chain heads of its intact part.
 struct Written {
     files: Vec<(String, Vec<u8>)>,
     heads: ChainHeads,
@@ -163,7 +163,7 @@ fn log(disk: &SimulatedDisk, known_synced: Option<LogPosition>, heads: &ChainHea
     let inspected = inspected(disk, known_synced);
     let salvaged = salvaged(disk);
     let opened = opened(disk, known_synced);
-    // Segments before a checkpoint are not read when a log is opened, and looked at later.
+    // Opening a log does not read the segments before the checkpoint. They are checked later.
     let may_differ = known_synced.is_some() && opened.is_ok();
     assert!(inspected.is_ok() == opened.is_ok() || may_differ, "{inspected:?} and {opened:?}");
     let Ok((frames, end)) = opened else { return };
@@ -176,7 +176,7 @@ fn log(disk: &SimulatedDisk, known_synced: Option<LogPosition>, heads: &ChainHea
     goes_on(disk, frames, end, heads);
 }
 
-/// What an inspection comes upon.
+/// The frames that an inspection finds.
 fn inspected(disk: &SimulatedDisk, known_synced: Option<LogPosition>) -> Result<Frames, LogError> {
     let mut frames = Vec::new();
     for seen in LogInspection::new(disk.clone(), known_synced)? {
@@ -213,7 +213,7 @@ fn replayed(log: &Log<SimulatedDisk>) -> Result<Frames, String> {
     replay.map(|()| frames).map_err(|error| error.to_string())
 }
 
-/// It takes what is next, and has it after a power cut.
+/// Checks that the log accepts an append, and still has it after a power cut.
 fn goes_on(disk: &SimulatedDisk, mut frames: Frames, end: LogPosition, heads: &ChainHeads) {
     let (mut log, _) = Log::open(disk.clone(), small_log(), Some(end)).expect("it opened before");
     let next = Bytes::from_static(b"what is next");
@@ -226,7 +226,7 @@ fn goes_on(disk: &SimulatedDisk, mut frames: Frames, end: LogPosition, heads: &C
     assert_eq!(replayed(&log), Ok(frames));
 }
 
-/// The store over the files, and over what it made of them.
+/// Opens the store over the files, and then over the files that it leaves.
 fn store(disk: &SimulatedDisk) {
     let files = StoreFiles::from(disk.clone());
     let state = MemoryState::new();
@@ -252,7 +252,7 @@ fn store(disk: &SimulatedDisk) {
     assert!(report.is_clean() || !verified.is_clean(), "{report:?} after {verified:?}");
 }
 
-/// **Law:** the digest is that of the records.
+/// Asserts the invariant that the digest matches the records.
 pub(super) fn check_digest(store: &MemoryStore, frontier: &Frontier) {
     let mut digest = Digest::default();
     for (key, record) in

@@ -1,4 +1,4 @@
-//! Members and clients that say what they like to a node, certificate and all.
+//! Members and clients that have a valid certificate and send arbitrary input to a node.
 
 use std::collections::BTreeMap;
 
@@ -31,18 +31,19 @@ use crate::script::{Script, WALL_MS};
 
 const CLUSTER: ClusterId = ClusterId(9);
 const BLOWS_MAX: usize = 60;
-/// Steps of a feed that are taken after each blow.
+/// The number of feed steps after each action.
 const FEED_STEPS: usize = 50;
-/// Messages that so few blows may call forth.
+/// The maximum number of messages that these few actions may cause.
 const SENT_MAX: usize = 3_000;
 /// How long a request waits for other members. It ends before the node is checked.
 const TIMEOUT_MS: u32 = 1_000;
 
-/// An input is a script of links that come and go, of what is said on them byte by byte, of feeds, and of what clients
-/// ask, on links of either version.
+/// An input is a script of links that open and close, raw messages on them, feeds and client requests, on links of
+/// either version.
 ///
-/// The node outlives it: what its log holds is in causal order and adds up to what it has, it answers each request once,
-/// says on a link only what was agreed for it, still takes writes unless it was told not to, and opens again as it was.
+/// The node must survive it. Its log is in causal order and matches its state, and it responds to each request once. It
+/// sends only messages of a link's negotiated version, still accepts writes unless a command disabled them, and reopens
+/// with the same state.
 pub fn hostile_members(data: &[u8]) {
     let mut script = Script::new(data);
     let mut node = Node::founded();
@@ -57,7 +58,7 @@ pub fn hostile_members(data: &[u8]) {
     node.outlives();
 }
 
-/// What a replica is told once.
+/// The configuration of the replica.
 pub(super) fn replica_config(cluster_id: ClusterId) -> ReplicaConfig {
     ReplicaConfig {
         server_id: 1,
@@ -74,7 +75,7 @@ pub(super) fn replica_config(cluster_id: ClusterId) -> ReplicaConfig {
     }
 }
 
-/// The shipped replica over the shipped store, driven by hand.
+/// The production replica and store, driven directly.
 struct Node {
     replica: Replica<MemoryStore>,
     disk: SimulatedDisk,
@@ -208,7 +209,7 @@ impl Node {
         }
     }
 
-    /// Whoever subscribed is served, whatever was asked for.
+    /// Serves every subscription, whatever it requested.
     fn serve(&mut self) {
         let log = self.replica.storage().log_reader();
         for link in self.links.values_mut() {
@@ -248,7 +249,7 @@ impl Node {
         self.handle(Input::Message(link, PeerMessage::Hello(hello)));
     }
 
-    /// A frame of the control stream, as its reader hands it on.
+    /// Passes a frame of the control stream to the replica, as the stream's reader does.
     fn said(&mut self, link: LinkId, frame: &[u8]) {
         let Some(known) = self.links.get(&link) else { return };
         match PeerMessage::decode(frame) {
@@ -270,7 +271,7 @@ impl Node {
         self.handle(Input::Message(link, PeerMessage::Heartbeat(Heartbeat { applied, digest, clock_ms, paused })));
     }
 
-    /// A write set of another server, which is next or nearly.
+    /// The next write set of another server, sometimes after a gap.
     fn next(&self, script: &mut Script<'_>) -> WriteSet {
         let origin = script.origin();
         let gap = u64::from(script.one_in(8));
@@ -308,7 +309,7 @@ impl Node {
         }
     }
 
-    /// A record of the system keyspace in a write set that is next.
+    /// Sends a record of the system keyspace in the next write set.
     fn decree(&mut self, link: LinkId, script: &mut Script<'_>) {
         let mut write_set = self.next(script);
         let value = Bytes::from([b"S\x01", script.chunk(40)].concat());
@@ -343,7 +344,8 @@ impl Node {
         self.handle(Input::FeedGroup { link, subscription, write_sets: vec![write_set.encode()] });
     }
 
-    /// A client's frame, as the service hands it on. Bytes that are not a request are a script of coordination.
+    /// Passes a client's frame to the replica, as the service does. Bytes that are not a request are a script of
+    /// coordination.
     fn requested(&mut self, link: LinkId, body: &[u8]) {
         let Ok(ClientRequest { mut request, .. }) = ClientRequest::decode(&[b"Q\x01", body].concat()) else {
             return self.coordinates(link, &mut Script::new(body));
@@ -429,7 +431,7 @@ impl Node {
         self.ask(|tag| Input::ChangeMember(tag, server_id, change));
     }
 
-    /// A member begins to fetch a snapshot, or has ended to, whatever it asked.
+    /// Reports the start or the end of a member's snapshot transfer, whatever it requested.
     fn fetches(&mut self, link: LinkId, script: &mut Script<'_>) {
         let asked = SnapshotRequest::decode(&[b"R\x01", script.chunk(30)].concat());
         self.handle(Input::SnapshotSent { link, begins: asked.is_ok() });
@@ -437,7 +439,7 @@ impl Node {
 
     fn outlives(mut self) {
         self.settle();
-        // What it says of twins and removals holds for a while.
+        // Let the temporary effects of duplicate server ids and removals expire.
         self.run_ms(20_000);
         assert!(self.sent < SENT_MAX, "{} messages", self.sent);
         assert_eq!(self.answers.len() as u64, self.requests, "each request is answered");
@@ -476,10 +478,11 @@ impl Node {
             (Some(Ok(Response::Written(written))), None) => assert!(written.dot.is_some()),
             // Another member may have removed this one, and an absurd clock may have been set.
             (Some(Err(refusal)), Some(told)) => assert_eq!(*refusal, told),
-            // The keyspace may have been redefined, and a member of this very name may have more.
+            // The keyspace may have been redefined, or the key may have too many siblings from a member with the same
+            // name.
             (Some(Err(Refusal::UnknownKeyspace(_) | Refusal::TooManySiblings { .. })), None) => {}
             (Some(Err(Refusal::Quiesced { .. })), None) => {}
-            // The key may belong to nobody, or to another member, which never responds.
+            // The key may have no available owner, or belong to another member, which never responds.
             _ if !matches!(owner, None | Some(Owner::Anyone | Owner::Server(1))) => {}
             (answer, refused) => panic!("{answer:?} where {refused:?} is said of writes in {:?}", status(self)),
         }

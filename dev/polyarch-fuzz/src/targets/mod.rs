@@ -1,4 +1,4 @@
-//! What is fuzzed: functions of bytes that panic when something is wrong.
+//! The fuzz targets: functions of bytes that panic on a defect.
 
 mod backups;
 mod documents;

@@ -1,4 +1,4 @@
-//! What a node gave out and gets back: contexts with their MAC, tokens, and what a state says of itself.
+//! Bytes that a node produces and later reads back: contexts with their MAC, session tokens and checkpoint metadata.
 
 use polyarch_crdt::{CausalContext, ClusterKey, ClusterKeys, ContextError, SealedContext, SessionToken};
 use polyarch_protocol::KeyspaceId;
@@ -9,8 +9,8 @@ use crate::script::Script;
 const SCOPE: [&[u8]; 2] = [b"cluster", b"key"];
 const DOTS_MAX: usize = 64;
 
-/// An input is what a client shows as a context or token, or what a disk shows as a checkpoint. What is read is written
-/// as something that reads as the same. No bytes are a context but those that were sealed for the very key.
+/// An input is a client's context or token, or a checkpoint from a disk. A decoded value survives encoding and decoding
+/// again. A context is accepted only if it was sealed for exactly that key.
 pub fn contexts_and_tokens(data: &[u8]) {
     let mut script = Script::new(data);
     match script.below(4) {
@@ -29,7 +29,7 @@ fn keys() -> (ClusterKeys, ClusterKey) {
     (keys, key)
 }
 
-/// Bytes that nobody sealed are refused, whatever they are.
+/// Any bytes that were not sealed are rejected.
 fn unsealed(bytes: &[u8]) {
     let (keys, _) = keys();
     let shown = SealedContext::from_bytes(bytes.to_vec());
@@ -43,7 +43,7 @@ fn unsealed(bytes: &[u8]) {
     }
 }
 
-/// A context that was sealed opens, unless a byte of it or of its scope is another.
+/// A sealed context opens, unless a byte of it or of its scope has changed.
 fn sealed(script: &mut Script<'_>) {
     let (keys, key) = keys();
     let (at, flip) = (script.number(), script.byte());

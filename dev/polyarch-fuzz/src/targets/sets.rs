@@ -1,4 +1,4 @@
-//! Applied-sets and bases, against a map from origins to numbers.
+//! Applied-sets and bases, compared with a map from origins to sequence numbers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,11 +8,11 @@ use polyarch_protocol::{ChainHash, ChainHead, ChainHeads};
 
 use crate::script::Script;
 
-/// What a set says, plainly.
+/// The plain model of an applied-set.
 type Model = BTreeMap<Origin, u64>;
 
-/// An input is a script of what is done to a few sets and bases. Each answer of a set is that of its model, by whatever
-/// base it is expressed; its bytes are those of the set spelled out, and read as the same.
+/// An input is a script of operations on a few sets and bases. Each query of a set agrees with its model, whichever
+/// base the set uses. Its encoding equals that of the expanded set, and decodes to the same set.
 pub fn applied_sets(data: &[u8]) {
     let mut script = Script::new(data);
     let mut bench = Bench { sets: vec![(AppliedSet::new(), Model::new()); 3], bases: Vec::new() };
@@ -84,7 +84,7 @@ impl Bench {
         }
     }
 
-    /// A base over another, of what some set holds or of what nobody has.
+    /// Creates a base on top of another, from the epochs of a set or from arbitrary ones.
     fn publish(&mut self, at: usize, script: &mut Script<'_>) {
         let parent = script.pick(&self.bases);
         let mut closed = script.dots(5);
@@ -115,7 +115,7 @@ impl Bench {
         assert!(joined.includes_all(set), "what is newer makes up for what lacks");
     }
 
-    /// The set that some bytes are, where they are one.
+    /// Decodes a set from raw bytes, if they are valid.
     fn read(&mut self, at: usize, script: &mut Script<'_>) {
         let bytes = script.chunk(60);
         let Ok(token) = SessionToken::from_bytes(&[&[1], bytes].concat()) else { return };
@@ -176,7 +176,7 @@ fn check_bytes(set: &AppliedSet, model: &Model) {
     assert_eq!(SessionToken { seen: plainly }.to_bytes(), bytes, "a set has one form");
 }
 
-/// Chain heads are expressed by a base as sets are.
+/// Chain heads are compacted by a base in the same way as sets.
 fn check_base(base: &Arc<Base>) {
     let head =
         |epoch: &ClosedEpoch| (epoch.last.origin, ChainHead { seq: epoch.last.seq, hash: ChainHash(epoch.chain) });

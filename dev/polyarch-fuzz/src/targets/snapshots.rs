@@ -1,4 +1,4 @@
-//! Snapshots: what a donor sends, what a receiver's disk shows, and what is joined.
+//! Snapshots: the parts that a donor sends, the receiver's file, and the merge.
 
 use std::collections::BTreeMap;
 
@@ -22,17 +22,17 @@ use crate::segments::snapshot_file;
 
 const ID: SnapshotId = SnapshotId(7);
 const CLUSTER: ClusterId = ClusterId(9);
-/// The file of a snapshot on its way in.
+/// The file of an incoming snapshot.
 pub(super) const INCOMING: &str = "incoming.snapshot";
 const PARTS_MAX: usize = 12;
-/// Steps after which a walk over a few records and write sets has ended.
+/// The number of steps within which a scan of a few records and write sets must end.
 const STEPS_MAX: usize = 2_000;
 
-/// An input is a script of the parts that a donor sends, or of those that a file holds, with checksums that are right.
+/// An input is a script of the parts that a donor sends or that a file contains, with valid checksums.
 ///
-/// A part is taken or refused; what was taken is there after a restart, and a damaged file is a shorter one or none. One
-/// that is whole is joined with what a node has of its own, or the error says that the snapshot is at fault; the store
-/// then goes on, and a replica opens over whatever was joined.
+/// Each part is accepted or rejected. Accepted parts survive a restart, and a corrupt file counts as shorter or absent.
+/// A complete snapshot is merged with the node's own data, or the error blames the snapshot. The store then continues,
+/// and a replica opens over the merged state.
 pub fn snapshot_parts(data: &[u8]) {
     let mut script = Script::new(data);
     let disk = SimulatedDisk::new(1, 512);
@@ -68,8 +68,8 @@ pub fn snapshot_parts(data: &[u8]) {
     open_replica(store, frontier);
 }
 
-/// An input is a script of what a donor has and of a request, byte by byte: with whatever it asks to go on, the walk
-/// ends, its parts follow on each other, and a node that joins all of them has what the donor has.
+/// An input is a script of a donor's data and of a raw request. Wherever the request resumes, the scan ends, its parts
+/// are consecutive, and a node that merges all of them has the donor's data.
 pub fn snapshot_requests(data: &[u8]) {
     let mut script = Script::new(data);
     let disk = SimulatedDisk::new(1, 512);
@@ -122,7 +122,7 @@ fn whole(sent: &[Vec<u8>], donor: &Frontier) {
     let frontier = store.adopt(joined, &empty).expect("the disk takes it");
     store.publish_staged();
     check_digest(&store, &frontier);
-    // What was written while the log was sent may lack.
+    // Write sets from the time in which the log was sent may be missing.
     assert!(donor.heads.applied().includes_all(frontier.heads.applied()));
     if frontier.heads.applied() == donor.heads.applied() {
         assert_eq!(frontier.digest, donor.digest, "equal applied-sets, equal digests");
@@ -130,7 +130,7 @@ fn whole(sent: &[Vec<u8>], donor: &Frontier) {
     }
 }
 
-/// Parts that mostly follow on each other.
+/// Parts that are mostly consecutive.
 pub(super) fn parts(script: &mut Script<'_>) -> Vec<Vec<u8>> {
     let start = outline(script);
     let mut heads = start.heads.clone();
@@ -162,7 +162,7 @@ pub(super) fn parts(script: &mut Script<'_>) -> Vec<Vec<u8>> {
     parts
 }
 
-/// What a donor says that it began with.
+/// The starting frontier that a donor reports.
 fn outline(script: &mut Script<'_>) -> FrontierOutline {
     let head = |dot: Dot| (dot.origin, ChainHead { seq: dot.seq, hash: ChainHash([dot.seq as u8; 32]) });
     let heads: BTreeMap<Origin, ChainHead> = script.dots(4).into_iter().map(head).collect();
@@ -209,7 +209,7 @@ fn records(script: &mut Script<'_>, last_key: &mut u8, applied: &AppliedSet) -> 
     records
 }
 
-/// Gives the parts to a receiver, which is closed and opened in between.
+/// Passes the parts to a receiver, which is closed and reopened in between.
 fn received(disk: &SimulatedDisk, parts: &[Vec<u8>]) {
     let Ok(mut receiver) = SnapshotReceiver::begin(disk.clone(), &parts[0]) else { return };
     for part in &parts[1..] {
@@ -248,7 +248,7 @@ fn write(store: &mut MemoryStore, frontier: &mut Frontier, script: &mut Script<'
     }
 }
 
-/// What a join comes to; what the node had where it comes to nothing.
+/// The frontier after a merge, or the node's own frontier if the merge fails.
 fn join(store: &mut MemoryStore, pending: SnapshotReceiver<SimulatedDisk>, own: Frontier) -> Frontier {
     let promised = pending.heads().expect("it is whole").clone();
     let job = store.begin_join(pending, &own).unwrap_or_else(|_| panic!("it is whole and nothing is staged"));
@@ -262,14 +262,14 @@ fn join(store: &mut MemoryStore, pending: SnapshotReceiver<SimulatedDisk>, own: 
             frontier
         }
         Err(error) => {
-            // A panic within comes as an error that is not of the snapshot.
+            // A panic in the merge would appear as an error that does not blame the snapshot.
             assert!(error.is_of_the_snapshot(), "{error}");
             own
         }
     }
 }
 
-/// A replica over whatever the system keyspace says now.
+/// Opens a replica over whatever the system keyspace now contains.
 fn open_replica(store: MemoryStore, frontier: Frontier) {
     let now = Now { wall_ms: WALL_MS, mono_ms: 10_000 };
     let mut replica = Replica::open(replica_config(CLUSTER), store, frontier, now).expect("memory is read");

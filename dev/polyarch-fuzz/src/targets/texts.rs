@@ -1,4 +1,4 @@
-//! Texts that people write or carry: configurations, names, the lines that commands read.
+//! Text input: configurations, names, and the lines that commands read.
 
 use std::fmt::{Debug, Display};
 use std::path::Path;
@@ -18,8 +18,8 @@ use polyarch_transport::{CertificateName, CertificateSummary, ClientName, Cluste
 use super::logs::{MemoryStore, small_store};
 use crate::script::Script;
 
-/// An input is a byte that says which file it is, and the file. A profile is read as it was written. Whatever is
-/// refused is refused in words, in one line.
+/// An input is a byte that selects the kind of file, followed by the file. A profile survives writing and reading.
+/// Every rejection has a one-line message.
 pub fn configurations(data: &[u8]) {
     let mut script = Script::new(data);
     let file = script.below(6);
@@ -51,7 +51,7 @@ pub fn configurations(data: &[u8]) {
     }
 }
 
-/// What was accepted can be used.
+/// Checks that an accepted configuration is usable.
 fn node_config(config: &NodeConfig) {
     let (limits, timings) = (config.replica_limits(), config.timings());
     assert!(
@@ -63,7 +63,8 @@ fn node_config(config: &NodeConfig) {
     let _ = (config.other_peers(), config.durability());
 }
 
-/// A mark beside an empty log: the store opens, or says what is wrong, and says the same when it is asked again.
+/// With a marker file and an empty log, the store opens or returns an error, and a second attempt gives the same
+/// result.
 fn mark(name: &str, bytes: &[u8]) {
     let disk = SimulatedDisk::new(1, 512);
     disk.damage(name, |content| *content = bytes.to_vec());
@@ -84,8 +85,8 @@ fn in_one_line(error: impl Display) {
     assert!(!text.contains('\n'), "{text:?}");
 }
 
-/// An input is a byte that says what it is a name of, and the name. What parses prints as itself; of a certificate the
-/// name prints and parses.
+/// An input is a byte that selects the kind of name, followed by the name. A name that parses survives printing and
+/// parsing, as does the name in a certificate.
 pub fn names(data: &[u8]) {
     let mut script = Script::new(data);
     let what = script.below(10);
@@ -141,8 +142,8 @@ fn certificate(summary: Option<CertificateSummary>) {
     assert_eq!(summary.fingerprint_sha256.len(), 64);
 }
 
-/// An input is a line of `batch` and a line of `import`. What is read has a key; a record that is written as `export`
-/// does reads as the same.
+/// An input is used as a line of `batch` and as a line of `import`. A parsed line has a key, and a record survives
+/// `export` and `import`.
 pub fn command_lines(data: &[u8]) {
     match BatchChange::parse(data) {
         Ok(change) => assert!(!change.key.is_empty()),
@@ -175,7 +176,7 @@ fn exported(record: &ImportRecord) {
     assert_eq!(ImportRecord::parse(line.as_bytes()).as_ref(), Ok(record), "{line}");
 }
 
-/// As text where it is text.
+/// Encodes the bytes as text if they are UTF-8, and otherwise as Base64.
 fn bytes_object(name: &str, bytes: &[u8]) -> serde_json::Map<String, serde_json::Value> {
     let (name, value) = match str::from_utf8(bytes) {
         Ok(text) => (name.to_owned(), text.to_owned()),
@@ -184,7 +185,7 @@ fn bytes_object(name: &str, bytes: &[u8]) -> serde_json::Map<String, serde_json:
     [(name, value.into())].into_iter().collect()
 }
 
-/// Written anew from RFC 4648, so that a fault of the reader is not in the writer too.
+/// An independent implementation of RFC 4648, so that the encoder cannot share a bug with the decoder.
 fn base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::new();

@@ -1,4 +1,4 @@
-//! Runs one case again, and makes cases of seeds that fail.
+//! Replays a case, and creates cases from failing seeds.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -47,7 +47,7 @@ pub(crate) fn replay(which: &str, trace: bool, bug: Option<Bug>) -> ExitCode {
     }
 }
 
-/// Shrinks a seed that fails and writes what is left.
+/// Shrinks a failing seed and writes the resulting case.
 pub(crate) fn shrink(seed: u64, bug: Option<Bug>, seconds: u64, out: Option<PathBuf>) -> ExitCode {
     take_panics();
     let Some(shrunken) = shrink_within(seed, bug, Duration::from_secs(seconds)) else {
@@ -65,13 +65,13 @@ pub(crate) fn shrink(seed: u64, bug: Option<Bug>, seconds: u64, out: Option<Path
     }
 }
 
-/// Shrinks a seed for so long at most. `None` when it passes.
+/// Shrinks a seed within a time limit. Returns `None` if the seed passes.
 pub(crate) fn shrink_within(seed: u64, bug: Option<Bug>, time: Duration) -> Option<Shrunken> {
     let begun = Instant::now();
     shrink::shrink(&Case::of_seed(seed, bug), bug, &|_| begun.elapsed() < time)
 }
 
-/// What shrinking came to, and what is left in words.
+/// Describes the result of shrinking and the remaining events.
 pub(crate) fn told(shrunken: &Shrunken) -> String {
     let (before, after) = (shrunken.before, shrunken.after);
     format!(
@@ -99,12 +99,12 @@ pub(crate) fn keep(shrunken: &Shrunken, path: &Path) -> Result<(), String> {
     file.write(path).map_err(|error| error.to_string())
 }
 
-/// Where cases are kept that must pass from now on.
+/// The directory of the regression cases, which must pass.
 pub(crate) fn regressions() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions")
 }
 
-/// A file's name that says what it shows.
+/// A file name that identifies the bug or the violated invariant.
 pub(crate) fn name(shrunken: &Shrunken) -> String {
     let (case, invariant) = (&shrunken.case, shrunken.violation.invariant);
     match &case.bug {

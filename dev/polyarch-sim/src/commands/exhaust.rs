@@ -11,7 +11,7 @@ use polyarch_sim::run::take_panics;
 use super::processors;
 use crate::parse_bug;
 
-/// What can be left out of orders.
+/// The kinds of events that can be excluded.
 const WITHOUT: [&str; 6] = ["deletes", "ends", "unsynced", "set-back", "checkpoints", "snapshots"];
 
 #[derive(clap::Args)]
@@ -45,10 +45,10 @@ pub(crate) struct ExhaustArguments {
     bug: Option<Bug>,
 }
 
-/// Runs orders and says what they broke.
+/// Runs the orderings and reports any violation.
 pub(crate) fn exhaust(arguments: &ExhaustArguments) -> ExitCode {
     if arguments.bug.is_some() {
-        // A panic is one way to be caught, and part of what is printed.
+        // A panic is one way to detect the bug, and is included in the report.
         take_panics();
     }
     let begun = Instant::now();

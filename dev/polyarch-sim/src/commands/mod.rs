@@ -1,4 +1,4 @@
-//! What the program does, one command a file.
+//! The simulator's commands, one per file.
 
 pub(crate) mod cases;
 pub(crate) mod certify;
@@ -9,12 +9,12 @@ pub(crate) mod run;
 use std::io::{IsTerminal, Write};
 use std::num::NonZero;
 
-/// Threads where nothing else is said.
+/// The default number of threads.
 pub(crate) fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, NonZero::get)
 }
 
-/// Shows on a terminal how far something is.
+/// Prints the progress if standard error is a terminal.
 pub(crate) fn show_progress(done: u64, words: &dyn Fn() -> String) {
     if done.is_multiple_of(10) && std::io::stderr().is_terminal() {
         let mut stderr = std::io::stderr();
@@ -23,7 +23,7 @@ pub(crate) fn show_progress(done: u64, words: &dyn Fn() -> String) {
     }
 }
 
-/// Takes it away again.
+/// Clears the progress line.
 pub(crate) fn clear_progress() {
     if std::io::stderr().is_terminal() {
         eprint!("\r{:70}\r", "");

@@ -1,4 +1,4 @@
-//! What is not part of any run: the clock, and the repository.
+//! Inputs from outside the simulation: the real clock and the repository.
 
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -9,10 +9,10 @@ use time::OffsetDateTime;
 /// Fresh seeds begin at multiples of this.
 const FRESH_STEP: u64 = 1_000_000;
 
-/// The commit that is checked out, with `-dirty` where the code differs from it.
+/// The checked-out commit, with `-dirty` if the code differs from it.
 pub(crate) fn commit() -> String {
     let Some(commit) = git(&["rev-parse", "--short=10", "HEAD"]) else { return "unknown".to_owned() };
-    // What a run writes itself, a ledger and regressions, does not count.
+    // Ignore the files that a run writes itself: the run history and the regression cases.
     let paths = ["--", "Cargo.toml", "Cargo.lock", "crates", "dev", ":!dev/polyarch-sim/regressions"];
     let changes = git(&[&["status", "--porcelain", "--untracked-files=no"][..], &paths[..]].concat());
     match changes.is_some_and(|changes| changes.is_empty()) {
@@ -33,7 +33,7 @@ pub(crate) fn date() -> String {
     OffsetDateTime::now_utc().date().to_string()
 }
 
-/// The first of seeds that were most likely never run: drawn from the clock.
+/// A starting seed derived from the clock, so that the seeds have most likely never been run.
 pub(crate) fn fresh_seed() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Rng::new(since_epoch.as_nanos() as u64).below(1 << 30) * FRESH_STEP

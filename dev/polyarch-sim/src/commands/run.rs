@@ -1,4 +1,4 @@
-//! Runs many seeds, shrinks those that fail, and keeps a ledger.
+//! Runs many seeds, shrinks those that fail, and appends to the run history.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -54,13 +54,13 @@ pub(crate) struct Seeds {
     ledger: Option<PathBuf>,
 }
 
-/// Runs seeds; says with its exit status whether all passed.
+/// Runs seeds. The exit status shows whether all passed.
 pub(crate) fn run(asked: &Seeds) -> ExitCode {
     let begun = Instant::now();
     let seeds = seeds_of(asked);
     let time = asked.minutes.map(|minutes| Duration::from_secs_f64(minutes.max(0.0) * 60.0));
     if asked.shrink_seconds > 0 {
-        // Of each panic a case is made, which names it.
+        // Each panic becomes a case, which has its message.
         take_panics();
     }
     let plan = Plan {
@@ -128,7 +128,7 @@ fn print_totals(entry: &Entry, totals: &Totals) {
     }
 }
 
-/// Makes a case of each failure, and keeps it where no bug was switched on.
+/// Shrinks each failure to a case, and saves the case unless a seeded bug is enabled.
 fn shrink_failures(totals: &Totals, asked: &Seeds) {
     let time = Duration::from_secs(asked.shrink_seconds);
     for failure in totals.failures.iter().filter(|_| !time.is_zero()) {

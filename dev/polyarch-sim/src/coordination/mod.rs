@@ -107,7 +107,7 @@ pub enum Outcome {
     ConditionFailed,
     /// A watcher received a write set.
     WatchEvent,
-    /// A watcher was told of a gap.
+    /// A watcher was notified of a gap.
     WatchGap,
 }
 

@@ -1,77 +1,76 @@
-//! What can happen in an order, and how it is written.
+//! The events of an ordering, and their text form.
 
 use std::fmt;
 use std::str::FromStr;
 
 use super::NODES;
 
-/// Something that happens to the three nodes.
+/// An event on the three nodes.
 ///
-/// Nodes and keys are named by their places. The order of the variants and of their fields is the one by
-/// which the least of orders that come to the same is found: fields that name nodes come in the order in
-/// which these count as named.
+/// Nodes and keys are identified by index. The order of the variants and their fields determines the least of
+/// equivalent orderings. Fields that name nodes are declared in the order in which those nodes count as named.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Event {
     /// A client writes a key.
     Write {
-        /// On this node.
+        /// The node.
         at: usize,
         /// The key.
         key: usize,
-        /// A value; `false` deletes.
+        /// Whether the write puts a value. `false` deletes.
         puts: bool,
         /// What it replaces.
         context: Context,
-        /// The sync follows at once, and the answer. Without, it is staged when the next thing happens.
+        /// Whether the sync and the response follow immediately. Otherwise the write is still staged at the next event.
         is_synced: bool,
     },
-    /// A node takes what it lacks from another's log.
+    /// A node receives its missing write sets from another node's log.
     Feed {
-        /// Who takes.
+        /// The receiver.
         to: usize,
-        /// From whom.
+        /// The sender.
         from: usize,
-        /// How much of it.
+        /// How much is transferred.
         how: Feeding,
     },
-    /// A node's process ends, and another starts on what is left of its disk.
+    /// A node's process ends, and a new one starts on what remains on its disk.
     End {
         /// The node.
         at: usize,
-        /// What is left.
+        /// How the process ends.
         how: Ending,
     },
-    /// A node writes a checkpoint, and lets go of what it need not absorb any more.
+    /// A node writes a checkpoint, and prunes the absorb entries that it no longer needs.
     Checkpoint {
         /// The node.
         at: usize,
     },
-    /// A node begins to fetch a snapshot: the donor's walk begins.
+    /// A node starts to fetch a snapshot, and the donor starts its scan.
     Walk {
-        /// Who fetches.
+        /// The receiver.
         to: usize,
         /// The donor.
         from: usize,
-        /// The walk comes past so many of the keys before the next thing happens.
+        /// The number of keys that the scan passes before the next event.
         keys: usize,
     },
-    /// The rest of the snapshot comes, and is joined beside the running store.
+    /// The rest of the snapshot arrives, and is merged while the store keeps running.
     Merge {
-        /// Who fetches.
+        /// The receiver.
         to: usize,
         /// The donor.
         from: usize,
     },
-    /// The rest of the snapshot comes, is joined, and adopted.
+    /// The rest of the snapshot arrives, and is merged and installed.
     Join {
-        /// Who fetches.
+        /// The receiver.
         to: usize,
         /// The donor.
         from: usize,
     },
-    /// All of this at once.
+    /// All steps of a snapshot in one event.
     Snapshot {
-        /// Who fetches.
+        /// The receiver.
         to: usize,
         /// The donor.
         from: usize,
@@ -83,40 +82,39 @@ pub enum Event {
 pub enum Context {
     /// No context: whatever the node holds.
     Held,
-    /// An empty one: nothing.
+    /// An empty context, which replaces nothing.
     Nothing,
-    /// What the node showed before that last changed.
+    /// The values that the node returned before the key's last change.
     Stale,
-    /// What that node shows now, which may be the one that is written to.
+    /// The current values on this node, which may be the node that accepts the write.
     ShownBy(usize),
 }
 
-/// How much of what a node lacks comes to it.
+/// How many of its missing write sets a node receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Feeding {
     /// All.
     Whole,
     /// One write set; then the link is lost.
     One,
-    /// All, and it is not synced when the next thing happens.
+    /// All, and they are still unsynced at the next event.
     Unsynced,
 }
 
-/// What the end of a process leaves.
+/// How a process ends, which determines what its disk keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ending {
-    /// The power is cut: what was synced, and nothing else.
+    /// A power cut, which keeps only synced data.
     Cut,
-    /// The process is killed between a write of its log and the sync: all that was staged, though a power cut
-    /// would yet take it.
+    /// A kill between the log's write and its sync. All staged data remains, although a power cut could still lose it.
     Killed,
-    /// The disk is put back to what it held in the beginning.
+    /// The disk is restored to its initial image.
     SetBack,
 }
 
 impl Event {
-    /// The nodes that it changes or looks at, a bit each. Events that have none in common may be
-    /// exchanged, and nothing is different.
+    /// The nodes that the event changes or reads, one bit each. Events without a common node can be swapped without any
+    /// effect.
     pub(super) fn nodes(self) -> u8 {
         self.named().into_iter().flatten().fold(0, |nodes, at| nodes | 1 << at)
     }
@@ -134,7 +132,7 @@ impl Event {
         }
     }
 
-    /// All that can be written down.
+    /// All expressible events.
     fn all(keys: usize) -> Vec<Self> {
         let mut all = Vec::new();
         let contexts =

@@ -1,4 +1,4 @@
-//! Snapshots between the three nodes, in steps between which anything may happen.
+//! Snapshots between the three nodes, in steps between which any event can happen.
 
 use bytes::Bytes;
 use polyarch_protocol::{Input, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotSource, SnapshotStep};
@@ -11,18 +11,18 @@ use crate::disk::{SimIncoming, SimJoined};
 use crate::invariants::{Checked, Violation};
 use crate::world::CLUSTER;
 
-/// How far a node is with a snapshot.
+/// The state of a node's snapshot fetch.
 pub(super) enum Fetch {
     No,
-    /// The donor's walk is on its way.
+    /// The donor's scan is in progress.
     Walking(Box<Walking>),
-    /// It is whole in its file, and was found there by a new process.
+    /// The snapshot file is complete, and a new process has found it.
     Whole {
         from: usize,
         receiver: Box<SimIncoming>,
         end: Writes,
     },
-    /// It is joined, and not adopted.
+    /// The snapshot is merged but not installed.
     Merged {
         from: usize,
         joined: Box<SimJoined>,
@@ -38,7 +38,7 @@ pub(super) struct Walking {
 }
 
 impl Fetch {
-    /// Whose snapshot it is.
+    /// The donor of the snapshot.
     pub(super) fn donor(&self) -> Option<usize> {
         match self {
             Self::No => None,
@@ -53,12 +53,12 @@ impl Fetch {
 }
 
 impl Machine<'_> {
-    /// Whether a snapshot is joined here, and not adopted.
+    /// Whether this node has a snapshot that is merged but not installed.
     pub(super) fn is_merged(&self, at: usize) -> bool {
         matches!(self.fetches[at], Fetch::Merged { .. })
     }
 
-    /// Begins a walk on the donor, and lets it come past so many keys.
+    /// Starts a scan on the donor, and advances it past `keys` keys.
     pub(super) fn begin_fetch(&mut self, to: usize, from: usize, keys: usize) -> Checked {
         let number = u128::from(self.nodes[to].boot) << 32 | (to as u128) << 8 | from as u128;
         let process = self.process(from);
@@ -72,7 +72,7 @@ impl Machine<'_> {
         let first = SnapshotPart::Begin(begin).encode();
         let receiver = SimIncoming::begin(files, &first).map_err(|error| violation(names::JOINED, to, error))?;
         let mut walking = Walking { from, pin, source, receiver };
-        // Its first part has just been taken.
+        // The receiver already has the first part.
         let _first = self.walk(&mut walking)?;
         let last = keys.checked_sub(1).map(|key| self.start.behind[key].clone());
         while let Some(last) = &last {
@@ -88,7 +88,7 @@ impl Machine<'_> {
         Ok(())
     }
 
-    /// The next part of a walk; `None` behind the last.
+    /// The next part of a scan, or `None` after the last one.
     fn walk(&mut self, walking: &mut Walking) -> Result<Option<Bytes>, Violation> {
         if !walking.pin.is_valid() {
             return Err(violation(names::JOINED, walking.from, "has let go of what a walk needs"));
@@ -103,7 +103,7 @@ impl Machine<'_> {
         }
     }
 
-    /// Fetches the rest, if need be, and joins it.
+    /// Fetches the rest of the snapshot, if any, and merges it.
     pub(super) fn merge(&mut self, to: usize) -> Checked {
         let (from, receiver, end) = match std::mem::replace(&mut self.fetches[to], Fetch::No) {
             Fetch::Walking(mut walking) => {
@@ -128,7 +128,7 @@ impl Machine<'_> {
         Ok(())
     }
 
-    /// Joins a snapshot and adopts it.
+    /// Merges a snapshot and installs it.
     pub(super) fn join(&mut self, to: usize) -> Checked {
         self.merge(to)?;
         let Fetch::Merged { joined, end, .. } = std::mem::replace(&mut self.fetches[to], Fetch::No) else {
@@ -157,10 +157,10 @@ impl Machine<'_> {
         self.perform(to)
     }
 
-    /// A process ends, and with it what it fetches and sends.
+    /// Ends the snapshot transfers of a process, both incoming and outgoing.
     pub(super) fn end_fetches(&mut self, at: usize) {
         self.fetches[at] = match std::mem::replace(&mut self.fetches[at], Fetch::No) {
-            // What the file has is found again.
+            // The next process finds the snapshot file again.
             Fetch::Merged { from, end, .. } | Fetch::Whole { from, end, .. } => {
                 self.left[at] = Some((from, end));
                 Fetch::No
@@ -178,7 +178,7 @@ impl Machine<'_> {
         }
     }
 
-    /// A new process looks for a snapshot that the one before had fetched whole.
+    /// Lets a new process look for a complete snapshot that its predecessor fetched.
     pub(super) fn find_fetched(&mut self, at: usize) -> Checked {
         let left = self.left[at].take();
         let (storage, frontier) = self.process(at).replica.storage_and_frontier();

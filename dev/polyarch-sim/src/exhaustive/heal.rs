@@ -1,4 +1,4 @@
-//! What follows on each order: all feed all, until nobody has more than another.
+//! The phase after each ordering, in which all nodes replicate to each other until they converge.
 
 use super::NODES;
 use super::event::Feeding;
@@ -6,11 +6,11 @@ use super::machine::Machine;
 use super::truth::{names, violation};
 use crate::invariants::Checked;
 
-/// After so many rounds in which all could feed all, they are equal or never will be.
+/// Nodes that are not equal after this many rounds of full replication never will be.
 const ROUNDS_MAX: usize = 4;
 
 impl Machine<'_> {
-    /// Lets all nodes become equal, and judges what they then have.
+    /// Lets all nodes converge, and checks their final state.
     pub(super) fn heal(&mut self) -> Checked {
         for at in 0..NODES {
             self.sync(at)?;
@@ -29,13 +29,13 @@ impl Machine<'_> {
         self.truth.check_healed()
     }
 
-    /// Joins what is on its way: an order need not say so at its end.
+    /// Completes the snapshots in progress, so that an ordering need not end with those events.
     fn finish_fetches(&mut self) -> Checked {
         (0..NODES).try_for_each(|at| self.join(at))
     }
 
-    /// Each node takes from each other what it lacks: from the log or, where that has it no more, by a
-    /// snapshot. Says whether any lacked something.
+    /// Each node fetches its missing write sets from every other node, from the log or, if that is truncated, by
+    /// snapshot. Returns whether any node was missing something.
     fn feed_all(&mut self) -> Result<bool, crate::invariants::Violation> {
         let mut any = false;
         for to in 0..NODES {

@@ -1,8 +1,8 @@
-//! Three nodes: the shipped replica, feeds, log, store and snapshots, and nothing between them that
-//! takes time. Whatever happens is done to its end, on whom it concerns and nobody else.
+//! Three nodes with the production replica, feeds, log, store and snapshots, and no delay between them. Each event runs
+//! to completion and affects only the nodes that it names.
 //!
-//! A node's clock goes with its own events, its boot ids count its own starts, so that what a node does
-//! depends on nothing that happens to others.
+//! A node's clock advances only with its own events, and its boot ids count only its own starts. A node's behaviour is
+//! therefore independent of events on other nodes.
 
 use std::collections::VecDeque;
 
@@ -28,38 +28,39 @@ use crate::invariants::{Checked, Violation};
 use crate::node::{Node, Process, WallClock};
 use crate::world::CLUSTER;
 
-/// Between two events of a node.
+/// The time between two events of a node.
 const EVENT_US: u64 = 1_000_000;
-/// Where all wall clocks stand still, far behind all that was written before: stamps tell what happened
-/// before what only as far as nodes learn of each other's.
+/// The fixed time of all wall clocks, long after all earlier writes. Timestamps therefore reflect the order of events
+/// only as far as nodes receive each other's timestamps.
 const WALL_MS: u64 = 2_000_000_000_000;
 
-/// What clients remember of a key on a node: which writes it showed, and the context that went with them.
+/// A client's read of a key on a node: the writes that it returned, and their context.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Shown {
     pub(super) writes: Writes,
     context: Option<SealedContext>,
 }
 
-/// Three nodes and what is known of them.
+/// Three nodes and their expected state.
 pub(super) struct Machine<'a> {
     pub(super) start: &'a Start,
     pub(super) nodes: Vec<Node>,
     now_us: [u64; NODES],
     links: u64,
     pub(super) fetches: [Fetch; NODES],
-    /// What the file of a snapshot holds that an ended process had fetched whole.
+    /// The contents of a complete snapshot file that an ended process left.
     pub(super) left: [Option<(usize, Writes)>; NODES],
     pub(super) truth: Truth,
-    /// What each node shows of each key, and what it showed before that.
+    /// The current and the previous read of each key on each node.
     shown: [[[Shown; 2]; KEYS_MAX]; NODES],
-    /// What the write under way is meant to do.
+    /// The intended effect of the write in progress.
     meant: Option<Meant>,
     /// How many values were put on each node.
     values: [u8; NODES],
     /// Whether anything happened to the node's process since it started.
     pub(super) is_touched: [bool; NODES],
-    /// Checkpoints that are worth writing: the second lets go of what the first still has to absorb.
+    /// The number of checkpoints that can still have an effect. The second prunes the absorb entries that the first had
+    /// to keep.
     pub(super) checkpoints_due: [u8; NODES],
 }
 
@@ -90,20 +91,20 @@ impl<'a> Machine<'a> {
         Ok(machine)
     }
 
-    /// The nodes after an order of events.
+    /// The nodes after an ordering of events.
     pub(super) fn after(start: &'a Start, order: &Order) -> Result<Self, Violation> {
         let mut machine = Self::new(start)?;
         order.0.iter().try_for_each(|event| machine.happen(*event))?;
         Ok(machine)
     }
 
-    /// Lets something happen, and looks at the nodes that it concerned.
+    /// Performs an event, and checks the nodes that it concerns.
     pub(super) fn happen(&mut self, event: Event) -> Checked {
         let touched = event.nodes();
         let concerned = (0..NODES).filter(|at| touched & 1 << at != 0);
         for at in concerned.clone() {
             self.now_us[at] += EVENT_US;
-            // A donor that only reads is as it was; one whose walk goes on is not.
+            // A donor that only reads stays unchanged, unless its scan remains in progress.
             self.is_touched[at] |= event.named()[0] == Some(at) || matches!(event, Event::Walk { .. });
         }
         match event {
@@ -130,7 +131,7 @@ impl<'a> Machine<'a> {
         self.now_us[at]
     }
 
-    /// A process starts on what the disk has.
+    /// Starts a process on the node's disk.
     fn boot(&mut self, at: usize) -> Checked {
         let server_id = self.nodes[at].server_id;
         let config = ReplicaConfig {
@@ -159,7 +160,7 @@ impl<'a> Machine<'a> {
         self.note_appended(at)
     }
 
-    /// Takes note of what the replica gave its log.
+    /// Records the write sets that the replica appended to its log.
     pub(super) fn note_appended(&mut self, at: usize) -> Checked {
         for (bytes, _) in std::mem::take(&mut self.process(at).replica.storage_mut().appended) {
             let write_set = WriteSet::decode(&bytes).map_err(|error| violation(names::PAYLOADS, at, error))?;
@@ -175,7 +176,7 @@ impl<'a> Machine<'a> {
         self.truth.nodes[at].staged != self.truth.nodes[at].durable
     }
 
-    /// Makes durable what is staged.
+    /// Makes the staged write sets durable.
     pub(super) fn sync(&mut self, at: usize) -> Checked {
         let process = self.process(at);
         if !process.is_staged() {
@@ -188,13 +189,13 @@ impl<'a> Machine<'a> {
         self.handle(at, Input::Durable(end))
     }
 
-    /// The next thing that a node's replica wants done.
+    /// The next output of a node's replica.
     pub(super) fn output(&mut self, at: usize) -> Option<Output> {
         let process = self.process(at);
         process.replica.poll_output(process.durable_end)
     }
 
-    /// Does what a node wants done while it has no link.
+    /// Performs the outputs of a node that has no link.
     pub(super) fn perform(&mut self, at: usize) -> Checked {
         while let Some(output) = self.output(at) {
             self.note_output(at, output)?;
@@ -230,7 +231,7 @@ impl<'a> Machine<'a> {
                 };
                 no_alarm_without_cause::check(at as u32 + 1, &event, &causes)
             }
-            // Snapshots are fetched when the order says so.
+            // Snapshots are fetched only by events of the ordering.
             Output::FetchSnapshot(_) => self.handle(at, Input::SnapshotFailed("not now".to_owned())),
             Output::CloseLink(_, reason) => Err(violation(names::ALARM, at, format!("closes a link: {reason}"))),
             _ => Ok(()),
@@ -241,7 +242,7 @@ impl<'a> Machine<'a> {
         let names = self.context_of(at, key, context).writes;
         let own = self.truth.live(self.truth.nodes[at].staged, key);
         let supersede = match context {
-            // With and without a context: it comes to the same where nothing is staged.
+            // Cover both forms, with and without a context. They are equivalent if nothing is staged.
             Context::Held if puts || self.is_staged(at) => Supersede::Held,
             Context::Held => self.shown[at][key][0].context.clone().map_or(Supersede::Held, Supersede::Shown),
             Context::Nothing => Supersede::Nothing,
@@ -263,7 +264,7 @@ impl<'a> Machine<'a> {
         let tag = RequestTag { connection: 1, request: u64::from(self.values[at]) };
         self.handle(at, Input::Write(tag, WriteRequest { changes: vec![change] }))?;
         self.meant = None;
-        // What needs no sync leaves before it.
+        // Outputs that need no sync are performed before it.
         self.perform(at)?;
         if is_synced {
             self.sync(at)?;
@@ -272,7 +273,7 @@ impl<'a> Machine<'a> {
         Ok(())
     }
 
-    /// What a write's context shows, and the context.
+    /// A write's context, with the writes that it names.
     pub(super) fn context_of(&self, at: usize, key: usize, context: Context) -> Shown {
         match context {
             Context::Held => {
@@ -285,7 +286,8 @@ impl<'a> Machine<'a> {
         }
     }
 
-    /// Links two nodes, as long as the first takes what it lacks. Says whether it was refused any of it.
+    /// Links two nodes while the first receives its missing write sets. Returns whether the sender rejected a part of
+    /// the subscription.
     pub(super) fn feed(&mut self, to: usize, from: usize, how: Feeding) -> Result<bool, Violation> {
         let before = self.truth.nodes[to].staged;
         self.links += 1;
@@ -318,7 +320,7 @@ impl<'a> Machine<'a> {
         }
     }
 
-    /// Lets two linked nodes say what they have to, until one serves the other.
+    /// Exchanges messages between two linked nodes until one serves a feed to the other.
     fn talk(&mut self, to: usize, from: usize) -> Result<Option<Feed>, Violation> {
         let mut said: VecDeque<(usize, LinkId, PeerMessage)> = VecDeque::new();
         let mut feed = None;
@@ -338,7 +340,7 @@ impl<'a> Machine<'a> {
         }
     }
 
-    /// Brings over what a feed serves. Says whether it refused something, and the two have more to say.
+    /// Transfers a feed's write sets. Returns whether the feed rejected an origin, in which case more messages follow.
     fn serve(
         &mut self,
         to: usize,
@@ -371,7 +373,7 @@ impl<'a> Machine<'a> {
             }
         }
         if is_refused {
-            // Then it looks for others to be fed by.
+            // After a rejection, the receiver looks for other sources.
             self.handle(to, Input::Tick)?;
         }
         Ok(is_refused)
@@ -420,7 +422,7 @@ impl<'a> Machine<'a> {
         Ok(())
     }
 
-    /// Looks at all that a node has and shows.
+    /// Checks a node's applied-set, digest and keys.
     pub(super) fn look(&mut self, at: usize) -> Checked {
         self.check_applied(at)?;
         let digest = self.process(at).replica.frontier().digest.total();
@@ -431,7 +433,7 @@ impl<'a> Machine<'a> {
         Ok(())
     }
 
-    /// The node says that it has applied what it should have, and no more.
+    /// Checks that the node reports exactly the expected applied-set.
     fn check_applied(&mut self, at: usize) -> Checked {
         let held = self.truth.nodes[at];
         let process = self.nodes[at].process.as_ref().expect("it runs");
@@ -447,7 +449,7 @@ impl<'a> Machine<'a> {
         }
     }
 
-    /// Reads a key as a client does, and remembers what it shows.
+    /// Reads a key as a client does, and remembers the result.
     fn look_at_key(&mut self, at: usize, key: usize) -> Checked {
         let place = &self.start.keys[key];
         let process = self.nodes[at].process.as_ref().expect("it runs");
@@ -470,7 +472,7 @@ impl<'a> Machine<'a> {
         Ok(())
     }
 
-    /// Writes that a node lacks and another has durably.
+    /// The writes that are durable on `from` and missing on `to`.
     pub(super) fn lacking(&self, to: usize, from: usize) -> Writes {
         self.truth.nodes[from].durable & !self.truth.nodes[to].staged
     }
@@ -483,7 +485,7 @@ fn seal(process: &Process, place: &RecordKey, context: &CausalContext) -> Sealed
     context.seal(&key.expect("the cluster was founded"), &context_scope(&cluster, place))
 }
 
-/// A context names what was shown with it.
+/// Checks that a context names the values that were returned with it.
 fn check_context(
     at: usize,
     process: &Process,

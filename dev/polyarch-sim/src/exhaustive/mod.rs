@@ -1,14 +1,13 @@
-//! Every order of a few events on three nodes: puts, deletes with each context that there is, feeds,
-//! power cuts, kills, disks put back, checkpoints, and snapshots in steps between which the others
-//! happen.
+//! Runs every ordering of a few events on three nodes: puts, deletes with every possible context, feeds, power cuts,
+//! kills, restored disks, checkpoints, and the steps of snapshots, interleaved with the other events.
 //!
-//! The nodes are the shipped replica over the shipped store, on simulated disks; what they should hold is worked
-//! out from the words of `docs/consistency.md`. Of orders that come to the same, one is run: `order.rs` says
-//! why that leaves out nothing. After each event all that it touched is looked
-//! at, and after each order all nodes are let to feed one another and have to be equal.
+//! The nodes run the production replica and store on simulated disks. Their expected state is derived from the text of
+//! `docs/consistency.md`. Only one of several equivalent orderings is run; `order.rs` explains why that omits nothing.
+//! After each event, the affected nodes are checked. After each ordering, all nodes replicate to each other and must
+//! converge.
 //!
-//! Unlike seeds, which go far with luck, this leaves out nothing near: whatever takes no more than so
-//! many events to break is broken here, and the order that breaks it is the shortest there is.
+//! Random seeds reach deep states by chance, whereas this search omits no shallow one. It finds every violation that
+//! needs at most the given number of events, with the shortest ordering that causes it.
 
 mod event;
 mod fetches;
@@ -24,7 +23,7 @@ pub use event::{Context, Ending, Event, Feeding};
 pub use order::Order;
 pub use search::{Broken, Found, Scope, Search};
 
-/// Nodes.
+/// The number of nodes.
 pub(crate) const NODES: usize = 3;
-/// Keys at most.
+/// The maximum number of keys.
 pub(crate) const KEYS_MAX: usize = 2;

@@ -1,4 +1,4 @@
-//! What can happen next, and would change something.
+//! The events that can happen next and would change the state.
 
 use super::NODES;
 use super::event::{Context, Ending, Event, Feeding};
@@ -8,10 +8,10 @@ use super::truth::Writes;
 use polyarch_protocol::catalog::KeyspaceKind;
 
 impl Machine<'_> {
-    /// The events that may follow here, with `left` more to come behind them.
+    /// The events that may follow, with `left` more events after them.
     ///
-    /// While a node has something staged, nothing but a write, or its end, may come between: whatever
-    /// else concerns it waits for the sync, and with that it is as if the write had been synced at once.
+    /// While a node has staged write sets, only a write or the end of its process may come next on it. Any other event
+    /// waits for the sync, which is equivalent to a write that was synced immediately.
     pub(super) fn next_events(&self, scope: &Scope, left: usize) -> Vec<Event> {
         let mut events = Vec::new();
         for at in 0..NODES {
@@ -35,7 +35,7 @@ impl Machine<'_> {
                 let deletes = scope.deletes && self.deletes_something(at, key, context);
                 for puts in [true, false].into_iter().filter(|puts| *puts || deletes) {
                     events.push(Event::Write { at, key, puts, context, is_synced: true });
-                    // With another event behind it that finds it staged.
+                    // Only useful if another event follows while the write is staged.
                     if scope.unsynced && left > 0 && context == Context::Held {
                         events.push(Event::Write { at, key, puts, context, is_synced: false });
                     }
@@ -100,7 +100,7 @@ impl Machine<'_> {
             return;
         }
         match self.fetches[to].donor() {
-            // What is on its way in the end is joined then.
+            // A snapshot that is still in progress after the last event is completed anyway.
             Some(donor) if donor == from && left > 0 => {
                 events.push(Event::Join { to, from });
                 if !self.is_merged(to) {
@@ -112,7 +112,7 @@ impl Machine<'_> {
                 if self.lacking(to, from) != 0 {
                     events.push(Event::Snapshot { to, from });
                 }
-                // With something that happens before the join.
+                // Only useful if another event can come before the merge.
                 if left > 0 {
                     events.extend((0..=self.start.keys.len()).map(|keys| Event::Walk { to, from, keys }));
                 }

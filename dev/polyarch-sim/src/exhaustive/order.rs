@@ -1,13 +1,12 @@
-//! An order of events, and which of those that come to the same is run.
+//! An ordering of events, and the choice of one representative among equivalent orderings.
 //!
-//! Three things make orders come to the same. *Renaming*: the nodes are alike, so an order and the same
-//! with its nodes renamed have the same outcome, renamed. *Exchange*: two events in a row that have no
-//! node in common may change places (nodes that an event looks at count, too; a node's clock goes with its
-//! own events). *Naming*: a write may go by any context that names the same writes. Of all orders that can
-//! be made of one another by such steps the least is run, by [`Event`]'s `Ord`, place by place. No step
-//! makes that one less, nor is there one that would make a beginning of it less. So whatever is left out
-//! here, and where what may follow is asked for, is an order that one step makes less, or one with an event
-//! that changes nothing, without which it is a shorter order. Some that are not the least are run, too.
+//! Three transformations give equivalent orderings. *Renaming*: the nodes are symmetric, so renaming them only renames
+//! the outcome. *Exchange*: two adjacent events without a common node can be swapped (this includes nodes that an event
+//! only reads; a node's clock advances only with its own events). *Naming*: a write can use any context that names the
+//! same writes. Of each class of equivalent orderings, the lexicographically least by [`Event`]'s `Ord` is run. No
+//! transformation makes that ordering, or any prefix of it, smaller. This module and the generation of next events
+//! therefore omit only orderings that one transformation makes smaller, and orderings with an event that has no effect,
+//! which are equivalent to a shorter one. Some orderings that are not the least are run too.
 
 use std::fmt;
 
@@ -18,13 +17,12 @@ use super::event::Event;
 pub struct Order(pub Vec<Event>);
 
 impl Order {
-    /// Whether this order, of whose events all but the last were found to pass, may be the least of its
-    /// class.
+    /// Whether this ordering may be the least of its class, given that it passed this test without its last event.
     pub(super) fn is_least(&self) -> bool {
         self.names_in_order() && !self.ends_exchanged()
     }
 
-    /// Whether nodes are named in the order of their places, each for the first time.
+    /// Whether the nodes first appear in the order of their indices.
     fn names_in_order(&self) -> bool {
         let mut next = 0;
         let named = self.0.iter().flat_map(|event| event.named()).flatten();
@@ -42,7 +40,7 @@ impl Order {
         }
     }
 
-    /// How many orders are this one with its nodes renamed.
+    /// The number of orderings that differ from this one only by renaming nodes, including itself.
     pub(super) fn renamings(&self) -> u64 {
         let nodes = self.0.iter().fold(0, |nodes, event| nodes | event.nodes());
         match nodes.count_ones() {

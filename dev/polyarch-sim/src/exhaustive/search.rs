@@ -1,4 +1,4 @@
-//! The search through all orders, depth first, on several threads.
+//! The depth-first search through all orderings, on several threads.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,17 +15,17 @@ use crate::bugs::{self, Bug};
 use crate::invariants::{Checked, Violation};
 use crate::run::message;
 
-/// Orders are shared out among threads by their first events, so many.
+/// The length of the prefixes by which orderings are distributed among threads.
 const SHARED_EVENTS: usize = 2;
 
-/// What may happen.
+/// The events that may happen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Scope {
-    /// Events of an order.
+    /// The maximum number of events in an ordering.
     pub events: usize,
     /// Keys that clients write, 1 or 2.
     pub keys: usize,
-    /// The keyspace they are in.
+    /// The kind of their keyspace.
     pub kind: KeyspaceKind,
     /// Each key has a value on all nodes in the beginning.
     pub has_values: bool,
@@ -33,9 +33,9 @@ pub struct Scope {
     pub deletes: bool,
     /// Processes are killed, and power is cut.
     pub ends: bool,
-    /// Writes and feeds may be staged when the next thing happens.
+    /// Writes and feeds may still be staged at the next event.
     pub unsynced: bool,
-    /// Disks are put back.
+    /// Disks are restored to their initial image.
     pub set_back: bool,
     /// Nodes write checkpoints.
     pub checkpoints: bool,
@@ -43,36 +43,36 @@ pub struct Scope {
     pub snapshots: bool,
 }
 
-/// A search of all orders within a scope.
+/// A search of all orderings within a scope.
 #[derive(Debug, Clone, Copy)]
 pub struct Search {
-    /// What may happen.
+    /// The events that may happen.
     pub scope: Scope,
-    /// A bug that is switched on meanwhile.
+    /// The bug that is enabled during the search.
     pub bug: Option<Bug>,
-    /// Threads.
+    /// The number of threads.
     pub jobs: usize,
-    /// Orders that come to the same are run once. Without it all are run, to see that they do.
+    /// Whether equivalent orderings are run only once. Otherwise all are run, to test that they are equivalent.
     pub leaves_out_alike: bool,
 }
 
-/// What a search came to.
+/// The result of a search.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Found {
-    /// Orders that were run, by their number of events.
+    /// The number of orderings that were run, by length.
     pub orders: Vec<u64>,
-    /// These with their renamings.
+    /// Their total number, including renamings.
     pub renamed: u64,
-    /// The shortest order that broke something.
+    /// The shortest ordering that violated an invariant.
     pub broken: Option<Broken>,
 }
 
-/// An order that broke something.
+/// An ordering that violated an invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Broken {
-    /// The order.
+    /// The ordering.
     pub order: Order,
-    /// What it broke.
+    /// The violation.
     pub violation: Violation,
 }
 
@@ -92,11 +92,10 @@ impl fmt::Display for Broken {
 }
 
 impl Search {
-    /// Runs all orders of up to so many events, the shorter ones first, and ends with the first number of
-    /// events at which one breaks something.
+    /// Runs all orderings in the scope, shortest first, and stops after the first length that has a violation.
     ///
     /// # Errors
-    /// When the nodes cannot be brought up to begin with.
+    /// If the initial cluster cannot be started.
     pub fn run(&self) -> Result<Found, Violation> {
         let start = Start::new(self.scope.kind, self.scope.keys, self.scope.has_values)?;
         let mut found = Found::default();
@@ -112,10 +111,10 @@ impl Search {
         Ok(found)
     }
 
-    /// Runs one order.
+    /// Runs one ordering.
     ///
     /// # Errors
-    /// When it breaks something.
+    /// If it violates an invariant.
     pub fn run_order(&self, order: &Order) -> Result<(), Violation> {
         let start = Start::new(self.scope.kind, self.scope.keys, self.scope.has_values)?;
         bugs::switch_on(self.bug);
@@ -124,7 +123,7 @@ impl Search {
         outcome
     }
 
-    /// Runs all orders of exactly so many events: shorter ones are only gone through.
+    /// Runs all orderings of exactly `events` events. Shorter ones are only traversed.
     fn run_length(&self, start: &Start, events: usize) -> Tally {
         let mut tally = Tally::default();
         let mut shared = vec![Order::default()];
@@ -166,7 +165,7 @@ impl Search {
         is_broken.fetch_or(tally.broken.is_some(), Ordering::Relaxed);
     }
 
-    /// The orders of one more event, where so many are to come.
+    /// The orderings with one more event, when `left` events remain.
     fn followers(&self, start: &Start, order: &Order, left: usize, tally: &mut Tally) -> Vec<Order> {
         let events = match guarded(|| Ok(Machine::after(start, order)?.next_events(&self.scope, left - 1))) {
             Ok(events) => events,
@@ -180,7 +179,7 @@ impl Search {
     }
 }
 
-/// What the orders of one length came to.
+/// The results for the orderings of one length.
 #[derive(Debug, Default)]
 struct Tally {
     orders: u64,
@@ -204,12 +203,12 @@ impl Tally {
     }
 }
 
-/// Runs an order, and lets the nodes become equal.
+/// Runs an ordering, and lets the nodes converge.
 fn run_to_end(start: &Start, order: &Order) -> Checked {
     guarded(|| Machine::after(start, order)?.heal())
 }
 
-/// A panic of the code under test breaks something, too.
+/// Converts a panic of the code under test into a violation.
 fn guarded<T>(run: impl FnOnce() -> Result<T, Violation>) -> Result<T, Violation> {
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| Err(Violation::new("no_panic", message(&*panic))))
 }

@@ -1,4 +1,4 @@
-//! What the nodes have before the first event.
+//! The state of the nodes before the first event.
 
 use bytes::Bytes;
 use polyarch_protocol::catalog::KeyspaceKind;
@@ -13,24 +13,24 @@ use crate::world::{Replace, World};
 
 /// The keys that clients write.
 const KEYS: [&str; KEYS_MAX] = ["k", "l"];
-/// A key that lies behind each of these, so that a walk can be past a key that is not there.
+/// A key that sorts after each of `KEYS`, so that a scan can be past a key that does not exist.
 const BEHIND: [&str; KEYS_MAX] = ["k~", "l~"];
 
-/// Three disks of a cluster that was founded and stands still.
+/// The three disks of an initialized, idle cluster.
 pub(super) struct Start {
     pub(super) images: Vec<Image>,
     pub(super) keyspace: &'static str,
     pub(super) kind: KeyspaceKind,
     pub(super) keys: Vec<RecordKey>,
     pub(super) behind: Vec<RecordKey>,
-    /// The writes of clients, with what they were meant to do.
+    /// The initial client writes, with their intended effects.
     pub(super) first: Vec<(Bytes, Meant)>,
-    /// How many write sets each disk has, of whomever.
+    /// The number of write sets on each disk, of all origins.
     pub(super) write_sets: u64,
 }
 
 impl Start {
-    /// The disks of a cluster, with a value under each key that all nodes have, or without.
+    /// Creates the disks of a cluster. With `has_values`, each key has a value on all nodes.
     pub(super) fn new(kind: KeyspaceKind, keys: usize, has_values: bool) -> Result<Self, Violation> {
         let keyspace = match kind {
             KeyspaceKind::Lww => "settings",
@@ -58,7 +58,7 @@ impl Start {
         Ok(start)
     }
 
-    /// Finds what was written of the keys.
+    /// Finds the writes of the keys in the log.
     fn read_log(&mut self, log: &[Bytes]) {
         self.write_sets = log.len() as u64;
         for bytes in log {

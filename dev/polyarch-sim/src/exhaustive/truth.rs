@@ -1,9 +1,8 @@
-//! What each node should hold and show, worked out from the words of `docs/consistency.md` alone: a
-//! value is shown until a write that saw it replaces it.
+//! The expected state of each node, derived only from the text of `docs/consistency.md`: a value is visible until a
+//! write that saw it replaces it.
 //!
-//! Sets of writes are bits of a number, in the order in which the writes came into being: no order of
-//! events has more of them than it has events. Nothing here calls the code under test, but for reading
-//! which dot a write set has, and its stamp.
+//! Sets of writes are bit sets, in the order in which the writes were created. An ordering has at most one write per
+//! event. This module calls the code under test only to read a write set's dot and timestamp.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +12,7 @@ use polyarch_crdt::{Dot, Hlc};
 use super::NODES;
 use crate::invariants::{Checked, Violation};
 
-/// Writes, a bit each.
+/// A set of writes, one bit each.
 pub(super) type Writes = u32;
 
 /// A client's write.
@@ -33,19 +32,19 @@ pub(super) struct Meant {
     pub(super) key: usize,
     /// `None` deletes.
     pub(super) value: Option<Bytes>,
-    /// The writes that it was shown, or that its node held, and that it replaces.
+    /// The writes that it replaces, which the client had read or the node held.
     pub(super) names: Writes,
 }
 
 /// What one node should have applied.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Held {
-    /// Also what a power cut would take.
+    /// Includes the writes that a power cut would lose.
     pub(super) staged: Writes,
     pub(super) durable: Writes,
 }
 
-/// All that was written, and who should have it.
+/// All writes, and the nodes that should have them.
 #[derive(Debug, Default)]
 pub(super) struct Truth {
     known: Vec<Known>,
@@ -53,12 +52,12 @@ pub(super) struct Truth {
     /// Written before the first event: every disk has these.
     pub(super) first: Writes,
     acked: Writes,
-    /// Of those acknowledged, what the last disk that had it lost when it was set back.
+    /// The acknowledged writes whose last copy was lost with a restored disk.
     lost: Writes,
     digests: BTreeMap<Writes, u128>,
 }
 
-/// The names of `crate::invariants` that are broken here too.
+/// The names from `crate::invariants` that this search checks too.
 pub(super) mod names {
     pub(in super::super) use crate::invariants::acked_is_durable::NAME as ACKED;
     pub(in super::super) use crate::invariants::applied_once_and_in_order::NAME as ONCE;
@@ -98,7 +97,7 @@ impl Truth {
         self.nodes = [Held { staged: self.first, durable: self.first }; NODES];
     }
 
-    /// A node gave its log a write set: one that is known, or its own as a client meant it.
+    /// Records a write set that a node appended: a known one, or a new one of its own with the client's intent.
     pub(super) fn appended(&mut self, at: usize, dot: Dot, hlc: Hlc, bytes: &Bytes, meant: Option<Meant>) -> Checked {
         let staged = self.nodes[at].staged;
         let place = match (self.find(dot), meant) {
@@ -129,12 +128,12 @@ impl Truth {
         Ok(())
     }
 
-    /// All that a node staged is synced.
+    /// Records that a node synced all its staged writes.
     pub(super) fn synced(&mut self, at: usize) {
         self.nodes[at].durable = self.nodes[at].staged;
     }
 
-    /// A client was told that a write is written.
+    /// Records that a write was acknowledged to its client.
     pub(super) fn acknowledged(&mut self, at: usize, dot: Dot) -> Checked {
         let bit = self.find(dot).map_or(0, |place| 1 << place);
         self.acked |= bit;
@@ -144,14 +143,14 @@ impl Truth {
         }
     }
 
-    /// A process ended; `durable` is what its disk has.
+    /// Records that a process ended with `durable` on its disk.
     pub(super) fn ended(&mut self, at: usize, durable: Writes) {
         self.nodes[at] = Held { staged: durable, durable };
         let kept = self.nodes.iter().fold(0, |all, node| all | node.durable);
         self.lost = self.acked & !kept;
     }
 
-    /// The writes that a key should show to whoever has applied these.
+    /// The expected values of a key on a node that has applied these writes.
     pub(super) fn live(&self, applied: Writes, key: usize) -> Writes {
         let of_key = || self.known().filter(|(bit, known)| applied & bit != 0 && known.meant.key == key);
         let superseded = of_key().fold(0, |all, (_, known)| all | known.meant.names);
@@ -159,7 +158,7 @@ impl Truth {
         put & !superseded
     }
 
-    /// Judges what a key shows: dots, stamps and values, in order of dots; says which writes these are.
+    /// Checks the dots, timestamps and values of a key, which are in order of dots. Returns the corresponding writes.
     pub(super) fn check_shown(
         &self,
         at: usize,
@@ -183,7 +182,7 @@ impl Truth {
         }
     }
 
-    /// Whoever has applied the same has the same digest, whenever and wherever that is.
+    /// Checks that equal applied-sets have equal digests, across all nodes and times.
     pub(super) fn check_digest(&mut self, at: usize, digest: u128) -> Checked {
         match *self.digests.entry(self.nodes[at].staged).or_insert(digest) == digest {
             true => Ok(()),
@@ -191,8 +190,8 @@ impl Truth {
         }
     }
 
-    /// Judges the end, when all feed all: nothing that was acknowledged is missing anywhere, but what the
-    /// only disk that had it lost.
+    /// Checks the final state after full replication: every node has every acknowledged write, unless its only copy was
+    /// lost with a disk.
     pub(super) fn check_healed(&self) -> Checked {
         for (at, node) in self.nodes.iter().enumerate() {
             let missing = self.acked & !self.lost & !node.durable;

@@ -1,8 +1,8 @@
-//! An acknowledged write survives a power cut: what a node synced, it has after every recovery,
-//! and what a client was told is written is on every node in the end.
+//! An acknowledged write survives a power cut: a node has its synced write sets after every recovery, and every node
+//! eventually has every acknowledged write.
 //!
-//! What a node with `durability = "interval"` acknowledged may be lost, as far as
-//! [`interval_loses_a_suffix`](super::interval_loses_a_suffix) lets it.
+//! A node with `durability = "interval"` may lose acknowledged writes, as far as
+//! [`interval_loses_a_suffix`](super::interval_loses_a_suffix) allows.
 //!
 //! Source: the durability of ARIES (Mohan et al. 1992); the checker keeps the acks outside of the
 //! nodes, as Jepsen's set test does.
@@ -17,7 +17,7 @@ use crate::registers::Seen;
 /// The invariant's name.
 pub const NAME: &str = "acked_is_durable";
 
-/// After a recovery: nothing that was synced, and so may have been acked or sent, is missing.
+/// Checks after a recovery that no synced write set is missing, because any of them may have been acknowledged or sent.
 pub fn check_recovered(server_id: u32, synced: &Seen, recovered: &Seen) -> Checked {
     match recovered.missing_of(synced) {
         None => Ok(()),
@@ -28,7 +28,7 @@ pub fn check_recovered(server_id: u32, synced: &Seen, recovered: &Seen) -> Check
     }
 }
 
-/// After a recovery of a node that syncs first: of what it `lost` nothing was acked.
+/// Checks after a recovery of a node with synchronous durability that none of the `lost` writes was acknowledged.
 pub fn check_lost(server_id: u32, lost: &[Dot], acked: &BTreeSet<Dot>) -> Checked {
     match lost.iter().find(|dot| acked.contains(dot)) {
         None => Ok(()),
@@ -38,7 +38,7 @@ pub fn check_lost(server_id: u32, lost: &[Dot], acked: &BTreeSet<Dot>) -> Checke
     }
 }
 
-/// In the end: every node has every write that a client was told is written.
+/// Checks at the end that a node has every acknowledged write.
 pub fn check_everywhere<'a>(server_id: u32, applied: &Seen, acked: impl IntoIterator<Item = &'a Dot>) -> Checked {
     match acked.into_iter().find(|dot| !applied.includes(**dot)) {
         None => Ok(()),

@@ -1,5 +1,5 @@
-//! Each node applies each write set once, and those of an origin in the order of their seqs without
-//! gaps; what it recovers is a prefix of what it had applied, with the same history.
+//! Each node applies each write set once, and those of an origin in sequence without gaps. It recovers a prefix of what
+//! it had applied, with the same history.
 //!
 //! Source: the per-origin order that makes one number per origin a causal context (Almeida, Shoker,
 //! Baquero 2018); the prefix is the log's promise (`polyarch_store::log`).
@@ -13,7 +13,7 @@ use crate::registers::Seen;
 /// The invariant's name.
 pub const NAME: &str = "applied_once_and_in_order";
 
-/// Before a node takes `dot`.
+/// Checks a node before it applies `dot`.
 pub fn check_next(server_id: u32, seen: &Seen, dot: Dot) -> Checked {
     let due = seen.seq(dot.origin) + 1;
     match dot.seq == due {
@@ -24,10 +24,10 @@ pub fn check_next(server_id: u32, seen: &Seen, dot: Dot) -> Checked {
     }
 }
 
-/// After a recovery: how much of `order`, all that the node ever appended, it has.
+/// Returns how much of `order`, all write sets that the node ever appended, it has after a recovery.
 ///
 /// # Errors
-/// When it is no prefix.
+/// If the recovered write sets are not a prefix.
 pub fn check_prefix(
     server_id: u32,
     order: impl IntoIterator<Item = Dot>,
@@ -53,7 +53,7 @@ pub fn check_prefix(
     }
 }
 
-/// One dot, one history up to it: every node's chain hash there is the same.
+/// Checks that a dot identifies one history, so every node has the same chain hash there.
 pub fn check_chain(server_id: u32, dot: Dot, known: ChainHash, found: ChainHash) -> Checked {
     match known == found {
         true => Ok(()),

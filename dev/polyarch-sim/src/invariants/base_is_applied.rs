@@ -1,7 +1,7 @@
-//! Whoever has applied the write set that published a base has applied all that the base holds.
+//! A node that has applied the write set which published a base has applied everything in the base.
 //!
-//! Source: causal delivery. A session's token, and the first write set of an epoch, name the write set
-//! and leave out the rest.
+//! Source: causal delivery. A session's token, and the first write set of an epoch, name that write set and omit the
+//! rest.
 
 use polyarch_crdt::Base;
 
@@ -11,7 +11,7 @@ use crate::registers::Seen;
 /// The invariant's name.
 pub const NAME: &str = "base_is_applied";
 
-/// On a node that has `seen`, and among it the write set that published `base`.
+/// Checks a node whose `seen` includes the write set that published `base`.
 pub fn check(server_id: u32, seen: &Seen, base: &Base) -> Checked {
     match base.iter().find(|epoch| !seen.includes(epoch.last)) {
         None => Ok(()),

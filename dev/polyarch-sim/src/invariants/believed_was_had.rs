@@ -1,8 +1,8 @@
-//! What a node holds another to have applied, that one has had on its disk at some time. By it log is let go of,
-//! feeds are chosen, and a drained member hands over.
+//! If a node believes that another has applied a write set, that node has had it on disk at some time. Log removal, the
+//! choice of feeds and the handoff of a drained member rely on this belief.
 //!
-//! Source: an acknowledgement that is taken for more than was said is how a leader counts a quorum that it does
-//! not have (the bugs of the kind that Jepsen's reports on MongoDB's protocol 0 name).
+//! Source: a leader that reads more into an acknowledgement than it states counts a quorum that it does not have (as in
+//! Jepsen's reports on MongoDB's protocol 0).
 
 use polyarch_crdt::AppliedSet;
 
@@ -12,7 +12,7 @@ use crate::registers::Seen;
 /// The invariant's name.
 pub const NAME: &str = "believed_was_had";
 
-/// What node `server_id` believes of `other`, and what that ever had.
+/// Compares what node `server_id` believes of `other` with what `other` ever had.
 pub fn check(server_id: u32, other: u32, believed: &AppliedSet, had: &Seen) -> Checked {
     match believed.iter().find(|dot| !had.includes(*dot)) {
         None => Ok(()),

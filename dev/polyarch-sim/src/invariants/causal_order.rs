@@ -1,7 +1,7 @@
-//! A write set is applied only where all that its writer had applied is applied.
+//! A node applies a write set only after everything that its writer had applied.
 //!
-//! Source: causal delivery (Birman, Schiper, Stephenson 1991). What the writer had applied is what
-//! the simulator saw there, not what the write set says.
+//! Source: causal delivery (Birman, Schiper, Stephenson 1991). The simulator observes what the writer had applied, and
+//! does not take it from the write set.
 
 use super::{Checked, Violation};
 use crate::registers::{Seen, Written};
@@ -9,7 +9,7 @@ use crate::registers::{Seen, Written};
 /// The invariant's name.
 pub const NAME: &str = "causal_order";
 
-/// Before a node that has `seen` applies `written`.
+/// Checks a node that has `seen` before it applies `written`.
 pub fn check(server_id: u32, seen: &Seen, written: &Written) -> Checked {
     match seen.missing_of(&written.saw) {
         None => Ok(()),

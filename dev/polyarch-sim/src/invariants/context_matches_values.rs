@@ -1,6 +1,6 @@
-//! The context that a read gives names exactly the writes that the record shows at that moment.
+//! A read's context names exactly the writes that are live in the record at that moment.
 //!
-//! One that names more removes what nobody saw; one that names fewer leaves what was replaced.
+//! A context that names more removes values that no client saw. One that names fewer leaves replaced values.
 //!
 //! Source: dotted version vectors (Preguiça et al. 2012); the trap is reading values and context in
 //! two steps.
@@ -12,7 +12,7 @@ use super::{Checked, Violation};
 /// The invariant's name.
 pub const NAME: &str = "context_matches_values";
 
-/// `named` is the opened context, `live` what the record should show. Both are in order.
+/// `named` is the opened context, and `live` has the record's expected values. Both are sorted.
 pub fn check(server_id: u32, named: &[Dot], live: &[Dot]) -> Checked {
     match named == live {
         true => Ok(()),

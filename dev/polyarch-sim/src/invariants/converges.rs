@@ -1,4 +1,4 @@
-//! Once all faults have ended, all nodes come to have applied the same writes, within a bound.
+//! Once all faults have ended, all nodes converge to the same applied writes within a time bound.
 //!
 //! Source: eventual delivery (Demers et al. 1987); the bound is what makes it a test, as in
 //! TigerBeetle's liveness mode.
@@ -9,7 +9,7 @@ use crate::registers::Seen;
 /// The invariant's name.
 pub const NAME: &str = "converges";
 
-/// When the bound has passed.
+/// Checks the nodes after the bound has passed.
 pub fn check(bound_ms: u64, nodes: &[(u32, &Seen)]) -> Checked {
     let mut all = Seen::default();
     nodes.iter().for_each(|(_, seen)| all.join(seen));

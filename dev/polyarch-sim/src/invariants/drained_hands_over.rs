@@ -1,6 +1,6 @@
-//! A drained member is down only when a member that stays has all that it had.
+//! A drained member is down only after a remaining member has all its write sets.
 //!
-//! Source: what an operator does next is to switch the machine off and wipe it; what nobody else has is then gone.
+//! Source: an operator next switches the machine off and wipes it, which destroys any write set without another copy.
 
 use polyarch_crdt::Dot;
 
@@ -10,8 +10,8 @@ use crate::registers::Seen;
 /// The invariant's name.
 pub const NAME: &str = "drained_hands_over";
 
-/// A drained member says that it is down. `had`: the write sets that it had when it heard of the drain, the last of
-/// each origin, and those that waited on its disk; `heirs`: what each member that stays has had on its own.
+/// Checks a drained member that reports being down. `had` has the last write set of each origin when the member learned
+/// of the drain, and those in its salvage. `heirs` has what each remaining member has had on its own disk.
 pub fn check<'a>(server_id: u32, had: &[Dot], heirs: impl IntoIterator<Item = &'a Seen>) -> Checked {
     let has_all = |heir: &Seen| had.iter().all(|dot| heir.includes(*dot));
     match heirs.into_iter().any(has_all) {

@@ -1,7 +1,7 @@
-//! A member that was drained or removed, and knows it, takes no writes of clients.
+//! A member that knows that it was drained or removed accepts no client writes.
 //!
-//! Source: an operator who drains a node waits until it has handed over all it has; each write taken
-//! after that begins the wait anew.
+//! Source: an operator who drains a node waits until it has handed off all its data. Each write that it accepts
+//! afterwards restarts that wait.
 
 use polyarch_protocol::catalog::MemberStatus;
 
@@ -10,7 +10,7 @@ use super::{Checked, Violation};
 /// The invariant's name.
 pub const NAME: &str = "drained_takes_no_writes";
 
-/// A client's write was taken by a node whose own record says `status`, if it has one.
+/// Checks a node that accepted a client's write. `status` is from its own member record, if it has one.
 pub fn check(server_id: u32, status: Option<MemberStatus>) -> Checked {
     match status {
         Some(MemberStatus::Draining | MemberStatus::Down | MemberStatus::Removed) => {

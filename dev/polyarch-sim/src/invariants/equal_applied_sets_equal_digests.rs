@@ -14,12 +14,12 @@ pub const NAME: &str = "equal_applied_sets_equal_digests";
 /// The digest of each applied-set that any node ever had.
 #[derive(Debug, Default)]
 pub struct Digests {
-    /// By how many write sets it includes, and which: most are told apart by the number.
+    /// Indexed first by the number of write sets, which distinguishes most applied-sets.
     known: BTreeMap<u64, BTreeMap<Seen, (u128, u32)>>,
 }
 
 impl Digests {
-    /// Notes that a node has this digest now. It is compared over all nodes and all times.
+    /// Records a node's current digest, and compares it across all nodes and times.
     pub fn check(&mut self, server_id: u32, seen: &Seen, digest: u128) -> Checked {
         let known = self.known.entry(seen.iter().map(|dot| dot.seq).sum()).or_default();
         match known.get(seen) {
@@ -36,7 +36,7 @@ impl Digests {
     }
 }
 
-/// The digest that a node keeps up write by write is that of a full scan of its records.
+/// Checks that the incrementally maintained digest equals that of a full scan of the records.
 pub fn check_recount(server_id: u32, kept: u128, counted: u128) -> Checked {
     match kept == counted {
         true => Ok(()),

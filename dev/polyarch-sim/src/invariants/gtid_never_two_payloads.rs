@@ -1,7 +1,7 @@
 //! A GTID never names two payloads, whatever was lost, restored or replayed.
 //!
-//! Source: the law that a GTID names one payload (docs/internals/replication.md, Origins and epochs); the failure is that
-//! of a primary which reuses binlog positions after a restore.
+//! Source: the invariant that a GTID names one payload (docs/internals/replication.md, Origins and epochs). A primary
+//! that reuses binlog positions after a restore violates it.
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
@@ -22,7 +22,7 @@ pub fn check(server_id: u32, dot: Dot, known: &Bytes, found: &Bytes) -> Checked 
     }
 }
 
-/// A write set came up at a node that neither wrote it nor can have it from anyone who did.
+/// The violation for a node that has a write set which its origin never wrote.
 pub fn from_nowhere(server_id: u32, dot: Dot) -> Violation {
     Violation::new(NAME, format!("node {server_id} appended {dot}, which its origin never wrote"))
 }

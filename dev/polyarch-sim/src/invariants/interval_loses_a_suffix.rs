@@ -1,10 +1,9 @@
-//! With `durability = "interval"` a crash takes back acknowledged writes, and these alone: writes of
-//! the process that ended, made since its last sync, the last ones without a gap, which no other node
-//! has or ever gets.
+//! With `durability = "interval"`, a crash can lose acknowledged writes, but only these: a suffix of the ended
+//! process's writes since its last sync, which no other node has or ever receives.
 //!
-//! That each goes whole, or stays whole, is seen by `register_shows_unsuperseded` on what is left; that
-//! nobody hears of them, by `nothing_leaves_before_durable`. Without the acks the same holds of nodes
-//! that sync first.
+//! `register_shows_unsuperseded` checks on the remaining state that each write is lost or kept atomically.
+//! `nothing_leaves_before_durable` checks that no peer learns of them. The same holds for the unacknowledged writes of
+//! nodes with synchronous durability.
 //!
 //! Source: the prefix that asynchronous commit keeps (PostgreSQL's `synchronous_commit = off`: a crash
 //! loses the last transactions, and the rest is as if they had been aborted).
@@ -17,10 +16,10 @@ use crate::registers::Seen;
 /// The invariant's name.
 pub const NAME: &str = "interval_loses_a_suffix";
 
-/// After a recovery: which of `own`, all that the process before wrote, in order, were lost.
+/// Returns the writes of `own` that a recovery lost. `own` has all writes of the previous process, in order.
 ///
 /// # Errors
-/// When one is lost from between others, after it was synced, or while another node has it.
+/// If a lost write is followed by a recovered one, was synced, or exists on another node.
 pub fn check<'a, 'b>(
     server_id: u32,
     own: &'a [Dot],
@@ -45,7 +44,7 @@ pub fn check<'a, 'b>(
     Ok(lost)
 }
 
-/// In the end: nobody has what was lost.
+/// Checks at the end that a node has none of the lost writes.
 pub fn check_gone<'a>(server_id: u32, applied: &Seen, lost: impl IntoIterator<Item = &'a Dot>) -> Checked {
     match lost.into_iter().find(|dot| applied.includes(**dot)) {
         None => Ok(()),

@@ -1,5 +1,5 @@
-//! In the end the ledger of every node tells the same conflicts, and just those that there were: different values of one
-//! field that one write replaced together, and those that are all still there.
+//! At the end, every node's ledger reports exactly the conflicts that occurred: different values of one field that one
+//! write replaced together, and those that are all still live.
 //!
 //! Source: `docs/conflicts.md`; computed from the write sets alone.
 
@@ -15,22 +15,22 @@ use crate::registers::{FieldKey, Meant, Registers, Written};
 /// The invariant's name.
 pub const NAME: &str = "ledger_tells_each_conflict";
 
-/// What a ledger tells.
+/// The conflicts that a ledger reports.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Told {
     /// Records with a field that has different values now.
     pub open: BTreeSet<RecordKey>,
-    /// By field and the write that settled them: the writes that were in conflict.
+    /// The conflicting writes, by field and resolving write.
     pub settled: BTreeMap<(FieldKey, Dot), BTreeSet<Dot>>,
-    /// Of those writes the ones whose value it has.
+    /// The conflicting writes whose value the ledger has.
     pub values: BTreeSet<(FieldKey, Dot)>,
 }
 
-/// In the end: `applied` is what all nodes have, `told` what a node's ledger says.
+/// Checks a node's ledger at the end. `applied` has the write sets of all nodes.
 pub fn check(server_id: u32, applied: &[&Rc<Written>], told: &mut Told) -> Checked {
     let with_values = with_values(applied);
     let (open, settled) = (open(applied), settled(applied, &with_values));
-    // Of elements of sets nothing is told to anybody.
+    // Conflicts between elements of sets are never reported.
     let has_value =
         |place: &FieldKey, dots: &BTreeSet<Dot>| dots.iter().any(|dot| with_values.contains(&(place, *dot)));
     told.settled.retain(|(place, _), dots| has_value(place, dots));
@@ -49,9 +49,10 @@ pub fn check(server_id: u32, applied: &[&Rc<Written>], told: &mut Told) -> Check
     Err(Violation::new(NAME, format!("the ledger of node {server_id} {what}")))
 }
 
-/// In the end some node has each value that only the write replaced which settled its conflict. What another had
-/// replaced too may be gone before anybody knows of the conflict. `applied` is what all nodes have; `is_excused`:
-/// whether a write may have been destroyed, or is in the log of a node, which finds the value there too.
+/// Checks at the end that some node has each value that only the resolving write replaced. A value that another write
+/// replaced too may be pruned before any node knows of the conflict. `applied` has the write sets of all nodes.
+/// `is_excused` is true for a write that may have been destroyed, or that is in a node's log, where the node also finds
+/// the value.
 pub fn check_values(applied: &[&Rc<Written>], told: &[Told], is_excused: impl Fn(Dot) -> bool) -> Checked {
     let mut replaced: BTreeMap<(FieldKey, Dot), u32> = BTreeMap::new();
     for written in applied {
@@ -69,8 +70,8 @@ pub fn check_values(applied: &[&Rc<Written>], told: &[Told], is_excused: impl Fn
     }
 }
 
-/// In the end a node has each value that it has `shown` beside others: it is `live`, or in its ledger, whatever became of
-/// its log.
+/// Checks at the end that a node has each value that it has `shown` as a sibling: the value is `live` or in the ledger,
+/// whatever happened to the log.
 pub fn check_shown<'a>(
     server_id: u32,
     mut shown: impl Iterator<Item = &'a (FieldKey, Dot)>,
@@ -105,7 +106,7 @@ fn open(applied: &[&Rc<Written>]) -> BTreeSet<RecordKey> {
     places.iter().filter(is_contested).map(|place| place.key.clone()).collect()
 }
 
-/// The writes that put a value which is not empty, with where.
+/// The writes that put a non-empty value, with their fields.
 fn with_values<'a>(applied: &[&'a Rc<Written>]) -> BTreeSet<(&'a FieldKey, Dot)> {
     let values = applied.iter().flat_map(|written| {
         let put = |change: &&Meant| change.put.as_ref().is_some_and(|value| !value.is_empty());
@@ -114,7 +115,7 @@ fn with_values<'a>(applied: &[&'a Rc<Written>]) -> BTreeSet<(&'a FieldKey, Dot)>
     values.collect()
 }
 
-/// What a write replaces is in its write set; that this is what its client was shown, `supersedes_what_was_shown` says.
+/// Takes the replaced dots from the write sets. `supersedes_what_was_shown` checks that the clients had read them.
 fn settled(
     applied: &[&Rc<Written>],
     with_values: &BTreeSet<(&FieldKey, Dot)>,

@@ -1,6 +1,7 @@
-//! A feed sends a write set once, and those of an origin in order: whoever asks again says from where on.
+//! A feed sends each write set once, and those of an origin in order. A new subscription states where to start.
 //!
-//! Source: a cursor that goes back is how a ring of replicas circulates what it has (`docs/internals/replication.md`).
+//! Source: a cursor that moves backwards makes write sets circulate in a ring of replicas
+//! (`docs/internals/replication.md`).
 
 use polyarch_protocol::WriteSet;
 use polyarch_protocol::peer::FeedGroup;
@@ -11,7 +12,7 @@ use crate::registers::Seen;
 /// The invariant's name.
 pub const NAME: &str = "link_carries_once";
 
-/// A group leaves on a stream on which `sent` was sent before, and is added to that.
+/// Checks a group against `sent`, the earlier write sets of its stream, and adds it to them.
 pub fn check(server_id: u32, link: u64, sent: &mut Seen, group: &FeedGroup) -> Checked {
     for dot in group.write_sets.iter().filter_map(|bytes| WriteSet::peek_dot(bytes).ok()) {
         if sent.includes(dot) {

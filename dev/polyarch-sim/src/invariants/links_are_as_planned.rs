@@ -1,11 +1,10 @@
-//! Within a bound after all faults ended the links that are up are those that the topology plans
-//! over all members, each once, and no others.
+//! Within a time bound after all faults have ended, exactly the links that the topology plans over all members are up,
+//! each once.
 //!
-//! A custom topology may not name a member that joined after it was set, and the network may not let two
-//! talk that are to be linked. Then the parts that are left are held together by links of which none could
-//! be spared.
+//! A custom topology may omit a member that joined after it was set, and the network may block a planned link. The
+//! resulting components must then be connected by a minimal set of additional links.
 //!
-//! Source: what each topology means, written down once more here.
+//! Source: the definition of each topology, implemented here independently.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,8 +36,8 @@ pub fn planned(topology: &Topology, members: &BTreeSet<u32>) -> BTreeSet<Pair> {
     ordered.filter(|(one, two)| one != two).collect()
 }
 
-/// When the bound has passed, or to know whether it must be waited for. `can`: whether the network lets two
-/// talk at all.
+/// Checks the links after the bound, or earlier to decide whether to keep waiting. `can` is true for a pair that the
+/// network connects.
 pub fn check(topology: &Topology, members: &BTreeSet<u32>, can: impl Fn(Pair) -> bool, up: &[Pair]) -> Checked {
     let planned: BTreeSet<Pair> = planned(topology, members).into_iter().filter(|pair| can(*pair)).collect();
     let links: BTreeSet<Pair> = up.iter().copied().collect();
@@ -51,7 +50,7 @@ pub fn check(topology: &Topology, members: &BTreeSet<u32>, can: impl Fn(Pair) ->
     }
 }
 
-/// Into how many parts the members fall.
+/// The number of connected components.
 fn parts(members: &BTreeSet<u32>, links: &BTreeSet<Pair>) -> usize {
     let mut part_of: BTreeMap<u32, u32> = members.iter().map(|id| (*id, *id)).collect();
     for (one, two) in links {

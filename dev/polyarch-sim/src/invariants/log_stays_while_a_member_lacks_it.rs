@@ -1,6 +1,6 @@
-//! What leaves a node's log has been on the disk of every member that was not removed.
+//! A write set is removed from a node's log only after it has been on the disk of every member that was not removed.
 //!
-//! Source: a member is fed from logs; what is in none can only be had with a snapshot.
+//! Source: members replicate from logs. A write set that is in no log can only be fetched with a snapshot.
 
 use polyarch_crdt::AppliedSet;
 
@@ -10,7 +10,7 @@ use crate::registers::Seen;
 /// The invariant's name.
 pub const NAME: &str = "log_stays_while_a_member_lacks_it";
 
-/// A node let go of what lies before a mark. `members`: the disks of all, and of whom.
+/// Checks a node that removed its log before a seek point. `members` has each member's server id and disk contents.
 pub fn check<'a>(server_id: u32, before: &AppliedSet, members: impl IntoIterator<Item = (u32, &'a Seen)>) -> Checked {
     for (member, durable) in members {
         if let Some(lacks) = before.iter().find(|dot| !durable.includes(*dot)) {

@@ -1,8 +1,7 @@
-//! A node that came up without write sets of its own server which others have says so, and says so
-//! again once they are back: each exactly when it happened.
+//! A node that starts without write sets of its own server which other nodes have reports the loss, and later reports
+//! their recovery. It reports each exactly when it has happened.
 //!
-//! Source: MySQL's restored server, which skips its own later writes without a word because of their
-//! server id.
+//! Source: a restored MySQL server silently skips its own later writes because of their server id.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,32 +14,32 @@ use crate::registers::Seen;
 /// The invariant's name.
 pub const NAME: &str = "lost_own_is_told";
 
-/// What one process told, and what came to it of its own server's.
+/// The reports of one process, and the write sets of its own server that it received.
 #[derive(Debug, Default)]
 pub struct Told {
-    /// Up to where each epoch was said to be lost.
+    /// The reported extent of the loss in each epoch.
     lost: BTreeMap<Origin, LostEpoch>,
-    /// Own server's write sets that came from others.
+    /// The server's own write sets that arrived from other nodes.
     came: BTreeSet<Dot>,
-    /// And those that came from what a repair had found.
+    /// The server's own write sets that arrived from the salvage.
     was_salvaged: BTreeSet<Dot>,
-    /// What came from others since the process was last heard. What it says next may be from before.
+    /// The write sets that arrived since the process's outputs were last read. Its next report may predate them.
     unheard: Vec<Dot>,
-    /// Something was told to be lost and not yet to be back.
+    /// A loss was reported, and its recovery was not yet.
     is_open: bool,
 }
 
 impl Told {
-    /// A write set of this server, of an earlier process, came from another node.
+    /// Records that a write set of an earlier process of this server arrived from another node.
     pub fn came(&mut self, dot: Dot) {
         self.came.insert(dot);
         self.unheard.push(dot);
     }
 
-    /// All that the process had to say so far was heard.
+    /// Records that all outputs of the process so far have been read.
     pub fn heard(&mut self) {
         for dot in std::mem::take(&mut self.unheard) {
-            // More of what was told already is not told again.
+            // Further write sets of an epoch that was already reported cause no new report.
             if let Some(lost) = self.lost.get_mut(&dot.origin).filter(|lost| dot.seq > lost.peer_has) {
                 lost.peer_has = dot.seq;
                 self.is_open = true;
@@ -48,13 +47,13 @@ impl Told {
         }
     }
 
-    /// One of them came, from a peer or from what a repair had found: that is nothing to tell.
+    /// Records that such a write set was in the salvage, which needs no report.
     pub fn salvaged(&mut self, dot: Dot) {
         self.was_salvaged.insert(dot);
     }
 
-    /// The process says that it had lost write sets. `is_written`: whether there is such a write set;
-    /// `was_set_back`: whether its disk was ever replaced by an older one.
+    /// Checks a report of lost write sets. `is_written` is true for a write set that exists, and `was_set_back` if the
+    /// node's disk was ever replaced by an older one.
     pub fn lost(
         &mut self,
         server_id: u32,
@@ -79,7 +78,7 @@ impl Told {
         Ok(())
     }
 
-    /// The process says that all of it is back.
+    /// Checks a report that all lost write sets are recovered.
     pub fn regained(&mut self, server_id: u32, write_sets: u64, durable: &Seen) -> Checked {
         let violation = |what: String| Err(Violation::new(NAME, format!("node {server_id} says all is back, {what}")));
         self.is_open = false;
@@ -97,8 +96,8 @@ impl Told {
         Ok(())
     }
 
-    /// In the end: nothing came that was not told of, and what is back was told to be. `is_gone`:
-    /// whether some of an epoch was written and no node has it any more; a member may have shown that.
+    /// Checks at the end that each loss and each recovery was reported. `is_gone` is true for an epoch with write sets
+    /// that no node has any more, which a member may have advertised.
     pub fn check_end(&self, server_id: u32, is_gone: impl Fn(Origin) -> bool) -> Checked {
         if self.is_open && !self.lost.keys().any(|origin| is_gone(*origin)) {
             let what = format!("in the end node {server_id} still says that it lost {:?}", self.lost);
@@ -131,7 +130,7 @@ mod tests {
         told.lost(3, &[LostEpoch { origin, had: 0, peer_has: 2 }], true, |_| true).unwrap();
         told.heard();
 
-        // It was whole, and more came before that could be heard.
+        // The recovery was complete, and another write set arrived before that report was read.
         told.came(Dot::new(origin, 3));
         told.regained(3, 2, &durable(2)).unwrap();
         told.heard();

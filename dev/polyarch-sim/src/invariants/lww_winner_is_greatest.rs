@@ -1,5 +1,4 @@
-//! An `lww` register shows, of its live siblings, the one with the greatest `(hlc, origin)`, the
-//! same on every node.
+//! An `lww` register returns the live sibling with the greatest `(hlc, origin)`, on every node.
 //!
 //! Source: Thomas's write rule with a total order (Johnson, Thomas, RFC 677, 1975).
 
@@ -11,7 +10,7 @@ use crate::registers::Shown;
 /// The invariant's name.
 pub const NAME: &str = "lww_winner_is_greatest";
 
-/// What a node showed, against what was live.
+/// Compares what a node returned with the live siblings.
 pub fn check(server_id: u32, shown: &[SiblingView], live: &[Shown]) -> Checked {
     let winner = live.iter().max_by(|one, two| {
         let order = |s: &Shown| (s.hlc, s.dot.origin, s.dot.seq);

@@ -1,7 +1,7 @@
-//! A member that was drained or removed and is taken back becomes active again, within a bound after
-//! all faults ended, and all nodes know it.
+//! A drained or removed member that is readmitted becomes active again within a time bound after all faults have ended,
+//! and all nodes know it.
 //!
-//! Source: the steps of a member's status ([`MemberStatus`]) that the member takes itself.
+//! Source: the transitions of [`MemberStatus`] that the member makes itself.
 
 use polyarch_protocol::catalog::MemberStatus;
 
@@ -10,7 +10,7 @@ use super::{Checked, Violation};
 /// The invariant's name.
 pub const NAME: &str = "members_come_back";
 
-/// When the bound has passed: what `knows` has of `server_id`.
+/// Checks, after the bound, the status that node `knows` has for member `server_id`.
 pub fn check(knows: u32, server_id: u32, status: Option<MemberStatus>) -> Checked {
     match status {
         Some(MemberStatus::Active) => Ok(()),

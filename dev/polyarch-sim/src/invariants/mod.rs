@@ -1,7 +1,7 @@
-//! What must hold, one invariant a file, each named after what it says.
+//! The invariants, one per file, each named after its statement.
 //!
-//! **Architecture Invariant:** no invariant is told by the code under test what to expect. They know
-//! the promises, the writes as clients meant them, and what came out.
+//! **Architecture Invariant:** no invariant takes its expectations from the code under test. Invariants know only the
+//! promises, the clients' intended writes, and the observed results.
 
 pub mod acked_is_durable;
 pub mod applied_once_and_in_order;
@@ -45,16 +45,16 @@ pub mod traffic_is_proportional;
 pub mod twins_take_no_writes;
 pub mod writes_wait_for_nobody;
 
-/// What a check says.
+/// The result of a check.
 pub type Checked = Result<(), Violation>;
 
-/// An invariant does not hold.
+/// A violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{invariant}: {what}")]
 pub struct Violation {
     /// The invariant's name, which is its file's.
     pub invariant: &'static str,
-    /// What was seen instead.
+    /// A description of what was observed.
     pub what: String,
 }
 

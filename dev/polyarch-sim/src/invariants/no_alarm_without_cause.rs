@@ -1,11 +1,9 @@
-//! A node raises the alarms that speak of a bug or a damaged disk only when there is one. The
-//! simulated disks keep what was synced, so there is none. That a topology was lost is said when two
-//! were set of which neither saw the other, that a server was removed when an operator wanted it, and that
-//! a disk is full when it was, and
-//! that a peer's log does not reach back when logs are cut, and that a server has two processes when it had.
-//! Network delay is no cause for a clock alarm.
+//! A node raises an alarm only if its cause exists. The alarms about bugs and corrupt disks never have a cause, because
+//! the simulated disks keep synced data. A lost topology needs two concurrent topology changes, a removal needs an
+//! operator's command, a full disk needs a full disk, a peer's truncated log needs log truncation, and a duplicate
+//! server id needs a second process. Network delay is no cause for a clock alarm.
 //!
-//! Source: an operator who was woken for nothing three times does not get up the fourth time.
+//! Source: operators ignore an alarm after a few false ones.
 
 use polyarch_crdt::Dot;
 use polyarch_protocol::Event;
@@ -15,11 +13,10 @@ use super::{Checked, Violation};
 /// The invariant's name.
 pub const NAME: &str = "no_alarm_without_cause";
 
-/// What operators did, as the event's node is concerned.
+/// The possible causes of alarms on the event's node.
 #[derive(Debug)]
 pub struct Causes<F> {
-    /// Whether the topology of a write set was set while another was, which it did not see and which
-    /// did not see it.
+    /// Whether a write set changed the topology concurrently with another one.
     pub topology_set_at_once: F,
     /// Whether the node was ever removed.
     pub was_removed: bool,
@@ -27,13 +24,13 @@ pub struct Causes<F> {
     pub had_twin: bool,
     /// Whether two clocks ever differed by more than the limit, or a link cannot measure the difference.
     pub clocks_may_seem_off: bool,
-    /// Whether the node's disk had no room at some time since it started.
+    /// Whether the node's disk was full at some time since the node started.
     pub disk_was_full: bool,
-    /// Whether nodes let go of log that others lack.
+    /// Whether nodes delete log that other members are missing.
     pub logs_are_cut: bool,
 }
 
-/// An event that a node reported.
+/// Checks an event that a node reported.
 pub fn check(server_id: u32, event: &Event, causes: &Causes<impl Fn(Dot) -> bool>) -> Checked {
     let is_false = match event {
         Event::Fork { .. }

@@ -1,7 +1,7 @@
-//! Every acknowledged put is shown by every node in the end, or was superseded by a write whose
-//! client named it, or whose node held it when the client said "whatever you hold".
+//! At the end, every acknowledged put is visible on every node or was superseded. The superseding write either named it
+//! in its context, or replaced all values of a node that had it.
 //!
-//! Source: Jepsen's counterexamples to "last write wins"; computed from what clients were told.
+//! Source: Jepsen's counterexamples to "last write wins". Computed from the responses to clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -14,7 +14,7 @@ use crate::registers::{FieldKey, Written};
 /// The invariant's name.
 pub const NAME: &str = "no_lost_sibling";
 
-/// In the end: `applied` is what all nodes have, `shown` what a node shows of each register.
+/// Checks a node at the end. `applied` has the write sets of all nodes, and `shown` the node's values of each register.
 pub fn check<'a>(
     server_id: u32,
     applied: &[&Rc<Written>],

@@ -1,5 +1,5 @@
-//! A value that was superseded or deleted is never shown again where the write that did so is
-//! applied, however long its node was away.
+//! A superseded or deleted value never reappears on a node that has applied the superseding write, however long the
+//! value's node was offline.
 //!
 //! Source: the resurrection of deleted data after `gc_grace_seconds` that tombstone designs suffer.
 
@@ -13,14 +13,14 @@ use crate::registers::{FieldKey, Seen, Written};
 /// The invariant's name.
 pub const NAME: &str = "no_resurrection";
 
-/// Who superseded whom, over the whole run.
+/// The writes that superseded each value, over the whole run.
 #[derive(Debug, Default)]
 pub struct Graves {
     by: BTreeMap<(FieldKey, Dot), Vec<Dot>>,
 }
 
 impl Graves {
-    /// Notes what a write named.
+    /// Records the values that a write superseded.
     pub fn note(&mut self, written: &Written) {
         for change in &written.changes {
             for named in &change.names {
@@ -29,7 +29,7 @@ impl Graves {
         }
     }
 
-    /// A node that has applied `seen` shows `dot` there.
+    /// Checks a node that has applied `seen` and returns `dot` for a field.
     pub fn check(&self, server_id: u32, seen: &Seen, place: &FieldKey, dot: Dot) -> Checked {
         let superseders = self.by.get(&(place.clone(), dot));
         match superseders.into_iter().flatten().find(|by| seen.includes(**by)) {

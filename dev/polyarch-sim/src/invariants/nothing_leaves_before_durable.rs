@@ -1,6 +1,6 @@
-//! What a client, a peer or a heartbeat is told, the node that tells it has synced.
+//! A node has synced every write set that it reveals to a client or a peer, including in a heartbeat.
 //!
-//! Source: the output commit rule (Strom, Yemini 1985): what the world saw cannot be taken back.
+//! Source: the output commit rule (Strom, Yemini 1985): externally visible output cannot be undone.
 
 use polyarch_crdt::Dot;
 
@@ -10,7 +10,7 @@ use crate::registers::Seen;
 /// The invariant's name.
 pub const NAME: &str = "nothing_leaves_before_durable";
 
-/// `dots` left the node by way of `what`; `durable` is what it has synced.
+/// Checks the `dots` that left the node in `what`. `durable` has the node's synced write sets.
 pub fn check(server_id: u32, durable: &Seen, dots: impl IntoIterator<Item = Dot>, what: &str) -> Checked {
     match dots.into_iter().find(|dot| !durable.includes(*dot)) {
         None => Ok(()),

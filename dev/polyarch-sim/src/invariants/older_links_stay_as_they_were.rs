@@ -10,12 +10,12 @@ use super::{Checked, Violation};
 /// The invariant's name.
 pub const NAME: &str = "older_links_stay_as_they_were";
 
-/// How many variants of a message 0.1.0 has, numbered from 0.
+/// The number of message variants in 0.1.0, which are numbered from 0.
 const VARIANTS_V1: u8 = 7;
 /// The same for 0.2.0.
 const VARIANTS_V2: u8 = 13;
 
-/// A frame came to a node on the control stream of a link, or on the stream of a snapshot.
+/// Checks a frame that a node received on the control stream of a link, or on a snapshot stream.
 pub fn check(server_id: u32, version: PeerVersion, frame: &[u8]) -> Checked {
     let is_known = match version {
         PeerVersion::V1 => matches!(frame, [b'P', 1, 0..VARIANTS_V1, ..]),

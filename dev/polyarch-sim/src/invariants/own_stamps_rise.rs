@@ -1,8 +1,8 @@
-//! What a server writes is stamped greater than all that it has applied of its own, whichever of its
-//! processes wrote that, and whatever its wall clock does: no stamp of one server names two writes.
+//! A server's write has a greater timestamp than all its own write sets that it has applied, from any of its processes
+//! and whatever its wall clock does. No timestamp of a server identifies two writes.
 //!
-//! Source: a hybrid logical clock is monotonic (Kulkarni et al. 2014), and a wall clock is not, least
-//! of all over restarts.
+//! Source: a hybrid logical clock is monotonic (Kulkarni et al. 2014), whereas a wall clock is not, especially across
+//! restarts.
 
 use polyarch_crdt::{Dot, Hlc};
 
@@ -11,7 +11,7 @@ use super::{Checked, Violation};
 /// The invariant's name.
 pub const NAME: &str = "own_stamps_rise";
 
-/// A node that has applied write sets of its own server with stamps up to `before` writes `dot`.
+/// Checks the write `dot` of a node whose own server's applied write sets have timestamps up to `before`.
 pub fn check(dot: Dot, hlc: Hlc, before: Option<Hlc>) -> Checked {
     match before.filter(|before| hlc <= *before) {
         None => Ok(()),

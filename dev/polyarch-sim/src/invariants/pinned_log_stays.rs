@@ -1,4 +1,4 @@
-//! A donor's walk finds what it is yet to read, records and log, whatever is let go of meanwhile.
+//! A donor's scan finds the records and the log that it has yet to read, whatever is deleted meanwhile.
 //!
 //! Source: a backup that is consistent only as long as its log is kept (PostgreSQL's `wal_keep_size` is a guess
 //! about that; a replication slot is a promise).
@@ -10,7 +10,7 @@ use super::{Checked, Violation};
 /// The invariant's name.
 pub const NAME: &str = "pinned_log_stays";
 
-/// What a walk came to whose pin holds. `is_damaged`: whether the disk has spoiled some of the log.
+/// Checks a step of a scan with a valid pin. `is_damaged` is true if the disk has corrupted a part of the log.
 pub fn check(server_id: u32, is_damaged: bool, step: &SnapshotStep) -> Checked {
     match step {
         SnapshotStep::Failed(reason) if !is_damaged => {

@@ -1,5 +1,5 @@
-//! The one-sentence oracle: a register shows the writes that no applied write superseded. On every
-//! node, at every moment, in whatever order the writes came.
+//! The basic oracle: a register has the writes that no applied write superseded. This holds on every node, at every
+//! moment, and in every order of delivery.
 //!
 //! Source: the semantics of the multi-value register over a causal history (Burckhardt et al. 2014).
 
@@ -9,7 +9,7 @@ use crate::registers::{FieldKey, Shown};
 /// The invariant's name.
 pub const NAME: &str = "register_shows_unsuperseded";
 
-/// What a node holds in a register, against what it should.
+/// Compares a node's values of a register with the expected ones.
 pub fn check(server_id: u32, state: &str, place: &FieldKey, shown: &[Shown], live: &[Shown]) -> Checked {
     match shown == live {
         true => Ok(()),

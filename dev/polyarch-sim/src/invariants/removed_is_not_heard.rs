@@ -1,6 +1,6 @@
-//! What only a removed member has does not reach the others while it is removed.
+//! Write sets that only a removed member has do not reach the others while it is removed.
 //!
-//! Source: the purpose of a removal; a machine that was stolen or sold goes on running.
+//! Source: the purpose of a removal. A stolen or sold machine may keep running.
 
 use polyarch_crdt::Dot;
 
@@ -10,17 +10,17 @@ use crate::registers::Seen;
 /// The invariant's name.
 pub const NAME: &str = "removed_is_not_heard";
 
-/// A member that all others have as removed, on their disks.
+/// A member whose removal is on the disks of all others.
 #[derive(Debug)]
 pub struct Removed {
     /// The member.
     pub server_id: u32,
-    /// What the others had when the last of them knew.
+    /// The write sets that the others had when the last of them learned of the removal.
     pub others_have: Seen,
 }
 
 impl Removed {
-    /// Node `server_id` applied `dot`.
+    /// Checks that node `server_id` may apply `dot`.
     pub fn check(&self, server_id: u32, dot: Dot) -> Checked {
         let is_unheard = dot.origin.server_id == self.server_id && !self.others_have.includes(dot);
         match is_unheard && server_id != self.server_id {

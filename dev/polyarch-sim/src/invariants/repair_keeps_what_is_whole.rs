@@ -1,8 +1,8 @@
-//! A repair keeps what is whole: the records if they are those of their checkpoint, and each write set that
-//! stands whole in the log, or waits since an earlier repair, and that the records do not have.
+//! A repair keeps all intact data: the records if they match their checkpoint, and each intact write set of the log or
+//! of an earlier salvage that the records do not include.
 //!
-//! Source: a salvager that gives up at the first bad sector loses what lies behind it (ddrescue, and the
-//! `--salvage` of file systems).
+//! Source: a recovery tool that stops at the first bad sector loses the data after it (ddrescue, and the `--salvage` of
+//! file systems).
 
 use std::collections::BTreeSet;
 
@@ -13,8 +13,8 @@ use super::{Checked, Violation};
 /// The invariant's name.
 pub const NAME: &str = "repair_keeps_what_is_whole";
 
-/// After a repair. `keeps_state`: whether it kept the records; `is_sound`: whether they are whole for sure; `whole`:
-/// what stood whole beside those that are kept; `waiting`: what waits now.
+/// Checks a repair. `keeps_state` is true if it kept the records, and `is_sound` if they are certainly intact. `whole`
+/// has the intact write sets beyond the kept records, and `waiting` the new salvage.
 pub fn check<'a>(
     server_id: u32,
     keeps_state: bool,
@@ -33,7 +33,7 @@ pub fn check<'a>(
     }
 }
 
-/// What waits was never written.
+/// The violation for a salvaged write set that was never written.
 pub fn from_nowhere(server_id: u32, dot: Option<Dot>) -> Violation {
     Violation::new(NAME, format!("what waits on node {server_id} as {dot:?} was never written"))
 }

@@ -1,5 +1,5 @@
-//! A seed is a run: run again, the same happens, event by event. What differs was drawn from something
-//! else than the seed: the order of a hash map, a clock, an address.
+//! A seed determines its run: a second run has the same events. A difference comes from a source other than the seed,
+//! such as the order of a hash map, a clock or an address.
 //!
 //! Source: FoundationDB's "unseed" check, which ends every simulation with a number that a second run
 //! has to end with too.
@@ -11,7 +11,7 @@ use crate::world::Report;
 /// The invariant's name.
 pub const NAME: &str = "replays_exactly";
 
-/// Two runs of one seed.
+/// Compares two runs of one seed.
 pub fn check(one: &Result<Report, Box<Failure>>, other: &Result<Report, Box<Failure>>) -> Checked {
     match one == other {
         true => Ok(()),

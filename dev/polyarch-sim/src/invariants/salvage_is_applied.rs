@@ -1,5 +1,5 @@
-//! What a repair found is applied in the end, but for what follows on write sets that are nowhere any more; and
-//! it is let go of only when all of it is durably applied.
+//! The salvage from a repair is eventually applied, except for write sets whose dependencies are lost everywhere. It is
+//! removed only after all of it is durably applied.
 //!
 //! Source: the salvage's own promise (`docs/operations.md`).
 
@@ -11,7 +11,7 @@ use crate::registers::{Seen, Written};
 /// The invariant's name.
 pub const NAME: &str = "salvage_is_applied";
 
-/// The node let go of what waited.
+/// Checks a node that removed its salvage.
 pub fn check_removed(server_id: u32, durable: &Seen, waiting: impl IntoIterator<Item = Dot>) -> Checked {
     match waiting.into_iter().find(|dot| !durable.includes(*dot)) {
         None => Ok(()),
@@ -19,7 +19,7 @@ pub fn check_removed(server_id: u32, durable: &Seen, waiting: impl IntoIterator<
     }
 }
 
-/// The node cannot read what waits.
+/// Checks a node that cannot read its salvage.
 pub fn check_readable(server_id: u32, is_damaged: bool, why: &str) -> Checked {
     match is_damaged {
         true => Ok(()),
@@ -27,8 +27,7 @@ pub fn check_readable(server_id: u32, is_damaged: bool, why: &str) -> Checked {
     }
 }
 
-/// In the end, when all nodes have the same: what waits follows on something that is nowhere any more, which
-/// `is_lost` knows.
+/// Checks after convergence that each remaining salvaged write set depends on one that `is_lost` everywhere.
 pub fn check_end<'a>(
     server_id: u32,
     durable: &Seen,

@@ -1,5 +1,5 @@
-//! A request with a session's token is answered only from a state that includes all the session
-//! has seen, on whatever node.
+//! On any node, a request with a session token is served only from a state that includes everything that the session
+//! has seen.
 //!
 //! Source: session guarantees (Terry et al. 1994): read your writes, monotonic reads.
 

@@ -1,9 +1,9 @@
-//! A snapshot is fetched only from a member whose log no longer gives all that is lacked: it has more of some origin,
-//! and of that not all is in its log. A log that once joined a snapshot itself may have the next write set, and not
-//! the one after it.
+//! A node fetches a snapshot only from a member whose log no longer has all the missing write sets: the member is ahead
+//! in some origin, and its log has only a part of the difference. After a snapshot of its own, a member's log may have
+//! the next write set but not the one after it.
 //!
-//! Source: what a replica that was behind once does with a note that nobody takes back. All converges, and each
-//! write costs a copy of the database.
+//! Source: a replica that was behind once and never clears that state. The cluster converges, but each write costs a
+//! copy of the database.
 
 use polyarch_crdt::Dot;
 
@@ -13,8 +13,8 @@ use crate::registers::Seen;
 /// The invariant's name.
 pub const NAME: &str = "snapshots_are_needed";
 
-/// A node that has applied `staged` begins to fetch a snapshot of `donor`, which has `durable`. `is_in_log`: whether
-/// a write set stands in the donor's log, which is not damaged.
+/// Checks a node that has applied `staged` and starts to fetch a snapshot from `donor`, which has `durable`.
+/// `is_in_log` is true for a write set in the donor's intact log.
 pub fn check(server_id: u32, donor: u32, staged: &Seen, durable: &Seen, is_in_log: impl Fn(Dot) -> bool) -> Checked {
     let lacked = |last: Dot| (staged.seq(last.origin) + 1..=last.seq).map(move |seq| Dot::new(last.origin, seq));
     match durable.iter().flat_map(lacked).any(|dot| !is_in_log(dot)) {

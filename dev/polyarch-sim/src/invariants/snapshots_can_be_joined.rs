@@ -1,7 +1,6 @@
-//! What a donor sends can be joined: it is whole, follows on itself, and tells the histories that the receiver
-//! knows.
+//! A donor's snapshot can be merged: it is complete, its parts are consecutive, and its histories match the receiver's.
 //!
-//! Source: a donor goes on taking writes, checkpoints and lets log go while it is read.
+//! Source: a donor keeps accepting writes, writing checkpoints and removing log while it is read.
 
 /// The invariant's name.
 pub const NAME: &str = "snapshots_can_be_joined";

@@ -1,9 +1,9 @@
-//! A write is stamped greater than what its node had applied of each server, unless the greatest stamp of
-//! that server was so far ahead of the node's wall clock that it was not merged into its own: then a node
-//! that starts anew does not know the others of that server's either.
+//! A write has a greater timestamp than the write sets of each server that its node had applied. The exception is a
+//! server whose greatest timestamp was too far ahead of the node's wall clock to be merged into its clock. After a
+//! restart, the node does not know that server's other timestamps either.
 //!
-//! Source: the one property of a hybrid logical clock that is of use (Kulkarni et al. 2014): what happened
-//! before has the smaller stamp. A clock that merges nothing looks right for as long as all walls are.
+//! Source: the essential property of a hybrid logical clock (Kulkarni et al. 2014): an earlier event has the smaller
+//! timestamp. A clock that merges nothing looks correct as long as all wall clocks are.
 
 use polyarch_crdt::{Dot, Hlc};
 
@@ -12,10 +12,10 @@ use super::{Checked, Violation};
 /// The invariant's name.
 pub const NAME: &str = "stamps_follow_causality";
 
-/// A node that has applied `applied`, dots with their stamps, writes `dot`. Stamps up to `merged_max_ms` were
-/// never too far ahead of its wall clock.
+/// Checks the write `dot` of a node that has applied `applied`, a list of dots with timestamps. Timestamps up to
+/// `merged_max_ms` were never too far ahead of its wall clock.
 pub fn check(dot: Dot, hlc: Hlc, applied: impl Iterator<Item = (Dot, Hlc)>, merged_max_ms: u64) -> Checked {
-    // Of a few servers: this is looked at with every write.
+    // A vector, because there are few servers and this runs for every write.
     let mut greatest: Vec<(u32, Hlc)> = Vec::new();
     for (dot, stamp) in applied {
         match greatest.iter_mut().find(|(server_id, _)| *server_id == dot.origin.server_id) {

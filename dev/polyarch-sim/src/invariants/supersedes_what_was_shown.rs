@@ -1,5 +1,5 @@
-//! A write set supersedes what its client meant, no more and no less: what the context named, or
-//! what the node held of all that was written there before, acked or not.
+//! A write set supersedes exactly what its client intended: the dots of the context, or the node's values from all
+//! earlier writes there, acknowledged or not.
 //!
 //! Source: "a write can only remove what it saw". The trap is a coordinator that looks at the
 //! durable state while earlier writes wait for their sync.
@@ -11,7 +11,7 @@ use super::{Checked, Violation};
 /// The invariant's name.
 pub const NAME: &str = "supersedes_what_was_shown";
 
-/// Both in order.
+/// Both lists must be sorted.
 pub fn check(dot: Dot, superseded: &[Dot], meant: &[Dot]) -> Checked {
     match superseded == meant {
         true => Ok(()),

@@ -1,25 +1,26 @@
-//! Two living processes with one server id take no writes once others have heard of both.
+//! Two running processes with one server id accept no writes once other members have learned of both.
 //!
-//! Source: a virtual machine that was cloned, or a container that was started twice: both take the writes of half
-//! the clients, and each operator looks at the other one.
+//! Source: a cloned virtual machine, or a container that was started twice. Each copy accepts the writes of half the
+//! clients, and operators inspect the wrong one.
 
 use super::{Checked, Violation};
 
 /// The invariant's name.
 pub const NAME: &str = "twins_take_no_writes";
 
-/// How long it takes until they are found where messages take no time and no dead link is in the way.
+/// The time to detect a duplicate if messages are instant and no dead link delays it.
 const DIALS_MS: u64 = 2_500;
-/// So many messages follow on each other until both know.
+/// The number of consecutive messages until both processes know.
 const MESSAGES: u64 = 3;
 
-/// How long some third member must have been able to talk with both, without interruption, until they are found.
-/// `slowest_ms`: how long a message may take; `patience_ms`: how long a dead link is taken for a living one.
+/// How long a third member must be able to reach both processes without interruption to detect them. `slowest_ms` is
+/// the maximum message delay, and `patience_ms` the time for which a dead link counts as up.
 pub fn found_within_ms(slowest_ms: u64, patience_ms: u64) -> u64 {
     DIALS_MS + MESSAGES * slowest_ms + patience_ms
 }
 
-/// One of two twins took a client's write. `in_reach_ms`: for how long some member could have heard of both.
+/// Checks a duplicate process that accepted a client's write. `in_reach_ms` is how long some member has been able to
+/// reach both.
 pub fn check(server_id: u32, in_reach_ms: u64, found_within_ms: u64) -> Checked {
     match in_reach_ms < found_within_ms {
         true => Ok(()),

@@ -1,5 +1,5 @@
-//! A write is answered with the first sync of its node's own log that it needs, whatever becomes of the other
-//! nodes: not once any of them has it, hears of it, or is there at all.
+//! A write gets its response with the first sync of the node's own log that covers it. It never waits for another node
+//! to have it, to learn of it, or to be reachable.
 //!
 //! Source: the availability that a quorum gives up (Gilbert, Lynch 2002). Where acknowledgements wait for peers, a
 //! partition or one slow disk stops every writer.
@@ -11,8 +11,8 @@ use super::{Checked, Violation};
 /// The invariant's name.
 pub const NAME: &str = "writes_wait_for_nobody";
 
-/// A node has said all that it can say for now. `is_staged`: whether it awaits its log's sync; `unanswered`: the
-/// writes that it took on and said nothing to yet.
+/// Checks a node that has no further outputs. `is_staged` is true if it is waiting for a log sync. `unanswered` has the
+/// accepted writes without a response.
 pub fn check<'a>(
     server_id: u32,
     durability: Durability,

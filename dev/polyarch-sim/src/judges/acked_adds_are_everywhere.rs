@@ -1,5 +1,5 @@
-//! Promise 1: an acknowledged write survives. Of keys that nobody ever replaces anything of, every value that was
-//! acknowledged is shown in the end, by every node.
+//! Promise 1: an acknowledged write survives. For keys in which no value is ever replaced, every node has every
+//! acknowledged value at the end.
 //!
 //! Source: the set test of Jepsen.
 
@@ -8,7 +8,7 @@ use super::place;
 use crate::client_history::{Change, Key, Over};
 use crate::invariants::{Checked, Violation};
 
-/// The judge's name.
+/// The checker's name.
 pub const NAME: &str = "acked_adds_are_everywhere";
 
 pub(super) fn judge(facts: &Facts<'_>) -> Checked {
@@ -21,7 +21,7 @@ pub(super) fn judge(facts: &Facts<'_>) -> Checked {
     }
 }
 
-/// Whether nobody can have replaced anything of a key.
+/// Whether no request can have replaced a value of the key.
 pub(super) fn is_only_added_to(facts: &Facts<'_>, key: &Key) -> bool {
     let adds = |change: &Change| change.put.is_some() && change.over == Over::Nothing;
     facts.changes(key).iter().all(|(_, change)| adds(change))

@@ -1,6 +1,6 @@
-//! Promise 8: a batch becomes visible whole, on every node. Who has seen a part of one sees the rest; and the accounts
-//! of [`sums`](crate::workloads::sums) add up to nothing: in the end, and whenever a client has read them in a circle
-//! and found the first as it was.
+//! Promise 8: a batch becomes visible atomically on every node. A client that has seen a part of a batch sees the rest.
+//! The accounts of [`sums`](crate::workloads::sums) sum to zero at the end, and whenever a client has read them in a
+//! cycle and found the first one unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::client_history::Key;
 use crate::invariants::{Checked, Violation};
 use crate::workloads::sums::{ACCOUNTS, amount};
 
-/// The judge's name.
+/// The checker's name.
 pub const NAME: &str = "batches_are_whole";
 
 pub(super) fn judge(facts: &Facts<'_>) -> Checked {
@@ -31,8 +31,8 @@ pub(super) fn judge(facts: &Facts<'_>) -> Checked {
     circles.filter(|circle| is_one_view(facts, circle)).try_for_each(|circle| check_sum(facts, &circle[1..]))
 }
 
-/// Whether each read had all that the one before it had, over all accounts and back to the first, which had not
-/// changed. Batches only put, so neither had the others in between.
+/// Whether each read of the cycle included the state of the previous one, and the first account was unchanged at the
+/// end. Batches only put, so the other accounts did not change in between either.
 fn is_one_view(facts: &Facts<'_>, circle: &[&Look<'_>]) -> bool {
     let goes_on = |pair: &[&Look<'_>]| facts.goes_on_from(pair[1], pair[0]);
     let (first, last) = (circle[0], circle[circle.len() - 1]);

@@ -1,5 +1,5 @@
-//! Promise 7: what a session has seen through one key, it does not miss through another. Who is shown a value is from
-//! then on shown all that its writer had seen, or what replaced that.
+//! Promise 7: causality holds across keys. After a session has read a value, it reads everything that the value's
+//! writer had seen, or what replaced that.
 //!
 //! Source: causal memory (Ahamad et al. 1995).
 
@@ -7,7 +7,7 @@ use super::facts::{Facts, Through};
 use super::place;
 use crate::invariants::{Checked, Violation};
 
-/// The judge's name.
+/// The checker's name.
 pub const NAME: &str = "causes_come_with_effects";
 
 pub(super) fn judge(facts: &Facts<'_>) -> Checked {

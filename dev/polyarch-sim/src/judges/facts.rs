@@ -1,9 +1,10 @@
-//! What follows from what clients were told, by the promises alone.
+//! The facts that follow from the responses to clients and from the promises alone.
 //!
-//! The heart of it is the *past* of an answer: what the node that gave it must have had. A session's token says that
-//! it has all that the session has seen (promise 9), and whoever has a write has all that its writer had when it
-//! wrote (promise 7). So a read's past holds what its session had been told before, and of each value that it shows
-//! the write and that one's past. Happened-before, as Lamport has it (1978), over what clients can know.
+//! The central concept is the *past* of a response: the writes that the responding node must have had. A session token
+//! guarantees that the node has everything that the session has seen (promise 9), and a node with a write has
+//! everything that the writer had (promise 7). A read's past therefore contains the session's earlier responses, and
+//! for each returned value the write and its past. This is Lamport's happened-before relation (1978), restricted to
+//! what clients can know.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,13 +16,13 @@ use crate::client_history::{Answer, Asked, Change, ClientHistory, Key, Moment, O
 /// The clients' history, and what follows from it.
 pub(super) struct Facts<'a> {
     history: &'a ClientHistory,
-    /// Who put a value.
+    /// The request that put each value.
     writers: BTreeMap<&'a str, usize>,
-    /// Who changed a key, and how, as far as that may have happened.
+    /// The requests that may have changed each key, with their changes.
     changes: BTreeMap<&'a Key, Vec<(usize, &'a Change)>>,
-    /// Who may have added to a counter.
+    /// The requests that may have incremented each counter.
     increments: BTreeMap<&'a Key, Vec<usize>>,
-    /// Stamps that clients were told.
+    /// The timestamps that clients received.
     stamps: BTreeMap<usize, (Hlc, Origin)>,
     times: Vec<Times>,
     pasts: Vec<Past>,
@@ -32,20 +33,20 @@ pub(super) struct Facts<'a> {
     clocks_agree: bool,
 }
 
-/// What a node showed of a key.
+/// A node's response for one key.
 pub(super) struct Look<'a> {
     pub(super) key: &'a Key,
     pub(super) node: u32,
-    /// The request; `None` in the end.
+    /// The request, or `None` for the final read.
     pub(super) asked: Option<usize>,
-    /// Who had put the values that it showed.
+    /// The requests that put the returned values.
     pub(super) shown: Vec<usize>,
-    /// The number that it showed, of a counter.
+    /// The returned value of a counter.
     pub(super) counted: Option<i128>,
     heard_at: usize,
 }
 
-/// A value that was not shown, though the node had it and nobody can have replaced it.
+/// A value that was not returned, although the node had it and no write can have replaced it.
 #[derive(Clone, Copy)]
 pub(super) struct Missing {
     look: usize,
@@ -53,16 +54,16 @@ pub(super) struct Missing {
     through: Through,
 }
 
-/// How it is known that the node had it.
+/// The evidence that the node had a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Through {
     /// The session had written it, or seen it in the same key.
     Session,
     /// The session had seen another part of its batch, in another key.
     Batch,
-    /// The session had seen what came after it.
+    /// The session had seen a write that depends on it.
     Effect,
-    /// It was acknowledged, and all is over.
+    /// It was acknowledged, and the run has ended.
     End,
 }
 
@@ -98,9 +99,9 @@ impl Past {
     }
 }
 
-/// How they are found.
+/// Deriving the facts.
 impl<'a> Facts<'a> {
-    /// What follows from a testimony of which each value was written by somebody.
+    /// Derives the facts. Every value in the input must have a writer.
     pub(super) fn of(testimony: &'a Testimony<'a>) -> Self {
         let history = testimony.history;
         let len = history.operations().len();
@@ -142,7 +143,7 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// Works out the past of each answer; returns what each client's session has seen in the end.
+    /// Computes the past of each response. Returns what each client's session has seen at the end.
     fn follow_sessions(&mut self) -> BTreeMap<usize, Past> {
         let mut sessions = BTreeMap::<usize, Past>::new();
         for (at, moment) in self.history.moments().iter().enumerate() {
@@ -170,7 +171,7 @@ impl<'a> Facts<'a> {
         sessions
     }
 
-    /// Takes in what an answer shows.
+    /// Records the contents of a response.
     fn hear(&mut self, number: usize, heard_at: usize) {
         let operation = self.operation(number);
         let (node, asked) = (operation.node, Some(number));
@@ -214,8 +215,8 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// Works out what all nodes have in the end: what was acknowledged, but for what a fault destroyed, and what the
-    /// sessions have seen that are served.
+    /// Computes what all nodes must have at the end: the acknowledged writes that no fault destroyed, and everything
+    /// that the served sessions have seen.
     fn follow_to_the_end(&mut self, testimony: &'a Testimony<'a>, sessions: &BTreeMap<usize, Past>) {
         let mut end = Past::default();
         for (number, operation) in self.history.operations().iter().enumerate() {
@@ -227,7 +228,7 @@ impl<'a> Facts<'a> {
         }
         let is_served = |client: &usize| testimony.sessions.get(client).is_some_and(BTreeSet::is_empty);
         sessions.iter().filter(|(client, _)| is_served(client)).for_each(|(_, seen)| end.join(seen));
-        // All nodes answer alike.
+        // All nodes return the same, so one is enough.
         for last in testimony.ends.iter().take(1) {
             for (key, values) in &last.shown {
                 let shown = self.note_values(values);
@@ -243,7 +244,7 @@ impl<'a> Facts<'a> {
         self.end = end;
     }
 
-    /// Looks for every value of `mv` keys wherever it should be seen.
+    /// Looks for each value of the `mv` keys in every response that should have it.
     fn look_for_all(&self) -> Vec<Missing> {
         let mut missing = Vec::new();
         for (at, look) in self.looks.iter().enumerate().filter(|(_, look)| !look.key.is_lww()) {
@@ -264,7 +265,7 @@ impl<'a> Facts<'a> {
         missing
     }
 
-    /// How it is known that the node had a value when it showed a key.
+    /// The evidence that the node had a value when it returned a key.
     fn through(&self, look: &Look<'_>, writer: usize) -> Through {
         let Some(asked) = look.asked else { return Through::End };
         let client = self.operation(asked).client;
@@ -278,15 +279,16 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// What a node may have had of a key and need not show any more: somebody may have replaced it who had it in view,
-    /// and somebody that one, and so on up to a delete or to what is shown. Followed from there back, each change once.
+    /// The values of a key that a node may have had and need not return: those that a chain of possible replacements
+    /// connects to a delete or to a returned value. The search follows the chains backwards, and visits each change
+    /// once.
     fn may_be_gone(&self, look: &Look<'_>) -> Past {
         let is_last = |by: usize, change: &Change| change.put.is_none() || look.shown.contains(&by);
         let mut rest = self.changes(look.key).to_vec();
         rest.retain(|(by, _)| self.was_asked_before(*by, look));
         let mut open: Vec<_> = rest.iter().copied().filter(|(by, change)| is_last(*by, change)).collect();
         let mut gone = Past::default();
-        // The newest first: it may have replaced the most.
+        // Start with the newest change, which may have replaced the most.
         while let Some((by, change)) = open.pop() {
             rest.retain(|(of, replaced)| {
                 let is_replaced = self.may_replace(by, change, *of);
@@ -313,7 +315,7 @@ impl<'a> Facts<'a> {
             }
     }
 
-    /// Whether a read had shown what a request put.
+    /// Whether a read returned the value of a request.
     fn showed(&self, read: usize, writer: usize) -> bool {
         match &self.operation(read).answer {
             Answer::Shown(values) => values.iter().any(|value| self.writers.get(value.text.as_str()) == Some(&writer)),
@@ -322,55 +324,55 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// What judges ask.
+/// Queries for the checkers.
 impl<'a> Facts<'a> {
     /// A request, by its number.
     pub(super) fn operation(&self, number: usize) -> &'a Operation {
         &self.history.operations()[number]
     }
 
-    /// Whatever may have changed a key, in the order in which it was asked for.
+    /// The requests that may have changed a key, in the order in which they were sent.
     pub(super) fn changes(&self, key: &Key) -> &[(usize, &'a Change)] {
         self.changes.get(key).map_or(&[], Vec::as_slice)
     }
 
-    /// Whoever may have added 1 to a counter, in the order in which they asked.
+    /// The requests that may have added 1 to a counter, in the order in which they were sent.
     pub(super) fn increments(&self, key: &Key) -> &[usize] {
         self.increments.get(key).map_or(&[], Vec::as_slice)
     }
 
-    /// All that nodes showed, in order; behind that what they show in the end.
+    /// All responses for keys in order, followed by the final reads.
     pub(super) fn looks(&self) -> &[Look<'a>] {
         &self.looks
     }
 
-    /// Values that were not shown and should have been, as far as it is known in this way that the node had them.
+    /// The values that should have been returned and were not, for one kind of evidence.
     pub(super) fn missing(&self, through: Through) -> impl Iterator<Item = (&Look<'a>, usize)> {
         let missing = self.missing.iter().filter(move |missing| missing.through == through);
         missing.map(|missing| (&self.looks[missing.look], missing.writer))
     }
 
-    /// What the node had that showed a key.
+    /// The past of a response.
     pub(super) fn past(&self, look: &Look<'_>) -> &Past {
         look.asked.map_or(&self.end, |asked| &self.pasts[asked])
     }
 
-    /// Whether the node had all that another one had when it showed a key earlier.
+    /// Whether the past of a response includes an earlier response.
     pub(super) fn goes_on_from(&self, look: &Look<'_>, earlier: &Look<'_>) -> bool {
         earlier.asked.is_some_and(|asked| self.past(look).has(asked))
     }
 
-    /// Whether a request was sent before an answer came.
+    /// Whether a request was sent before a response arrived.
     pub(super) fn was_asked_before(&self, number: usize, look: &Look<'_>) -> bool {
         self.times[number].asked < look.heard_at
     }
 
-    /// Whether a write was there where another one was made, and before it.
+    /// Whether the node of the later write already had the earlier one.
     pub(super) fn came_before(&self, earlier: usize, later: usize) -> bool {
         self.pasts[later].has(earlier)
     }
 
-    /// Whether a change replaced what another request put, wherever both are.
+    /// Whether a change replaces the value of another request on every node that has both.
     pub(super) fn surely_replaces(&self, by: usize, change: &Change, of: usize) -> bool {
         let had_it = by != of && self.came_before(of, by);
         match change.over {
@@ -380,12 +382,12 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// A write's stamp and origin, if any client was told.
+    /// A write's timestamp and origin, if any client received them.
     pub(super) fn stamp(&self, writer: usize) -> Option<(Hlc, Origin)> {
         self.stamps.get(&writer).copied()
     }
 
-    /// Whether stamps follow on what a node had, because no clock was far off.
+    /// Whether timestamps follow causality, because no clock was far off.
     pub(super) fn clocks_agree(&self) -> bool {
         self.clocks_agree
     }
@@ -396,7 +398,7 @@ impl<'a> Facts<'a> {
         change.and_then(|change| change.put.as_deref())
     }
 
-    /// The same in words, with who asked for it.
+    /// Describes that value and its request.
     pub(super) fn words(&self, writer: usize, key: &Key) -> String {
         let Operation { client, node, at_us, .. } = self.operation(writer);
         let what = self.value(writer, key).unwrap_or("a delete");

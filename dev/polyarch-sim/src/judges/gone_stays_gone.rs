@@ -1,7 +1,7 @@
-//! Promise 3: deleted data does not come back, nor does what was replaced. What a write had in view that a node has,
-//! and what an earlier answer did not show any more, no later answer shows.
+//! Promise 3: deleted or replaced data does not reappear. A node returns no value that one of its writes superseded,
+//! and none that an earlier response in its past no longer had.
 //!
-//! Source: the resurrections that lost tombstones bring in other stores.
+//! Source: the resurrections that lost tombstones cause in other stores.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::place;
 use crate::client_history::Key;
 use crate::invariants::{Checked, Violation};
 
-/// The judge's name.
+/// The checker's name.
 pub const NAME: &str = "gone_stays_gone";
 
 pub(super) fn judge(facts: &Facts<'_>) -> Checked {
@@ -29,7 +29,7 @@ pub(super) fn judge(facts: &Facts<'_>) -> Checked {
     Ok(())
 }
 
-/// Why a value that is shown should not be. `looks`: all at this key.
+/// Why a returned value should be gone, if it should. `looks` has all responses for this key.
 fn why_gone(facts: &Facts<'_>, looks: &[&Look<'_>], look: &Look<'_>, writer: usize) -> Option<String> {
     let past = facts.past(look);
     let replaces = |(by, change): &&(usize, &_)| past.has(*by) && facts.surely_replaces(*by, change, writer);

@@ -1,5 +1,5 @@
-//! Promise 10: a GTID names one payload. Whatever any client was ever told of a GTID, it is of one request; and no
-//! node shows what nobody asked it to write, or what it had refused.
+//! Promise 10: a GTID names one payload. All responses that mention a GTID refer to the same request, and no node
+//! returns a value that was never requested or that it rejected.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::Testimony;
 use crate::client_history::{Answer, Asked, Key, Value};
 use crate::invariants::{Checked, Violation};
 
-/// The judge's name.
+/// The checker's name.
 pub const NAME: &str = "gtid_names_one_write";
 
 pub(super) fn judge(testimony: &Testimony<'_>) -> Checked {

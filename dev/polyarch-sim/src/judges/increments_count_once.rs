@@ -1,6 +1,6 @@
-//! Promise 27: every increment of a counter counts, and counts once. No counter here is ever reset, so its number lies
-//! between the increments that the node must have had and those that anyone had asked for; and where a node had all that
-//! another one had, it shows no less.
+//! Promise 27: every increment of a counter counts exactly once. These counters are never reset, so a value is between
+//! the increments that the node must have had and those that were requested. A node that has everything another node
+//! had returns at least that node's value.
 //!
 //! Source: the counter test of Jepsen.
 
@@ -8,7 +8,7 @@ use super::facts::{Facts, Look};
 use super::place;
 use crate::invariants::{Checked, Violation};
 
-/// The judge's name.
+/// The checker's name.
 pub const NAME: &str = "increments_count_once";
 
 pub(super) fn judge(facts: &Facts<'_>) -> Checked {
@@ -21,7 +21,7 @@ pub(super) fn judge(facts: &Facts<'_>) -> Checked {
     Ok(())
 }
 
-/// Why a counter cannot have this number.
+/// Why a counter cannot have this value.
 fn why_not(facts: &Facts<'_>, look: &Look<'_>, number: i128) -> Option<String> {
     let (past, increments) = (facts.past(look), facts.increments(look.key));
     let least = increments.iter().filter(|by| past.has(**by)).count() as i128;

@@ -1,14 +1,14 @@
-//! Promise 12: clocks do not decide between a write and one that saw it; of writes that are truly concurrent the one
-//! with the greater stamp wins, and of equal stamps the greater origin. So no value of an `lww` key is shown that
-//! another write had in view of which the node knows; nothing is shown only where somebody deleted; and where nobody
-//! can have done that, the greatest of all is shown in the end.
+//! Promise 12: clocks do not decide between a write and one that saw it. Of concurrent writes the greater timestamp
+//! wins, and of equal timestamps the greater origin. An `lww` key therefore never returns a value that another write on
+//! the node had seen, and is absent only after a delete. If no delete is possible, the greatest write is returned at
+//! the end.
 
 use super::facts::{Facts, Look};
 use super::place;
 use crate::client_history::{Answer, Key, Over};
 use crate::invariants::{Checked, Violation};
 
-/// The judge's name.
+/// The checker's name.
 pub const NAME: &str = "last_write_is_last";
 
 pub(super) fn judge(facts: &Facts<'_>) -> Checked {
@@ -24,7 +24,7 @@ pub(super) fn judge(facts: &Facts<'_>) -> Checked {
     Ok(())
 }
 
-/// Why a value that is shown cannot be the last.
+/// Why a returned value cannot be the last write.
 fn why_not(facts: &Facts<'_>, look: &Look<'_>, shown: usize) -> Option<String> {
     let words = |writer: usize| facts.words(writer, look.key);
     let past = facts.past(look);
@@ -40,8 +40,8 @@ fn why_not(facts: &Facts<'_>, look: &Look<'_>, shown: usize) -> Option<String> {
     Some(format!("{}, and the stamp of {} is greater", words(shown), words(*greater)))
 }
 
-/// Whether somebody replaced a value whose stamp is not below that of the own write. A context may name what the node
-/// that took the write had not heard of: then its clock knew nothing of it.
+/// Whether a write replaced a value whose timestamp is not below its own. A context can name a write that the accepting
+/// node had not received, and whose timestamp its clock therefore had not merged.
 fn stamps_went_back(facts: &Facts<'_>, key: &Key) -> bool {
     facts.changes(key).iter().any(|(by, change)| match (change.over, facts.stamp(*by)) {
         (Over::Shown(read), Some(stamp)) => match &facts.operation(read).answer {
@@ -53,7 +53,7 @@ fn stamps_went_back(facts: &Facts<'_>, key: &Key) -> bool {
     })
 }
 
-/// Why something must be shown.
+/// Why the key cannot be absent.
 fn why_not_nothing(facts: &Facts<'_>, look: &Look<'_>) -> Option<String> {
     let past = facts.past(look);
     let mut put = facts.changes(look.key).iter().filter(|(by, change)| past.has(*by) && change.put.is_some());
@@ -61,7 +61,7 @@ fn why_not_nothing(facts: &Facts<'_>, look: &Look<'_>) -> Option<String> {
     Some(format!("nothing, and nobody deleted {}", facts.words(*writer, look.key)))
 }
 
-/// Whether somebody may have deleted a key; of a value: who did not come before it.
+/// Whether a request may have deleted a key. With `value`, only deletes that did not precede that value count.
 fn may_be_deleted(facts: &Facts<'_>, look: &Look<'_>, value: Option<usize>) -> bool {
     let mut deletes = facts.changes(look.key).iter().filter(|(_, change)| change.put.is_none());
     deletes

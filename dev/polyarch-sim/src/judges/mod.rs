@@ -1,10 +1,11 @@
-//! What clients were promised, judged by what they were told, one judge a file.
+//! The history checkers, one per file. They compare the responses to clients with the promises.
 //!
-//! A judge knows [docs/consistency.md](../../../../docs/consistency.md) and the history of the clients, and looks into
-//! no node. The one thing that it is told beside is which write sets faults destroyed, by their GTIDs: nobody promises
-//! to keep what only a lost disk had. Judges are heard at the end of a run, when all nodes had time to become equal.
+//! A checker knows [docs/consistency.md](../../../../docs/consistency.md) and the clients' history, and inspects no
+//! node. Its only other input is the GTIDs of the write sets that faults destroyed, because no promise covers data that
+//! only a lost disk had. The checkers run at the end of a run, after the nodes have had time to converge.
 //!
-//! **Architecture Invariant:** no judge names anything of the code under test but GTIDs and stamps, which clients see.
+//! **Architecture Invariant:** the checkers use nothing from the code under test except GTIDs and timestamps, which
+//! clients see.
 
 pub mod acked_adds_are_everywhere;
 pub mod batches_are_whole;
@@ -28,7 +29,7 @@ use crate::client_history::{ClientHistory, Key, Value};
 use crate::invariants::Checked;
 use facts::{Facts, Look};
 
-/// The names of all judges.
+/// The names of all checkers.
 pub const JUDGES: [&str; 10] = [
     acked_adds_are_everywhere::NAME,
     batches_are_whole::NAME,
@@ -42,35 +43,35 @@ pub const JUDGES: [&str; 10] = [
     values_go_with_who_saw_them::NAME,
 ];
 
-/// All that judges hear.
+/// The input of the checkers.
 pub struct Testimony<'a> {
-    /// What clients asked and were told.
+    /// The clients' requests and responses.
     pub history: &'a ClientHistory,
-    /// What each node shows in the end.
+    /// The final contents of each node.
     pub ends: Vec<End>,
-    /// Of each client's last session the GTIDs for which nodes make it wait in the end; none, where they serve it.
+    /// For each client's last session, the GTIDs that nodes make it wait for at the end. Empty if they serve it.
     pub sessions: BTreeMap<usize, BTreeSet<Dot>>,
-    /// What went with a disk, or with a crash of a node that acknowledges first.
+    /// The write sets that were lost with a disk, or in a crash of a node that acknowledges before it syncs.
     pub destroyed: BTreeSet<Dot>,
     /// Whether no wall clock was ever off by more than half an hour.
     pub clocks_agree: bool,
 }
 
-/// What a node shows in the end, key by key.
+/// The final contents of a node, by key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct End {
     /// Its server id.
     pub node: u32,
-    /// Every key that anybody asked for.
+    /// The values of every key that a client requested.
     pub shown: BTreeMap<Key, Vec<Value>>,
-    /// The same of counters.
+    /// The value of every counter that a client requested.
     pub counted: BTreeMap<Key, i128>,
 }
 
-/// Hears all judges.
+/// Runs all checkers.
 ///
 /// # Errors
-/// When one of them says that a promise was broken.
+/// If a checker finds a violated promise.
 pub fn judge(testimony: &Testimony<'_>) -> Checked {
     gtid_names_one_write::judge(testimony)?;
     nodes_answer_alike::judge(testimony)?;
@@ -85,7 +86,7 @@ pub fn judge(testimony: &Testimony<'_>) -> Checked {
     values_go_with_who_saw_them::judge(&facts)
 }
 
-/// Where a judge found something, up to what was shown there.
+/// The start of a violation's message, which identifies the node, the request and the key.
 fn place(look: &Look<'_>) -> String {
     match look.asked {
         Some(asked) => format!("node {}, asked by request {asked} for {}, shows", look.node, look.key),

@@ -1,10 +1,10 @@
-//! Promises 5 and 6: nodes that can reach each other become equal, and who applied the same holds the same. Asked for
-//! every key in the end, all nodes answer alike.
+//! Promises 5 and 6: nodes that can reach each other converge, and equal applied-sets imply equal contents. At the end,
+//! all nodes return the same for every key.
 
 use super::Testimony;
 use crate::invariants::{Checked, Violation};
 
-/// The judge's name.
+/// The checker's name.
 pub const NAME: &str = "nodes_answer_alike";
 
 pub(super) fn judge(testimony: &Testimony<'_>) -> Checked {

@@ -1,5 +1,5 @@
-//! Promise 9: a session reads its own writes and never goes back in time, whichever node answers. Once all nodes are
-//! equal each of them serves every session, but for those that have seen what a fault destroyed.
+//! Promise 9: a session reads its own writes and never goes back in time, whichever node responds. After convergence,
+//! every node serves every session, except those that have seen a write which a fault destroyed.
 //!
 //! Source: session guarantees (Terry et al. 1994).
 
@@ -7,7 +7,7 @@ use super::facts::{Facts, Through};
 use super::{Testimony, place};
 use crate::invariants::{Checked, Violation};
 
-/// The judge's name.
+/// The checker's name.
 pub const NAME: &str = "sessions_keep_what_they_saw";
 
 pub(super) fn judge(facts: &Facts<'_>, testimony: &Testimony<'_>) -> Checked {

@@ -1,11 +1,11 @@
-//! Short histories, each sound until one answer is another.
+//! Short histories, each of which is valid until one response is changed.
 
 use polyarch_crdt::{Hlc, Origin};
 
 use super::*;
 use crate::client_history::{Answer, Asked, Change, Operation, Over};
 
-/// What clients ask and are told, each thing after the one before, always with their tokens.
+/// A sequential history of requests and responses, all with session tokens.
 #[derive(Default)]
 struct Story {
     history: ClientHistory,
@@ -21,7 +21,7 @@ impl Story {
         number
     }
 
-    /// A client puts the same value into keys at once. The values are 0, 1 and so on, by the number of the write.
+    /// A client puts the same value into several keys atomically. The value is the number of the write, from 0 on.
     fn put(&mut self, client: usize, keys: &[&Key], over: Over) -> usize {
         let number = self.values.len();
         let (dot, hlc) = (Dot::new(Origin::new(1, 7), number as u64 + 1), Hlc::new(number as u64 + 1, 0));
@@ -40,7 +40,7 @@ impl Story {
         shown.iter().map(|value| self.values[*value].clone()).collect()
     }
 
-    /// What judges say when two nodes show this in the end.
+    /// The checker that fails, if any, when two nodes end with these contents.
     fn ends(&self, ends: [&[(&Key, &[usize])]; 2]) -> Option<&'static str> {
         let end = |(at, shown): (usize, &&[(&Key, &[usize])])| End {
             node: at as u32 + 1,
@@ -143,7 +143,7 @@ fn a_counter_counts_each_increment_once() {
         let mut story = Story::default();
         let written = |seq| Answer::Written(Some((Dot::new(Origin::new(1, 7), seq), Hlc::new(seq, 0))));
         story.ask(0, Asked::Increment(key.clone()), written(1));
-        // Nobody knows what became of this one.
+        // This increment has an unknown outcome.
         story.ask(1, Asked::Increment(key.clone()), Answer::Unknown);
         story.ask(0, Asked::Get(key.clone()), Answer::Counted(read));
         story.ask(0, Asked::Increment(key.clone()), written(2));

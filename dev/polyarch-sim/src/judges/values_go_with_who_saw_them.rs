@@ -1,14 +1,14 @@
-//! Promises 2 and 4: a write is shown until a write that saw it replaces it, and a write or delete removes only what
-//! it saw. Of every value that is gone in the end there is somebody who had it in view, or may have had.
+//! Promises 2 and 4: a write stays visible until a write that saw it replaces it, and a write or delete removes only
+//! what it saw. For every value that is gone at the end, some write saw it or may have seen it.
 //!
-//! Source: the cart of the paper on Dynamo (DeCandia et al. 2007), which loses no article.
+//! Source: the shopping cart of the Dynamo paper (DeCandia et al. 2007), which loses no item.
 
 use super::acked_adds_are_everywhere::is_only_added_to;
 use super::facts::{Facts, Through};
 use super::place;
 use crate::invariants::{Checked, Violation};
 
-/// The judge's name.
+/// The checker's name.
 pub const NAME: &str = "values_go_with_who_saw_them";
 
 pub(super) fn judge(facts: &Facts<'_>) -> Checked {

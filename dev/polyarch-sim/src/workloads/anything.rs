@@ -1,4 +1,4 @@
-//! Whatever a client can ask for, on few keys that all clients of this kind have in common.
+//! Arbitrary requests on a few keys that all clients of this workload share.
 
 use super::Turn;
 use crate::client_history::{Asked, Change, Key, Over};

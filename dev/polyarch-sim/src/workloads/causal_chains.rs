@@ -1,5 +1,5 @@
-//! A question on one key, the answer on the next: sessions write one key after the other, each time on another node,
-//! and look at them the other way round. Whoever sees the effect has to see the cause.
+//! Sessions write a chain of keys in order, each on another node, and read them in reverse order. A session that sees
+//! an effect must see its cause.
 
 use super::Turn;
 use crate::client_history::{Asked, Key, Over};

@@ -1,14 +1,14 @@
-//! Few keys that are written and deleted in turns, as queues and locks are: what was deleted must not come back,
-//! whoever was away meanwhile.
+//! A few keys that are alternately written and deleted, like queues and locks. A deleted value must not reappear,
+//! whichever node was offline.
 
 use super::Turn;
 use crate::client_history::{Asked, Key, Over};
 
-/// Keys that there are.
+/// The number of keys.
 const KEYS: usize = 2;
 /// How many of 1,000 requests read.
 const READS_PERMILLE: u64 = 250;
-/// How many of 1,000 writes replace what the client was shown last, and not what the node holds.
+/// How many of 1,000 writes replace the values of the client's last read instead of the node's values.
 const SHOWN_PERMILLE: u64 = 400;
 
 pub(super) fn next(turn: &mut Turn<'_>) -> Asked {

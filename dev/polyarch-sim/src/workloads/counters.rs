@@ -1,9 +1,9 @@
-//! Visits, counted wherever they happen.
+//! Counters that are incremented on any node.
 
 use super::Turn;
 use crate::client_history::{Asked, Key};
 
-/// Counters that there are.
+/// The number of counters.
 const COUNTERS: usize = 2;
 /// How many of 1,000 requests read.
 const READS_PERMILLE: u64 = 300;

@@ -1,10 +1,10 @@
-//! Profiles, of which everybody changes some fields and leaves the others as they are. To judges each field is a key of
-//! its own, for that is what is promised.
+//! Documents in which each client changes some fields and leaves the others. The checkers treat each field as a
+//! separate key, as the promises do.
 
 use super::Turn;
 use crate::client_history::{Asked, Change, Key, Over};
 
-/// Documents that there are.
+/// The number of documents.
 const DOCUMENTS: usize = 2;
 /// Their fields.
 const FIELDS: [&str; 4] = ["/name", "/title", "/address/city", "/address/street"];
@@ -12,7 +12,7 @@ const FIELDS: [&str; 4] = ["/name", "/title", "/address/city", "/address/street"
 const READS_PERMILLE: u64 = 300;
 /// How many of 1,000 changes remove the field.
 const REMOVALS_PERMILLE: u64 = 200;
-/// How many of 1,000 changes replace what some read had shown, and not what the node holds.
+/// How many of 1,000 changes replace the values of some read instead of the node's values.
 const SHOWN_PERMILLE: u64 = 500;
 
 pub(super) fn next(turn: &mut Turn<'_>) -> Asked {
@@ -28,7 +28,7 @@ pub(super) fn next(turn: &mut Turn<'_>) -> Asked {
         let key = Key::field(&*document, field);
         let remembered = turn.remembered(&key);
         let read = turn.rng.pick(&remembered).copied().filter(|_| turn.rng.chance(SHOWN_PERMILLE));
-        // JSON text, as fields are kept.
+        // Fields are stored as JSON text.
         let put = (!turn.rng.chance(REMOVALS_PERMILLE)).then(|| format!("\"{}\"", turn.value()));
         Change { key, put, over: read.map_or(Over::Held, Over::Shown) }
     });

@@ -1,4 +1,4 @@
-//! Settings of which one value is shown: everybody writes over whatever is there. One of them is never deleted.
+//! Settings in an `lww` keyspace, which all clients overwrite. One of them is never deleted.
 
 use super::Turn;
 use crate::client_history::{Asked, Key, Over};
@@ -7,7 +7,7 @@ use crate::client_history::{Asked, Key, Over};
 const READS_PERMILLE: u64 = 300;
 /// How many of 1,000 writes of a key delete it.
 const DELETES_PERMILLE: [u64; 2] = [0, 250];
-/// How many of 1,000 writes pass on what the client was shown.
+/// How many of 1,000 writes pass on the context of the client's read.
 const SHOWN_PERMILLE: u64 = 300;
 
 pub(super) fn next(turn: &mut Turn<'_>) -> Asked {

@@ -1,9 +1,8 @@
-//! What clients do, one workload a file. Each client follows one from beginning to end.
+//! The clients' workloads, one per file. Each client runs one of them throughout.
 //!
-//! A workload decides by chance, by the number of the step and by what clients were shown, and remembers nothing
-//! else: so a [case](crate::case) that leaves steps out keeps the others as they were. Each has keys of its own, and
-//! each value names who wrote it and is written once. What must come of it is said by [judges](crate::judges), not
-//! here.
+//! A workload's decisions depend only on its random stream, the step's number and earlier responses, so a
+//! [case](crate::case) that omits steps keeps the others unchanged. Each workload has its own keys, and each value
+//! names its writer and is written once. The [history checkers](crate::judges) define the expected results.
 
 mod anything;
 mod causal_chains;
@@ -20,35 +19,35 @@ use crate::client_history::{Asked, ClientHistory, Key, Over};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 
-/// Reads whose contexts a client remembers of a key.
+/// The number of contexts that a client remembers for a key.
 const REMEMBERED_MAX: usize = 12;
 
 /// What a client does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Workload {
-    /// Reads, writes, deletes and batches on few keys that everybody has, with whatever context.
+    /// Reads, writes, deletes and batches on a few shared keys, with any context.
     Anything,
-    /// Values that nobody replaces.
+    /// Values that are never replaced.
     UniqueAdds,
-    /// Each write replaces what some read had shown, however long ago.
+    /// Each write replaces the values of some earlier read, however old.
     RememberedContexts,
-    /// Few keys of which one value is shown.
+    /// A few `lww` keys.
     LastWrites,
     /// Few keys that are written and deleted all the time.
     Churn,
-    /// Batches of numbers that add up to nothing.
+    /// Batches of numbers that sum to zero.
     Sums,
-    /// One key after the other, and others look at them in the opposite order.
+    /// Writes a chain of keys, which other clients read in reverse order.
     CausalChains,
-    /// A session that asks another node each time.
+    /// A session that uses another node for each request.
     WanderingSessions,
     /// Fields of documents that others change too.
     Documents,
-    /// Numbers that everybody adds to.
+    /// Counters that all clients increment.
     Counters,
 }
 
-/// All workloads, with how often each is drawn.
+/// All workloads, with their weights.
 pub const WORKLOADS: [(Workload, u64); 10] = [
     (Workload::Anything, 12),
     (Workload::UniqueAdds, 2),
@@ -63,7 +62,7 @@ pub const WORKLOADS: [(Workload, u64); 10] = [
 ];
 
 impl Workload {
-    /// What the client asks next.
+    /// The client's next request.
     pub fn next(self, turn: &mut Turn<'_>) -> Asked {
         match self {
             Self::Anything => anything::next(turn),
@@ -79,40 +78,40 @@ impl Workload {
         }
     }
 
-    /// Whether the client passes its session's token on each time and waits for each answer; the others do as the
-    /// scenario has it.
+    /// Whether the client always sends its session token and waits for each response. Other clients follow the
+    /// scenario's settings.
     pub fn keeps_its_session(self) -> bool {
         matches!(self, Self::Sums | Self::CausalChains | Self::WanderingSessions)
     }
 }
 
-/// A client that is about to ask.
+/// The state of a client that is about to send a request.
 pub struct Turn<'a> {
     /// Which client.
     pub client: usize,
     /// Which of its steps this is.
     pub step: u64,
-    /// Its chances.
+    /// Its random stream.
     pub rng: &'a mut Rng,
-    /// The world's tempers.
+    /// The scenario's parameters.
     pub scenario: &'a Scenario,
-    /// What clients were told.
+    /// The clients' history.
     pub history: &'a ClientHistory,
-    /// The node that it asks.
+    /// The node that it uses.
     pub home: &'a mut usize,
     /// Values that it has written.
     pub values: &'a mut u64,
 }
 
 impl Turn<'_> {
-    /// Asks another node from now on, with this chance.
+    /// Switches to a random node with this probability.
     fn may_move(&mut self, permille: u64) {
         if self.rng.chance(permille) {
             *self.home = self.rng.index(self.scenario.nodes);
         }
     }
 
-    /// A value that nobody else writes.
+    /// A unique value.
     fn value(&mut self) -> String {
         *self.values += 1;
         format!("c{}-{}", self.client, self.values)
@@ -127,7 +126,7 @@ impl Turn<'_> {
         own
     }
 
-    /// The last reads of a key by anyone.
+    /// The last reads of a key by any client.
     fn overheard(&self, key: &Key) -> &[usize] {
         let reads = self.history.with_context(key);
         &reads[reads.len().saturating_sub(REMEMBERED_MAX)..]

@@ -1,14 +1,14 @@
-//! Carts, as the paper on Dynamo has them: a client reads, thinks, and writes over what it had read, now or much
-//! later. It never says "whatever the node holds", so it is known of each value who could replace it.
+//! Shopping carts as in the Dynamo paper: a client reads, and replaces the values that it read, soon or much later. It
+//! never replaces all values of the node, so the writes that can replace each value are known.
 
 use super::Turn;
 use crate::client_history::{Asked, Key, Over};
 
-/// Carts that there are.
+/// The number of carts.
 const CARTS: usize = 2;
 /// How many of 1,000 requests read.
 const READS_PERMILLE: u64 = 450;
-/// How many of 1,000 writes know nothing of what is there.
+/// How many of 1,000 writes are blind.
 const BLIND_PERMILLE: u64 = 100;
 /// How many of 1,000 writes use the newest context that the client has.
 const FRESH_PERMILLE: u64 = 600;

@@ -1,5 +1,5 @@
-//! Accounts between which money moves: each batch puts a number on every one of them, and the numbers add up to
-//! nothing. Clients read the accounts in a circle, so that the first is seen again behind the last.
+//! Transfers between accounts. Each batch puts a number into every account, and the numbers sum to zero. Clients read
+//! the accounts in a cycle, so that the first is read again after the last.
 
 use super::Turn;
 use crate::client_history::{Asked, Change, Key, Over};
@@ -8,7 +8,7 @@ use crate::client_history::{Asked, Change, Key, Over};
 pub const ACCOUNTS: [&str; 3] = ["account-0", "account-1", "account-2"];
 /// How many of 1,000 requests read.
 const READS_PERMILLE: u64 = 700;
-/// The most that is moved.
+/// The maximum amount of a transfer.
 const AMOUNT_MAX: u64 = 99;
 
 pub(super) fn next(turn: &mut Turn<'_>) -> Asked {

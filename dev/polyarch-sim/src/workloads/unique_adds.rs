@@ -1,11 +1,11 @@
-//! Sets, as an application keeps them in siblings: each value joins those that are there, and nobody replaces any.
+//! Sets that an application stores as siblings. Each write adds a sibling, and none is ever replaced.
 
 use super::Turn;
 use crate::client_history::{Asked, Key, Over};
 
-/// Sets that there are.
+/// The number of sets.
 const SETS: usize = 3;
-/// How many of 1,000 requests look at one.
+/// How many of 1,000 requests read.
 const READS_PERMILLE: u64 = 250;
 
 pub(super) fn next(turn: &mut Turn<'_>) -> Asked {

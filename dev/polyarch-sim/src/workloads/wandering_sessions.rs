@@ -1,5 +1,5 @@
-//! A session that asks another node each time, behind a balancer say, and has its keys to itself: it has to see just
-//! what it did last.
+//! A session that uses another node for each request, as behind a load balancer, and has its own keys. It must always
+//! read its last write.
 
 use super::Turn;
 use crate::client_history::{Asked, Key, Over};

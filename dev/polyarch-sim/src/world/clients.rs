@@ -1,4 +1,4 @@
-//! Clients, and how a node serves them: the read path of the real node, and what clients remember.
+//! The clients and their state, and the node's read path that serves them.
 
 use std::collections::BTreeMap;
 
@@ -26,10 +26,10 @@ use crate::registers::{FieldKey, Seen, Shown};
 use crate::rng::Rng;
 use crate::workloads::{Turn, Workload};
 
-/// When a client gives up on a request.
+/// The timeout of a client's request.
 const PATIENCE_US: u64 = 1_500_000;
 
-/// What a read had shown.
+/// The result of a read.
 #[derive(Debug, Clone)]
 pub(super) struct Remembered {
     /// The context as the client holds it.
@@ -42,23 +42,23 @@ pub(super) struct Remembered {
 pub(super) struct Client {
     rng: Rng,
     pub(super) home: usize,
-    /// What it does from beginning to end.
+    /// The client's workload.
     pub(super) workload: Workload,
     values: u64,
     pub(super) token: AppliedSet,
     seen: Seen,
     pending: BTreeMap<u64, Pending>,
-    /// The last answer, for a script to look at.
+    /// The last response, for scripts.
     pub(super) answered: Option<Result<Response, Refusal>>,
 }
 
-/// A request on its way.
+/// A request in flight.
 #[derive(Debug)]
 struct Pending {
     /// Its number in the clients' history.
     operation: usize,
     at: usize,
-    /// What the session had seen when it sent it, if it said so.
+    /// What the session had seen when it sent the request, if the request carried the token.
     seen: Option<Seen>,
     intent: Option<Intent>,
 }
@@ -97,7 +97,7 @@ impl World {
             false => self.between(self.scenario.think_us),
         };
         self.after(delay_us, Event::Step { client });
-        // What it does is drawn for this step, whatever it did before.
+        // Fork a stream for this step, so that it does not depend on the earlier steps.
         self.clients[client].rng = self.rng.fork();
         let pipeline = match self.clients[client].workload.keeps_its_session() {
             true => 1,
@@ -154,7 +154,7 @@ impl World {
         }
     }
 
-    /// A request as it is sent, and what a write is meant to do.
+    /// The protocol's request, and the intent if it is a write.
     fn in_protocol(&self, asked: &Asked) -> (Request, Option<Intent>) {
         let changes = match asked {
             Asked::Get(Key { keyspace, name, .. }) => {
@@ -193,7 +193,7 @@ impl World {
         (EditRequest { edits }.into(), Some(Intent::Changes(intended)))
     }
 
-    /// A key as nodes have it.
+    /// The register and the keyspace kind of a client's key.
     fn place(&self, key: &Key) -> (FieldKey, KeyspaceKind) {
         let keyspace = self.keyspaces.iter().find(|keyspace| keyspace.name == key.keyspace);
         let keyspace = keyspace.expect("clients begin when there are keyspaces");
@@ -255,7 +255,7 @@ impl World {
             Request::Write(write) => self.push_input(at, Input::Write(tag, write), waiting.intent),
             Request::Edit(edit) => self.push_input(at, Input::Edit(tag, edit), waiting.intent),
             Request::Get { .. } => {
-                // Whoever gave up hears nothing any more.
+                // A client that has timed out gets no response.
                 if let Some(key) = self.key_asked_for(tag) {
                     let result = self.read(at, &key)?;
                     self.answer(tag, &ClientResponse { id: tag.request, result });
@@ -266,7 +266,7 @@ impl World {
         Ok(())
     }
 
-    /// What a read that a client waits for is of: a field, where nodes know the document alone.
+    /// The key of a pending read. It includes the field, whereas the request names only the document.
     fn key_asked_for(&self, tag: RequestTag) -> Option<Key> {
         let pending = self.clients[tag.connection as usize].pending.get(&tag.request)?;
         match &self.client_history.operations()[pending.operation].asked {
@@ -285,7 +285,7 @@ impl World {
         }
     }
 
-    /// Reads what is published, as the real node does; of a document one field, as `explain` shows it.
+    /// Reads the published state, as the real node does. For a document it reads one field, as `explain` returns it.
     pub(super) fn read(&mut self, at: usize, key: &Key) -> Result<Result<Response, Refusal>, Violation> {
         let Some(process) = self.nodes[at].process.as_mut() else { return Ok(Err(Refusal::Stopping)) };
         let catalog = process.catalog.clone();
@@ -305,7 +305,7 @@ impl World {
         let mut context = CausalContext::of(&record);
         if seeded_bug("context-apart-from-values") {
             use polyarch_protocol::Storage;
-            // Looked up in a second step, in another place.
+            // The seeded bug reads the context in a second step, from another state.
             if let Ok(record) = process.replica.storage_mut().record(&place.key) {
                 context = CausalContext::of(&record);
             }
@@ -326,7 +326,7 @@ impl World {
     fn check_read(&self, at: usize, place: &FieldKey, kind: KeyspaceKind, response: &Response) -> Checked {
         let Response::Record { record, .. } = response else { return Ok(()) };
         if kind == KeyspaceKind::Counter {
-            // A number is no value that anybody wrote. Judges count.
+            // A counter's value is not a value that a client wrote. The history checkers check it.
             return Ok(());
         }
         let server_id = self.nodes[at].server_id;
@@ -364,7 +364,7 @@ impl World {
         Ok(opened.dots(&place.field).to_vec())
     }
 
-    /// Sends an answer on its way.
+    /// Sends a response.
     pub(super) fn answer(&mut self, tag: RequestTag, response: &ClientResponse) {
         let client = tag.connection as usize;
         if self.rng.chance(self.scenario.lost_permille) {
@@ -416,7 +416,7 @@ impl World {
         Ok(())
     }
 
-    /// Notes what a client is shown, and what its context names.
+    /// Records the values that a client read, and the dots of their context.
     fn note_read(&mut self, client: usize, server_id: u32, operation: usize, record: RecordView) -> Checked {
         let Asked::Get(key) = &self.client_history.operations()[operation].asked else { return Ok(()) };
         let (place, kind) = self.place(key);
@@ -428,7 +428,7 @@ impl World {
         }
         if let Some(sealed) = record.context {
             let dots = match kind {
-                // Of an `lww` record the client sees the winner, and its context names all.
+                // The client sees only the winner of an `lww` record, but its context names all siblings.
                 KeyspaceKind::Lww => self.open_context(&place, &sealed)?,
                 _ => record.siblings.iter().map(|sibling| sibling.dot).collect(),
             };
@@ -437,7 +437,7 @@ impl World {
         Ok(())
     }
 
-    /// What a node says the session has now seen, some node must have synced.
+    /// Adds a response's token to the session. Some node must have synced what the token names.
     fn take_token(&mut self, client: usize, token: &[u8]) -> Checked {
         let token =
             SessionToken::from_bytes(token).map_err(|error| Violation::new("messages_decode", error.to_string()))?;
@@ -465,7 +465,7 @@ fn view(sibling: &Sibling) -> SiblingView {
     SiblingView { dot: sibling.dot, hlc: sibling.hlc, value: sibling.value.clone() }
 }
 
-/// An answer as a client library gives it, and whether a context came with it.
+/// A response as a client library returns it, and whether it has a context.
 pub(super) fn in_words(asked: &Asked, result: &Result<Response, Refusal>) -> (Answer, bool) {
     match result {
         Ok(Response::Record { record, .. }) if matches!(asked, Asked::Get(key) if key.is_counter()) => {
@@ -481,7 +481,7 @@ pub(super) fn in_words(asked: &Asked, result: &Result<Response, Refusal>) -> (An
             });
             (Answer::Shown(values.collect()), record.context.is_some())
         }
-        // The one refusal that does not say that nothing was written.
+        // This is the only error that leaves the outcome of a write unknown.
         Err(Refusal::StorageFailed(_)) | Ok(_) => (Answer::Unknown, false),
         Err(_) => (Answer::Refused, false),
     }

@@ -1,5 +1,5 @@
-//! Clones: a copy of a machine's disk that another machine starts with, beside the first. Both have one server
-//! id. The copy's place is behind those of the members.
+//! Clones: another machine starts from a copy of a member's disk while the member keeps running, so both have the same
+//! server id. The clone's index follows those of the members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,46 +10,47 @@ use crate::history::NodeHistory;
 use crate::invariants::{Checked, Violation, twins_take_no_writes};
 use crate::scenario::Scenario;
 
-/// What there is of clones in a run.
+/// The state of clones in a run.
 #[derive(Debug, Default)]
 pub(super) struct Clones {
-    /// The member that has a twin, while it does.
+    /// The member that currently has a clone.
     of: Option<usize>,
     /// Members that ever had one.
     pub(super) ever: BTreeSet<usize>,
-    /// Members that can talk with both twins: since when, and the processes that can.
+    /// The members that can reach both the original and the clone, with the boots of the three processes and the start
+    /// time.
     in_reach: BTreeMap<usize, ([u64; 3], u64)>,
 }
 
 impl Scenario {
-    /// Machines, with the one that clones run on.
+    /// The number of machines, including the one for clones.
     pub(super) fn machines(&self) -> usize {
         self.nodes + usize::from(self.has_clones)
     }
 }
 
 impl World {
-    /// How many members there are: the first so many machines.
+    /// The number of members, which are the first machines.
     pub(super) fn members(&self) -> usize {
         self.scenario.nodes
     }
 
-    /// The member that a machine is, or is a twin of.
+    /// The member that a machine is, or is a clone of.
     pub(super) fn member_of(&self, at: usize) -> usize {
         self.nodes[at].server_id as usize - 1
     }
 
-    /// Whether a machine is in use: the clones' is while there is one.
+    /// Whether a machine is in use. The machine for clones is in use only while there is a clone.
     pub(super) fn is_in_use(&self, at: usize) -> bool {
         at < self.members() || self.clones.of.is_some()
     }
 
-    /// Whether a member has a twin now.
+    /// Whether a member currently has a clone.
     pub(super) fn clones_are_about(&self) -> bool {
         self.clones.of.is_some()
     }
 
-    /// Notes who can talk with both of two twins, and since when.
+    /// Records which members can reach both the original and the clone, and since when.
     pub(super) fn review_twins(&mut self) {
         let before = std::mem::take(&mut self.clones.in_reach);
         let Some(at) = self.clones.of.filter(|_| self.network.extra_delay_us == 0) else { return };
@@ -63,7 +64,7 @@ impl World {
         }
     }
 
-    /// Whether two machines are at work, and nothing is between them.
+    /// Whether two machines are running and can reach each other.
     fn can_talk(&self, one: usize, other: usize) -> bool {
         let at_work = |at: usize| {
             let process = self.nodes[at].process.as_ref().filter(|process| !process.has_failed);
@@ -75,7 +76,7 @@ impl World {
         !is_cut && !self.network.is_blocked(one, other) && !self.network.is_blocked(other, one)
     }
 
-    /// A node took a client's write: not one of two twins that are found.
+    /// Checks that a node which accepted a client's write is not a duplicate that should have been detected.
     pub(super) fn check_twins(&self, at: usize) -> Checked {
         let is_twin = self.clones.of.is_some_and(|of| of == self.member_of(at));
         let since_us = self.clones.in_reach.values().map(|(_, since_us)| *since_us).min();
@@ -89,7 +90,7 @@ impl World {
         twins_take_no_writes::check(self.nodes[at].server_id, (self.now_us - since_us) / 1_000, within_ms)
     }
 
-    /// The machine that answers who asks for a member: either of two twins.
+    /// The machine that a connection to a member reaches: the original or its clone.
     pub(super) fn one_of_twins(&mut self, at: usize) -> usize {
         match self.clones.of == Some(at) && self.rng.chance(500) {
             true => self.members(),
@@ -97,13 +98,13 @@ impl World {
         }
     }
 
-    /// Starts a machine with a copy of a member's disk, while that one goes on. Says whether it did.
+    /// Starts a machine from a copy of a running member's disk. Returns whether it did.
     pub(super) fn clone_node(&mut self, at: usize) -> bool {
         let twin = self.members();
         if !self.scenario.has_clones || self.clones.of.is_some() || at >= twin {
             return false;
         }
-        // Of what a failed sync or a crash has left on a disk nobody can say how much there is.
+        // The contents of a disk after a failed sync or a crash are not known exactly.
         let is_sound = self.nodes[at].process.as_ref().is_some_and(|process| !process.has_failed);
         if !is_sound || !self.is_known_beside(&[twin]) {
             return false;
@@ -114,14 +115,15 @@ impl World {
         self.nodes[twin].clock = self.nodes[at].clock.clone();
         self.nodes[twin].devices.restore(&image, true);
         self.evidence[twin] = self.evidence[at].clone();
-        // Of what is staged some may be on the disk: a group that goes over segments is written up to the last.
+        // Some staged write sets may be on the disk, because a group that spans segments is written up to its last
+        // segment.
         let history = self.history.node(at).clone();
         self.history.set_back(twin, history);
         self.armed[twin] = Armed { has_rolled_back: true, ..Armed::default() };
         self.clones.of = Some(at);
         self.forget_removal();
         self.clones.ever.insert(at);
-        // Each meets what the other wrote, and does not miss what it never had.
+        // Each of the two receives the other's writes, and has not lost what it never had.
         self.images[at].was_set_back = true;
         self.images[twin].was_set_back = true;
         let delay_us = self.between((1_000, 1_000_000));
@@ -130,7 +132,7 @@ impl World {
         true
     }
 
-    /// Someone stops one of two twins for good, and its disk is wiped.
+    /// Stops the original or the clone permanently, and wipes its disk.
     pub(super) fn end_clone(&mut self) -> Checked {
         let Some(at) = self.clones.of.take() else { return Ok(()) };
         self.clones.in_reach.clear();
@@ -160,7 +162,7 @@ impl World {
         Ok(())
     }
 
-    /// In the end everybody takes writes again.
+    /// Checks at the end that every node accepts writes again.
     pub(super) fn check_writes_are_taken(&self) -> Checked {
         for node in &self.nodes[..self.members()] {
             let refused = node.process.as_ref().and_then(|process| process.replica.writes_refused());

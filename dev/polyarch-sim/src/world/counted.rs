@@ -1,4 +1,4 @@
-//! A healthy cluster of a given topology, under a constant load, to count in.
+//! Measurements in a healthy cluster of a given topology under a constant load.
 
 use polyarch_protocol::{Input, Topology};
 
@@ -12,23 +12,23 @@ use crate::trace::Sink;
 
 /// Milliseconds between the starts of two nodes.
 const START_GAP_MS: u64 = 100;
-/// Tenths of a second in which a cluster must come to rest.
+/// The time in which a cluster must converge, in tenths of a second.
 const PATIENCE_TENTHS: usize = 1_800;
 /// Keys that are written in turn.
 const KEYS: usize = 64;
 
 impl World {
-    /// Counts in a cluster.
+    /// Measures a cluster.
     ///
     /// # Errors
-    /// When an invariant does not hold, or the cluster does not come to rest.
+    /// If an invariant is violated, or the cluster does not converge.
     pub fn count(cluster: &Cluster) -> Result<Count, Violation> {
         let scenario = Scenario::counted(cluster.nodes, DELAY_US);
         let mut world = Self::of(scenario, 1, Sink::Nowhere);
         world.assemble(&cluster.topology())?;
         let links = world.links_up();
-        // An epoch begins with a subscription, and each member's progress is told up to 5 s later: both are over before
-        // anything is counted.
+        // An epoch starts with a subscription, and each member reports its progress up to 5 s later. Both must be over
+        // before the measurement.
         for at in 0..cluster.nodes {
             world.write_one(at, at)?;
         }
@@ -54,12 +54,12 @@ impl World {
         ))
     }
 
-    /// Founds the cluster with the topology set, lets the others join, and waits until all is as planned.
+    /// Initializes the cluster with its topology, lets the other nodes join, and waits for the planned links.
     fn assemble(&mut self, topology: &Topology) -> Checked {
         self.after(0, Event::Start { at: 0 });
         self.after(100_000, Event::Review);
         self.settle("the founding", |world| world.phase == Phase::Scripted)?;
-        // Links can be given only between members.
+        // A custom topology can only name existing members.
         let first = match topology {
             Topology::Custom { .. } => Topology::Ring,
             other => other.clone(),
@@ -95,7 +95,7 @@ impl World {
         (1..self.nodes.len()).all(|at| seen(at) == seen(0)) && self.clients[0].is_quiet()
     }
 
-    /// Writes a value through a node; the answer is not waited for.
+    /// Writes a value through a node, without waiting for the response.
     fn write_one(&mut self, at: usize, turn: usize) -> Checked {
         let key = Key::mv(format!("k{}", turn % KEYS));
         self.clients[0].home = at;
@@ -104,7 +104,7 @@ impl World {
     }
 }
 
-/// Of each write set its bytes, its hops to each other node, and when all had it.
+/// For each write set: its bytes, its hops to each other node, and the time until all nodes had it.
 fn ways(meter: &Meter) -> Vec<(usize, Vec<u64>, u64)> {
     meter.written.values().map(|way| (way.bytes, way.hops().collect(), way.until_all_us())).collect()
 }

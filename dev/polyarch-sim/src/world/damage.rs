@@ -1,4 +1,4 @@
-//! Disks that give back something else than was written.
+//! Disk corruption.
 
 use std::ops::Range;
 
@@ -12,24 +12,24 @@ use crate::disk::{Part, segment_number};
 use crate::fault::Fault;
 use crate::invariants::{Checked, Violation};
 
-/// Bytes that a disk writes, and spoils, as a whole.
+/// The unit in which a disk writes and corrupts data.
 const PAGE_BYTES: usize = 512;
 
-/// What becomes of a few bytes of a file.
+/// A kind of corruption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Spoiled {
     /// One bit.
     Bit,
-    /// Several bits in a short stretch.
+    /// Several bits in a short range.
     Bits,
     /// A page that reads as zeros.
     Zeros,
-    /// A page that reads as another one does.
+    /// A page that has the contents of another page.
     Misplaced,
 }
 
 impl World {
-    /// Damages a file of a node, which is stopped for that half of the times. Says whether there was one.
+    /// Corrupts a file of a node, which is stopped first about half of the time. Returns whether a file was corrupted.
     pub(super) fn damage(&mut self, at: usize, kind: Fault) -> Result<bool, Violation> {
         let part = match kind {
             Fault::DamageMarks => Part::Marks,
@@ -39,14 +39,14 @@ impl World {
         };
         let names = self.nodes[at].devices.names(part);
         let Some(name) = self.rng.pick(&names).cloned() else { return Ok(false) };
-        // Nobody promises anything for the only copy of all.
+        // No promise covers corruption of the cluster's only copy.
         if !self.is_known_beside(&[at]) {
             return Ok(false);
         }
         if self.nodes[at].process.is_some() && self.rng.chance(600) {
             let how = if self.rng.chance(500) { End::Kill } else { End::PowerCut };
             self.stop(at, how)?;
-            // What was new goes with the power.
+            // The power cut may have removed a new file.
             if !self.nodes[at].devices.names(part).contains(&name) {
                 return Ok(false);
             }
@@ -60,8 +60,8 @@ impl World {
         Ok(true)
     }
 
-    /// The batches of the shipped state are whole. Of one that tears them the records may be ahead of a log whose
-    /// last group is lost, and nobody could tell: so much is not asked of any state.
+    /// The production state store writes batches atomically. In a store that tears them, the records could be
+    /// undetectably ahead of a log that lost its last group, which no store is required to handle.
     fn make_state_whole(&mut self, at: usize, part: Part) {
         if part == Part::Log && self.nodes[at].process.is_none() {
             self.nodes[at].devices.state().crash(Rollback::Unflushed);
@@ -80,9 +80,9 @@ impl World {
         self.was_damaged = true;
     }
 
-    /// Other bytes for some place of a file, which differ from what is there.
+    /// A range of a file, and replacement bytes that differ from its contents.
     fn spoil(&mut self, bytes: &[u8]) -> Option<(Range<usize>, Vec<u8>)> {
-        // A log is allocated ahead: most damage is to strike what is written.
+        // A log is preallocated, so direct most corruption at the written part.
         let written = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         let end = if self.rng.chance(900) { written } else { bytes.len() };
         if end == 0 {
@@ -112,7 +112,7 @@ impl World {
         (spoiled != bytes[range.clone()]).then_some((range, spoiled))
     }
 
-    /// The state of a node does not open any more, wherever the log begins.
+    /// Makes a node's state store fail to open, even if the log is truncated.
     pub(super) fn damage_state(&mut self, at: usize) -> Result<bool, Violation> {
         // Links of version 1 carry no snapshots.
         let is_mixed = self.report.versions_are_mixed && self.scenario.versions.contains(&PeerVersion::V1);
@@ -128,13 +128,13 @@ impl World {
         Ok(true)
     }
 
-    /// A node came up with these write sets. Of what it had synced the end may be gone if that was damaged, and
-    /// nothing tells it from an end that was never synced.
+    /// Handles a node that started with these write sets. A corrupt end of the synced log may be lost, if it cannot be
+    /// distinguished from an end that was never synced.
     pub(super) fn note_damaged_end(&mut self, at: usize, recovered: &crate::registers::Seen) -> Checked {
         let history = self.history.node(at);
         let kept = history.order().iter().take_while(|written| recovered.includes(written.dot)).count();
         let is_short = recovered.missing_of(history.durable().seen()).is_some();
-        // What was staged alone is no witness of anything.
+        // Write sets that were only staged are no evidence.
         let synced = history.order().len() - history.unsynced().len();
         let rest: Vec<_> = history.order()[kept.min(synced)..synced].iter().map(|written| written.dot).collect();
         if is_short && self.evidence[at].may_end_before(&rest) {

@@ -1,4 +1,4 @@
-//! What goes wrong, when, and how it ends.
+//! Starting, timing and ending faults.
 
 use polyarch_protocol::Input;
 use polyarch_store::state::Rollback;
@@ -8,10 +8,10 @@ use crate::fault::Fault;
 use crate::invariants::Checked;
 use crate::scenario::LogRemoval;
 
-/// After so many times the faults that a scenario asks for, clients are left alone to finish.
+/// Faults stop at this multiple of the scenario's number, so that the clients can finish.
 const FAULTS_MAX_FACTOR: usize = 8;
 
-/// By so much a wall clock may be off before a stamp may not follow on one from elsewhere: half of what nodes take.
+/// The clock offset beyond which a timestamp may not follow one from another node. It is half of what nodes accept.
 const CLOCK_OFF_MAX_MS: u64 = 1_800_000;
 
 /// How a process ends.
@@ -19,11 +19,11 @@ const CLOCK_OFF_MAX_MS: u64 = 1_800_000;
 pub(super) enum End {
     /// The power fails.
     PowerCut,
-    /// The power fails while a checkpoint is written, of which a part may stay.
+    /// The power fails during a checkpoint, a part of which may persist.
     PowerCutInCheckpoint,
-    /// The power fails, and the state store comes up as it was some checkpoints ago.
+    /// The power fails, and the state store reopens at an earlier checkpoint.
     RollBack,
-    /// The process ends, its machine goes on.
+    /// The process is killed, and its machine keeps running.
     Kill,
 }
 
@@ -40,47 +40,47 @@ pub(super) enum Lasting {
     Clone,
 }
 
-/// A way that comes and goes.
+/// A path that fails and recovers repeatedly.
 #[derive(Debug)]
 pub(super) struct Flapping {
     between: (usize, usize),
-    /// How often it is yet to change.
+    /// The number of remaining changes.
     changes: u64,
     is_down: bool,
     down_us: u64,
     up_us: u64,
 }
 
-/// Faults that wait for their moment on a node.
+/// The faults that are armed on a node and wait for their trigger.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Armed {
-    /// The disk loses power at some call; the process ends where it notices.
+    /// The disk loses power at some call, and the process ends when it detects that.
     pub(super) power_cut: bool,
-    /// The next start loses power after so many changes of the disk.
+    /// The next start loses power after this many disk operations.
     pub(super) in_recovery: Option<u64>,
     /// The next checkpoint loses power.
     pub(super) in_checkpoint: bool,
-    /// The next join of a snapshot loses power.
+    /// The next merge of a snapshot loses power.
     pub(super) in_join: bool,
-    /// The next adoption of one does.
+    /// The next installation of a snapshot loses power.
     pub(super) in_adoption: bool,
-    /// The process ends when so many more parts of a snapshot have left it.
+    /// The process ends after sending this many more parts of a snapshot.
     pub(super) in_walk: Option<u64>,
-    /// The process ends when so many more parts of a snapshot have come to it.
+    /// The process ends after receiving this many more parts of a snapshot.
     pub(super) in_fetch: Option<u64>,
-    /// The link breaks on which so many more groups have come.
+    /// The node's link breaks after it has received this many more groups.
     pub(super) in_feed: Option<u64>,
     /// The power fails some time after the next start.
     pub(super) soon_after_start: bool,
-    /// The disk was full in this life of the process.
+    /// The disk was full during the current process.
     pub(super) disk_was_full: bool,
-    /// It is, and the process has not met the end of it.
+    /// The disk is full, and the process has not run out of space yet.
     pub(super) fills: bool,
-    /// The disk was told to fail in this life of the process.
+    /// A disk failure was injected during the current process.
     pub(super) disk_fails: bool,
-    /// The state rolled back and has taken no checkpoint since.
+    /// The state store rolled back and has had no checkpoint since.
     pub(super) has_rolled_back: bool,
-    /// A power cut once left a part of a batch in the state.
+    /// A power cut once left a partial batch in the state store.
     pub(super) was_torn: bool,
 }
 
@@ -104,18 +104,18 @@ impl World {
         Ok(())
     }
 
-    /// A fault has happened.
+    /// Counts a fault.
     pub(super) fn strikes(&mut self, kind: Fault) {
         *self.report.faults.entry(kind).or_default() += 1;
     }
 
-    /// The power has failed within something, whether the disk or the state met it first.
+    /// Counts a power failure during an operation, whether the disk or the state store detected it first.
     pub(super) fn power_fails_within(&mut self, at: usize, kind: Fault) {
         self.nodes[at].devices.files().take_struck();
         self.strikes(kind);
     }
 
-    /// Counts what a disk was told to do, and has done.
+    /// Counts the injected disk faults that have occurred.
     fn note_struck(&mut self, at: usize) {
         let struck = self.nodes[at].devices.files().take_struck();
         let kinds =
@@ -123,7 +123,7 @@ impl World {
         kinds.into_iter().filter(|(has_struck, _)| *has_struck).for_each(|(_, kind)| self.strikes(kind));
     }
 
-    /// Lets a fault happen; says whether it has. What waits for its moment is counted when that comes.
+    /// Causes a fault, and returns whether it happened. An armed fault is counted when it is triggered.
     fn cause(&mut self, kind: Fault, at: usize) -> Result<bool, crate::invariants::Violation> {
         let needs_process = !matches!(
             kind,
@@ -257,14 +257,14 @@ impl World {
         Ok(true)
     }
 
-    /// Lets something happen at one of the next `within` occasions. It is counted when it happens.
+    /// Arms a fault for one of the next `within` occasions. It is counted when it is triggered.
     fn arm(&mut self, at: usize, which: impl FnOnce(&mut Armed) -> &mut Option<u64>, within: u64) -> bool {
         let after = self.rng.below(within);
         *which(&mut self.armed[at]) = Some(after);
         false
     }
 
-    /// Whether what waited for its moment happens now.
+    /// Whether an armed fault is triggered now.
     pub(super) fn is_the_moment(
         &mut self,
         at: usize,
@@ -285,7 +285,7 @@ impl World {
         self.lasts_for(self.scenario.fault_lasts_us, lasting);
     }
 
-    /// Some machine that is not this one.
+    /// A random other machine.
     fn other_than(&mut self, at: usize) -> usize {
         (at + 1 + self.rng.index(self.nodes.len() - 1)) % self.nodes.len()
     }
@@ -302,7 +302,7 @@ impl World {
         true
     }
 
-    /// Dials once more where there is a link already.
+    /// Dials again between two nodes that already have a link.
     fn double_a_link(&mut self) -> bool {
         let links = self.network.ids();
         let Some([one, two]) = self.rng.pick(&links).and_then(|link| self.network.link(*link)).map(|link| link.ends)
@@ -315,7 +315,7 @@ impl World {
         true
     }
 
-    /// The way to some other node comes and goes from now on.
+    /// Makes the path to a random other node flap.
     fn flap(&mut self, at: usize) -> Result<bool, crate::invariants::Violation> {
         let others: Vec<usize> =
             (0..self.nodes.len()).filter(|to| *to != at && self.network.may_reach(at, *to)).collect();
@@ -331,8 +331,8 @@ impl World {
         Ok(true)
     }
 
-    /// A way that flaps closes, or opens. Half of the times the links on it break at once, as when a router says
-    /// that there is no way.
+    /// Closes or opens a flapping path. Half of the time its links break immediately, as when a router reports that
+    /// there is no route.
     fn change_way(&mut self, mut flapping: Flapping) -> Checked {
         let (one, two) = flapping.between;
         flapping.is_down = !flapping.is_down;
@@ -369,7 +369,7 @@ impl World {
         self.block(directions.collect());
     }
 
-    /// Closes directions for a while. Links that stay silent for too long break.
+    /// Blocks directions for a while. Links that stay idle for too long break.
     pub(super) fn block(&mut self, directions: Vec<(usize, usize)>) {
         for (from, to) in &directions {
             self.network.block(*from, *to);
@@ -441,7 +441,7 @@ impl World {
         self.lasts(Lasting::OperatorCut(at, server_id));
     }
 
-    /// A process ends, or its machine's power does.
+    /// Kills a process, or cuts its machine's power.
     pub(super) fn end_suddenly(&mut self, at: usize) -> Checked {
         let how = if self.rng.chance(500) { End::Kill } else { End::PowerCut };
         self.stop(at, how)
@@ -546,7 +546,7 @@ impl World {
         self.phase = Phase::Liveness { until_us: u64::MAX, rest_since_us: None };
         self.network.unblock_all();
         self.network.extra_delay_us = 0;
-        // A slow network and disks are faults too: the bound is for what the protocol adds to them.
+        // Slow networks and disks are faults too. The convergence bound covers only the protocol's own delays.
         self.scenario.slow_permille = 0;
         self.scenario.delay_us = (50, 2_000);
         self.scenario.sync_us = (100, 1_000);
@@ -565,7 +565,7 @@ impl World {
             (self.armed[at].in_walk, self.armed[at].in_fetch, self.armed[at].in_feed) = (None, None, None);
             self.armed[at].in_recovery = None;
             self.armed[at].soon_after_start = false;
-            // A disk with faults that wait for their moment is rid of them by a restart, and a damaged one by a repair.
+            // A restart clears the armed faults of a disk, and a repair clears its corruption.
             if self.evidence[at].is_damaged() {
                 self.stop_to_mend(at)?;
             } else if self.nodes[at].process.is_some() {

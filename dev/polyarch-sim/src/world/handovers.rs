@@ -1,4 +1,4 @@
-//! What a drained member has to hand over before it says that it is down, as it is seen from the outside.
+//! Observes what a drained member must hand off before it reports that it is down.
 
 use polyarch_crdt::Dot;
 use polyarch_protocol::catalog::{MemberStatus, SystemRecord, member_key};
@@ -8,7 +8,7 @@ use crate::invariants::{Checked, drained_hands_over};
 use crate::registers::{FieldKey, Written};
 
 impl World {
-    /// Notes what a node has when it comes to hear that it is drained: with write sets, a snapshot, or its disk.
+    /// Records a node's write sets when it learns of its drain, from a write set, a snapshot or its disk.
     pub(super) fn note_drain(&mut self, at: usize) {
         let history = self.history.node(at);
         match history.member_status(self.nodes[at].server_id) {
@@ -17,7 +17,7 @@ impl World {
         }
     }
 
-    /// Looks at what a node has just written of itself.
+    /// Checks a member record that a node has just written about itself.
     pub(super) fn check_handover(&mut self, at: usize, written: &Written) -> Checked {
         let server_id = self.nodes[at].server_id;
         let says_down = says_of(written, server_id) == Some(MemberStatus::Down);
@@ -38,7 +38,7 @@ impl World {
     }
 }
 
-/// Where a write set says that a member stands, if it does.
+/// The status that a write set gives a member, if any.
 fn says_of(written: &Written, server_id: u32) -> Option<MemberStatus> {
     let place = FieldKey::system(&member_key(server_id));
     let put = written.changes.iter().find(|change| change.place == place)?.put.as_ref()?;

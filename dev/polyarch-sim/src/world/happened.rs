@@ -1,4 +1,4 @@
-//! What of all that was drawn happened, so that a case can name it, and be told in words.
+//! Records which generated events happened, so that a case can list and describe them.
 
 use std::fmt;
 
@@ -6,25 +6,25 @@ use super::{Phase, World};
 use crate::case::Step;
 use crate::client_history::{Asked, Change, Over};
 
-/// One of the things that a case can leave out.
+/// An event that a case can omit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Drawn {
     /// The n-th fault.
     Fault(u64),
-    /// The n-th act of operators.
+    /// The n-th operator action.
     Act(u64),
     /// A step of a client.
     Step(Step),
 }
 
-/// One of them that happened, or was to and found nothing to happen to.
+/// Such an event that happened, or was due and had no target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Happening {
-    /// When.
+    /// The time.
     pub at_us: u64,
-    /// Which.
+    /// The event.
     pub drawn: Drawn,
-    /// In words.
+    /// The description.
     pub words: String,
 }
 
@@ -40,7 +40,7 @@ impl fmt::Display for Happening {
 }
 
 impl World {
-    /// All that happened of what a case can leave out, in order, since this was last asked.
+    /// Takes the omittable events since the last call, in order.
     pub fn take_happened(&mut self) -> Vec<Happening> {
         std::mem::take(&mut self.happened)
     }
@@ -50,7 +50,7 @@ impl World {
         self.healed_at_us
     }
 
-    /// What time it is.
+    /// The current virtual time.
     pub fn now_us(&self) -> u64 {
         self.now_us
     }
@@ -64,7 +64,7 @@ impl World {
         Step { client, step: self.streams.steps_drawn(client) }
     }
 
-    /// Notes what a client asks at its own time.
+    /// Records the request of a client's step.
     pub(super) fn note_asked(&mut self, client: usize, asked: &Asked) {
         if self.phase == Phase::Safety {
             let node = self.nodes[self.clients[client].home].server_id;

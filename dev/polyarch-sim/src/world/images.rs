@@ -1,4 +1,4 @@
-//! Disks that are copied, and copies that are put in the place of disks.
+//! Taking images of disks, and restoring them.
 
 use super::World;
 use super::faults::{Armed, End};
@@ -8,18 +8,18 @@ use crate::history::NodeHistory;
 use crate::invariants::{Checked, Violation};
 use crate::scenario::LogRemoval;
 
-/// Images that are kept of one node.
+/// The number of images that are kept of one node.
 const IMAGES_MAX: usize = 3;
 
-/// What there is of a node's disk as it was.
+/// The images of a node's disk.
 #[derive(Debug, Default)]
 pub(super) struct Images {
     taken: Vec<Taken>,
-    /// An older disk was put in the place of its own, at some time.
+    /// Whether the node's disk was ever replaced by an older one.
     pub(super) was_set_back: bool,
 }
 
-/// A disk as it was, and all that is known of it from the outside.
+/// An image, with the history and the disk model of that time.
 #[derive(Debug, Clone, Default)]
 struct Taken {
     image: Image,
@@ -33,7 +33,7 @@ impl World {
         self.scenario.ownership.as_ref().map_or(drawn, |settings| settings.restored % self.members())
     }
 
-    /// Takes an image of a disk, or puts one that was taken in its place. Says whether it did.
+    /// Takes an image of a disk, or restores an earlier one. Returns whether it restored one.
     pub(super) fn image_or_set_back(&mut self, at: usize) -> Result<bool, Violation> {
         let taken = self.images[at].taken.len();
         if taken == 0 || (taken < IMAGES_MAX && self.rng.chance(300)) || !self.is_known_beside(&[at]) {
@@ -47,7 +47,7 @@ impl World {
         Ok(true)
     }
 
-    /// Puts an older image in the place of every disk that there is one of.
+    /// Restores every disk that has an image.
     pub(super) fn set_back_all(&mut self) -> Result<bool, Violation> {
         let all: Vec<usize> = (0..self.members()).filter(|at| !self.images[*at].taken.is_empty()).collect();
         let picked: Vec<_> = all.iter().map(|at| self.pick_image(*at)).collect();
@@ -62,7 +62,7 @@ impl World {
         Ok(true)
     }
 
-    /// Puts an image in the place of a node's disk, if there is one and it may be.
+    /// Restores a node's disk from an image, if it has one and that is allowed.
     pub(super) fn set_back_at_all(&mut self, at: usize) -> Result<bool, Violation> {
         if self.images[at].taken.is_empty() || !self.is_known_beside(&[at]) {
             return Ok(false);
@@ -72,7 +72,7 @@ impl World {
         Ok(true)
     }
 
-    /// Puts an empty disk in the place of a node's: its server id was used before.
+    /// Replaces a node's disk with an empty one, so that its server id is reused.
     pub(super) fn lose_disk(&mut self, at: usize) -> Result<bool, Violation> {
         let is_known = self.is_known_beside(&[at]);
         if is_known {
@@ -92,7 +92,7 @@ impl World {
         });
     }
 
-    /// One of those that were taken; some stay, to be used again.
+    /// A random image. Some are kept to be used again.
     fn pick_image(&mut self, at: usize) -> Taken {
         let which = self.rng.index(self.images[at].taken.len());
         match self.rng.chance(400) {
@@ -101,8 +101,7 @@ impl World {
         }
     }
 
-    /// Whether a node that is not one of `these` knows of the cluster at all, and will after whatever its disk
-    /// has suffered.
+    /// Whether a node other than `these` has the cluster's initial write sets on a disk that is not corrupt.
     pub(super) fn is_known_beside(&self, these: &[usize]) -> bool {
         let is_sound = |other: &usize| !self.evidence[*other].is_damaged();
         let others = (0..self.members()).filter(|other| !these.contains(other)).filter(is_sound);
@@ -110,7 +109,7 @@ impl World {
     }
 
     fn set_back(&mut self, at: usize, Taken { image, history, evidence }: Taken) -> Checked {
-        // A log that was cut does not add up to the state.
+        // A truncated log cannot rebuild the state store.
         let is_cut_off = self.scenario.log_removal == LogRemoval::Cuts || evidence.is_cut_off;
         let with_state = is_cut_off || self.rng.chance(500);
         let server_id = self.nodes[at].server_id;
@@ -120,7 +119,7 @@ impl World {
         let before = std::mem::replace(&mut self.evidence[at], evidence);
         self.loses(at, history);
         self.note_gone(&before);
-        // The state may have rolled back once before the image was taken, and the log reaches no further.
+        // The state store may have rolled back once before the image was taken, and the log reaches no further.
         self.armed[at] = Armed { has_rolled_back: true, ..Armed::default() };
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! What judges hear in the end: all that clients were told, and what each node answers now.
+//! The input of the history checkers: the clients' history, and the final responses of each node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,19 +11,19 @@ use crate::invariants::{Checked, Violation};
 use crate::judges::{End, Testimony, judge, nodes_answer_alike};
 
 impl World {
-    /// What somebody found who looks into nodes; it counts for nothing where judges are alone.
+    /// Passes on the result of an invariant, or ignores it if only the history checkers are enabled.
     pub(super) fn heed(&self, looked: Checked) -> Checked {
         if self.scenario.judges_are_alone { Ok(()) } else { looked }
     }
 
-    /// Whether all nodes say that they have the same.
+    /// Whether all nodes report the same applied-set.
     pub(super) fn say_they_are_equal(&self) -> bool {
         let published = self.nodes[..self.members()].iter().map(|node| Some(&node.process.as_ref()?.published));
         let published: Vec<_> = published.collect();
         published.windows(2).all(|pair| pair[0].is_some() && pair[0] == pair[1])
     }
 
-    /// Asks every node for every key and for every session, and hears the judges.
+    /// Reads every key and checks every session on every node, and runs the history checkers.
     pub(super) fn hear_judges(&mut self) -> Checked {
         let keys: Vec<Key> = self.client_history.keys().cloned().collect();
         let ends = (0..self.members()).map(|at| self.all_answers(at, &keys)).collect::<Result<_, _>>()?;
@@ -53,7 +53,7 @@ impl World {
         Ok(End { node, shown, counted })
     }
 
-    /// What each client's session would be made to wait for by any node.
+    /// The write sets for which any node would make each client's session wait.
     fn sessions_awaiting(&self) -> BTreeMap<usize, BTreeSet<Dot>> {
         let running = || self.nodes[..self.members()].iter().filter_map(|node| node.process.as_ref());
         let awaited = |client: &super::clients::Client| {
@@ -68,7 +68,8 @@ impl World {
         self.clients.iter().map(awaited).enumerate().collect()
     }
 
-    /// What went with disks, or with crashes of nodes that acknowledge first, and did not come back from elsewhere.
+    /// The write sets that were lost with disks, or in crashes of nodes that acknowledge before they sync, and were not
+    /// recovered from another node.
     fn destroyed(&self) -> BTreeSet<Dot> {
         if self.scenario.judges_are_alone {
             return BTreeSet::new();

@@ -1,4 +1,4 @@
-//! Links and feeds: what the real node's links do, cut into events.
+//! Links and feeds: the real node's link handling, divided into events.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::invariants::{
 };
 use crate::node::{LinkEnd, Process};
 
-/// Groups of a stream that may be on their way.
+/// The maximum number of groups in flight on a stream.
 const GROUPS_IN_FLIGHT_MAX: usize = 2;
 
 impl World {
@@ -118,7 +118,7 @@ impl World {
         }
     }
 
-    /// Hands groups to the replica while it has not too many in hand.
+    /// Passes groups to the replica, up to the limit of unconsumed groups.
     pub(super) fn hand_over(&mut self, at: usize, link: u64) -> Checked {
         loop {
             let Some(end) = self.end(at, link) else { return Ok(()) };
@@ -182,7 +182,7 @@ impl World {
         nothing_leaves_before_durable::check(self.nodes[at].server_id, durable, dots, "a feed")
     }
 
-    /// Dials the members, and the seeds, that there is no link to.
+    /// Dials the members and seeds to which there is no link.
     pub(super) fn dial(&mut self, at: usize) {
         let boot = self.nodes[at].boot;
         let Some(process) = &self.nodes[at].process else { return };
@@ -252,7 +252,7 @@ impl World {
         Ok(())
     }
 
-    /// Takes a link down once what was said on its control stream has been heard, as the real node does.
+    /// Closes a link after its control messages have been delivered, as the real node does.
     pub(super) fn close_link(&mut self, at: usize, link: u64) {
         let to = self.end(at, link).map(|end| 1 - end.side);
         match to.and_then(|side| self.network.control_arrives_us(link, side)).filter(|us| *us >= self.now_us) {
@@ -283,7 +283,7 @@ impl World {
 }
 
 fn in_some_order(nodes: BTreeSet<usize>) -> Vec<usize> {
-    // Not by a real hash set: with few nodes two runs would often draw the same orders.
+    // This bug does not use a real hash set, because with few nodes two runs would often get the same order.
     match seeded_bug("order-of-a-hash-set") && is_odd_run() {
         true => nodes.into_iter().rev().collect(),
         false => nodes.into_iter().collect(),

@@ -1,4 +1,4 @@
-//! Counts what crosses links, and how each write set gets to each node.
+//! Counts the traffic on links, and the path of each write set to each node.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use polyarch_protocol::peer::FeedGroup;
 
 use super::World;
 
-/// What was counted since it began.
+/// The counts since the measurement started.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
     /// Messages of the control streams.
@@ -20,7 +20,7 @@ pub(super) struct Meter {
     pub(super) feed_bytes: u64,
     /// Write sets in them.
     pub(super) crossings: u64,
-    /// What clients wrote.
+    /// The clients' write sets.
     pub(super) written: BTreeMap<Dot, Way>,
 }
 
@@ -30,19 +30,19 @@ pub(super) struct Way {
     /// Its bytes.
     pub(super) bytes: usize,
     written_us: u64,
-    /// Who sent it to whom first.
+    /// The first sender for each receiver.
     from: BTreeMap<usize, usize>,
     /// When a node had it on its disk.
     synced_us: BTreeMap<usize, u64>,
 }
 
 impl Way {
-    /// How many times it was passed on until it came to each other node.
+    /// The number of hops to each other node.
     pub(super) fn hops(&self) -> impl Iterator<Item = u64> + '_ {
         self.from.keys().map(|to| std::iter::successors(self.from.get(to), |from| self.from.get(*from)).count() as u64)
     }
 
-    /// How long it took until all had it on their disks.
+    /// The time until all nodes had it on disk.
     pub(super) fn until_all_us(&self) -> u64 {
         self.synced_us.values().max().map_or(0, |last_us| last_us - self.written_us)
     }
@@ -81,7 +81,7 @@ impl World {
         }
     }
 
-    /// All that a node was given is on its disk.
+    /// Records that a node has synced all its write sets.
     pub(super) fn meter_synced(&mut self, at: usize) {
         let now_us = self.now_us;
         let Some(meter) = &mut self.meter else { return };

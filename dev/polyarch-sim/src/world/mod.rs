@@ -1,7 +1,7 @@
 //! One run: nodes, network, clients and faults on one virtual clock.
 //!
-//! Events happen in the order of their times, and those of one time in the order in which they
-//! were scheduled; everything else is drawn from the seed. So a seed is a run.
+//! Events happen in the order of their times, and simultaneous events in the order in which they were scheduled.
+//! Everything else is generated from the seed, so the seed determines the run.
 
 mod bottleneck;
 mod clients;
@@ -73,32 +73,32 @@ use streams::Streams;
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x9019_a7c4);
 /// How long nodes have, after all faults ended, until they must be equal.
 const CONVERGENCE_BOUND_MS: u64 = 30_000;
-/// The same where logs are cut, or begin anew after a repair: all nodes may need snapshots of each other, and each that is joined ends
-/// those that are sent from there.
+/// The bound if logs are truncated, or restarted by a repair. All nodes may then need snapshots of each other, and each
+/// merge ends the snapshots that its node is sending.
 const CONVERGENCE_BY_SNAPSHOTS_BOUND_MS: u64 = 60_000;
-/// A run that has not ended by then never does.
+/// The virtual time after which a run counts as endless.
 const RUN_MAX_US: u64 = 900_000_000;
-/// How long all must have been equal and linked as planned before it counts as rest.
+/// How long all nodes must stay equal and linked as planned to count as converged.
 const REST_US: u64 = 1_000_000;
 
-/// What a run did.
+/// The statistics of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
-    /// The fingerprint of everything that happened.
+    /// The hash of the trace.
     pub trace_hash: u64,
-    /// Client operations that were answered.
+    /// Completed client operations.
     pub operations: usize,
     /// How many machines there were, and how they were linked at first.
     pub formation: Option<Formation>,
-    /// Whether the network let only some of them talk with each other.
+    /// Whether the network was not fully connected.
     pub is_reach_limited: bool,
-    /// Whether some spoke another version with each other than the newest.
+    /// Whether some links used an older protocol version.
     pub versions_are_mixed: bool,
     /// Faults that happened, by kind.
     pub faults: BTreeMap<Fault, usize>,
-    /// What operators did, by kind.
+    /// Operator actions, by kind.
     pub acts: BTreeMap<Act, usize>,
-    /// What clients were answered, by what they do.
+    /// Responses to clients, by workload.
     pub workloads: BTreeMap<Workload, usize>,
     /// What the mechanisms of a coordination scenario did.
     pub outcomes: BTreeMap<Outcome, usize>,
@@ -108,35 +108,35 @@ pub struct Report {
     pub redis_outcomes: BTreeMap<crate::redis::Outcome, usize>,
     /// Times that all others knew of a member's removal.
     pub removals: usize,
-    /// What kinds of things the world had, and how often they happened.
+    /// The kinds of events that the scenario selected, and how often they occurred.
     pub kinds: BTreeMap<Kind, Times>,
     /// The topology in the end.
     pub topology: String,
-    /// Writes that clients were told are written.
+    /// Acknowledged writes.
     pub acked: usize,
     /// Write sets applied, over all nodes.
     pub applied: usize,
-    /// Acknowledged writes that crashes of interval nodes took back.
+    /// Acknowledged writes that were lost in crashes under interval durability.
     pub acked_and_lost: usize,
     /// Write sets that another node had when the last one joined late, its disk empty.
     pub joined_after: usize,
     /// Log segments removed.
     pub segments_removed: usize,
-    /// Log segments cut, whoever lacked them.
+    /// Log segments that were deleted even if a member was missing them.
     pub segments_cut: usize,
-    /// Of those removed, those that went while the node had no link to some member.
+    /// Log segments that were removed while the node had no link to some member.
     pub segments_removed_from_afar: usize,
     /// Bases that were published, as far as one node knew in the end.
     pub bases: usize,
-    /// What became of snapshots.
+    /// The outcomes of snapshots.
     pub snapshots: SnapshotReport,
-    /// Power cuts that left a part of what a file was to have.
+    /// Power cuts that left a partial write in a file.
     pub torn: usize,
-    /// Of these, those that left a page and not one before it.
+    /// Those of them that kept a page and lost an earlier one.
     pub reordered: usize,
     /// Repairs, by whether they kept the records.
     pub repairs: BTreeMap<bool, usize>,
-    /// Times that all of what a repair had found was applied.
+    /// Times that a salvage was completely applied.
     pub salvages_applied: usize,
     /// Times a node started.
     pub starts: usize,
@@ -146,18 +146,18 @@ pub struct Report {
     pub events: u64,
 }
 
-/// What became of snapshots in a run.
+/// The outcomes of the snapshots in a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SnapshotReport {
     /// Fetches begun.
     pub begun: usize,
-    /// Fetches that went on with what an earlier one had left.
+    /// Fetches that resumed an earlier one.
     pub resumed: usize,
-    /// Snapshots that nodes could not get, or join.
+    /// Snapshots that nodes could not fetch or merge.
     pub failed: usize,
-    /// Snapshots joined.
+    /// Snapshots merged.
     pub joined: usize,
-    /// Processes that ended while they fetched or joined one, or sent one.
+    /// Processes that ended while they fetched, merged or sent a snapshot.
     pub crashes_within: usize,
 }
 
@@ -181,13 +181,13 @@ impl Report {
 /// A run.
 pub struct World {
     scenario: Scenario,
-    /// What of all that the seed draws is left out.
+    /// The case, which selects among the generated events.
     case: Case,
-    /// What of it that can be left out happened.
+    /// The omittable events that happened.
     happened: Vec<Happening>,
     /// When all faults ended.
     healed_at_us: Option<u64>,
-    /// The stream of what happens at this moment.
+    /// The random stream of the current event.
     rng: Rng,
     streams: Streams,
     now_us: u64,
@@ -200,7 +200,7 @@ pub struct World {
     digests: Digests,
     phase: Phase,
     keyspaces: Vec<Keyspace>,
-    /// What clients asked and were told.
+    /// The clients' requests and responses.
     client_history: ClientHistory,
     /// What their contexts name, by the number of the read.
     contexts: BTreeMap<usize, clients::Remembered>,
@@ -208,7 +208,7 @@ pub struct World {
     clocks_were_far_off: bool,
     cluster_key: ClusterKey,
     is_founded: bool,
-    /// What the founder had when clients began.
+    /// The write sets of the first node when the clients started.
     founding: Seen,
     dials: BTreeSet<(usize, usize)>,
     images: Vec<images::Images>,
@@ -216,17 +216,17 @@ pub struct World {
     evidence: Vec<Evidence>,
     /// What each node ever had on its disk, as far as it was looked at.
     ever_durable: Vec<Seen>,
-    /// All that was written before something last destroyed data: its values may be in no ledger.
+    /// All writes from before the last destruction of data. Their values may be in no ledger.
     destroyed: BTreeSet<polyarch_crdt::Dot>,
-    /// By server ids, the values that clients were shown beside others.
+    /// The values that clients read as siblings, by server id.
     siblings_shown: BTreeMap<u32, BTreeSet<(FieldKey, polyarch_crdt::Dot)>>,
-    /// Some disk gave back something else than was written, at some time.
+    /// Whether any disk was ever corrupted.
     was_damaged: bool,
-    /// What each node had when it heard that it is drained, while it is.
+    /// For each draining node, its write sets when it learned of the drain.
     drains: Vec<Option<Seen>>,
-    /// What donors refused to feed, by donor, receiver and origin.
+    /// The subscriptions that donors rejected, by donor, receiver and origin.
     refusals: BTreeMap<(usize, usize, Origin), snapshots::FeedRefusal>,
-    /// What each node's process told of its own write sets.
+    /// Each process's reports about its own lost write sets.
     told: Vec<Told>,
     clones: clones::Clones,
     armed: Vec<faults::Armed>,
@@ -234,7 +234,7 @@ pub struct World {
     coordination: coordination::Coordination,
     ownership: ownership::Ownership,
     redis: crate::redis::model::Model,
-    /// What crosses links, while anyone counts.
+    /// The traffic on links, during a measurement.
     meter: Option<Meter>,
     report: Report,
     requests_made: u64,
@@ -253,70 +253,70 @@ struct Keyspace {
 const KEYSPACES: [(&str, KeyspaceKind); 4] =
     [(LWW, KeyspaceKind::Lww), (MV, KeyspaceKind::Mv), (DOC, KeyspaceKind::Doc), (COUNTER, KeyspaceKind::Counter)];
 
-/// How far a run is.
+/// The phase of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// The founder founds and creates the keyspaces.
+    /// The first node initializes the cluster and creates the keyspaces.
     Founding,
     /// Clients and faults.
     Safety,
-    /// Nothing but what a script says.
+    /// Only scripted events.
     Scripted,
-    /// No more faults: all must become equal.
+    /// No more faults. All nodes must converge.
     Liveness {
-        /// By then they must be.
+        /// The deadline for convergence.
         until_us: u64,
-        /// Since when they are, without interruption.
+        /// Since when the nodes have been converged without interruption.
         rest_since_us: Option<u64>,
     },
-    /// Over.
+    /// The run has ended.
     Done,
 }
 
-/// Something that happens at a moment.
+/// A scheduled event.
 #[derive(Debug)]
 enum Event {
-    /// A process looks at what came in.
+    /// A process handles its queued input.
     Wake { at: usize, boot: u64 },
     /// A process's sync is done.
     Synced { at: usize, boot: u64 },
-    /// A process is told that time has passed, and dials.
+    /// A process gets a timer tick, and dials.
     Tick { at: usize, boot: u64 },
     /// A process begins a checkpoint.
     Checkpoint { at: usize, boot: u64 },
     /// A checkpoint is written.
     RunCheckpoint { at: usize, boot: u64 },
-    /// A process reads on for a feed.
+    /// A process continues to read for a feed.
     PollFeed { at: usize, boot: u64, link: u64 },
-    /// A process reads on for a snapshot.
+    /// A process continues to read for a snapshot.
     PollSnapshot { at: usize, boot: u64, link: u64, fetch: u64 },
-    /// What a walk that broke off had pinned is let go.
+    /// The pin of an interrupted snapshot scan is released.
     ForgetWalk { at: usize, boot: u64, id: SnapshotId },
     /// The donor of a snapshot may have been silent for too long.
     SnapshotSilence { at: usize, boot: u64, fetch: u64 },
-    /// A snapshot is joined.
+    /// A snapshot is merged.
     RunJoin { at: usize, boot: u64 },
-    /// The driver hears that a snapshot is joined.
+    /// The driver learns that a snapshot is merged.
     Joined { at: usize, boot: u64 },
-    /// A dial came through.
+    /// A dial succeeds.
     Connect { from: (usize, u64), to: (usize, u64) },
     /// A slow link is free for the next bytes to one side.
     Transmit { link: u64, side: usize },
-    /// A parcel comes to one side of a link.
+    /// A parcel arrives at one side of a link.
     Deliver { link: u64, side: usize, parcel: Parcel },
     /// A process learns that a link is gone.
     LinkDown { at: usize, boot: u64, link: u64 },
-    /// The last that was said on a link has been heard.
+    /// The last control message of a closing link has been delivered.
     CloseLink { link: u64 },
-    /// A link was silent for too long.
+    /// A link's idle timeout expires.
     Impatience { link: u64 },
     /// A node's process is started.
     Start { at: usize },
-    /// Someone mends a node that does not start.
+    /// An operator recovers a node that does not start.
     Mend { at: usize },
-    /// Someone has a node's disk verified.
+    /// An operator verifies a node's disk.
     Verify { at: usize, boot: u64 },
-    /// A process goes on with what a repair left.
+    /// A process continues to apply its salvage.
     Salvage { at: usize, boot: u64 },
     /// A node's process ends.
     Stop { at: usize, boot: u64, how: faults::End },
@@ -332,20 +332,20 @@ enum Event {
     Remove { at: usize },
     /// A client does something.
     Step { client: usize },
-    /// A request comes to a node.
+    /// A request arrives at a node.
     Request { at: usize, client: usize, request: u64, frame: Bytes },
-    /// An answer comes to a client.
+    /// A response arrives at a client.
     Answer { client: usize, request: u64, frame: Bytes },
     /// A client gives up on a request.
     GiveUp { client: usize, request: u64 },
-    /// Whether the phase is over is looked at.
+    /// Checks whether the phase is over.
     Review,
-    /// All of a node's records are looked at.
+    /// Checks all records of a node.
     Inspect { at: usize, boot: u64 },
 }
 
 impl World {
-    /// The world that a case names.
+    /// The world of a case.
     pub fn new(case: &Case, sink: Sink) -> Self {
         Self { case: case.clone(), ..Self::of(case.scenario(), case.seed, sink) }
     }
@@ -439,7 +439,7 @@ impl World {
     /// Runs to the end.
     ///
     /// # Errors
-    /// When an invariant does not hold.
+    /// If an invariant is violated.
     pub fn run(&mut self) -> Result<Report, Violation> {
         self.begin();
         while self.phase != Phase::Done {
@@ -448,7 +448,7 @@ impl World {
         Ok(self.finished_report())
     }
 
-    /// Lets the next event happen.
+    /// Performs the next event.
     fn step(&mut self) -> Checked {
         let Some((at_us, event)) = self.queue.pop() else {
             return Err(Violation::new(converges::NAME, "nothing is left to happen, and the run is not over"));
@@ -588,7 +588,7 @@ impl World {
         Ok(())
     }
 
-    /// Whether enough has happened, or the time has come at which the case ends it.
+    /// Whether enough operations and faults have happened, or the case's end time has come.
     fn is_safety_over(&self) -> bool {
         match self.case.heals_at_us {
             Some(heals_at_us) => self.now_us >= heals_at_us,
@@ -648,7 +648,7 @@ impl World {
         if are_equal {
             self.continue_redis_closing()?;
         }
-        // A tick that waits to be handled disturbs no rest, but only what is handled can be looked at.
+        // A queued tick does not interrupt convergence, but the final checks need all input to be handled.
         let are_salvaged = (0..self.members()).all(|at| self.check_salvage(at).is_ok());
         let is_closed = || {
             self.check_closed().is_ok() && self.check_ownership_closed().is_ok() && self.check_redis_closed().is_ok()
@@ -723,16 +723,16 @@ impl World {
         ledger_tells_each_conflict::check_values(&applied, &ledgers, is_excused)
     }
 
-    /// Of the values that a member has shown beside others, those that nothing may have taken from it. One that
-    /// acknowledges first shows what a power cut takes, and what a clone showed its twin never had.
+    /// The values that a member has returned as siblings and cannot have lost. A node that acknowledges before it syncs
+    /// returns values that a power cut loses, and the original of a clone never had what the clone returned.
     fn siblings_kept(&self, at: usize) -> impl Iterator<Item = &(FieldKey, polyarch_crdt::Dot)> {
         let keeps = self.scenario.durability[at] == Durability::Sync && !self.report.faults.contains_key(&Fault::Clone);
         let shown = self.siblings_shown.get(&self.nodes[at].server_id).filter(|_| keeps);
         shown.into_iter().flatten().filter(|(_, dot)| !self.destroyed.contains(dot))
     }
 
-    /// Notes what was written until a node starts, if anything has destroyed data by then: ledgers may lack values of
-    /// it. So may one whose state was torn, which the shipped ones never are.
+    /// When a node starts after any destruction of data, records all writes so far, because ledgers may be missing
+    /// their values. The same applies after a torn state store, which cannot happen with the production stores.
     fn note_destroyed(&mut self) {
         let is_torn = self.armed.iter().any(|armed| armed.was_torn);
         if is_torn || self.report.faults.keys().any(|fault| fault.may_destroy()) {
@@ -740,7 +740,7 @@ impl World {
         }
     }
 
-    /// The dots of all that a node shows.
+    /// The dots of all values on a node.
     fn all_shown(&self, at: usize) -> Result<BTreeMap<FieldKey, BTreeSet<polyarch_crdt::Dot>>, Violation> {
         let Some(process) = &self.nodes[at].process else { return Ok(BTreeMap::new()) };
         let records = process.reader.scan(&ScanRange::everything(), ScanBudget::UNLIMITED).map(|page| page.records);
@@ -755,7 +755,7 @@ impl World {
         Ok(shown)
     }
 
-    /// What a node's ledger says of conflicts.
+    /// The conflicts in a node's ledger.
     fn told_conflicts(&self, at: usize) -> Result<Option<ledger_tells_each_conflict::Told>, Violation> {
         let Some(process) = &self.nodes[at].process else { return Ok(None) };
         let unreadable = |error: polyarch_store::state::StateError| {
@@ -775,7 +775,7 @@ impl World {
             let Some(settled) = Settled::read(&key, Record::clone(&entry)) else {
                 return Err(Violation::new(ledger_tells_each_conflict::NAME, format!("{key:?} is no entry")));
             };
-            // One that came late, or was replaced alone, is under its own GTID.
+            // A value that arrived late, or was replaced alone, is stored under its own GTID.
             for field in settled.values.fields() {
                 let place = FieldKey { key: settled.key.clone(), field: field.path().clone() };
                 let known = field.siblings().iter().filter(|sibling| Settled::knows(sibling));
@@ -800,7 +800,7 @@ impl World {
         Ok(())
     }
 
-    /// Looks at what each node has on its disk.
+    /// Records what each node has on its disk.
     fn note_durable(&mut self) {
         for at in 0..self.nodes.len() {
             let member = self.member_of(at);
@@ -808,7 +808,7 @@ impl World {
         }
     }
 
-    /// What a node holds others to have is what they had.
+    /// Checks that other nodes really had what this node believes they have.
     fn check_beliefs(&mut self, at: usize) -> Checked {
         self.note_durable();
         let Some(process) = &self.nodes[at].process else { return Ok(()) };
@@ -822,7 +822,7 @@ impl World {
         Ok(())
     }
 
-    /// Looks at all that a node has published, and counts its digest anew.
+    /// Checks all published records of a node, and recomputes its digest.
     fn inspect(&mut self, at: usize) -> Checked {
         let node = &self.nodes[at];
         let (server_id, published) = (node.server_id, self.history.node(at).published());

@@ -1,4 +1,5 @@
-//! Links between processes: ordered within a stream, slow, breakable, and blind to some directions.
+//! Links between processes. They keep the order within a stream, and can be delayed, broken, or blocked in one
+//! direction.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,17 +17,17 @@ pub(super) enum Parcel {
     Group { stream: u64, frame: Bytes },
     /// Bytes of an incomplete group, on a slow link.
     GroupProgress { stream: u64 },
-    /// A group of this stream was taken: another may be sent.
+    /// The receiver has consumed a group of this stream, so another may be sent.
     Taken { stream: u64 },
-    /// Asks for a snapshot, on a stream of its own.
+    /// A request for a snapshot, on its own stream.
     AskSnapshot { fetch: u64, frame: Bytes },
-    /// A part of it.
+    /// A part of a snapshot.
     Snapshot { fetch: u64, frame: Bytes },
     /// Bytes of an incomplete part, on a slow link.
     SnapshotProgress { fetch: u64 },
 }
 
-/// The channels of snapshots, away from those of feeds.
+/// The bit that separates the channels of snapshots from those of feeds.
 const SNAPSHOT_CHANNELS: u64 = 1 << 63;
 
 impl Parcel {
@@ -50,7 +51,7 @@ pub(super) struct Link {
     pub(super) ends: [(usize, u64); 2],
     /// When the last parcel of a channel arrives, for each side.
     arrivals: [BTreeMap<u64, u64>; 2],
-    /// What waits for a direction to open again.
+    /// The parcels that wait for a blocked direction to open.
     held: [VecDeque<Parcel>; 2],
     /// What waits for bandwidth on its way to each side, if the link is slow.
     pub(super) bottlenecks: [Bottleneck; 2],
@@ -62,14 +63,14 @@ pub(super) struct Network {
     links: BTreeMap<u64, Link>,
     links_made: u64,
     blocked: BTreeMap<(usize, usize), u32>,
-    /// Who can reach whom at all, if not everyone everyone.
+    /// The pairs that can reach each other, if the network is not fully connected.
     reach: Option<BTreeSet<(usize, usize)>>,
     /// Added to every delay.
     pub(super) extra_delay_us: u64,
 }
 
 impl Network {
-    /// One that lets only these pairs of server ids talk, if any are named.
+    /// A network that connects only these pairs of server ids, if any are given.
     pub(super) fn new(reach: Option<&BTreeSet<Pair>>) -> Self {
         let directions =
             |(one, two): &Pair| [(*one as usize - 1, *two as usize - 1), (*two as usize - 1, *one as usize - 1)];
@@ -96,7 +97,7 @@ impl Network {
         self.links.keys().copied().collect()
     }
 
-    /// Takes a link down; what is on its way is lost.
+    /// Takes a link down. The parcels in flight are lost.
     pub(super) fn disconnect(&mut self, id: u64) -> Option<[(usize, u64); 2]> {
         self.links.remove(&id).map(|link| link.ends)
     }
@@ -111,7 +112,7 @@ impl Network {
         self.blocked.contains_key(&(from, to)) || !self.may_reach(from, to)
     }
 
-    /// Whether there is a way at all, open or closed.
+    /// Whether there is a path at all, blocked or not.
     pub(super) fn may_reach(&self, from: usize, to: usize) -> bool {
         self.reach.as_ref().is_none_or(|reach| reach.contains(&(from, to)))
     }
@@ -164,7 +165,7 @@ impl Network {
         Some(link.ends[side])
     }
 
-    /// What was held and is to be delivered now, in order. What is still on its way comes later.
+    /// The held parcels that can be delivered now, in order. Parcels in flight arrive later.
     pub(super) fn release(&mut self) -> Vec<(u64, usize, Parcel)> {
         let mut released = Vec::new();
         for (id, link) in &mut self.links {

@@ -1,4 +1,4 @@
-//! How processes are driven: the loop of the real driver, cut into events.
+//! Drives the processes: the loop of the real driver, divided into events.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ use crate::node::{Process, Serving};
 use crate::registers::{FieldKey, Seen, Written, shown_of};
 use crate::scenario::LogRemoval;
 
-/// The connection of the one who creates keyspaces.
+/// The connection of the administrator, who creates the keyspaces.
 pub(super) const ADMIN: u64 = u64::MAX;
 
 impl World {
@@ -71,7 +71,7 @@ impl World {
         let heads = process.replica.frontier().heads.clone();
         let recovered = Seen::from(heads.applied());
         if self.history.node(at).is_adopting() {
-            // It may have come to its end, without anybody hearing of it.
+            // The installation may have completed without being observed.
             self.evidence[at].is_cut_off = true;
             self.armed[at].has_rolled_back = true;
         }
@@ -183,19 +183,19 @@ impl World {
         self.after_handling(at, boot)
     }
 
-    /// Shows, performs and syncs what was handled, as far as that is due.
+    /// Publishes, performs and syncs the handled inputs, as far as that is due.
     pub(super) fn after_handling(&mut self, at: usize, boot: u64) -> Checked {
         if self.scenario.durability[at] == Durability::Interval {
             self.publish_staged(at)?;
         }
-        // Whoever asks before the sync gets only what needs none.
+        // Before the sync, only outputs that need no sync are available.
         self.perform(at)?;
         self.go_on_with_snapshots(at)?;
         self.sync_or_go_on(at, boot);
         Ok(())
     }
 
-    /// Begins the sync that is due, or sees to what came in since.
+    /// Starts the sync that is due, or handles the input that has arrived since.
     fn sync_or_go_on(&mut self, at: usize, boot: u64) {
         let now_us = self.now_us;
         let Some(process) = self.nodes[at].process_of(boot) else { return };
@@ -215,7 +215,7 @@ impl World {
         }
     }
 
-    /// Shows what is staged to this node's clients, as an interval node does after each group.
+    /// Publishes the staged records to this node's clients, as happens after each group under interval durability.
     fn publish_staged(&mut self, at: usize) -> Checked {
         let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
         if !process.is_staged() || process.has_failed || process.replica.has_failed() {
@@ -279,7 +279,7 @@ impl World {
 
     pub(super) fn tick(&mut self, at: usize, boot: u64) -> Checked {
         let Some(process) = self.nodes[at].process_of(boot) else { return Ok(()) };
-        // The last one may have been handled some microseconds after its time.
+        // The previous tick may have been handled a few microseconds late.
         let is_due = process.replica.tick_due_ms() <= self.now_us / 1_000 + 1;
         self.after(100_000, Event::Tick { at, boot });
         if self.pause_left(at).is_none() {
@@ -322,7 +322,7 @@ impl World {
         self.note(format_args!("node {server_id} removes log segments {removed:?}"));
         self.note_durable();
         let members = (1..=nodes as u32).filter(|member| self.counts_for_log(at, *member));
-        // Where disks are lost a member may lack again what it had.
+        // After the loss of a disk, a member may be missing write sets that it once had.
         let disks = members.map(|member| match self.scenario.log_removal {
             LogRemoval::Cuts => (member, &self.ever_durable[member as usize - 1]),
             _ => (member, self.history.node(member as usize - 1).durable().seen()),
@@ -330,13 +330,13 @@ impl World {
         self.heed(log_stays_while_a_member_lacks_it::check(server_id, mark.heads.applied(), disks))
     }
 
-    /// Whether a node knows of a member that was not removed: for one that is yet to join nobody keeps anything.
+    /// Whether a node knows a member that is not removed. No log is kept for a member that has yet to join.
     fn counts_for_log(&self, at: usize, member: u32) -> bool {
         let status = self.history.node(at).member_status(member);
         status.is_some_and(|status| status != MemberStatus::Removed)
     }
 
-    /// Lets go of all log that the store can do without, as a bound on its size does; says whether any went.
+    /// Deletes all log that the store does not need, as a size limit does. Returns whether any segment was deleted.
     pub(super) fn cut_log(&mut self, at: usize) -> bool {
         let Some(process) = self.nodes[at].process.as_mut().filter(|process| !process.has_failed) else {
             return false;
@@ -351,7 +351,7 @@ impl World {
         !removed.is_empty()
     }
 
-    /// Hands one input to the replica, which may notice that the power has failed.
+    /// Passes one input to the replica, which may detect that the power has failed.
     pub(super) fn handle(&mut self, at: usize, input: Input, intent: Option<&Intent>) -> Checked {
         self.handle_and_check(at, input, intent)?;
         let has_failed = self.nodes[at].process.as_ref().is_some_and(|process| process.replica.has_failed());
@@ -361,7 +361,7 @@ impl World {
         }
     }
 
-    /// Hands one input to the replica and looks at what it did.
+    /// Passes one input to the replica, and checks its effects.
     fn handle_and_check(&mut self, at: usize, input: Input, intent: Option<&Intent>) -> Checked {
         if matches!(input, Input::Tick | Input::Message(_, PeerMessage::Hello(_))) {
             self.note_round_trips(at);
@@ -385,7 +385,7 @@ impl World {
         self.heed(looked)
     }
 
-    /// Looks at what the replica gave its log.
+    /// Checks the write sets that the replica appended to its log.
     pub(super) fn note_appended(&mut self, at: usize, intent: Option<&Intent>) -> Checked {
         let server_id = self.nodes[at].server_id;
         let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
@@ -435,7 +435,7 @@ impl World {
         }
         for place in changed {
             use polyarch_protocol::Records;
-            // As the code under test changes it, not as it would look it up.
+            // Use the access path through which the code under test changes a record, not the one for lookups.
             let record = process.replica.storage_mut().record_mut(&place.key);
             let record =
                 record.map_err(|error| Violation::new(register_shows_unsuperseded::NAME, error.to_string()))?;
@@ -445,7 +445,7 @@ impl World {
         self.check_digest(at)
     }
 
-    /// Looks at the stamp of what a node has just written itself.
+    /// Checks the timestamp of a write set that the node has just written itself.
     fn check_stamp(&self, at: usize, written: &Written) -> Checked {
         let (history, node) = (self.history.node(at), &self.nodes[at]);
         if !history.just_wrote(written.dot) {
@@ -458,7 +458,7 @@ impl World {
         stamps_follow_causality::check(written.dot, written.hlc, applied, merged_max_ms)
     }
 
-    /// A write set of a node's own server came that this process has not written.
+    /// Records the arrival of a write set of the node's own server that this process did not write.
     pub(super) fn note_own_came(&mut self, at: usize, dot: Dot) {
         let has_twin = self.clones.ever.contains(&self.member_of(at));
         match has_twin || self.evidence[at].waiting().contains_key(&dot) {
@@ -473,7 +473,7 @@ impl World {
         self.digests.check(self.nodes[at].server_id, self.history.node(at).staged().seen(), digest)
     }
 
-    /// What was published is what is synced.
+    /// Checks that exactly the synced write sets are published.
     pub(super) fn check_published(&self, at: usize) -> Checked {
         let node = &self.nodes[at];
         let Some(process) = &node.process else { return Ok(()) };
@@ -488,7 +488,7 @@ impl World {
         }
     }
 
-    /// Does what the replica wants done.
+    /// Performs the replica's outputs.
     pub(super) fn perform(&mut self, at: usize) -> Checked {
         loop {
             let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
@@ -496,7 +496,7 @@ impl World {
             match process.replica.poll_output(durable_end) {
                 Some(output) => self.perform_one(at, output)?,
                 None => {
-                    // What waits for a sync is said later.
+                    // Outputs that wait for a sync come later.
                     if !process.is_staged() || self.scenario.durability[at] == Durability::Interval {
                         self.told[at].heard();
                     }
@@ -506,7 +506,7 @@ impl World {
         }
     }
 
-    /// All that can be said for now was said.
+    /// Checks the pending writes after all available outputs were performed.
     fn check_answered(&self, at: usize) -> Checked {
         let Some(process) = &self.nodes[at].process else { return Ok(()) };
         let (server_id, durability) = (self.nodes[at].server_id, self.scenario.durability[at]);
@@ -633,7 +633,7 @@ impl World {
             || self.report.outcomes.contains_key(&Outcome::MemberUpgraded)
     }
 
-    /// Someone reads the alarm and starts the node again; some think it helps to cut the power.
+    /// An operator reacts to the alarm by restarting the node, sometimes with a power cut.
     fn operator_restarts(&mut self, at: usize) {
         let boot = self.nodes[at].boot;
         if let Some(process) = self.nodes[at].process.as_mut() {
@@ -684,7 +684,7 @@ impl World {
                 nothing_leaves_before_durable::check(server_id, durable, applied.iter(), "a heartbeat")
             }
             PeerMessage::Progress(entries) => {
-                // What others said of themselves goes on as it is.
+                // The entries of other members are forwarded unchanged.
                 let own = entries.iter().filter(|entry| entry.server_id == server_id);
                 let own = own.flat_map(|entry| self.spelled_out(at, &entry.applied).iter().collect::<Vec<_>>());
                 nothing_leaves_before_durable::check(server_id, durable, own, "its progress")
@@ -725,7 +725,7 @@ impl World {
         }
     }
 
-    /// What a node says by the name of a base.
+    /// Expands a set that a node expressed relative to a base.
     fn spelled_out(&self, at: usize, based: &BasedSet) -> AppliedSet {
         let process = self.nodes[at].process.as_ref();
         process.map_or_else(AppliedSet::new, |process| based.known_by(process.replica.catalog().bases()))
@@ -738,7 +738,8 @@ impl World {
         };
         let history = self.history.node(at);
         let has_failed = self.nodes[at].process.as_ref().is_some_and(|process| process.replica.has_failed());
-        // An interval node acknowledges what it shows, and after a failure what it would have shown.
+        // Under interval durability, a node acknowledges what it has published, and after a failure what it would have
+        // published.
         let known = match self.scenario.durability[at] {
             Durability::Sync => history.durable(),
             Durability::Interval if has_failed => history.staged(),
@@ -840,7 +841,7 @@ impl World {
     }
 }
 
-/// Removes segments of a log. A disk that fails here fails the next sync too, and may have let any of them go.
+/// Removes segments of a log. A disk that fails here also fails the next sync, and may have deleted any of them.
 fn removed(process: &mut Process, floor: LogPosition, evidence: &mut Evidence) -> Vec<u64> {
     let store = &mut process.replica.storage_mut().store;
     let numbers = store.segments().into_iter().map(|segment| segment.number);

@@ -1,4 +1,4 @@
-//! What operators do: they set topologies, and drain, remove and take back members.
+//! Operator actions: setting topologies, and draining, removing and readmitting members.
 
 use std::collections::BTreeSet;
 
@@ -17,19 +17,19 @@ use crate::scenario::{Act, SHAPES, Shape};
 
 /// Hubs that a star names, at most.
 const HUBS_MAX: usize = 2;
-/// How many of 1,000 links that hold nobody together a custom topology has beyond the others.
+/// How many of 1,000 redundant links a custom topology has in addition to its spanning tree.
 const EXTRA_LINK_PERMILLE: u64 = 250;
 
-/// What operators remember.
+/// The state of the operators.
 #[derive(Debug, Default)]
 pub(super) struct Operators {
-    /// Who was drained or removed last and not yet taken back.
+    /// The member that was last drained or removed and is not readmitted yet.
     pub(super) away: Option<usize>,
-    /// Whoever was ever to be removed.
+    /// All members whose removal was ever requested.
     pub(super) ever_removed: BTreeSet<u32>,
-    /// The last answer, for a script to look at.
+    /// The last response, for scripts.
     pub(super) answered: Option<Result<(), Refusal>>,
-    /// Whether that one was removed.
+    /// Whether the member in `away` was removed.
     is_removed: bool,
     /// The removal, once all others have it on their disks.
     pub(super) removed: Option<Removed>,
@@ -50,7 +50,7 @@ impl World {
         }
     }
 
-    /// Sets the seed's topology through some node that knows all members who start with the cluster.
+    /// Sets the scenario's topology through a node that knows all initial members.
     pub(super) fn set_first_topology(&mut self) {
         if self.phase != Phase::Safety {
             return;
@@ -106,7 +106,7 @@ impl World {
         self.set_topology(at, shape)
     }
 
-    /// Two operators who do not know of each other, often because their nodes are apart too.
+    /// Two operators set topologies independently, often while their nodes are partitioned.
     fn switch_two_topologies(&mut self, one: usize, other: usize) -> bool {
         if self.rng.chance(500) {
             self.block(vec![(one, other), (other, one)]);
@@ -115,7 +115,7 @@ impl World {
         self.switch_topology(other) && is_set
     }
 
-    /// Asks a node to set a topology; says whether one is there to be asked.
+    /// Requests a topology from a node. Returns whether the node is running.
     fn set_topology(&mut self, at: usize, shape: Shape) -> bool {
         let Some(members) = self.members_known(at) else { return false };
         let topology = self.draw_topology(shape, &members);
@@ -147,7 +147,7 @@ impl World {
         }
     }
 
-    /// A tree that leads to all of them, and some more links.
+    /// A spanning tree, and some additional links.
     fn draw_edges(&mut self, ids: &[u32]) -> Vec<Pair> {
         let mut edges = Vec::new();
         for at in 1..ids.len() {
@@ -182,7 +182,7 @@ impl World {
         true
     }
 
-    /// Most times a machine is removed when nobody has heard of it for a while.
+    /// A machine is usually removed after it has been unreachable for a while.
     fn remove_soon(&mut self, at: usize) -> bool {
         if self.operators.away.is_some() || self.nodes[at].boot == 0 {
             return false;
@@ -194,7 +194,7 @@ impl World {
         }
         let delay_us = self.between((0, 2_000_000));
         self.after(delay_us, Event::Remove { at });
-        // It is counted when it comes to that.
+        // The action is counted when the removal happens.
         false
     }
 
@@ -225,23 +225,23 @@ impl World {
         self.forget_removal();
     }
 
-    /// Notes that all others have a removal on their disks, from when on it must hold.
+    /// Records when all other members have a removal on their disks. From then on it must hold.
     pub(super) fn review_removal(&mut self) {
         let Some(at) = self.operators.away.filter(|_| self.operators.is_removed) else { return };
         let server_id = at as u32 + 1;
         let knows = |other: usize| {
-            // A snapshot that came whole was heard, though its write sets are not applied yet.
+            // A complete snapshot counts as received, although its write sets are not applied yet.
             let is_at_rest = |p: &Process| p.is_at_rest() && !p.has_failed && !p.snapshots.is_joining();
             self.nodes[other].process.as_ref().is_some_and(is_at_rest)
                 && self.history.node(other).member_status(server_id) == Some(MemberStatus::Removed)
         };
         let others: Vec<usize> = (0..self.members()).filter(|other| *other != at).collect();
-        // Nor is it known what a clone hears, or what of an earlier return a repair has left to be applied.
+        // It is also unknown what a clone receives, and what a salvage still has from an earlier readmission.
         let is_unclear = |other: &usize| !self.evidence[*other].waiting().is_empty();
         if self.clones_are_about() || others.iter().any(is_unclear) {
             return;
         }
-        // One may know of a removal before this one, and not yet of the return in between.
+        // A node may know of an earlier removal, and not yet of the readmission in between.
         let key = FieldKey::system(&member_key(server_id));
         let know_the_same: BTreeSet<_> =
             others.iter().map(|other| self.history.node(*other).staged().live_dots(&key)).collect();
@@ -257,13 +257,13 @@ impl World {
         self.operators.removed = Some(Removed { server_id, others_have });
     }
 
-    /// A removal may have gone with an older disk.
+    /// The removal may have been lost with a restored disk.
     pub(super) fn forget_removal(&mut self) {
         self.operators.removed = None;
         self.operators.is_removed = false;
     }
 
-    /// Takes back whoever is drained or removed, wherever it is held to be.
+    /// Readmits each member on every node that considers it drained or removed.
     pub(super) fn rejoin_all(&mut self) {
         self.forget_who_is_away();
         for at in 0..self.members() {
@@ -276,7 +276,7 @@ impl World {
         }
     }
 
-    /// Whether the cluster looks as it was ordered: all members are back, and linked as planned.
+    /// Checks that all members are active, and linked as planned.
     pub(super) fn check_order(&self) -> Checked {
         let members: BTreeSet<u32> = (1..=self.members() as u32).collect();
         for at in 0..self.members() {
@@ -305,7 +305,8 @@ mod tests {
     use crate::trace::Sink;
     use crate::world::Replace;
 
-    /// Node 2 is removed when node 3 has a snapshot of it whole, which nobody else could send, and is yet to adopt it.
+    /// Node 2 is removed while node 3 has its complete snapshot, which no other node could send, and has yet to install
+    /// it.
     #[test]
     fn a_removal_is_to_hold_once_what_came_before_it_is_adopted() -> Checked {
         let (removed, receiver) = (1, 2);

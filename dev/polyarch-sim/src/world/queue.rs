@@ -1,11 +1,11 @@
-//! What is to happen, in the order of times, and of one time in the order in which it was scheduled.
+//! The scheduled events, ordered by time and then by the order of scheduling.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use super::Event;
 
-/// Events that are to come. The heap moves small entries about; the events stay where they are.
+/// The pending events. The heap moves only small entries, and the events stay in place.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     order: BinaryHeap<Reverse<Entry>>,
@@ -14,7 +14,7 @@ pub(super) struct Queue {
     scheduled: u64,
 }
 
-/// When, the how-manieth that was scheduled, and where it is kept.
+/// The event's time, its sequence number and its slot.
 type Entry = (u64, u64, usize);
 
 impl Queue {

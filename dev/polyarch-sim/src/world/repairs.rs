@@ -1,5 +1,5 @@
-//! What operators do with a node that does not start, or whose disk they do not trust: they repair it, put an
-//! older image in its place, or begin with an empty one. And what the process does with what a repair left.
+//! How operators recover a node that does not start or has a suspect disk: they repair it, restore an image, or start
+//! with an empty disk. Also how the process applies the salvage from a repair.
 
 use std::collections::BTreeSet;
 
@@ -14,17 +14,17 @@ use crate::history::NodeHistory;
 use crate::invariants::{Checked, Violation, repair_keeps_what_is_whole, salvage_is_applied};
 use crate::registers::Seen;
 
-/// What a process has yet to apply of what a repair found.
+/// The salvage that a process has yet to apply.
 pub struct Salvaging {
     reader: SimSalvage,
-    /// Where the pass through it is; `None` between two passes.
+    /// The position of the current pass, or `None` between passes.
     at: Option<LogPosition>,
-    /// Write sets that the pass has come upon and that are not applied.
+    /// The number of write sets that the pass has found and could not apply.
     left: usize,
 }
 
 impl World {
-    /// A node has now what this history says, and nothing of what it had beside.
+    /// Records that a node now has only the write sets of this history.
     pub(super) fn loses(&mut self, at: usize, kept: NodeHistory) {
         let member = self.member_of(at);
         self.ever_durable[member].join(self.history.node(at).durable().seen());
@@ -43,19 +43,19 @@ impl World {
         self.evidence.iter().any(|evidence| evidence.waits(dot))
     }
 
-    /// What waited on a disk that is another now.
+    /// Records the loss of the salvage on a disk that was replaced.
     pub(super) fn note_gone(&mut self, before: &Evidence) {
         let gone: Vec<Dot> = before.waiting().keys().copied().filter(|dot| !self.waits_somewhere(*dot)).collect();
         self.history.lost_with_a_disk(gone);
     }
 
-    /// Someone comes to see why a node does not start.
+    /// Schedules the recovery of a node that does not start.
     pub(super) fn operator_mends(&mut self, at: usize) {
         let delay_us = if self.is_settled_phase() { 10_000 } else { self.between((10_000, 2_000_000)) };
         self.after(delay_us, Event::Mend { at });
     }
 
-    /// Someone has it verified, after some time.
+    /// May schedule a verification of a corrupt disk.
     pub(super) fn operator_verifies(&mut self, at: usize) {
         if self.evidence[at].is_damaged() && self.rng.chance(500) {
             let (delay_us, boot) = (self.between((500_000, 5_000_000)), self.nodes[at].boot);
@@ -63,7 +63,7 @@ impl World {
         }
     }
 
-    /// Stops a node whose disk is damaged, to mend it.
+    /// Stops a node whose disk is corrupt, and recovers it.
     pub(super) fn verify(&mut self, at: usize, boot: u64) -> Checked {
         let is_running = self.nodes[at].boot == boot && self.nodes[at].process.is_some();
         match is_running && self.evidence[at].is_damaged() && self.phase == Phase::Safety {
@@ -75,7 +75,7 @@ impl World {
         }
     }
 
-    /// Mends a node that is stopped.
+    /// Recovers a stopped node.
     pub(super) fn mend_disk(&mut self, at: usize) -> Checked {
         if self.nodes[at].process.is_some() || !self.is_in_use(at) {
             return Ok(());
@@ -93,7 +93,7 @@ impl World {
         Ok(())
     }
 
-    /// Runs a repair, which may be cut short, and then is run again.
+    /// Runs a repair. If it is interrupted, it is run again.
     fn repair(&mut self, at: usize) -> Checked {
         let config = self.store_config();
         let cut_short = self.rng.chance(200).then(|| self.rng.below(20));
@@ -125,7 +125,7 @@ impl World {
         let history = self.history.node(at).up_to(len);
         let mut evidence = Evidence::default();
         evidence.repaired(keeps_state, found);
-        // First what waits now, then what is lost.
+        // Record the new salvage first, and then the losses.
         let old = std::mem::replace(&mut self.evidence[at], evidence);
         self.loses(at, history);
         self.note_gone(&old);
@@ -134,13 +134,13 @@ impl World {
     }
 }
 
-/// What was there before a repair, as far as it is whole.
+/// The intact data before a repair.
 struct Before {
-    /// What the state says that it has.
+    /// The applied-set of the state store's checkpoint.
     state: Option<Seen>,
-    /// Whether its records go with that for sure.
+    /// Whether the records are certain to match that checkpoint.
     is_sound: bool,
-    /// Write sets that stand whole in the log or in an earlier salvage.
+    /// The intact write sets in the log or in an earlier salvage.
     whole: BTreeSet<Dot>,
 }
 
@@ -150,7 +150,7 @@ impl Before {
         let held = devices.checkpoint();
         let (evidence, segments) = (&world.evidence[at], devices.segments());
         let earlier = evidence.waiting().keys().copied().filter(|dot| evidence.waits(*dot));
-        // What was not synced need not be there.
+        // Unsynced write sets may be missing.
         let durable = world.history.node(at).durable().seen();
         let is_owed = |dot: &Dot| durable.includes(*dot) || evidence.waits(*dot);
         Self {
@@ -161,9 +161,9 @@ impl Before {
     }
 }
 
-/// What the process does with it.
+/// Applying the salvage.
 impl World {
-    /// A process that starts finds what a repair left.
+    /// Lets a starting process find the salvage.
     pub(super) fn find_salvage(&mut self, at: usize) -> Checked {
         let boot = self.nodes[at].boot;
         match self.nodes[at].devices.open_salvage() {
@@ -180,13 +180,13 @@ impl World {
         Ok(())
     }
 
-    /// The node goes on without.
+    /// The node continues without the salvage.
     fn cannot_read_salvage(&mut self, at: usize, why: &str) -> Checked {
         self.note(format_args!("node {}: what waits cannot be read: {why}", at + 1));
         salvage_is_applied::check_readable(at as u32 + 1, self.evidence[at].salvage_is_damaged, why)
     }
 
-    /// Goes on with it, at a moment at which nothing is staged.
+    /// Continues to apply the salvage, at a moment when nothing is staged.
     pub(super) fn salvage(&mut self, at: usize, boot: u64) -> Checked {
         if let Some(left_us) = self.pause_left(at) {
             self.after(left_us, Event::Salvage { at, boot });
@@ -260,7 +260,7 @@ impl World {
         Ok(())
     }
 
-    /// In the end: what still waits follows on what is nowhere any more.
+    /// Checks at the end that the remaining salvage depends on write sets that are lost everywhere.
     pub(super) fn check_salvage(&self, at: usize) -> Checked {
         let waiting = self.evidence[at].waiting().values().filter(|waiting| !waiting.is_damaged);
         let waiting = waiting.map(|waiting| &*waiting.written);
@@ -268,7 +268,7 @@ impl World {
         salvage_is_applied::check_end(at as u32 + 1, durable, waiting, |dot| self.history.is_lost(dot))
     }
 
-    /// What waits somewhere and can never be applied: [`World::check_salvage`] has looked at why.
+    /// The salvaged write sets that can never be applied. [`World::check_salvage`] has checked the cause.
     pub(super) fn waiting_in_the_end(&self) -> BTreeSet<Dot> {
         let waiting = self.evidence.iter().flat_map(|evidence| evidence.waiting());
         waiting.filter(|(_, waiting)| !waiting.is_damaged).map(|(dot, _)| *dot).collect()

@@ -1,4 +1,4 @@
-//! A world in which nothing happens but what a script says.
+//! A world in which only scripted events happen.
 
 use bytes::Bytes;
 use polyarch_protocol::catalog::MemberChange;
@@ -13,7 +13,7 @@ use crate::invariants::{Checked, Violation};
 use crate::scenario::Scenario;
 use crate::trace::Sink;
 
-/// How long anything in a script may take.
+/// The timeout of each step of a script.
 const PATIENCE_US: u64 = 20_000_000;
 
 /// What a scripted write replaces.
@@ -23,15 +23,15 @@ pub enum Replace {
     Held,
     /// Nothing.
     Nothing,
-    /// What the last read of the key had shown.
+    /// The values of the key's last read.
     Shown,
 }
 
 impl World {
-    /// A founded cluster of so many nodes, all linked.
+    /// An initialized cluster of `nodes` nodes, all linked.
     ///
     /// # Errors
-    /// When an invariant does not hold.
+    /// If an invariant is violated.
     pub fn scripted(nodes: usize, sink: Sink) -> Result<Self, Violation> {
         let mut world = Self::of(Scenario::scripted(nodes), 1, sink);
         world.begin();
@@ -43,7 +43,7 @@ impl World {
     /// Lets time pass.
     ///
     /// # Errors
-    /// When an invariant does not hold.
+    /// If an invariant is violated.
     pub fn pass(&mut self, milliseconds: u64) -> Checked {
         let until_us = self.now_us + milliseconds * 1_000;
         self.run_until(|world| world.now_us >= until_us)
@@ -60,10 +60,10 @@ impl World {
         Ok(())
     }
 
-    /// Writes a key on a node and waits for the answer. `None` deletes.
+    /// Writes a key on a node and waits for the response. `None` deletes.
     ///
     /// # Errors
-    /// When an invariant does not hold.
+    /// If an invariant is violated.
     pub fn write(
         &mut self,
         at: usize,
@@ -84,10 +84,10 @@ impl World {
         })
     }
 
-    /// Reads a key on a node: the values it shows, in their order.
+    /// Reads the values of a key on a node, in order.
     ///
     /// # Errors
-    /// When an invariant does not hold.
+    /// If an invariant is violated.
     pub fn read_values(&mut self, at: usize, keyspace: &str, key: &str) -> Result<Vec<String>, Violation> {
         let key = self.key(keyspace, key)?;
         match self.ask(at, Asked::Get(key))? {
@@ -103,7 +103,7 @@ impl World {
     /// Takes the network between two nodes down; both notice.
     ///
     /// # Errors
-    /// When an invariant does not hold.
+    /// If an invariant is violated.
     pub fn cut(&mut self, one: usize, two: usize) -> Checked {
         self.network.block(one, two);
         self.network.block(two, one);
@@ -113,10 +113,10 @@ impl World {
         self.pass(500)
     }
 
-    /// Lets all nodes reach one another again, and come to rest.
+    /// Restores the network between all nodes, and lets them converge.
     ///
     /// # Errors
-    /// When an invariant does not hold.
+    /// If an invariant is violated.
     pub fn mend(&mut self) -> Checked {
         self.network.unblock_all();
         self.pass(6_000)
@@ -125,26 +125,26 @@ impl World {
     /// Cuts a node's power and starts it again.
     ///
     /// # Errors
-    /// When an invariant does not hold.
+    /// If an invariant is violated.
     pub fn power_cut(&mut self, at: usize) -> Checked {
         self.stop(at, End::PowerCut)?;
         self.pass(3_000)
     }
 
-    /// Has an operator set a topology on a node.
+    /// Sets a topology through a node.
     ///
     /// # Errors
-    /// When an invariant does not hold.
+    /// If an invariant is violated.
     pub fn order_topology(&mut self, at: usize, topology: Topology) -> Result<String, Violation> {
         let tag = self.admin_tag();
         self.push_input(at, Input::SetTopology(tag, topology), None);
         self.operators_answer()
     }
 
-    /// Has an operator change a member through a node.
+    /// Changes a member's status through a node.
     ///
     /// # Errors
-    /// When an invariant does not hold.
+    /// If an invariant is violated.
     pub fn order_change(&mut self, asked: usize, member: usize, change: MemberChange) -> Result<String, Violation> {
         self.change_member(asked, member as u32 + 1, change);
         self.operators_answer()
@@ -159,7 +159,7 @@ impl World {
         })
     }
 
-    /// The links that are up, by the places of their nodes, the smaller first.
+    /// The links that are up, as pairs of node indices with the smaller first.
     pub fn links(&self) -> Vec<(usize, usize)> {
         let mut links: Vec<_> = self.links_up().iter().map(|(a, b)| (*a as usize - 1, *b as usize - 1)).collect();
         links.sort_unstable();
@@ -186,7 +186,7 @@ impl World {
     /// The id of a keyspace.
     ///
     /// # Errors
-    /// When there is none of that name.
+    /// If no keyspace has that name.
     pub(crate) fn keyspace_id(&self, name: &str) -> Result<KeyspaceId, Violation> {
         self.keyspace(name).map(|keyspace| keyspace.id)
     }

@@ -1,5 +1,5 @@
-//! Snapshots: the donor's walk, what comes in, the join and its adoption. As the real node's threads
-//! and its driver do it, cut into events.
+//! Snapshots: the donor's scan, the transfer, the merge and the installation. This follows the real node's threads and
+//! driver, divided into events.
 
 use std::collections::BTreeMap;
 
@@ -24,50 +24,50 @@ use crate::invariants::{
 };
 use crate::registers::Seen;
 
-/// Walks that run at one time at a node.
+/// The maximum number of concurrent scans on a node.
 const WALKS_MAX: usize = 4;
 /// How long a donor may be silent, in addition to [`SILENT_ROUND_TRIPS`].
 const SILENT_MAX_US: u64 = 5_000_000;
 const SILENT_ROUND_TRIPS: u64 = 20;
 
-/// How long a member takes another's word for it that its log does not give something.
+/// How long a member trusts another's report that its log does not have a write set.
 const REFUSAL_STANDS_US: u64 = 30_000_000;
 
-/// A log that did not give what was asked of it.
+/// A subscription that a log could not serve.
 pub(super) struct FeedRefusal {
     /// What the receiver had of the origin.
     seq: u64,
     at_us: u64,
 }
 
-/// What a process has to do with snapshots.
+/// The snapshot state of a process.
 #[derive(Default)]
 pub struct Snapshots {
-    /// Walks under way, by link and fetch.
+    /// The scans in progress, by link and fetch.
     walks: BTreeMap<(u64, u64), Walk>,
-    /// What walks that broke off had pinned.
+    /// The pins of interrupted scans.
     held: BTreeMap<SnapshotId, (SnapshotBegin, Pin)>,
-    /// Walks that are to begin once nothing is staged, by link and fetch.
+    /// The scans that start once nothing is staged, by link and fetch.
     wanted: Vec<(u64, u64)>,
-    /// A walk waits for what it read to be durable.
+    /// A scan is waiting for the data that it read to be durable.
     awaits_durable: bool,
     fetching: Option<Fetching>,
     joining: Joining,
 }
 
-/// A donor's walk.
+/// A donor's scan.
 struct Walk {
     begin: SnapshotBegin,
     pin: Pin,
     source: SnapshotSource,
 }
 
-/// A fetch under way.
+/// A fetch in progress.
 struct Fetching {
     link: u64,
     fetch: u64,
     donor: u32,
-    /// What an earlier fetch left, until the donor says whether it goes on.
+    /// The partial snapshot of an earlier fetch, until the donor confirms whether it resumes.
     held: Option<SimIncoming>,
     receiver: Option<SimIncoming>,
     /// The request that would have resumed the transfer after its first part.
@@ -75,18 +75,18 @@ struct Fetching {
     heard_us: u64,
 }
 
-/// Where the join of a snapshot is.
+/// The state of a snapshot's merge.
 #[derive(Default)]
 enum Joining {
     #[default]
     No,
-    /// The snapshot is whole in its file.
+    /// The snapshot file is complete.
     Due(SimIncoming),
-    /// It is to be run.
+    /// The merge is about to run.
     Begun(Box<SimJoinJob>),
-    /// It has ended, and the driver has not heard of it.
+    /// The merge has ended, and the driver does not know yet.
     Ended(Box<SimJoined>),
-    /// It is to be adopted.
+    /// The merged state is ready to be installed.
     Done(Box<SimJoined>),
 }
 
@@ -96,17 +96,17 @@ impl Snapshots {
         self.awaits_durable || !self.wanted.is_empty() || matches!(self.joining, Joining::Due(_) | Joining::Done(_))
     }
 
-    /// What is joined is to be adopted before another checkpoint begins.
+    /// Whether a merged state must be installed before another checkpoint starts.
     pub(super) fn awaits_adoption(&self) -> bool {
         matches!(self.joining, Joining::Done(_))
     }
 
-    /// Whether a snapshot that has come whole is not yet adopted.
+    /// Whether a complete snapshot is not installed yet.
     pub(super) fn is_joining(&self) -> bool {
         !matches!(self.joining, Joining::No)
     }
 
-    /// Whether a snapshot is on its way in, out, or being joined.
+    /// Whether a snapshot is being received, sent or merged.
     pub(super) fn is_in_use(&self) -> bool {
         self.fetching.is_some() || !self.walks.is_empty() || self.is_joining()
     }
@@ -154,7 +154,7 @@ impl World {
         self.after(1, Event::PollSnapshot { at, boot, link: key.0, fetch: key.1 });
     }
 
-    /// Reads on for a walk.
+    /// Continues a scan.
     pub(super) fn poll_snapshot(&mut self, at: usize, boot: u64, link: u64, fetch: u64) -> Checked {
         let again = Event::PollSnapshot { at, boot, link, fetch };
         if let Some(left_us) = self.pause_left(at) {
@@ -214,7 +214,7 @@ impl World {
         Ok(())
     }
 
-    /// Checkpoints let go of what no walk needs: some come between the parts of one.
+    /// Sometimes starts a checkpoint between the parts of a scan, because checkpoints release what no scan needs.
     fn checkpoint_within_walk(&mut self, at: usize, boot: u64) {
         if !self.rng.chance(300) {
             return;
@@ -225,7 +225,7 @@ impl World {
         self.begin_due_checkpoint(at, boot);
     }
 
-    /// What a snapshot is joined up to is on the donor's disk.
+    /// Checks that the write sets in a snapshot part are on the donor's disk.
     fn check_leaving_part(&self, at: usize, frame: &[u8]) -> Checked {
         let durable = self.history.node(at).durable().seen();
         let server_id = self.nodes[at].server_id;
@@ -250,7 +250,7 @@ impl World {
         }
     }
 
-    /// A link is gone: what its walks had pinned is held for a while.
+    /// Interrupts the scans of a lost link, and keeps their pins for a while.
     pub(super) fn break_walks(&mut self, at: usize, link: u64) {
         let boot = self.nodes[at].boot;
         let Some(process) = self.nodes[at].process.as_mut() else { return };
@@ -273,7 +273,7 @@ impl World {
         }
     }
 
-    /// Begins the walks that waited for a moment at which nothing is staged.
+    /// Starts the scans that waited for a moment when nothing is staged.
     fn begin_walks(&mut self, at: usize) {
         let Some(process) = self.nodes[at].process.as_mut() else { return };
         process.snapshots.awaits_durable = false;
@@ -295,9 +295,10 @@ impl World {
 
 /// The receiver's side.
 impl World {
-    /// A node has just decided to fetch a snapshot of another.
+    /// Checks a node's decision to fetch a snapshot from another.
     pub(super) fn check_fetch(&self, at: usize, donor: u32) -> Checked {
-        // One that came whole before a restart is on this node's own disk; and of twins it is not known which one is asked.
+        // A snapshot that was completed before a restart is on this node's own disk. With a clone, it is unknown which
+        // of the two processes is the donor.
         let Some(process) = self.nodes[at].process.as_ref().filter(|process| !process.snapshots.is_joining()) else {
             return Ok(());
         };
@@ -307,7 +308,8 @@ impl World {
             return Ok(());
         }
         let (staged, durable) = (self.history.node(at).staged().seen(), self.history.node(asked).durable().seen());
-        // Its log was another one when it refused, or damaged: since then it was put back, or what was damaged has gone.
+        // The donor's log may have been different or corrupt when it rejected the subscription. Since then its disk was
+        // restored, or the corrupt part was removed.
         let still_stands = |((donor, receiver, origin), refusal): (&(usize, usize, Origin), &FeedRefusal)| {
             let is_recent = self.now_us - refusal.at_us <= REFUSAL_STANDS_US;
             (*donor, *receiver) == (asked, at) && is_recent && staged.seq(*origin) == refusal.seq
@@ -319,7 +321,7 @@ impl World {
         snapshots_are_needed::check(at as u32 + 1, donor, staged, durable, is_in_log)
     }
 
-    /// Notes that a log does not give what another node wants of it, if that is so.
+    /// Records a rejected subscription if the log really cannot serve it.
     pub(super) fn note_refusal(&mut self, donor: usize, link: LinkId, message: &PeerMessage) {
         let PeerMessage::Refuse(Refuse { origin, .. }) = message else { return };
         let process = self.nodes[donor].process.as_ref();
@@ -332,7 +334,7 @@ impl World {
         }
     }
 
-    /// Fetches a snapshot, or goes on with what an earlier fetch left.
+    /// Fetches a snapshot, or resumes an earlier fetch.
     pub(super) fn fetch_snapshot(&mut self, at: usize, link: LinkId) {
         self.report.snapshots.begun += 1;
         let boot = self.nodes[at].boot;
@@ -405,7 +407,7 @@ impl World {
         self.push_input(at, Input::SnapshotFailed(reason), None);
     }
 
-    /// A link is gone, and with it what was fetched on it.
+    /// Ends the fetch on a lost link.
     pub(super) fn break_fetch(&mut self, at: usize, link: u64) {
         let Some(process) = self.nodes[at].process.as_ref() else { return };
         if process.snapshots.fetching.as_ref().is_some_and(|fetching| fetching.link == link) {
@@ -413,7 +415,7 @@ impl World {
         }
     }
 
-    /// A part has come.
+    /// Handles a received part.
     pub(super) fn snapshot_part(&mut self, at: usize, fetch: u64, frame: Bytes) -> Checked {
         let frame = &decompress_part(frame).map_err(|error| {
             Violation::new("messages_decode", format!("node {}: {error}", self.nodes[at].server_id))
@@ -453,7 +455,7 @@ impl World {
         Ok(())
     }
 
-    /// An earlier process may have fetched a snapshot whole and not come to join it.
+    /// Looks for a complete snapshot that an earlier process fetched and did not merge.
     pub(super) fn find_snapshot(&mut self, at: usize) {
         let Some(process) = self.nodes[at].process.as_mut() else { return };
         let (store, frontier) = process.replica.storage_and_frontier();
@@ -471,7 +473,7 @@ impl World {
 }
 
 impl Fetching {
-    /// The first part says whether it goes on with what is held.
+    /// Handles the first part, which states whether the transfer resumes the held snapshot.
     fn first_part(
         &mut self,
         files: polyarch_store::files::simulated::SimulatedDisk,
@@ -494,9 +496,9 @@ impl Fetching {
     }
 }
 
-/// The join, and its adoption.
+/// The merge and the installation.
 impl World {
-    /// Does what waits for a moment at which nothing is staged.
+    /// Performs the steps that wait for a moment when nothing is staged.
     pub(super) fn go_on_with_snapshots(&mut self, at: usize) -> Checked {
         let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
         if !process.snapshots.wants_sync() {
@@ -536,7 +538,7 @@ impl World {
         }
     }
 
-    /// Joins, in one go.
+    /// Runs the whole merge in one step.
     pub(super) fn run_join(&mut self, at: usize, boot: u64) -> Checked {
         if let Some(left_us) = self.pause_left(at) {
             self.after(left_us, Event::RunJoin { at, boot });
@@ -560,7 +562,7 @@ impl World {
                 let is_of_the_snapshot = error.is_of_the_snapshot();
                 self.note(format_args!("node {}: {error}", at + 1));
                 if is_of_the_snapshot && !std::mem::take(&mut self.evidence[at].snapshot_is_damaged) {
-                    // No donor sends, and no disk keeps, what cannot be joined.
+                    // No donor may send, and no disk may keep, a snapshot that cannot be merged.
                     let what = format!("node {} cannot join what its donor sent: {error}", at + 1);
                     return Err(Violation::new(crate::invariants::snapshots_can_be_joined::NAME, what));
                 }
@@ -574,7 +576,7 @@ impl World {
         Ok(())
     }
 
-    /// The power goes after some more changes of the disk or of the state.
+    /// Cuts the power after a few more operations of the disk or the state store.
     fn lose_power_soon(&mut self, at: usize) {
         let changes = self.rng.below(8);
         match self.rng.chance(500) {
@@ -584,7 +586,7 @@ impl World {
         self.armed[at].power_cut = true;
     }
 
-    /// The driver hears that the join has ended.
+    /// Notifies the driver that the merge has ended.
     pub(super) fn join_ended(&mut self, at: usize, boot: u64) {
         if let Some(left_us) = self.pause_left(at) {
             return self.after(left_us, Event::Joined { at, boot });
@@ -597,7 +599,7 @@ impl World {
         self.push_input(at, Input::Tick, None);
     }
 
-    /// Takes the joined state in the place of the present one, if no checkpoint runs.
+    /// Replaces the current state with the merged one, unless a checkpoint is running.
     fn adopt(&mut self, at: usize, joined: SimJoined) -> Checked {
         let server_id = self.nodes[at].server_id;
         let now = self.nodes[at].now(self.now_us);
@@ -651,10 +653,10 @@ impl World {
         self.watch_after_snapshot(at)
     }
 
-    /// A joined state is current.
+    /// Checks a node that has installed a merged state.
     fn look_at_adopted(&mut self, at: usize) -> Checked {
         let server_id = self.nodes[at].server_id;
-        // What the state was before cannot be had from the log.
+        // The previous state cannot be rebuilt from the log.
         self.armed[at].has_rolled_back = true;
         let gained = self.history.adopted(at);
         self.evidence[at].adopted(gained.iter().map(|written| &written.dot));
@@ -668,7 +670,7 @@ impl World {
             }
         }
         self.note_drain(at);
-        // What had waited for what the snapshot brought.
+        // These write sets had waited for dependencies in the snapshot.
         self.note_appended(at, None)?;
         let Some(process) = &self.nodes[at].process else { return Ok(()) };
         let applied = Seen::from(process.replica.frontier().heads.applied());
@@ -683,7 +685,7 @@ impl World {
         self.check_digest(at)
     }
 
-    /// Readers see it, and what was applied over it, as this node's durability has it.
+    /// Publishes the installed state and the write sets applied after it, according to the node's durability.
     fn show_adopted(&mut self, at: usize) -> Checked {
         let boot = self.nodes[at].boot;
         let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
@@ -702,7 +704,7 @@ impl World {
         }
         let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
         if let Some(retired) = process.replica.storage_mut().store.take_retired() {
-            // A walk that ends with this reads it no more.
+            // A scan that ends because of this no longer reads the old state.
             drop(retired.remove());
         }
         let looked = self.inspect(at);

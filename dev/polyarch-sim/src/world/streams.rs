@@ -1,7 +1,6 @@
-//! Streams of chance: each part of a run has its own, so that leaving one out changes nothing of what
-//! the others draw.
+//! The random streams. Each part of a run has its own, so omitting one part does not change the others.
 //!
-//! Which stream an event draws from is decided here alone: while it happens, `World::rng` is that stream.
+//! Only this module selects the stream of an event. While the event happens, `World::rng` is that stream.
 
 use std::collections::BTreeMap;
 
@@ -9,24 +8,24 @@ use super::{Event, World};
 use crate::invariants::Checked;
 use crate::rng::Rng;
 
-/// The streams of a run, and how far each is.
+/// The streams of a run and their positions.
 #[derive(Debug)]
 pub(super) struct Streams {
     seed: u64,
-    /// Those that go on from event to event.
+    /// The streams that continue from event to event.
     lasting: BTreeMap<Lasting, Rng>,
-    /// How often something was drawn that has a stream of its own each time.
+    /// The number of occurrences of each event that gets a new stream every time.
     drawn: BTreeMap<Once, u64>,
 }
 
-/// A stream that goes on.
+/// A stream that continues across events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Lasting {
     /// A node's, from one start of its process to the next.
     Node(usize),
     /// The delays of one direction of a link.
     Network { link: u64, side: usize },
-    /// What is nobody's.
+    /// The stream of all other events.
     World,
 }
 
@@ -51,17 +50,17 @@ impl Streams {
         self.lasting.entry(Lasting::Network { link, side }).or_insert_with(begin)
     }
 
-    /// How many faults were drawn, with the one that is happening.
+    /// The number of generated faults, including the current one.
     pub(super) fn faults_drawn(&self) -> u64 {
         self.drawn(Once::Fault)
     }
 
-    /// How many acts of operators were drawn, with the one that is happening.
+    /// The number of generated operator actions, including the current one.
     pub(super) fn acts_drawn(&self) -> u64 {
         self.drawn(Once::Act)
     }
 
-    /// How many steps of a client were drawn, with the one that is happening.
+    /// The number of generated steps of a client, including the current one.
     pub(super) fn steps_drawn(&self, client: usize) -> u64 {
         self.drawn(Once::Step(client))
     }
@@ -92,7 +91,7 @@ impl Streams {
 }
 
 impl World {
-    /// Lets an event happen that draws from its own stream.
+    /// Performs an event with its own random stream.
     pub(super) fn in_its_stream(&mut self, event: Event) -> Checked {
         let (stream, lasting) = self.stream_of(&event);
         let before = std::mem::replace(&mut self.rng, stream);
@@ -109,7 +108,7 @@ impl World {
             Event::Fault => return (self.streams.next(Once::Fault), None),
             Event::Act => return (self.streams.next(Once::Act), None),
             Event::Step { client } => return (self.streams.next(Once::Step(*client)), None),
-            // A process's stream goes on with this one.
+            // The process's stream continues from this one.
             Event::Start { at } if self.nodes[*at].process.is_none() => {
                 return (self.streams.next(Once::Start(*at)), Some(Lasting::Node(*at)));
             }

@@ -1,4 +1,4 @@
-//! The program, as CI runs it.
+//! The binary, as CI runs it.
 
 use std::process::{Command, Output};
 

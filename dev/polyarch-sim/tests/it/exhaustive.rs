@@ -1,11 +1,11 @@
-//! Every order of a few events keeps what is promised, and shows the bugs that it can. `.ci/run` goes one event further,
-//! beside the tests that wait.
+//! Every ordering of a few events keeps the promises, and exposes the seeded bugs that it can reach. `.ci/long` goes
+//! one event further, concurrently with the tests that mostly wait.
 
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_sim::bugs;
 use polyarch_sim::exhaustive::{Found, Scope, Search};
 
-/// All that there is, on one key that nobody has written.
+/// All kinds of events, on one key without an initial value.
 const ALL: Scope = Scope {
     events: 4,
     keys: 1,
@@ -73,7 +73,7 @@ fn the_seeded_bugs_are_broken_by_so_many_events() {
     }
 }
 
-/// How many events the shortest order has that shows a bug.
+/// The length of the shortest ordering that exposes each bug.
 const BROKEN_BY: [(&str, usize); 16] = [
     ("no-sync", 2),
     ("send-before-durable", 1),

@@ -1,4 +1,4 @@
-//! What once failed passes now, and is still what once failed.
+//! The regression cases pass, and still generate the events that once failed.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +7,7 @@ use polyarch_sim::case::CaseFile;
 use polyarch_sim::run::run_case;
 use polyarch_sim::shrink;
 
-/// The cases that are kept. There may be none: one that has become a test or a script is not needed any more.
+/// The saved cases. There may be none, because a case that has become a test or a script is no longer needed.
 fn files() -> Vec<PathBuf> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions");
     let Ok(entries) = std::fs::read_dir(directory) else { return Vec::new() };

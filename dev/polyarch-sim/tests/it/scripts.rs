@@ -1,4 +1,4 @@
-//! Scripts as data: the API may change under them, the scripts stay.
+//! Scripts as data, which stay unchanged when the API changes.
 
 use polyarch_sim::script;
 

@@ -1,4 +1,4 @@
-//! Seeds pass, and a seed is a run.
+//! Seeds pass, and a seed determines its run.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use polyarch_sim::run::{run_seed, run_seeds};
 
 /// Seeds of the default test run; `POLYARCH_SIM_SEEDS` asks for more.
 const SEEDS: u64 = 40;
-/// Snapshots that so many seeds must join at least.
+/// The minimum number of merged snapshots per 100 seeds.
 const JOINED_PER_100_SEEDS_MIN: usize = 15;
 
 fn seeds() -> u64 {

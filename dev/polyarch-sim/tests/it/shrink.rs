@@ -1,4 +1,4 @@
-//! Runs that fail are shrunk to what they fail of.
+//! Shrinking reduces a failing run to its cause.
 
 use polyarch_sim::Sink;
 use polyarch_sim::bugs;
@@ -6,7 +6,7 @@ use polyarch_sim::case::Case;
 use polyarch_sim::run::{run_case, run_seeds};
 use polyarch_sim::shrink::{Shrunken, shrink};
 
-/// Runs that shrinking may take.
+/// The maximum number of runs for shrinking.
 const RUNS_MAX: usize = 600;
 
 fn shrunken(name: &str) -> Shrunken {

@@ -1,4 +1,4 @@
-//! The story that is told without a command happens as it says.
+//! The example scenario, which runs without a command, happens as described.
 
 #[test]
 fn two_masters_conflict_heal_and_settle() {

@@ -1,4 +1,4 @@
-//! What crosses links in steady state, for each topology.
+//! The steady-state traffic on links, for each topology.
 
 use polyarch_sim::topologies::{Cluster, Count, Layout, WRITES, count, count_each};
 
@@ -20,7 +20,7 @@ fn in_every_topology_each_node_is_fed_each_write_set_once() {
                 Layout::Star => (nodes - 1, nodes - 1, 2),
                 Layout::Ring => (nodes, 2, nodes / 2),
                 Layout::RingWithChord if nodes == 3 => (3, 2, 1),
-                // The chord spares the way round to some, not to those that are furthest apart.
+                // The chord shortens the path to some nodes, but not between the most distant ones.
                 Layout::RingWithChord => (nodes + 1, 3, nodes / 2),
             };
             assert_eq!(

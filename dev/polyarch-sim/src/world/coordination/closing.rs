@@ -47,8 +47,8 @@ impl World {
         }
     }
 
-    /// Whether a process was told of its removal by a member that has since lost that write with its disk. No member can
-    /// readmit it, so it rejects writes until it is restarted.
+    /// Whether a process learned of its removal from a member that has since lost that write with its disk. No member
+    /// can readmit it, so it rejects writes until it is restarted.
     pub(in crate::world) fn is_removed_by_a_lost_write(&self, at: usize) -> bool {
         let server_id = self.nodes[at].server_id;
         let refusal = self.nodes[at].process.as_ref().and_then(|process| process.replica.writes_refused());
