@@ -91,7 +91,7 @@ async fn no_acknowledged_write_is_lost_when_the_power_is_cut() {
 
 /// Shows that the test above detects a node that acknowledges writes without syncing them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_leaves_the_sync_out_is_found_out() {
+async fn a_node_that_omits_the_sync_is_detected() {
     let (seed, mut rng) = Rng::from_environment();
     let mut machine = CutCluster::start(1, "no-sync");
     machine.cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");

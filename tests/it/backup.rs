@@ -42,8 +42,8 @@ async fn a_node_that_lost_its_disk_is_restored_from_a_backup_of_another() {
     let mut ledger = writers.finish().await;
     fs::remove_dir_all(cluster.node(3).data_dir()).expect("its disk is gone");
     restore(&mut cluster, 3, &directory.with_file_name("none")).exits(2);
-    damaged_backups_are_refused(&mut cluster, &directory);
-    half_restored_directories_are_refused(&mut cluster, &directory);
+    corrupt_backups_are_rejected(&mut cluster, &directory);
+    half_restored_directories_are_rejected(&mut cluster, &directory);
     let restored = restore(&mut cluster, 3, &directory).ok().json();
     assert_eq!((&restored["server_id"], &restored["backup"]["donor"]), (&json!(3), &json!(2)));
     restore(&mut cluster, 3, &directory).exits(2).says("already contains server 3");
@@ -64,7 +64,7 @@ async fn a_node_that_lost_its_disk_is_restored_from_a_backup_of_another() {
 }
 
 /// One corrupt byte anywhere makes both `verify` and `restore` reject the backup, with the same error.
-fn damaged_backups_are_refused(cluster: &mut Cluster, backup: &Path) {
+fn corrupt_backups_are_rejected(cluster: &mut Cluster, backup: &Path) {
     let copy = backup.with_file_name("damaged");
     fs::create_dir(&copy).expect("a directory can be made");
     for file in ["manifest.toml", "backup.snapshot"] {
@@ -89,7 +89,7 @@ fn damaged_backups_are_refused(cluster: &mut Cluster, backup: &Path) {
 }
 
 /// Every command recognizes a directory whose restore was interrupted.
-fn half_restored_directories_are_refused(cluster: &mut Cluster, backup: &Path) {
+fn half_restored_directories_are_rejected(cluster: &mut Cluster, backup: &Path) {
     restore(cluster, 3, backup).ok();
     let data = cluster.node(3).data_dir();
     fs::rename(data.join("identity.toml"), data.join("restoring.toml")).expect("it was restored");
@@ -148,7 +148,7 @@ async fn all_nodes_are_restored_from_backups_of_different_ages() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_that_was_interrupted_goes_on() {
+async fn an_interrupted_backup_resumes() {
     let cluster = Cluster::start(1);
     let client = cluster.client_of(1);
     client.create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");
@@ -184,7 +184,7 @@ async fn a_backup_that_was_interrupted_goes_on() {
 }
 
 #[test]
-fn a_backup_wants_an_administrator_and_a_directory_of_its_own() {
+fn a_backup_needs_an_administrator_and_its_own_directory() {
     let cluster = Cluster::start(1);
     let directory = cluster.directory().join("backup");
     let app = cluster.directory().join("client-app.toml");
@@ -201,7 +201,7 @@ fn a_backup_wants_an_administrator_and_a_directory_of_its_own() {
 }
 
 #[test]
-fn a_backup_of_another_cluster_of_the_same_name_is_refused() {
+fn a_backup_of_another_cluster_of_the_same_name_is_rejected() {
     let (cluster, mut other) = (Cluster::start(1), Cluster::prepare(1));
     let directory = cluster.directory().join("backup");
     back_up(&cluster, 1, &directory).ok();

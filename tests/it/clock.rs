@@ -22,7 +22,7 @@ const MEASURED_WITHIN_MS: u64 = 10_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs libfaketime, named by POLYARCH_FAKETIME"]
-async fn a_node_whose_clock_is_ahead_takes_no_writes_until_it_is_right() {
+async fn a_node_whose_clock_is_ahead_rejects_writes_until_it_is_corrected() {
     let (mut cluster, clock) = with_a_clock_at_the_last_of(3);
     let [other, client] = [1, 3].map(|server_id| cluster.client_of(server_id));
     client.create_keyspace("k", KeyspaceKind::Lww).await.expect("its clock is right");

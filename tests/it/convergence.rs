@@ -8,7 +8,7 @@ use crate::support::writers::{Rng, Writers, size};
 use polyarch_client::KeyspaceKind;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_are_cut_off_and_back_end_equal_and_lose_nothing() {
+async fn nodes_converge_after_partitions_and_lose_nothing() {
     let lasts = Duration::from_secs(size("POLYARCH_CONVERGENCE_SECONDS", 5));
     let (seed, mut rng) = Rng::from_environment();
     let mut cluster = Cluster::start(3);

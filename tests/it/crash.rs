@@ -16,7 +16,7 @@ async fn no_acknowledged_write_is_lost_when_nodes_are_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_acknowledged_write_is_lost_with_the_states_in_fjall() {
+async fn no_acknowledged_write_is_lost_with_the_fjall_backend() {
     kill_under_load("fjall").await;
 }
 

@@ -13,7 +13,7 @@ const SMALL: &str = "[storage]\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint_lo
 const TOLD_MAX: Duration = Duration::from_secs(30);
 
 #[test]
-fn what_a_disk_altered_is_named_by_an_alarm_and_listed_by_diff() {
+fn keys_altered_on_disk_are_named_by_an_alarm_and_listed_by_diff() {
     let mut cluster = Cluster::start_with(3, SMALL);
     cluster.polyarch(["keyspace", "create", "notes", "--kind", "mv"]).ok();
     let records: String = (0..10).map(|i| format!("{{\"key\": \"k{i}\", \"value\": \"v\"}}\n")).collect();

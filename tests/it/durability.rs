@@ -80,7 +80,7 @@ async fn a_killed_interval_node_loses_only_its_last_moments() {
 /// After a failed log write, the staged write sets stay staged and are not retried in a loop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn an_interval_node_whose_disk_has_failed_leaves_the_processor_to_others() {
+async fn an_interval_node_with_a_failed_disk_does_not_spin() {
     let mut cluster = Cluster::prepare(1);
     // A file size limit simulates a failing disk, provided that its signal does not end the process.
     let script = "trap '' XFSZ; exec \"$0\" \"$@\"";
@@ -105,7 +105,7 @@ async fn an_interval_node_whose_disk_has_failed_leaves_the_processor_to_others()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_in_quick_succession_share_a_members_sync_and_a_single_one_is_sent_at_once() {
+async fn writes_in_quick_succession_share_a_members_sync_and_a_single_one_is_sent_immediately() {
     const COALESCE: Duration = Duration::from_secs(1);
     let cluster = Cluster::start_with(2, "[gossip]\nfeed_coalesce_ms = 1000\nfeed_stall_ms = 10000\n");
     let (writer, member) = (cluster.client_of(1), cluster.client_of(2));

@@ -104,7 +104,7 @@ async fn rules_show_the_same_document_on_every_node_and_write_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_value_that_lost_comes_back_as_it_was() {
+async fn each_losing_value_is_restored_unchanged() {
     let cluster = Cluster::start(3);
     let client_of = |server_id| cluster.client_of(server_id).with_timeout(Duration::from_secs(60));
     let clients: Vec<Client> = (1..=3).map(client_of).collect();
@@ -174,7 +174,7 @@ async fn shown_in_order(client: &Client) -> Vec<(Dot, Vec<u8>)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn values_that_no_answer_has_room_for_are_told_and_come_back() {
+async fn values_that_exceed_one_response_are_reported_and_restored() {
     let limits = "[limits]\nvalue_bytes_max = 8_000_000\nwrite_set_bytes_max = 8_388_608";
     let cluster = Cluster::start_with(3, limits);
     let client_of = |server_id| cluster.client_of(server_id).with_timeout(Duration::from_secs(60));
@@ -206,7 +206,7 @@ async fn values_that_no_answer_has_room_for_are_told_and_come_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_newest_conflicts_are_told_wherever_in_a_long_ledger_they_are() {
+async fn the_newest_conflicts_are_found_anywhere_in_a_long_ledger() {
     let cluster = Cluster::start(1);
     let client = cluster.client_of(1).with_timeout(Duration::from_secs(60));
     client.create_keyspace("s", KeyspaceKind::Mv).await.expect("it is new");

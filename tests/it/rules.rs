@@ -119,7 +119,7 @@ async fn a_rule_that_panics_or_never_ends_leaves_all_values_and_an_alarm() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rule_is_checked_with_the_values_that_it_is_for_and_taken_all_the_same_only_if_told_to() {
+async fn a_rule_is_checked_with_stored_values_and_a_failing_one_needs_an_override() {
     let mut cluster = Cluster::prepare(1);
     let (node, client) = start(&mut cluster).await;
     let values: Vec<String> = (0..OTHER_VALUES).map(|number| format!("\"a{number}\": {}", number + 10)).collect();
@@ -157,7 +157,7 @@ async fn a_rule_is_checked_with_the_values_that_it_is_for_and_taken_all_the_same
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_merges_opaque_values_by_the_same_rules_and_writes_only_if_it_wants() {
+async fn a_client_merges_opaque_values_by_the_same_rules_and_writes_only_on_request() {
     let mut cluster = Cluster::prepare(1);
     let (node, client) = start(&mut cluster).await;
     client.create_keyspace("carts", KeyspaceKind::Mv).await.expect("it is new");

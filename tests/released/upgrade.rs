@@ -154,7 +154,7 @@ fn meet(replica: &mut Replica<DiskStore>, link: u64, server_id: u32) -> Vec<Peer
 }
 
 #[test]
-fn a_frozen_write_set_is_fed_logged_and_found_again() {
+fn a_frozen_write_set_is_received_logged_and_recovered() {
     let directory = TempDir::with_prefix("polyarch-test-").expect("a temporary directory can be made");
     let frozen = frozen("write_set").into_iter().find(|(name, _)| *name == "founding").expect("it is frozen").1;
     let dot = WriteSet::peek_dot(&frozen).expect("it has one");
@@ -188,7 +188,7 @@ fn a_frozen_write_set_is_fed_logged_and_found_again() {
 }
 
 #[test]
-fn a_member_of_version_1_is_told_nothing_that_it_does_not_know() {
+fn a_member_of_version_1_is_sent_only_messages_that_it_knows() {
     let directory = TempDir::with_prefix("polyarch-test-").expect("a temporary directory can be made");
     let mut replica = open(directory.path());
     let mut said = Vec::new();

@@ -52,7 +52,7 @@ fn check_sections(files: &[RepositoryFile]) -> Vec<String> {
 }
 
 #[test]
-fn each_alarm_has_a_section_that_says_what_to_do() {
+fn each_alarm_has_a_section_with_its_remedy() {
     let files = files();
     let read = |path: &str| files.iter().find(|file| file.path == path).expect("it is there").text();
     let found = alarms(&read(EVENTS), &read(COMMAND));
@@ -88,7 +88,7 @@ fn example(page: &str) -> [RepositoryFile; 3] {
 }
 
 #[test]
-fn an_alarm_without_a_section_is_seen_and_a_section_without_an_alarm() {
+fn an_alarm_without_a_section_and_a_section_without_an_alarm_are_detected() {
     assert_clean(&check_sections(&example("# Alarms\n\n## disk-full\n\n## no-answer\n")));
     assert_objects(&check_sections(&example("## disk-full\n")), "`no-answer`");
     assert_objects(&check_sections(&example("## disk-full\n## no-answer\n## disk-has-room\n")), "`disk-has-room`");
@@ -96,7 +96,7 @@ fn an_alarm_without_a_section_is_seen_and_a_section_without_an_alarm() {
 }
 
 #[test]
-fn two_alarms_of_one_name_are_seen() {
+fn two_alarms_of_one_name_are_detected() {
     let [events, _, page] = example("## disk-full\n");
     let command = RepositoryFile::example(COMMAND, "const FULL: &str = \"disk-full\";\n");
     assert_objects(&check_sections(&[events, command, page]), "two alarms are `disk-full`");

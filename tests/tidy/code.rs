@@ -161,19 +161,19 @@ fn nothing_is_left_unfinished() {
 }
 
 #[test]
-fn a_server_unwraps_only_beside_the_proof() {
+fn server_code_unwraps_only_with_a_comment() {
     assert_clean(&check_unwraps(&files()));
 }
 
 #[test]
-fn a_leftover_is_seen() {
+fn a_leftover_is_detected() {
     for (leftover, _) in LEFTOVERS {
         assert_objects(&check_leftovers(&[RepositoryFile::example("a.rs", leftover)]), "a.rs:1");
     }
 }
 
 #[test]
-fn a_bare_unwrap_is_seen_outside_tests() {
+fn a_bare_unwrap_is_detected_outside_tests() {
     let objections = |text: &str| check_unwraps(&[RepositoryFile::example("crates/polyarch-node/src/a.rs", text)]);
     assert_objects(&objections("fn f() {\n    g().unwrap();\n}"), "a.rs:2");
     assert_objects(&objections("// Far away.\n\nf().unwrap();"), "a.rs:3");

@@ -50,7 +50,7 @@ fn no_import_cycle_crosses_folders() {
 }
 
 #[test]
-fn an_import_cycle_is_seen() {
+fn an_import_cycle_is_detected() {
     let files = [
         RepositoryFile::example("crates/c/src/driver/mod.rs", "use crate::peers::Link;\nuse crate::view::View;\n"),
         RepositoryFile::example("crates/c/src/peers/links.rs", "use crate::driver::Message;\n"),

@@ -113,7 +113,7 @@ fn check_reachable(files: &[RepositoryFile]) -> Vec<String> {
 }
 
 #[test]
-fn every_relative_link_leads_somewhere() {
+fn every_relative_link_has_a_target() {
     assert_clean(&check_links(&files()));
 }
 
@@ -123,7 +123,7 @@ fn every_page_of_the_docs_can_be_reached() {
 }
 
 #[test]
-fn a_dead_link_is_seen() {
+fn a_dead_link_is_detected() {
     let page = |text: &str| RepositoryFile::example("docs/a.md", text);
     let other = || RepositoryFile::example("b.md", "# What, *this*?\n");
     assert_objects(&check_links(&[page("x [y](gone.md)"), other()]), "docs/a.md:1: links to docs/gone.md");
@@ -138,7 +138,7 @@ fn a_dead_link_is_seen() {
 }
 
 #[test]
-fn a_page_that_nothing_links_to_is_seen() {
+fn a_page_that_nothing_links_to_is_detected() {
     let index = |text: &str| RepositoryFile::example("README.md", text);
     let page = || RepositoryFile::example("docs/a.md", "");
     assert_objects(&check_reachable(&[index("`docs/a.md`"), page()]), "docs/a.md");

@@ -59,12 +59,12 @@ fn check_resolved(resolved: &str) -> Vec<String> {
 }
 
 #[test]
-fn no_shipped_crate_asks_for_what_only_simulations_may_have() {
+fn no_shipped_crate_enables_a_simulation_feature() {
     assert_clean(&check_requests(&Manifest::all()));
 }
 
 #[test]
-fn the_binary_as_cargo_resolves_it_has_none_of_it() {
+fn the_resolved_binary_has_no_simulation_feature() {
     let resolved =
         output(cargo("tree").args(["-p", "polyarch", "-e", "normal,build", "--prefix", "none", "-f", "{p}|{f}"]));
     assert!(resolved.contains("polyarch-store"), "the store is missing from what was resolved:\n{resolved}");
@@ -72,7 +72,7 @@ fn the_binary_as_cargo_resolves_it_has_none_of_it() {
 }
 
 #[test]
-fn the_binary_has_a_second_backend_for_the_state_unless_it_is_left_out() {
+fn the_binary_has_a_second_state_backend_unless_it_is_disabled() {
     let has_fjall = |features: &[&str]| {
         let mut tree = cargo("tree");
         tree.args(["-p", "polyarch", "-e", "normal,build", "--prefix", "none"]).args(features);
@@ -83,7 +83,7 @@ fn the_binary_has_a_second_backend_for_the_state_unless_it_is_left_out() {
 }
 
 #[test]
-fn a_request_for_it_is_seen_wherever_it_stands() {
+fn a_simulation_feature_is_detected_anywhere_in_a_manifest() {
     let objections = |body: &str| check_requests(&[Manifest::parse("x/Cargo.toml", body)]);
     let request = "[dependencies]\npolyarch-store = { workspace = true, features = ['simulated-disk'] }";
     assert_objects(&objections(request), "simulated-disk");
@@ -99,7 +99,7 @@ fn a_request_for_it_is_seen_wherever_it_stands() {
 }
 
 #[test]
-fn a_binary_with_it_is_seen() {
+fn a_binary_with_a_simulation_feature_is_detected() {
     assert_objects(&check_resolved("polyarch-store v0.1.0 (/x)|a,simulated-disk (*)"), "simulated-disk");
     assert_objects(&check_resolved("polyarch-sim v0.1.0 (/x)|"), "polyarch-sim");
     assert_objects(&check_resolved("polyarch-fuzz v0.1.0 (/x)|"), "polyarch-fuzz");

@@ -95,17 +95,17 @@ fn check_worlds(manifests: &[Manifest]) -> Vec<String> {
 }
 
 #[test]
-fn a_crate_names_only_crates_of_lower_layers() {
+fn a_crate_depends_only_on_crates_of_lower_layers() {
     assert_clean(&check_layers(&Manifest::all()));
 }
 
 #[test]
-fn each_outside_world_is_named_by_one_crate() {
+fn each_confined_library_is_used_only_by_its_crates() {
     assert_clean(&check_worlds(&Manifest::all()));
 }
 
 #[test]
-fn an_arrow_upwards_or_sideways_is_seen() {
+fn a_dependency_on_a_higher_or_equal_layer_is_detected() {
     let manifest = |body: &str| Manifest::parse("x/Cargo.toml", body);
     let upwards = manifest("[package]\nname='polyarch-crdt'\n[dev-dependencies]\npolyarch-protocol.workspace=true");
     assert_objects(&check_layers(&[upwards]), "polyarch-protocol");
@@ -120,7 +120,7 @@ fn an_arrow_upwards_or_sideways_is_seen() {
 }
 
 #[test]
-fn a_world_named_by_a_second_crate_is_seen() {
+fn a_confined_library_in_another_crate_is_detected() {
     let body = "[package]\nname='polyarch-node'\n[dev-dependencies]\nrcgen.workspace=true\ntokio.workspace=true";
     assert_objects(&check_worlds(&[Manifest::parse("x/Cargo.toml", body)]), "rcgen");
 }

@@ -64,7 +64,7 @@ fn every_crate_of_the_build_is_under_an_allowed_licence_and_each_allowed_one_is_
 }
 
 #[test]
-fn a_licence_that_is_not_allowed_is_seen() {
+fn a_licence_that_is_not_allowed_is_detected() {
     let objections = |expression: Option<&str>| {
         let package = Licensed { package: "x".to_owned(), expression: expression.map(str::to_owned) };
         check_licences(&[package], &["MIT", "Apache-2.0"])
@@ -80,7 +80,7 @@ fn a_licence_that_is_not_allowed_is_seen() {
 }
 
 #[test]
-fn a_licence_that_no_crate_needs_is_seen() {
+fn a_licence_that_no_crate_needs_is_detected() {
     let package = Licensed { package: "x".to_owned(), expression: Some("MIT OR ISC".to_owned()) };
     let both = check_needed(std::slice::from_ref(&package), &["MIT", "ISC"]);
     assert_eq!(both.len(), 2, "one of the two would do: {both:?}");

@@ -93,7 +93,7 @@ fn deny() -> toml::Table {
 }
 
 #[test]
-fn no_locked_version_is_below_its_floor() {
+fn no_locked_version_is_below_its_minimum() {
     let lock = parse_lock(&read("Cargo.lock"));
     for (name, _) in EXACT {
         assert!(
@@ -105,7 +105,7 @@ fn no_locked_version_is_below_its_floor() {
 }
 
 #[test]
-fn nothing_that_is_banned_comes_in() {
+fn no_banned_crate_is_locked() {
     assert_clean(&check_bans(&parse_lock(&read("Cargo.lock")), &deny()));
 }
 
@@ -116,7 +116,7 @@ fn everything_comes_from_the_crates_index_or_is_ours() {
 }
 
 #[test]
-fn a_version_below_its_floor_is_seen() {
+fn a_version_below_its_minimum_is_detected() {
     let locked =
         |name: &str, version: &str| parse_lock(&format!("[[package]]\nname = '{name}'\nversion = '{version}'"));
     assert_objects(&check_floors(&locked("quinn-proto", "0.11.9")), "0.11.15");
@@ -128,7 +128,7 @@ fn a_version_below_its_floor_is_seen() {
 }
 
 #[test]
-fn a_banned_crate_is_seen_unless_it_comes_through_its_wrapper() {
+fn a_banned_crate_is_detected_unless_it_comes_through_its_wrapper() {
     let deny = "[bans]\ndeny = [{ crate = 'bad', wrappers = ['old'] }]".parse().unwrap();
     let lock = |user: &str| {
         parse_lock(&format!("[[package]]\nname = '{user}'\nversion = '1.0.0'\ndependencies = ['good', 'bad 2.0.0']"))
@@ -138,7 +138,7 @@ fn a_banned_crate_is_seen_unless_it_comes_through_its_wrapper() {
 }
 
 #[test]
-fn a_crate_from_elsewhere_is_seen() {
+fn a_crate_from_another_source_is_detected() {
     let from = |source: &str| parse_lock(&format!("[[package]]\nname = 'x'\nversion = '1.0.0'\n{source}"));
     assert_objects(&check_sources(&from("source = 'git+https://example.org/x#1'"), &[]), "git+");
     assert_objects(&check_sources(&from(""), &["y".to_owned()]), "None");

@@ -38,14 +38,14 @@ fn check_metrics(files: &[RepositoryFile]) -> Vec<String> {
 }
 
 #[test]
-fn each_metric_is_in_the_table_and_each_that_is_told_of_is_served() {
+fn each_served_metric_is_documented_and_each_documented_one_is_served() {
     let files = files();
     assert!(served(&files).len() > 20, "the names of metrics are not found in {SOURCES}");
     assert_clean(&check_metrics(&files));
 }
 
 #[test]
-fn a_metric_without_a_row_and_a_row_without_a_metric_are_seen() {
+fn a_metric_without_a_row_and_a_row_without_a_metric_are_detected() {
     let code = "use polyarch_protocol::A;\ntext.gauge(\"polyarch_a\", \"A.\");\ntext.gauge(\"polyarch_b\", \"B.\");";
     let objections = |page: &str| {
         let source = RepositoryFile::example(&format!("{SOURCES}families.rs"), code);

@@ -41,7 +41,7 @@ fn the_monitoring_files_use_only_exported_names() {
 }
 
 #[test]
-fn an_unknown_metric_or_alarm_is_seen() {
+fn an_unknown_metric_or_alarm_is_detected() {
     let objections = |name: &str, text: &str| {
         check_names(&[
             RepositoryFile::example("crates/polyarch-node/src/metrics/families.rs", "gauge(\"polyarch_a\");"),

@@ -106,7 +106,7 @@ fn check_table(files: &[RepositoryFile]) -> Vec<String> {
 }
 
 #[test]
-fn every_promise_has_its_tests_and_each_of_them_is_there() {
+fn every_promise_has_tests_and_each_of_them_exists() {
     let files = files();
     let text = files.iter().find(|file| file.path == TESTS).map(RepositoryFile::text).unwrap_or_default();
     assert!(rows(&text).len() > 20, "the table under `{HEADING}` is not found");
@@ -125,17 +125,17 @@ fn example(cell: &str) -> [RepositoryFile; 3] {
 }
 
 #[test]
-fn a_test_that_is_there_is_found() {
+fn an_existing_test_is_found() {
     assert_clean(&check_table(&example("`all_is_well`")));
 }
 
 #[test]
-fn a_test_that_is_not_there_is_seen() {
+fn a_missing_test_is_detected() {
     assert_objects(&check_table(&example("`all_is_better`")), "all_is_better");
 }
 
 #[test]
-fn a_promise_without_a_test_or_a_row_is_seen() {
+fn a_promise_without_a_test_or_a_row_is_detected() {
     assert_objects(&check_table(&example(NOTHING)), "promise 1");
     let [promises, tests, laws] = example("`all_is_well`");
     let two = promises.text() + "2. **And more.**\n";
@@ -143,14 +143,14 @@ fn a_promise_without_a_test_or_a_row_is_seen() {
 }
 
 #[test]
-fn a_row_without_a_promise_is_seen() {
+fn a_row_without_a_promise_is_detected() {
     let [_, tests, laws] = example("`all_is_well`");
     let none = RepositoryFile::example(PROMISES, "# P\n\n## Promises\n");
     assert_objects(&check_table(&[none, tests, laws]), "promise 1 is missing");
 }
 
 #[test]
-fn a_test_of_another_level_is_seen() {
+fn a_test_of_another_level_is_detected() {
     let [promises, tests, _] = example("`all_is_well`");
     let elsewhere = RepositoryFile::example("crates/polyarch-store/tests/laws.rs", "fn all_is_well() {}\n");
     assert_objects(&check_table(&[promises, tests, elsewhere]), "all_is_well");

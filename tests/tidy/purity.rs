@@ -67,7 +67,7 @@ fn check_dependencies(manifests: &[Manifest]) -> Vec<String> {
 }
 
 #[test]
-fn the_pure_crates_know_nothing_of_the_world() {
+fn the_pure_crates_use_no_impure_api() {
     let files = files();
     for name in PURE {
         let library = format!("crates/{name}/src/lib.rs");
@@ -77,12 +77,12 @@ fn the_pure_crates_know_nothing_of_the_world() {
 }
 
 #[test]
-fn the_pure_crates_depend_only_on_what_computes() {
+fn the_pure_crates_have_only_pure_dependencies() {
     assert_clean(&check_dependencies(&Manifest::all()));
 }
 
 #[test]
-fn the_world_is_seen_in_a_pure_crate() {
+fn an_impure_api_in_a_pure_crate_is_detected() {
     let objections =
         |text: &str| check_sources(&[RepositoryFile::example("crates/polyarch-protocol/src/replica/a.rs", text)]);
     assert_objects(&objections("use std::time::{Duration, Instant};"), "Instant");
@@ -97,7 +97,7 @@ fn the_world_is_seen_in_a_pure_crate() {
 }
 
 #[test]
-fn a_dependency_on_the_world_is_seen() {
+fn an_impure_dependency_is_detected() {
     let body = "[package]\nname = 'polyarch-crdt'\n[dependencies]\ntokio.workspace = true\nserde.workspace = true";
     assert_objects(&check_dependencies(&[Manifest::parse("x/Cargo.toml", body)]), "tokio");
     let for_tests = "[package]\nname = 'polyarch-crdt'\n[dev-dependencies]\nproptest.workspace = true";

@@ -64,7 +64,7 @@ fn check_whitespace(files: &[RepositoryFile]) -> Vec<String> {
 }
 
 #[test]
-fn no_file_is_larger_than_it_may_be() {
+fn no_file_exceeds_the_size_limit() {
     assert_clean(&check_sizes(&files()));
 }
 
@@ -74,18 +74,18 @@ fn no_file_names_a_machines_paths_or_a_registrys_host() {
 }
 
 #[test]
-fn lines_have_no_tabs_and_end_where_their_text_ends() {
+fn lines_have_no_tabs_and_no_trailing_white_space() {
     assert_clean(&check_whitespace(&files()));
 }
 
 #[test]
-fn a_large_file_is_seen() {
+fn a_large_file_is_detected() {
     let file = RepositoryFile { path: "a.json".to_owned(), bytes: vec![b'0'; FILE_BYTES_MAX + 1] };
     assert_objects(&check_sizes(&[file]), "a.json");
 }
 
 #[test]
-fn a_place_is_seen() {
+fn a_machine_path_or_registry_host_is_detected() {
     for place in MACHINE_PATHS.iter().chain(REGISTRY_HOSTS) {
         let file = RepositoryFile::example("docs/a.md", &format!("see\n{place}x"));
         assert_objects(&check_places(&[file]), "docs/a.md:2");
@@ -93,7 +93,7 @@ fn a_place_is_seen() {
 }
 
 #[test]
-fn stray_white_space_is_seen() {
+fn stray_white_space_is_detected() {
     let objections = |path: &str, text: &str| check_whitespace(&[RepositoryFile::example(path, text)]);
     assert_objects(&objections("a.rs", "a\n\tb\n"), "a.rs:2: a tab");
     assert_objects(&objections(".ci/run", "a \n"), ".ci/run:1: white space");

@@ -39,17 +39,17 @@ fn check_lints(manifests: &[Manifest]) -> Vec<String> {
 }
 
 #[test]
-fn versions_stand_in_the_workspace_table_and_nowhere_else() {
+fn versions_are_declared_only_in_the_workspace_table() {
     assert_clean(&check_versions(&Manifest::all()));
 }
 
 #[test]
-fn every_crate_is_under_the_lints_of_the_workspace() {
+fn every_crate_uses_the_lints_of_the_workspace() {
     assert_clean(&check_lints(&Manifest::all()));
 }
 
 #[test]
-fn a_version_of_ones_own_is_seen() {
+fn a_version_outside_the_workspace_table_is_detected() {
     for dependency in ["x = '1'", "x = { version = '1' }", "x = { path = '../x' }", "x = { workspace = false }"] {
         let manifest = Manifest::parse("x/Cargo.toml", &format!("[dependencies]\n{dependency}\ny.workspace = true"));
         assert_objects(&check_versions(&[manifest]), "`x.workspace = true`");
@@ -61,6 +61,6 @@ fn a_version_of_ones_own_is_seen() {
 }
 
 #[test]
-fn a_crate_with_lints_of_its_own_is_seen() {
+fn a_crate_with_lints_of_its_own_is_detected() {
     assert_objects(&check_lints(&[Manifest::parse("x/Cargo.toml", "[lints.rust]\nx = 'allow'")]), "x/Cargo.toml");
 }

@@ -5,7 +5,7 @@ use std::fs;
 use polyarch_bench::{CASES, table};
 
 #[test]
-fn each_case_can_be_done_again_and_again() {
+fn each_case_can_be_repeated() {
     for case in CASES {
         let mut run = (case.prepare)();
         (0..20).for_each(|_| run());
@@ -13,7 +13,7 @@ fn each_case_can_be_done_again_and_again() {
 }
 
 #[test]
-fn each_case_has_a_row_in_the_table_and_a_count_finds_its_place() {
+fn each_case_has_a_row_in_the_table_whose_count_can_be_replaced() {
     let page = fs::read_to_string(table::PAGE).expect("the page is there");
     for case in CASES {
         let counted = table::with_count(&page, case.name, u64::MAX);

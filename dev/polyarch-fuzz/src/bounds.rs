@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_beyond_the_bound_is_seen() {
+    fn memory_beyond_the_bound_is_detected() {
         let target = |data: &[u8]| drop(black_box(vec![1_u8; 100 * data.len()]));
         let bound = MemoryBound { ahead: 0, per_byte: 100 };
         assert_eq!(outcome(bound, target, &[0; 7]).unwrap().peak_bytes, 700);
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn time_beyond_the_bound_is_seen_and_waiting_is_not_counted() {
+    fn time_beyond_the_bound_is_detected_and_waiting_is_not_counted() {
         let busy = |_: &[u8]| {
             let began = processor_time();
             while processor_time() - began <= TIME_MAX {}
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_behind_is_seen_unless_it_is_made_once() {
+    fn retained_memory_is_detected_unless_it_is_allocated_once() {
         static KEPT: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
         let room = MemoryBound { ahead: 1 << 20, per_byte: 0 };
         let leaks = |_: &[u8]| KEPT.lock().expect("nobody panics with it").push(vec![0; 1_000]);

@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn what_libfuzzer_found_has_no_name() {
+    fn inputs_that_libfuzzer_found_count_as_unnamed() {
         assert!(is_named("a-log-that-opens") && is_named("abc"));
         assert!(!is_named("0087447d153ed2413bf7dcbaaf9ea396e774b415") && !is_named("012"));
     }
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_is_not_there_is_named_with_those_that_are() {
+    fn an_unknown_target_is_reported_with_the_known_ones() {
         assert!(target_named("x").unwrap_err().contains("wire_frames, "));
     }
 }

@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn choices_come_from_the_bytes_and_are_0_behind_their_end() {
+    fn choices_come_from_the_bytes_and_are_0_after_their_end() {
         let mut script = Script::new(&[7, 0x34, 0x12, 2, b'a', b'b', 249, 1]);
         assert_eq!((script.byte(), script.number(), script.chunk(5)), (7, 0x1234, &b"ab"[..]));
         assert_eq!(script.any_number(), u64::MAX - 1);

@@ -63,7 +63,7 @@ replayed! {
 }
 
 #[test]
-fn corpora_are_small_and_each_is_of_a_target() {
+fn corpora_are_small_and_each_belongs_to_a_target() {
     let entries = fs::read_dir(Corpus::directory()).expect("the directory is read");
     let found: BTreeSet<_> = entries.map(|entry| entry.expect("the directory is read").path()).collect();
     let expected: BTreeSet<_> = TARGETS.iter().map(|target| Corpus::path(target.name)).collect();

@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_case_tells_its_story_whether_it_still_breaks_anything_or_not() {
+    fn a_case_matches_its_script_with_or_without_the_violation() {
         let broken = "a world\n  1 ms  fault 1: Kill\n  2 ms  BREAKS converges: no\n";
         let file = CaseFile {
             invariant: "converges".into(),

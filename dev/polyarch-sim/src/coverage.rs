@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_never_happened_is_told_once_there_were_seeds_enough() {
+    fn missing_kinds_are_reported_after_enough_seeds() {
         let mut coverage = Coverage::default();
         let (all, happened) = coverage.count();
         assert_eq!((happened, coverage.missing(SEEDS_MIN).len()), (0, all));

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_last_group_may_be_lost_without_a_word() {
+    fn only_a_last_group_may_be_lost_silently() {
         let dots = [dot(1), dot(2), dot(3)];
         let damaged = |bytes: Range<u64>| {
             let mut evidence = three();
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_is_not_lost_with_its_header_while_anything_says_that_it_was_synced() {
+    fn a_segment_is_not_lost_with_its_header_if_there_is_evidence_of_its_sync() {
         let in_second = |offset| LogPosition { segment: 2, offset };
         let mut evidence = three();
         evidence.appended(dot(4), 24, in_second(164), at(292));
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_header_says_that_the_segment_before_it_was_synced() {
+    fn an_intact_header_shows_that_the_previous_segment_was_synced() {
         let mut evidence = three();
         evidence.appended(dot(4), 24, LogPosition { segment: 2, offset: 164 }, at(228));
         evidence.log_damaged(1, &(250..251));
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_whole_is_not_given_up() {
+    fn intact_write_sets_are_not_given_up() {
         let mut evidence = three();
         evidence.log_damaged(1, &(170..171));
         assert_eq!(evidence.whole(&BTreeSet::from([1])).collect::<Vec<_>>(), [dot(1), dot(3)]);

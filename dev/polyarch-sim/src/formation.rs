@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_is_as_large_as_its_links_say_and_hangs_together() {
+    fn each_formation_has_the_size_of_its_links_and_is_connected() {
         let mut rng = Rng::new(1);
         for formation in Formation::ALL.into_iter().filter(|formation| *formation != Formation::Drawn) {
             let nodes = formation.draw_nodes(&mut rng);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn every_formation_is_drawn_and_some_are_limits_of_the_network() {
+    fn every_formation_is_generated_and_some_restrict_the_network() {
         let mut rng = Rng::new(1);
         let drawn: Vec<_> = (0..1_000).map(|_| Formation::draw(&mut rng)).collect();
         for formation in Formation::ALL {

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_draws_the_same_again_and_another_seed_does_not() {
+    fn a_seed_repeats_its_numbers_and_another_seed_differs() {
         let draw = |seed| {
             std::iter::repeat_with(|| 0)
                 .scan(Rng::new(seed), |rng, _: i32| Some(rng.bits()))

@@ -491,7 +491,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn half_the_worlds_are_no_mesh_and_in_half_operators_are_at_work() {
+    fn half_the_scenarios_have_no_mesh_and_half_have_operator_actions() {
         let mut rng = Rng::new(1);
         let worlds: Vec<Scenario> = (0..1_000).map(|_| Scenario::draw(&mut rng)).collect();
         let of = |is: &dyn Fn(&Scenario) -> bool| worlds.iter().filter(|world| is(world)).count();
@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn most_worlds_sync_first_and_the_others_are_mixed_or_interval_alone() {
+    fn most_scenarios_sync_first_and_the_others_are_mixed_or_interval_only() {
         let mut rng = Rng::new(1);
         let worlds: Vec<Vec<Durability>> = (0..1_000).map(|_| Scenario::draw(&mut rng).durability).collect();
         let having = |durability| worlds.iter().filter(|nodes| nodes.contains(&durability)).count();

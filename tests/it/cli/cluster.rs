@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::support::{Cluster, EQUAL_MAX, eventually};
 
-pub(super) fn a_topology_that_makes_no_sense_is_refused(cluster: &Cluster) {
+pub(super) fn an_invalid_topology_is_rejected(cluster: &Cluster) {
     let set = |words: &str| cluster.polyarch(["topology", "set"].into_iter().chain(words.split(' ')));
     set("star --edges 1-2").exits(2).says("error: --edges applies only to a custom topology");
     set("custom").exits(2).says("error: a custom topology needs --edges, such as --edges 1-2,2-3");
@@ -48,7 +48,7 @@ pub(super) fn a_topology_is_set_at_any_node_and_shown_by_all(cluster: &Cluster) 
     assert!(!status.contains("  note   "), "{status}");
 }
 
-pub(super) fn a_member_is_drained_removed_and_taken_back(cluster: &Cluster) {
+pub(super) fn a_member_is_drained_removed_and_readmitted(cluster: &Cluster) {
     let (at_1, at_3) = (cluster.address(1), cluster.address(3));
     let node = |verb: &str, id: &str| cluster.polyarch(["node", verb, id, "--node", &at_1]);
     node("drain", "9").exits(3).says("member 9 is unknown to this node");
@@ -92,7 +92,7 @@ pub(super) fn a_member_is_drained_removed_and_taken_back(cluster: &Cluster) {
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_MAX);
 }
 
-pub(super) fn two_topologies_at_once_are_an_alarm_at_every_node(cluster: &Cluster) {
+pub(super) fn concurrent_topology_changes_raise_an_alarm_at_every_node(cluster: &Cluster) {
     cluster.isolate(3);
     until_alarmed(cluster, "not-reached", &[1, 2, 3]);
     for (topology, at) in [("mesh", 1), ("ring", 3)] {
@@ -122,7 +122,7 @@ pub(super) fn two_topologies_at_once_are_an_alarm_at_every_node(cluster: &Cluste
     assert!(alarms.text().ends_with("no active alarms; members queried: 1, 2, 3\n"), "{}", alarms.text());
 }
 
-pub(super) fn events_are_told_newest_last(cluster: &Cluster) {
+pub(super) fn events_are_listed_newest_last(cluster: &Cluster) {
     let all = events(cluster, 1, &["--limit", "1000"]);
     // The node may receive the start and the end of the drain together.
     for told in ["the topology is star:2", "member 3 changed from active to d", "link to member 3 is up"] {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::support::{Cluster, EQUAL_MAX, Finished, command, finish};
 
 #[test]
-fn what_was_written_apart_is_listed_brought_back_and_settled() {
+fn conflicts_from_a_partition_are_listed_restored_and_resolved() {
     let cluster = Cluster::start(2);
     for (keyspace, kind) in [("settings", "lww"), ("carts", "mv"), ("profiles", "doc")] {
         cluster.polyarch(["keyspace", "create", keyspace, "--kind", kind]).ok();
@@ -14,19 +14,19 @@ fn what_was_written_apart_is_listed_brought_back_and_settled() {
     put(&cluster, 1, "profiles", "ada", r#"{"name": "Ada", "title": "Miss"}"#);
     write_apart(&cluster);
     both_nodes_list_the_same(&cluster);
-    a_value_that_lost_comes_back(&cluster);
+    a_losing_value_is_restored(&cluster);
     a_claim_keeps_others_away(&cluster);
-    claims_that_were_made_apart_are_both_shown(&cluster);
+    concurrent_claims_are_both_shown(&cluster);
     a_conflict_is_resolved_and_a_new_write_opens_it_again(&cluster);
-    a_review_takes_its_answers_line_by_line(&cluster);
-    two_who_decide_apart_for_the_same_leave_one_value(&cluster);
+    a_review_reads_its_answers_line_by_line(&cluster);
+    concurrent_resolutions_with_the_same_choice_leave_one_value(&cluster);
     a_review_shows_all_shapes_of_a_field_together(&cluster);
-    what_would_deceive_a_reader_is_printed_and_typed_escaped(&cluster);
+    deceptive_characters_are_escaped_in_output_and_input(&cluster);
     the_whole_ledger_can_be_exported(&cluster);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_value_that_was_replaced_long_before_its_conflict_came_is_found_in_the_log() {
+async fn a_value_that_was_replaced_long_before_its_conflict_is_found_in_the_log() {
     let cluster = Cluster::start(2);
     let client = cluster.client_of(1);
     client.create_keyspace("carts", KeyspaceKind::Mv).await.expect("it is new");
@@ -84,7 +84,7 @@ fn both_nodes_list_the_same(cluster: &Cluster) {
     conflicts(cluster, 1, &["show", "carts/bob"]).exits(1).says("this node has no conflict for `carts/bob`");
 }
 
-fn a_value_that_lost_comes_back(cluster: &Cluster) {
+fn a_losing_value_is_restored(cluster: &Cluster) {
     assert_eq!(shown_by_both(cluster, "settings", "rate-limit"), "200", "the later one");
     let lost = gtid_of(cluster, "settings/rate-limit", "100");
     conflicts(cluster, 2, &["restore", "settings/rate-limit", "--sibling", &lost]).ok().keeps_silent();
@@ -118,7 +118,7 @@ fn a_claim_keeps_others_away(cluster: &Cluster) {
     conflicts(cluster, 1, &["release", "carts/ada"]).ok();
 }
 
-fn claims_that_were_made_apart_are_both_shown(cluster: &Cluster) {
+fn concurrent_claims_are_both_shown(cluster: &Cluster) {
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     let app = cluster.directory().join("client-app.toml");
     let as_app = |at, verb| conflicts(cluster, at, &[verb, "carts/ada", "--profile", app.to_str().unwrap()]);
@@ -156,7 +156,7 @@ fn a_conflict_is_resolved_and_a_new_write_opens_it_again(cluster: &Cluster) {
     assert_eq!((&open["keyspace"], &open["values"][0]["value"]), (&json!("carts"), &json!("figs")));
 }
 
-fn a_review_takes_its_answers_line_by_line(cluster: &Cluster) {
+fn a_review_reads_its_answers_line_by_line(cluster: &Cluster) {
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     let skipped = review(cluster, "true", "7\ns\n").ok().text();
     assert!(skipped.starts_with("carts/ada\n1   value  figs\n"), "{skipped}");
@@ -177,7 +177,7 @@ fn a_review_takes_its_answers_line_by_line(cluster: &Cluster) {
     assert_eq!(review(cluster, "true", "").ok().text(), "0 resolved, 0 skipped\n");
 }
 
-fn two_who_decide_apart_for_the_same_leave_one_value(cluster: &Cluster) {
+fn concurrent_resolutions_with_the_same_choice_leave_one_value(cluster: &Cluster) {
     cluster.polyarch(["put", "carts", "ada", "dates", "--nothing-seen", "--node", &cluster.address(1)]).ok();
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     cluster.cut(1, 2);
@@ -208,7 +208,7 @@ fn a_review_shows_all_shapes_of_a_field_together(cluster: &Cluster) {
     assert_eq!(shown_by_both(cluster, "profiles", "eve"), r#"{"phone":{"home":1,"work":2}}"#);
 }
 
-fn what_would_deceive_a_reader_is_printed_and_typed_escaped(cluster: &Cluster) {
+fn deceptive_characters_are_escaped_in_output_and_input(cluster: &Cluster) {
     for value in ["one\u{1b}[31m", "\u{202e}two"] {
         let put = ["put", "carts", "tab\tand \u{202e}back", value, "--nothing-seen", "--node", &cluster.address(1)];
         cluster.polyarch(put).ok();

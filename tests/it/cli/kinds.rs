@@ -14,12 +14,12 @@ fn documents_sets_and_counters_are_changed_explained_and_merged() {
     for kind in ["doc", "set", "counter", "mv"] {
         cluster.polyarch(["keyspace", "create", kind, "--kind", kind]).ok();
     }
-    elements_and_amounts_are_added_and_taken_away(&cluster);
-    a_document_says_of_each_field_who_wrote_it_and_which_rule_decides(&cluster);
+    elements_and_amounts_are_added_and_removed(&cluster);
+    explain_names_the_writer_and_the_rule_of_each_field(&cluster);
     a_doctor_names_the_keyspace_the_cause_and_the_remedy(&cluster);
 }
 
-fn elements_and_amounts_are_added_and_taken_away(cluster: &Cluster) {
+fn elements_and_amounts_are_added_and_removed(cluster: &Cluster) {
     cluster.polyarch(["add", "set", "post", "rust", "-1", "databases"]).ok().keeps_silent();
     cluster.polyarch(["remove", "set", "post", "rust"]).ok().keeps_silent();
     let gone = cluster.polyarch(["remove", "set", "post", "rust", "--json"]).ok().json();
@@ -35,7 +35,7 @@ fn elements_and_amounts_are_added_and_taken_away(cluster: &Cluster) {
     cluster.polyarch(["add", "counter", "visits", "x"]).exits(3).says("counter");
 }
 
-fn a_document_says_of_each_field_who_wrote_it_and_which_rule_decides(cluster: &Cluster) {
+fn explain_names_the_writer_and_the_rule_of_each_field(cluster: &Cluster) {
     let put = |document: &str| cluster.polyarch(["put", "doc", "ada", document, "--nothing-seen"]).ok();
     put(r#"{"name": "Ada", "visits": 3, "city": "London"}"#);
     put(r#"{"visits": 5, "city": "Paris"}"#);

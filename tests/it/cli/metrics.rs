@@ -18,7 +18,7 @@ const CONNECTIONS_MAX: usize = 256;
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_told_to_shows_what_it_did_and_whether_it_takes_writes() {
+async fn a_node_with_a_metrics_address_serves_counters_and_readiness() {
     let mut cluster = Cluster::prepare(2);
     // No node uses that UDP port, and no test uses the TCP port with the same number.
     let address = cluster.unused_address();
@@ -49,8 +49,8 @@ async fn a_node_that_is_told_to_shows_what_it_did_and_whether_it_takes_writes() 
     });
     assert_eq!(["/healthz", "/readyz"].map(|page| status(&get(&address, page))), [200, 200]);
 
-    what_is_no_scrape_is_refused(&address);
-    connections_that_say_nothing_hold_up_no_health_check(&address);
+    other_requests_are_rejected(&address);
+    idle_connections_delay_no_health_check(&address);
 
     cluster.polyarch(["node", "drain", "2", "--node", &cluster.address(1)]).ok();
     let refused = eventually("a drained node not to be ready", EQUAL_MAX, || {
@@ -60,7 +60,7 @@ async fn a_node_that_is_told_to_shows_what_it_did_and_whether_it_takes_writes() 
     assert_eq!(status(&get(&address, "/healthz")), 200, "it lives all the same");
 }
 
-fn what_is_no_scrape_is_refused(address: &str) {
+fn other_requests_are_rejected(address: &str) {
     assert_eq!(status(&get(address, "/")), 404);
     let posted = ask(address, "POST /metrics HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n");
     assert!(status(&posted) == 405 && posted.to_lowercase().contains("allow: get"), "{posted}");
@@ -74,7 +74,7 @@ fn what_is_no_scrape_is_refused(address: &str) {
     assert_eq!(status(&get(address, "/metrics")), 200, "others are answered");
 }
 
-fn connections_that_say_nothing_hold_up_no_health_check(address: &str) {
+fn idle_connections_delay_no_health_check(address: &str) {
     let mut idle: Vec<TcpStream> = (0..CONNECTIONS_MAX).map(|_| connect(address)).collect();
     assert_eq!(status(&get(address, "/healthz")), 200);
     assert_eq!(exchange(idle.swap_remove(0), ""), "", "the oldest was closed");

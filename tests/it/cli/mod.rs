@@ -21,22 +21,22 @@ use tempfile::TempDir;
 fn every_command_does_what_its_help_says() {
     let mut cluster = Cluster::start(3);
     keyspaces_are_created_once(&cluster);
-    a_value_comes_back_as_it_was_put(&cluster);
-    siblings_are_settled_with_a_context(&cluster);
+    a_value_is_read_back_unchanged(&cluster);
+    siblings_are_resolved_with_a_context(&cluster);
     a_session_reads_its_own_write_anywhere(&cluster);
     a_scan_is_in_order_and_bounded(&cluster);
     a_batch_is_all_or_nothing(&cluster);
     an_export_can_be_imported(&cluster);
-    what_is_refused_says_so(&cluster);
-    what_cannot_be_printed_is_an_error_and_a_closed_pipe_is_none(&cluster);
-    an_import_that_is_interrupted_says_how_far_it_came(&cluster);
-    cluster::a_topology_that_makes_no_sense_is_refused(&cluster);
+    rejections_have_a_message(&cluster);
+    failed_output_is_an_error_unless_the_pipe_is_closed(&cluster);
+    an_interrupted_import_reports_its_progress(&cluster);
+    cluster::an_invalid_topology_is_rejected(&cluster);
     cluster::a_topology_is_set_at_any_node_and_shown_by_all(&cluster);
-    cluster::a_member_is_drained_removed_and_taken_back(&cluster);
-    cluster::two_topologies_at_once_are_an_alarm_at_every_node(&cluster);
-    cluster::events_are_told_newest_last(&cluster);
+    cluster::a_member_is_drained_removed_and_readmitted(&cluster);
+    cluster::concurrent_topology_changes_raise_an_alarm_at_every_node(&cluster);
+    cluster::events_are_listed_newest_last(&cluster);
     a_cut_link_makes_siblings_and_healing_shows_them(&cluster);
-    a_node_that_is_gone_is_shown_and_missed(&mut cluster);
+    a_stopped_node_is_reported_as_missing(&mut cluster);
     a_stopped_node_verifies_and_its_log_can_be_read(&mut cluster);
 }
 
@@ -53,7 +53,7 @@ fn keyspaces_are_created_once(cluster: &Cluster) {
     assert_eq!(listed, [(&json!("notes"), &json!("mv")), (&json!("settings"), &json!("lww"))]);
 }
 
-fn a_value_comes_back_as_it_was_put(cluster: &Cluster) {
+fn a_value_is_read_back_unchanged(cluster: &Cluster) {
     let at_1 = cluster.address(1);
     let put = |key: &str, value: &str, input: &[u8]| {
         cluster.polyarch_with_input(["put", "notes", key, value, "--node", &at_1], input).ok();
@@ -80,7 +80,7 @@ fn a_value_comes_back_as_it_was_put(cluster: &Cluster) {
     get("bytes").exits(1);
 }
 
-fn siblings_are_settled_with_a_context(cluster: &Cluster) {
+fn siblings_are_resolved_with_a_context(cluster: &Cluster) {
     let at_2 = cluster.address(2);
     let put = |value: &str, how: &[&str]| {
         cluster.polyarch([&["put", "notes", "cart", value, "--node", &at_2], how].concat()).ok();
@@ -197,7 +197,7 @@ fn an_export_can_be_imported(cluster: &Cluster) {
     cluster.polyarch(["import", "copy", "no-such-file"]).exits(2).says("no-such-file");
 }
 
-fn what_is_refused_says_so(cluster: &Cluster) {
+fn rejections_have_a_message(cluster: &Cluster) {
     cluster.polyarch(["get", "nowhere", "k"]).exits(3).says("error: keyspace `nowhere` does not exist");
     let app = cluster.directory().join("client-app.toml");
     let as_app = ["keyspace", "create", "mine", "--kind", "mv", "--profile", app.to_str().unwrap()];
@@ -231,7 +231,7 @@ fn what_is_refused_says_so(cluster: &Cluster) {
         .says("hint: `ca` of the profile");
 }
 
-fn what_cannot_be_printed_is_an_error_and_a_closed_pipe_is_none(cluster: &Cluster) {
+fn failed_output_is_an_error_unless_the_pipe_is_closed(cluster: &Cluster) {
     let node = format!("--node {}", cluster.address(1));
     cluster.polyarch(["put", "settings", "printed", "v", "--node", &cluster.address(1)]).ok();
     shell(cluster, &format!("polyarch export bulk {node} | head -n 1 >/dev/null; echo ok")).ok().keeps_silent();
@@ -256,7 +256,7 @@ fn what_cannot_be_printed_is_an_error_and_a_closed_pipe_is_none(cluster: &Cluste
     assert_eq!(read.text(), "v");
 }
 
-fn an_import_that_is_interrupted_says_how_far_it_came(cluster: &Cluster) {
+fn an_interrupted_import_reports_its_progress(cluster: &Cluster) {
     for (signal, status) in [("INT", 130), ("TERM", 143)] {
         let mut import = command();
         import.env("POLYARCH_PROFILE", cluster.profile());
@@ -286,9 +286,9 @@ fn two_nodes_lose_a_link_a_disk_and_each_other() {
     }
     cluster.wait_until_linked(EQUAL_MAX);
     a_status_names_the_node_that_answered(&cluster);
-    a_heal_waits_until_the_link_is_up_or_says_that_it_is_not(&cluster);
-    a_founder_that_lost_its_disk_founds_no_second_cluster(&mut cluster);
-    a_node_of_another_authority_is_not_joined(&cluster);
+    a_heal_waits_until_the_link_is_up_or_reports_that_it_is_not(&cluster);
+    a_first_node_that_lost_its_disk_initializes_no_second_cluster(&mut cluster);
+    a_node_of_another_ca_is_not_joined(&cluster);
 }
 
 fn a_status_names_the_node_that_answered(cluster: &Cluster) {
@@ -302,7 +302,7 @@ fn a_status_names_the_node_that_answered(cluster: &Cluster) {
     );
 }
 
-fn a_heal_waits_until_the_link_is_up_or_says_that_it_is_not(cluster: &Cluster) {
+fn a_heal_waits_until_the_link_is_up_or_reports_that_it_is_not(cluster: &Cluster) {
     let (node_1, node_2) = (cluster.address(1), cluster.address(2));
     let link = |verb: &str, peer: &str, node: &str, more: &[&str]| {
         cluster.polyarch([&["link", verb, peer, "--node", node], more].concat()).ok()
@@ -321,7 +321,7 @@ fn a_heal_waits_until_the_link_is_up_or_says_that_it_is_not(cluster: &Cluster) {
     assert!(is_linked(2));
 }
 
-fn a_founder_that_lost_its_disk_founds_no_second_cluster(cluster: &mut Cluster) {
+fn a_first_node_that_lost_its_disk_initializes_no_second_cluster(cluster: &mut Cluster) {
     cluster.node(1).kill();
     fs::remove_dir_all(cluster.node(1).data_dir()).expect("nobody has it open");
     let config = cluster.node(1).config();
@@ -332,7 +332,7 @@ fn a_founder_that_lost_its_disk_founds_no_second_cluster(cluster: &mut Cluster) 
     cluster.wait_until_linked(EQUAL_MAX);
 }
 
-fn a_node_of_another_authority_is_not_joined(cluster: &Cluster) {
+fn a_node_of_another_ca_is_not_joined(cluster: &Cluster) {
     let mut foreign = Cluster::prepare(1);
     let config = foreign.node(1).config();
     let text =
@@ -343,7 +343,7 @@ fn a_node_of_another_authority_is_not_joined(cluster: &Cluster) {
 }
 
 #[test]
-fn a_first_founder_is_told_that_nobody_answered_and_a_port_in_use_is_named() {
+fn init_reports_that_no_peer_responded_and_a_port_in_use_is_named() {
     let mut cluster = Cluster::prepare(2);
     let config = cluster.node(1).config();
     let config = config.to_str().unwrap();
@@ -356,7 +356,7 @@ fn a_first_founder_is_told_that_nobody_answered_and_a_port_in_use_is_named() {
 }
 
 #[test]
-fn a_validity_beyond_what_there_can_be_is_refused_with_the_most() {
+fn an_excessive_validity_is_rejected_with_the_maximum() {
     let directory = TempDir::new().unwrap();
     let certs = |more: &[&str]| {
         let mut command = command();
@@ -371,18 +371,18 @@ fn a_validity_beyond_what_there_can_be_is_refused_with_the_most() {
 
 #[test]
 #[ignore = "long; .ci/long runs it"]
-fn the_demo_and_the_benchmark_leave_nothing_behind_but_what_they_are_told_to_keep() {
+fn the_demo_and_the_benchmark_leave_files_only_on_request() {
     let parent = TempDir::with_prefix("polyarch-test-").unwrap();
-    a_demo_whose_reader_has_seen_enough_ends_in_silence(parent.path());
+    a_demo_ends_silently_when_its_output_is_closed(parent.path());
     a_demo_waits_for_enter(parent.path());
     a_demo_that_is_interrupted_has_the_signals_exit_status(parent.path());
     a_benchmark_that_is_interrupted_has_the_signals_exit_status(parent.path());
-    a_demo_that_is_kept_can_be_played_with_as_it_says(parent.path());
+    the_printed_commands_of_a_kept_demo_work(parent.path());
 }
 
 #[test]
 #[ignore = "long; .ci/long runs it"]
-fn a_benchmark_says_what_loads_arrivals_and_rest_cost() {
+fn a_benchmark_reports_the_cost_of_loads_arrivals_and_idling() {
     let parent = TempDir::with_prefix("polyarch-test-").unwrap();
     let bench = |words: &str| {
         let mut command = command();
@@ -420,7 +420,7 @@ fn a_benchmark_says_what_loads_arrivals_and_rest_cost() {
     assert!(idle["seconds"].as_f64() >= Some(1.0), "{idle}");
 }
 
-fn a_demo_whose_reader_has_seen_enough_ends_in_silence(parent: &Path) {
+fn a_demo_ends_silently_when_its_output_is_closed(parent: &Path) {
     let mut demo = begun(parent, &["demo"]);
     let mut lines = lines_of(&mut demo);
     let nodes: Vec<String> = [1, 2, 3].map(|id| line_with(&mut lines, &format!("  node {id} listens on "))).into();
@@ -467,7 +467,7 @@ fn a_benchmark_that_is_interrupted_has_the_signals_exit_status(parent: &Path) {
     nothing_is_left(parent);
 }
 
-fn a_demo_that_is_kept_can_be_played_with_as_it_says(parent: &Path) {
+fn the_printed_commands_of_a_kept_demo_work(parent: &Path) {
     let mut demo = command();
     demo.args(["demo", "--keep"]).env("TMPDIR", parent);
     let told = finish(demo, b"").ok().text();
@@ -571,7 +571,7 @@ fn a_cut_link_makes_siblings_and_healing_shows_them(cluster: &Cluster) {
     }
 }
 
-fn a_node_that_is_gone_is_shown_and_missed(cluster: &mut Cluster) {
+fn a_stopped_node_is_reported_as_missing(cluster: &mut Cluster) {
     cluster.node(2).kill();
     let asked = cluster.polyarch(["status", "--all", "--json", "--timeout", "500ms"]).exits(4);
     let statuses = asked.json_lines();

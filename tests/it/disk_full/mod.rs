@@ -165,7 +165,7 @@ fn a_full_disk_stops_writes_and_nothing_else() {
 
 /// Simulates log output that goes to a file on the full disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_serves_on_though_nothing_can_be_logged() {
+async fn a_node_keeps_serving_when_its_log_output_cannot_be_written() {
     let mut cluster = Cluster::prepare(1);
     let script = "exec \"$0\" \"$@\" 2> /dev/full";
     cluster.node(1).run_under(["sh", "-c", script].map(str::to_owned).into());
@@ -178,7 +178,7 @@ async fn a_node_serves_on_though_nothing_can_be_logged() {
 
 /// Simulates a failure from a full disk, which cannot be caused at a chosen moment.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_state_that_failed_is_an_alarm_until_a_restart_though_the_cause_is_gone() {
+async fn a_failed_state_store_raises_an_alarm_until_a_restart_even_if_the_cause_is_gone() {
     let mut cluster = Cluster::prepare(1);
     cluster.begin("[storage]\nmemtable_mib = 1\nstate_backend = \"sled\"\n");
     let client = cluster.client_of(1);
@@ -207,8 +207,8 @@ async fn a_state_that_failed_is_an_alarm_until_a_restart_though_the_cause_is_gon
 
 #[test]
 #[ignore = "long; .ci/long runs it"]
-fn a_full_disk_has_room_again_once_a_peer_has_the_log() {
-    run_apart_on_each_backend("disk_full::a_full_disk_has_room_again_once_a_peer_has_the_log", async || {
+fn a_full_disk_has_space_again_once_a_peer_has_the_log() {
+    run_apart_on_each_backend("disk_full::a_full_disk_has_space_again_once_a_peer_has_the_log", async || {
         let (_, mut rng) = Rng::from_environment();
         let mut ledger = Ledger::default();
         let crowded = Crowded::start(DISK_MIB, "disk_reserve_mib = 16\nlog_retention = \"members\"\n").await;
@@ -285,8 +285,8 @@ fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
 /// How much more depends on the timing of the checkpoints, so a fast machine may not fill the disk.
 #[test]
 #[ignore = "takes 14 s, and depends on how the state came to lie"]
-fn a_state_that_finds_the_disk_full_is_whole_again_after_a_start_with_room() {
-    run_apart("disk_full::a_state_that_finds_the_disk_full_is_whole_again_after_a_start_with_room", async || {
+fn a_state_store_that_runs_out_of_space_recovers_after_a_restart() {
+    run_apart("disk_full::a_state_store_that_runs_out_of_space_recovers_after_a_restart", async || {
         let (seed, mut rng) = Rng::from_environment();
         let mut ledger = Ledger::default();
         let mut crowded = Crowded::start(2 * DISK_MIB, "disk_reserve_mib = 0\nlog_retention = \"members\"\n").await;

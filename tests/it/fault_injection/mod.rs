@@ -35,16 +35,16 @@ use crate::support::writers::{Rng, size};
 const NODES_MAX: u32 = 5;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promises_hold_under_fire() {
+async fn promises_hold_under_faults() {
     let (seed, _) = Rng::from_environment();
     run::run("on loopback", seed, lasts(15)).await;
 }
 
 #[test]
 #[ignore = "needs root, and minutes"]
-fn promises_hold_under_fire_from_all_sides() {
+fn promises_hold_under_disk_clock_and_packet_filter_faults() {
     if !apart::is_apart() {
-        return apart::run_apart("fault_injection::promises_hold_under_fire_from_all_sides");
+        return apart::run_apart("fault_injection::promises_hold_under_disk_clock_and_packet_filter_faults");
     }
     apart::make_networks(NODES_MAX);
     let (seed, _) = Rng::from_environment();

@@ -54,7 +54,7 @@ impl Pair {
 }
 
 #[tokio::test]
-async fn the_relay_does_what_it_is_told() {
+async fn the_relay_applies_its_rules() {
     let pair = Pair::new().await;
     let as_it_is = Rules::default();
     assert_eq!(pair.send(b"plain", &as_it_is).await, [b"plain"]);
@@ -86,7 +86,7 @@ fn held(entries: &[(&str, Dot, &str)]) -> Held {
 }
 
 #[test]
-fn a_register_shows_the_last_write_or_one_that_nobody_knows_of() {
+fn a_register_returns_the_last_write_or_one_with_an_unknown_outcome() {
     let mut register = Register::default();
     let shows = |register: &Register, value: Option<&str>| register.may_show(value, &BTreeSet::new());
     assert!(shows(&register, None) && !shows(&register, Some("a")));
@@ -101,7 +101,7 @@ fn a_register_shows_the_last_write_or_one_that_nobody_knows_of() {
 }
 
 #[test]
-fn a_gtid_with_two_payloads_is_seen() {
+fn a_gtid_with_two_payloads_is_detected() {
     let mut payloads = Payloads::default();
     assert!(payloads.note("k", &held(&[("a", dot(1, 1), "x"), ("b", dot(1, 1), "y")])).is_empty());
     assert!(payloads.note("k", &held(&[("a", dot(1, 1), "x")])).is_empty());
@@ -112,7 +112,7 @@ fn a_gtid_with_two_payloads_is_seen() {
 }
 
 #[test]
-fn a_batch_that_is_not_whole_is_seen() {
+fn a_partial_batch_is_detected() {
     let nothing = Held::new();
     let check = |pairs: &Held| Winners::default().check(pairs, &nothing, &mut [], &BTreeSet::new()).len();
     let whole = [("group-0.0", dot(1, 1), "n 5"), ("group-0.1", dot(1, 1), "n -2"), ("group-0.2", dot(1, 1), "n -3")];

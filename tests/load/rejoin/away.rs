@@ -18,7 +18,7 @@ const OWN: u64 = 50;
 const CUT_WITHIN: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_was_away_for_long_returns_and_nothing_deleted_does() {
+async fn a_member_rejoins_after_a_long_absence_and_no_deleted_key_reappears() {
     let _turn = turn().await;
     let mut away = Away::begin().await;
     let watch = Watch::start(&away.cluster, away.deleted);

@@ -19,13 +19,13 @@ type Pair = [(Dot, Option<String>); 2];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn three_members_tell_the_conflicts_of_a_random_history() {
+async fn three_members_report_the_conflicts_of_a_random_history() {
     check_history(3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn so_do_five() {
+async fn five_members_report_the_conflicts_of_a_random_history() {
     check_history(5).await;
 }
 

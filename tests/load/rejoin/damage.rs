@@ -34,7 +34,7 @@ enum Outcome {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn whatever_a_disk_does_to_the_files_of_a_stopped_node_nothing_damaged_is_served_or_sent() {
+async fn corrupt_files_of_a_stopped_node_are_never_served_or_replicated() {
     let _turn = turn().await;
     let (_, mut random) = Rng::from_environment();
     let mut cluster = cluster(SMALL).await;

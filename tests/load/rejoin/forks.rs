@@ -18,7 +18,7 @@ const KEPT: u64 = 5;
 const GIVEN_UP: u64 = 3;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_goes_over_to_the_other_side_of_a_fork_and_keeps_what_is_not_of_it() {
+async fn a_member_switches_to_the_other_branch_of_a_fork_and_keeps_unrelated_writes() {
     let _turn = turn().await;
     let mut cluster = cluster("").await;
     put(&cluster.client_of(3), "common", COMMON).await;

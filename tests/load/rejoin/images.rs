@@ -8,7 +8,7 @@ const LOST: u64 = 500;
 const MEANWHILE: u64 = 50;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_old_image_lacks_comes_back_and_is_told_also_twice() {
+async fn writes_missing_from_an_old_image_are_recovered_and_reported_each_time() {
     let _turn = turn().await;
     let mut cluster = cluster("").await;
     let image = cluster.node(2).stop_and_take_image();
@@ -30,7 +30,7 @@ async fn what_an_old_image_lacks_comes_back_and_is_told_also_twice() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn an_old_image_takes_writes_while_its_peers_are_down_and_nothing_is_lost() {
+async fn an_old_image_accepts_writes_while_its_peers_are_down_and_nothing_is_lost() {
     let _turn = turn().await;
     for down in [&[1][..], &[1, 3]] {
         let mut cluster = cluster("").await;
@@ -53,7 +53,7 @@ async fn an_old_image_takes_writes_while_its_peers_are_down_and_nothing_is_lost(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn all_members_started_from_images_of_different_ages_end_equal_with_all_that_any_image_held() {
+async fn members_restored_from_images_of_different_ages_converge_to_their_union() {
     let _turn = turn().await;
     let mut cluster = cluster("").await;
     let mut images = Vec::new();

@@ -12,7 +12,7 @@ use crate::support::eventually;
 const COUNT: u64 = 50;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_set_that_is_not_taken_stops_its_origin_alone_and_goes_on_by_a_retry() {
+async fn a_rejected_write_set_quarantines_only_its_origin_until_a_retry() {
     let _turn = turn().await;
     let mut cluster = cluster("").await;
     for id in [1, 2, 3] {

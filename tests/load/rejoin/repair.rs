@@ -19,7 +19,7 @@ type Damage = fn(&Path);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn what_only_a_damaged_member_has_is_kept_and_the_rest_comes_from_the_others() {
+async fn repair_keeps_the_writes_that_only_this_member_has_and_fetches_the_rest() {
     let _turn = turn().await;
     let damages: [(Damage, bool); 4] = [
         (flip_in_the_last_segment, true),
@@ -53,7 +53,7 @@ async fn what_only_a_damaged_member_has_is_kept_and_the_rest_comes_from_the_othe
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn what_follows_on_write_sets_that_are_nowhere_waits_is_told_and_can_be_taken_out() {
+async fn salvage_with_lost_dependencies_is_reported_and_can_be_extracted() {
     let _turn = turn().await;
     let mut cluster = damaged_alone(|_| ()).await;
     // Corrupt the middle of the writes that only this node has, so that the later ones are missing a dependency.
@@ -94,7 +94,7 @@ async fn what_follows_on_write_sets_that_are_nowhere_waits_is_told_and_can_be_ta
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sound_directory_is_left_alone_and_one_in_use_refused() {
+async fn repair_leaves_an_intact_directory_unchanged_and_rejects_one_in_use() {
     let _turn = turn().await;
     let mut cluster = cluster("").await;
     let config = cluster.node(3).config();

@@ -32,7 +32,7 @@ struct Kept {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn with_a_member_dead_for_ever_the_others_keep_no_more_after_each_round_of_puts_and_deletes() {
+async fn disk_use_stays_bounded_under_puts_and_deletes_while_a_member_is_offline() {
     let _turn = turn().await;
     let keys = size("POLYARCH_REJOIN_KEYS", 10_000);
     let mut cluster = cluster(SHORT_LOG).await;

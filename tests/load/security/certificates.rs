@@ -35,7 +35,7 @@ enum Told {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_has_no_right_certificate_is_refused_with_a_reason_and_nobody_resumes() {
+async fn invalid_certificates_are_rejected_with_a_reason_and_no_session_is_resumed() {
     let _turn = turn_alone().await;
     let mut field = Field::open().await;
     let (unwanted, target, logged) = (unwanted(&field), field.target(), field.log_len());

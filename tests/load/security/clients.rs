@@ -30,7 +30,7 @@ const CLOSED_WITHIN: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn a_client_that_keeps_to_no_limits_takes_bounded_memory_and_loses_its_connection() {
+async fn a_client_that_ignores_limits_uses_bounded_memory_and_loses_its_connection() {
     let _turn = turn_alone().await;
     let mut field = Field::open().await;
     let (target, logged) = (field.target(), field.log_len());

@@ -21,7 +21,7 @@ const CONNECTED_MIB_MAX: u64 = 32;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn neither_one_address_nor_one_client_can_take_all_places() {
+async fn neither_one_address_nor_one_client_can_exhaust_the_connection_slots() {
     let _turn = turn_alone().await;
     let mut field = Field::open().await;
     let (target, logged) = (field.target(), field.log_len());

@@ -54,7 +54,7 @@ impl Node {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn members_that_lie_or_keep_to_no_limits_lose_their_links_and_change_nothing() {
+async fn malicious_members_lose_their_links_and_change_nothing() {
     let _turn = turn_alone().await;
     let mut field = Field::open().await;
     let (node, logged) = (Node::of(&field, TARGET).await, field.log_len());
@@ -87,7 +87,7 @@ async fn members_that_lie_or_keep_to_no_limits_lose_their_links_and_change_nothi
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn a_member_that_tells_two_nodes_different_histories_is_found_out() {
+async fn a_member_that_sends_two_nodes_different_histories_is_detected() {
     let _turn = turn_alone().await;
     let mut field = Field::open().await;
     let (one, two) = (Node::of(&field, TARGET).await, Node::of(&field, 2).await);

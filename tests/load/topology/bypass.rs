@@ -38,7 +38,7 @@ async fn the_next_hub_takes_over_from_a_killed_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn a_mesh_goes_on_without_a_killed_member() {
+async fn a_mesh_continues_without_a_killed_member() {
     kill_and_return(&Case { nodes: 6, words: "mesh", topology: "mesh", victim: 4 }).await;
 }
 

@@ -27,7 +27,7 @@ async fn loaded(nodes: u32, words: &str, topology: &str, seed: u64) -> (Cluster,
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn links_that_flap_leave_nothing_behind_once_they_are_stable() {
+async fn nodes_converge_once_flapping_links_are_stable() {
     let _turn = turn().await;
     let (seed, mut rng) = Rng::from_environment();
     let (mut cluster, watch, writers) = loaded(5, "ring", "ring", seed).await;
@@ -61,7 +61,7 @@ async fn links_that_flap_leave_nothing_behind_once_they_are_stable() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn spokes_that_reach_different_hubs_are_equal_all_the_same() {
+async fn spokes_that_reach_different_hubs_still_converge() {
     let _turn = turn().await;
     let (seed, _) = Rng::from_environment();
     let (mut cluster, watch, writers) = loaded(6, "star --hubs 1,2", "star:1,2", seed).await;
@@ -89,7 +89,7 @@ async fn spokes_that_reach_different_hubs_are_equal_all_the_same() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn a_link_that_one_end_refuses_is_gone_around() {
+async fn a_link_that_one_end_rejects_is_bypassed() {
     let _turn = turn().await;
     let (seed, _) = Rng::from_environment();
     let (mut cluster, watch, writers) = loaded(4, "ring", "ring", seed).await;

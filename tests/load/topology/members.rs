@@ -15,7 +15,7 @@ use crate::topology::{EQUAL_WITHIN, assert_nothing_lost, cluster_with_keyspace, 
 const SHAPED_WITHIN: Duration = Duration::from_secs(20);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_is_drained_under_load_removed_and_taken_back() {
+async fn a_member_is_drained_under_load_removed_and_readmitted() {
     let _turn = turn().await;
     let (seed, _) = Rng::from_environment();
     let mut cluster = cluster_with_keyspace(4, KeyspaceKind::Mv, "").await;
@@ -131,7 +131,7 @@ async fn nodes_that_meet_each_other_before_any_member_still_find_the_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn two_living_processes_of_one_member_take_no_writes_until_one_is_gone() {
+async fn two_processes_with_one_server_id_reject_writes_until_one_is_gone() {
     let _turn = turn().await;
     let mut cluster = cluster_with_keyspace(3, KeyspaceKind::Mv, "").await;
     cluster.client_of(2).put("k", "before", "the copy").await.expect("node 2 takes writes");

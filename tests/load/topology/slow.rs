@@ -25,7 +25,7 @@ const SLICE: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn a_peer_that_stands_still_delays_no_writer_and_fills_no_memory() {
+async fn a_stalled_peer_delays_no_writer_and_fills_no_memory() {
     let _turn = turn_alone().await;
     let lasts = window(6);
     let mut cluster = cluster_with_keyspace(3, KeyspaceKind::Lww, SETTINGS).await;

@@ -22,7 +22,7 @@ const STEPS: [(&str, &str); 4] = [
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn every_switch_of_a_loaded_cluster_keeps_all_and_applies_nothing_twice() {
+async fn topology_changes_under_load_lose_nothing_and_apply_nothing_twice() {
     let _turn = turn().await;
     let (seed, _) = Rng::from_environment();
     let mut cluster = cluster_with_keyspace(5, KeyspaceKind::Mv, "").await;

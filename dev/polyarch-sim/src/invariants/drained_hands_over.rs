@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_member_has_to_have_all_of_it() {
+    fn one_member_must_have_all_write_sets() {
         let dot = |server_id| Dot::new(Origin::new(server_id, 7), 4);
         let (mut one, mut other) = (Seen::default(), Seen::default());
         one.add(dot(1));

@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_members_in_service_take_writes() {
+    fn only_members_in_service_accept_writes() {
         assert_eq!(check(1, None), Ok(()));
         assert_eq!(check(1, Some(MemberStatus::Joining)), Ok(()));
         assert!(check(1, Some(MemberStatus::Draining)).is_err());

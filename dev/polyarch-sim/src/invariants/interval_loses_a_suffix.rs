@@ -69,14 +69,14 @@ mod tests {
     }
 
     #[test]
-    fn the_last_unsynced_writes_may_go() {
+    fn the_last_unsynced_writes_may_be_lost() {
         let own = dots(1..=5);
         assert_eq!(check(1, &own, &seen(2), &seen(3), [&seen(2)]), Ok(&own[3..]));
         assert_eq!(check(1, &own, &seen(5), &seen(5), []), Ok(&own[5..]));
     }
 
     #[test]
-    fn what_was_synced_or_sent_may_not_go() {
+    fn synced_or_sent_writes_may_not_be_lost() {
         let own = dots(1..=5);
         assert!(check(1, &own, &seen(4), &seen(3), []).is_err());
         assert!(check(1, &own, &seen(2), &seen(3), [&seen(4)]).is_err());
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_may_go_from_between_others() {
+    fn no_write_may_be_lost_between_others() {
         let own = [dots(2..=2), dots(1..=1)].concat();
         assert!(check(1, &own, &seen(0), &seen(1), []).is_err());
     }

@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_network_does_not_let_through_is_made_up_for() {
+    fn links_that_the_network_blocks_are_replaced() {
         let members = (1..=4).collect();
         let can = |(one, two): Pair| two - one == 1;
         let is_so = |topology: &Topology, up: &[Pair]| check(topology, &members, can, up).is_ok();
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn whom_no_link_is_planned_for_is_held_by_one() {
+    fn a_member_without_a_planned_link_gets_one_link() {
         assert!(is_so("custom:1-2", &[1, 2, 3], &[(1, 2), (2, 3)]));
         assert!(is_so("custom:1-2", &[1, 2, 3], &[(1, 2), (1, 3)]));
         assert!(!is_so("custom:1-2", &[1, 2, 3], &[(1, 2)]));

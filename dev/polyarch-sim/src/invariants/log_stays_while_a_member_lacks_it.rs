@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_may_go_when_all_have_it() {
+    fn log_may_be_removed_when_all_members_have_it() {
         let dot = |seq| Dot::new(Origin::new(1, 7), seq);
         let of = |seqs: std::ops::RangeInclusive<u64>| {
             let mut seen = Seen::default();

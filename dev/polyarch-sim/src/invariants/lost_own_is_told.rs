@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_before_a_process_is_heard_is_no_part_of_what_it_says() {
+    fn a_report_need_not_cover_write_sets_that_arrived_before_it_was_read() {
         let origin = Origin::new(3, 7);
         let durable = |seq| {
             let mut seen = Seen::default();

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_0_1_0_does_not_know_goes_on_newer_links_only() {
+    fn frames_unknown_to_0_1_0_are_allowed_only_on_newer_links() {
         assert_eq!(check(1, PeerVersion::V1, &[b'P', 1, 6, 0]), Ok(()));
         assert_eq!(check(1, PeerVersion::V2, &[b'P', 1, 7, 0]), Ok(()));
         assert!(check(1, PeerVersion::V1, &[b'P', 1, 7, 0]).is_err());
@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn what_0_2_0_does_not_know_goes_on_newer_links_only() {
+    fn frames_unknown_to_0_2_0_are_allowed_only_on_newer_links() {
         for frame in [[b'P', 1, 12], [b'R', 1, 0], [b'N', 1, 0]] {
             assert_eq!(check(1, PeerVersion::V2, &frame), Ok(()));
         }

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_others_had_may_go_round_and_the_rest_may_not() {
+    fn only_write_sets_that_the_others_had_may_replicate() {
         let dot = |server_id, seq| Dot::new(Origin::new(server_id, 7), seq);
         let mut others_have = Seen::default();
         others_have.add(dot(3, 4));

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_follows_on_something_that_is_lost_may_wait_for_ever() {
+    fn only_salvage_with_a_lost_dependency_may_wait_forever() {
         let dot = |seq| Dot::new(Origin::new(1, 7), seq);
         let seen = |seq| {
             let mut seen = Seen::default();

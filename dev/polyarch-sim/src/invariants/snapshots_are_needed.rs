@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_set_that_is_lacked_is_not_in_the_log() {
+    fn a_snapshot_needs_a_missing_write_set_that_is_not_in_the_log() {
         let dot = |server_id, seq| Dot::new(Origin::new(server_id, 7), seq);
         let (mut staged, mut durable) = (Seen::default(), Seen::default());
         staged.add(dot(1, 3));

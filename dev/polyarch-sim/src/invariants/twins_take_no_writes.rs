@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn they_have_as_long_as_it_takes_to_find_them() {
+    fn duplicates_may_write_until_they_can_be_detected() {
         let within_ms = found_within_ms(100, 1_000);
         assert_eq!(check(1, within_ms - 1, within_ms), Ok(()));
         assert!(check(1, within_ms, within_ms).is_err());

@@ -63,7 +63,7 @@ impl Story {
 }
 
 #[test]
-fn what_was_added_is_there_on_every_node() {
+fn added_values_exist_on_every_node() {
     let (key, mut story) = (Key::mv("k"), Story::default());
     let (one, two) = (story.put(0, &[&key], Over::Nothing), story.put(1, &[&key], Over::Nothing));
     assert_eq!(story.end(&[(&key, &[one, two])]), None);
@@ -72,7 +72,7 @@ fn what_was_added_is_there_on_every_node() {
 }
 
 #[test]
-fn a_value_is_gone_only_when_someone_replaced_it_who_saw_it() {
+fn a_value_is_gone_only_if_a_write_that_saw_it_replaced_it() {
     let (key, mut story) = (Key::mv("k"), Story::default());
     let one = story.put(0, &[&key], Over::Nothing);
     let read = story.get(0, &key, &[one]);
@@ -84,7 +84,7 @@ fn a_value_is_gone_only_when_someone_replaced_it_who_saw_it() {
 }
 
 #[test]
-fn a_session_sees_what_it_wrote_and_others_what_came_before_what_they_saw() {
+fn a_session_sees_its_writes_and_the_causes_of_its_reads() {
     let (question, answer) = (Key::mv("question"), Key::mv("answer"));
     let told = |client: usize, sees: bool| {
         let mut story = Story::default();
@@ -100,7 +100,7 @@ fn a_session_sees_what_it_wrote_and_others_what_came_before_what_they_saw() {
 }
 
 #[test]
-fn whoever_sees_a_part_of_a_batch_sees_all_of_it() {
+fn a_client_that_sees_a_part_of_a_batch_sees_all_of_it() {
     let (one, two) = (Key::mv("one"), Key::mv("two"));
     let told = |shown: &[usize]| {
         let mut story = Story::default();
@@ -114,7 +114,7 @@ fn whoever_sees_a_part_of_a_batch_sees_all_of_it() {
 }
 
 #[test]
-fn of_an_lww_key_the_last_write_is_shown() {
+fn an_lww_key_returns_the_last_write() {
     let (key, mut story) = (Key::lww("k"), Story::default());
     let concurrent = story.put(1, &[&key], Over::Held);
     let one = story.put(0, &[&key], Over::Held);
@@ -126,7 +126,7 @@ fn of_an_lww_key_the_last_write_is_shown() {
 }
 
 #[test]
-fn a_gtid_is_of_one_request_and_what_nobody_wrote_is_not_shown() {
+fn a_gtid_belongs_to_one_request_and_no_unwritten_value_is_returned() {
     let (key, other) = (Key::mv("k"), Key::mv("other"));
     let mut story = Story::default();
     let (one, two) = (story.put(0, &[&key], Over::Nothing), story.put(0, &[&key], Over::Nothing));

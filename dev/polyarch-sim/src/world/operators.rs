@@ -308,7 +308,7 @@ mod tests {
     /// Node 2 is removed while node 3 has its complete snapshot, which no other node could send, and has yet to install
     /// it.
     #[test]
-    fn a_removal_is_to_hold_once_what_came_before_it_is_adopted() -> Checked {
+    fn a_removal_must_hold_only_after_earlier_snapshots_are_installed() -> Checked {
         let (removed, receiver) = (1, 2);
         let mut world = World::scripted(3, Sink::Nowhere)?;
         world.cut(0, removed)?;

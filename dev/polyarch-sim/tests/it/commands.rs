@@ -11,7 +11,7 @@ fn text(output: &Output) -> String {
 }
 
 #[test]
-fn a_run_ends_in_time_and_goes_into_the_ledger() {
+fn a_run_ends_in_time_and_is_added_to_the_run_history() {
     let directory = tempfile::tempdir().expect("there is a place for files");
     let ledger = directory.path().join("ledger.md");
     let path = ledger.to_str().expect("its name is text");
@@ -35,7 +35,7 @@ fn a_run_ends_in_time_and_goes_into_the_ledger() {
 }
 
 #[test]
-fn fresh_seeds_are_other_seeds_each_time_and_are_told() {
+fn fresh_seeds_differ_each_time_and_are_printed() {
     let first = || {
         let output = run(&["run", "--fresh", "--minutes", "0", "--json"]);
         let json: serde_json::Value = serde_json::from_slice(&output.stdout).expect("it is JSON");

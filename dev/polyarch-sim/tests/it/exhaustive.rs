@@ -34,20 +34,20 @@ fn found(search: &Search) -> Found {
 }
 
 #[test]
-fn every_order_of_three_events_keeps_what_is_promised() {
+fn every_order_of_three_events_keeps_the_promises() {
     let orders = found(&search(Scope { events: 3, ..ALL })).orders;
     assert!(orders[3] > 500, "{orders:?}");
 }
 
 #[test]
-fn every_order_of_four_puts_deletes_feeds_and_power_cuts_does() {
+fn every_order_of_four_puts_deletes_feeds_and_power_cuts_keeps_the_promises() {
     let orders = found(&search(Scope { events: 4, ..PLAIN })).orders;
     assert!(orders[4] > 1_500, "{orders:?}");
 }
 
 #[test]
 #[ignore = "long; .ci/long runs it"]
-fn so_does_every_order_of_three_on_two_keys_that_have_values() {
+fn every_order_of_three_events_on_two_existing_keys_keeps_the_promises() {
     for kind in [KeyspaceKind::Mv, KeyspaceKind::Lww] {
         let orders = found(&search(Scope { events: 3, keys: 2, kind, has_values: true, ..ALL })).orders;
         assert!(orders[3] > 1_000, "{orders:?}");
@@ -55,7 +55,7 @@ fn so_does_every_order_of_three_on_two_keys_that_have_values() {
 }
 
 #[test]
-fn what_is_left_out_keeps_it_too() {
+fn the_omitted_equivalent_orders_keep_the_promises_too() {
     let few = found(&search(Scope { events: 2, ..ALL }));
     let all = found(&Search { leaves_out_alike: false, ..search(Scope { events: 2, ..ALL }) });
     assert!(all.orders.iter().sum::<u64>() >= few.renamed, "{all} against {few}");
@@ -63,7 +63,7 @@ fn what_is_left_out_keeps_it_too() {
 
 #[test]
 #[ignore = "long; .ci/long runs it"]
-fn the_seeded_bugs_are_broken_by_so_many_events() {
+fn each_seeded_bug_is_exposed_by_the_expected_number_of_events() {
     for (name, events) in BROKEN_BY {
         let bug = bugs::find(name);
         assert!(bug.is_some(), "there is no bug {name}");

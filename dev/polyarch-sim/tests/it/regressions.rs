@@ -18,7 +18,7 @@ fn files() -> Vec<PathBuf> {
 }
 
 #[test]
-fn every_regression_passes_and_tells_the_story_that_it_was_kept_for() {
+fn every_regression_passes_and_matches_its_recorded_script() {
     for path in files() {
         let file = CaseFile::read(&path).unwrap_or_else(|error| panic!("{error}"));
         let run = run_case(&file.case, None, Sink::Nowhere);

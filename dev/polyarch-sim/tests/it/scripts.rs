@@ -143,7 +143,7 @@ fn scripts_print_what_they_should() {
 }
 
 #[test]
-fn a_script_that_cannot_be_read_is_refused() {
+fn a_script_that_cannot_be_parsed_is_rejected() {
     for text in ["z get carts/k", "a get nowhere/k", "a put carts/k", "a put carts/k=1 maybe", "do something"] {
         assert!(script::run(2, text).is_err(), "{text}");
     }

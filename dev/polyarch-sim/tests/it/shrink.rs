@@ -18,7 +18,7 @@ fn shrunken(name: &str) -> Shrunken {
 }
 
 #[test]
-fn few_faults_and_steps_are_left_of_a_run_that_fails() {
+fn a_failing_run_shrinks_to_a_few_faults_and_steps() {
     for name in ["drop-by-origin", "amnesia-unnoticed", "drained-takes-writes"] {
         let Shrunken { case, run, violation, before, after, .. } = shrunken(name);
         assert!(after.faults <= 5 && after.steps <= 20, "{name}: {before:?} became {after:?}");
@@ -29,7 +29,7 @@ fn few_faults_and_steps_are_left_of_a_run_that_fails() {
 }
 
 #[test]
-fn a_run_that_does_not_hang_on_its_seed_alone_is_found() {
+fn a_nondeterministic_run_is_detected() {
     let failures = run_seeds(0..1, 1, bugs::find("order-of-a-hash-set"), 1, &|_| {}).failures;
     let found: Vec<&str> = failures.iter().map(|failure| failure.violation.invariant).collect();
     assert_eq!(found, ["replays_exactly"]);

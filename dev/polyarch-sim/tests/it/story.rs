@@ -1,7 +1,7 @@
 //! The example scenario, which runs without a command, happens as described.
 
 #[test]
-fn two_masters_conflict_heal_and_settle() {
+fn two_masters_conflict_heal_and_resolve() {
     let story = polyarch_sim::story::tell().expect("the story keeps all invariants");
     let at = |text: &str| story.find(text).unwrap_or_else(|| panic!("`{text}` is not in the story:\n{story}"));
     let acts = [
