@@ -16,7 +16,7 @@ use std::time::Duration;
 use polyarch_client::KeyspaceKind;
 use support::Cluster;
 use support::disk::Disk;
-use support::ledger::Ledger;
+use support::history::Ledger;
 use support::writers::{Rng, Writers, size};
 
 const SETTINGS: &str = "[storage]\nmemtable_mib = 1\nsegment_mib = 4\ncheckpoint_log_mib = 2\n";

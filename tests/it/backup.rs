@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::support::ledger::Ledger;
+use crate::support::history::Ledger;
 use crate::support::writers::{Rng, Writers};
 use crate::support::{Cluster, EQUAL_MAX, Finished, command, eventually};
 use polyarch_client::KeyspaceKind;

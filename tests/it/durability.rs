@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::support::ledger::Write;
+use crate::support::history::Write;
 use crate::support::writers::{Rng, Writers};
 use crate::support::{Cluster, cpu_seconds, eventually};
 use polyarch_client::{Client, KeyspaceKind};

@@ -19,8 +19,8 @@
 pub(crate) mod clock;
 pub(crate) mod disk;
 pub(crate) mod gateways;
+pub(crate) mod history;
 mod image;
-pub(crate) mod ledger;
 pub(crate) mod records;
 pub(crate) mod redis;
 pub(crate) mod watcher;

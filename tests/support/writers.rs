@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use polyarch_client::{Client, Supersede};
 use tokio::task::JoinSet;
 
-use super::ledger::{Ledger, Write};
+use super::history::{Ledger, Write};
 
 /// The running writers.
 pub(crate) struct Writers {

@@ -22,7 +22,7 @@ use polyarch_store::memtable::{Entry, Memtable};
 use polyarch_store::state::{MemoryOpener, MemoryState};
 use polyarch_store::{Store, StoreConfig};
 
-use crate::nowhere::Nowhere;
+use crate::null_directory::Nowhere;
 use crate::{Case, Run};
 
 /// All cases. Rename a case when its work changes, because its count is no longer comparable with the old one.

@@ -9,7 +9,7 @@
 //! `polyarch-store` measures the log on a real disk.
 
 mod cases;
-mod nowhere;
+mod null_directory;
 pub mod table;
 
 pub use cases::CASES;

@@ -49,7 +49,7 @@ pub struct Case {
     /// The steps of clients that happen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<BTreeSet<Step>>,
-    /// Whether only the [history checkers](crate::judges) check the run.
+    /// Whether only the [history checkers](crate::checkers) check the run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub judges_alone: bool,
 }

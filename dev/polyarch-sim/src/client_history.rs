@@ -1,6 +1,6 @@
 //! The clients' requests and responses.
 //!
-//! The [history checkers](crate::judges) see only this: what a client library returns, and no internal state of the
+//! The [history checkers](crate::checkers) see only this: what a client library returns, and no internal state of the
 //! nodes.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -8,7 +8,7 @@
 //! - [`world`]: nodes, network, clients and faults on one virtual clock
 //! - [`workloads`]: the behaviour of clients, one per file
 //! - [`invariants`]: the checks of the nodes' state, one per file
-//! - [`judges`]: the history checkers, which compare only the responses to clients with the promises
+//! - [`checkers`]: the history checkers, which compare only the responses to clients with the promises
 //! - [`coordination`]: scenarios for barriers, schema changes, quiesce, write concern, expiry and watch
 //! - [`ownership`]: scenarios for key ranges, compare-and-set, ids and idempotency keys
 //! - [`redis`]: scenarios for the counters, collections and deadlines of Redis commands
@@ -26,6 +26,7 @@
 pub mod bugs;
 pub mod case;
 pub mod certified;
+pub mod checkers;
 pub mod client_history;
 pub mod coordination;
 pub mod coverage;
@@ -35,14 +36,13 @@ pub mod exhaustive;
 pub mod fault;
 pub mod formation;
 pub mod invariants;
-pub mod judges;
-pub mod ledger;
 pub mod node;
 pub mod ownership;
 pub mod quiet;
 pub mod redis;
 pub mod registers;
 pub mod run;
+pub mod run_history;
 pub mod scenario;
 pub mod script;
 pub mod shrink;

@@ -11,9 +11,9 @@ use std::thread;
 
 use crate::bugs::{self, Bug};
 use crate::case::Case;
+use crate::checkers::JUDGES;
 use crate::coverage::Coverage;
 use crate::invariants::{Violation, replays_exactly};
-use crate::judges::JUDGES;
 use crate::scenario::Act;
 use crate::trace::Sink;
 use crate::world::{Happening, Report, SnapshotReport, World};
@@ -71,7 +71,7 @@ pub struct Run {
     pub violation: Option<Violation>,
 }
 
-/// Runs seeds with only the [history checkers](crate::judges) until one fails. Returns the number of seeds and the
+/// Runs seeds with only the [history checkers](crate::checkers) until one fails. Returns the number of seeds and the
 /// violation.
 pub fn first_judged(seeds: Range<u64>, bug: Option<Bug>) -> Option<(u64, Violation)> {
     seeds.clone().find_map(|seed| {

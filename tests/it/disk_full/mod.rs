@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::support::ledger::{Ledger, Write};
+use crate::support::history::{Ledger, Write};
 use crate::support::writers::{Rng, Writers, size};
 use crate::support::{Cluster, bytes_of, eventually};
 use disk::SmallDisk;

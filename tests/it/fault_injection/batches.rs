@@ -6,8 +6,8 @@ use std::time::Instant;
 use polyarch_client::{Client, Dot, Hlc, Origin, Record};
 
 use crate::fault_injection::checks::Held;
+use crate::fault_injection::roaming::Wanderer;
 use crate::fault_injection::tally::{Outcome, Tally};
-use crate::fault_injection::wanderer::Wanderer;
 use crate::support::writers::Rng;
 
 const GROUPS: u64 = 5;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use polyarch_client::{Dot, MemberChange, MemberStatus, StatusView, Topology};
 
-use crate::fault_injection::apart;
 use crate::fault_injection::checks::has;
-use crate::fault_injection::field::{Field, Life};
+use crate::fault_injection::namespaces;
 use crate::fault_injection::relay::Rules;
+use crate::fault_injection::testbed::{Field, Life};
 use crate::support::writers::Rng;
 
 /// The maximum clock offset, in seconds. Two clocks are never an hour apart, because nodes do not adopt timestamps that
@@ -77,19 +77,19 @@ fn anywhere() -> bool {
 }
 
 fn on_machines() -> bool {
-    apart::is_apart()
+    namespaces::is_apart()
 }
 
 fn with_strace() -> bool {
-    apart::is_apart() && apart::has("strace")
+    namespaces::is_apart() && namespaces::has("strace")
 }
 
 fn with_faketime() -> bool {
-    apart::is_apart() && apart::faketime().is_some()
+    namespaces::is_apart() && namespaces::faketime().is_some()
 }
 
 fn with_nftables() -> bool {
-    apart::is_apart() && apart::has_filter()
+    namespaces::is_apart() && namespaces::has_filter()
 }
 
 /// Selects the system call at which an error or a kill is injected. The sweep continues over the whole run.
@@ -223,7 +223,7 @@ impl<'a> Faults<'a> {
     fn heal_network(&mut self) {
         self.field.relay.heal();
         if with_nftables() {
-            self.field.ids().into_iter().for_each(apart::lose_nothing);
+            self.field.ids().into_iter().for_each(namespaces::lose_nothing);
         }
     }
 
@@ -351,7 +351,7 @@ impl<'a> Faults<'a> {
             Kind::FilterOneWay => (1_000, vec![from]),
             _ => (50 + self.rng.below(300), self.field.ids()),
         };
-        others.into_iter().filter(|other| *other != to).for_each(|other| apart::lose(other, to, rate));
+        others.into_iter().filter(|other| *other != to).for_each(|other| namespaces::lose(other, to, rate));
         true
     }
 

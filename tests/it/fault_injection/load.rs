@@ -10,11 +10,11 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::fault_injection::batches::{Batches, SumReader, Winners};
 use crate::fault_injection::checks::{Held, Sibling};
-use crate::fault_injection::field::Field;
+use crate::fault_injection::roaming::Wanderer;
 use crate::fault_injection::sessions::{Chain, ChainReader, Churn, Values};
 use crate::fault_injection::tally::{Counted, Tally, micros};
-use crate::fault_injection::wanderer::Wanderer;
-use crate::support::ledger::Ledger;
+use crate::fault_injection::testbed::Field;
+use crate::support::history::Ledger;
 use crate::support::writers::{Pace, Writers};
 
 /// Sessions of each kind.

@@ -12,20 +12,20 @@
 //! which disappear with its process. That form needs iproute2, e2fsprogs and util-linux, and adds more faults if
 //! strace, nftables and libfaketime are installed.
 
-mod apart;
 mod batches;
 mod checks;
 mod faults;
-mod field;
 mod load;
+mod namespaces;
 mod registers;
 pub(crate) mod relay;
 mod report;
+mod roaming;
 mod run;
+mod self_tests;
 mod sessions;
-mod sight;
 mod tally;
-mod wanderer;
+mod testbed;
 
 use std::time::Duration;
 
@@ -43,10 +43,10 @@ async fn promises_hold_under_faults() {
 #[test]
 #[ignore = "needs root, and minutes"]
 fn promises_hold_under_disk_clock_and_packet_filter_faults() {
-    if !apart::is_apart() {
-        return apart::run_apart("fault_injection::promises_hold_under_disk_clock_and_packet_filter_faults");
+    if !namespaces::is_apart() {
+        return namespaces::run_apart("fault_injection::promises_hold_under_disk_clock_and_packet_filter_faults");
     }
-    apart::make_networks(NODES_MAX);
+    namespaces::make_networks(NODES_MAX);
     let (seed, _) = Rng::from_environment();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let story = run::run("with networks and disks of its own", seed, lasts(300));

@@ -7,9 +7,9 @@ use polyarch_client::{Client, Dot, StatusView};
 
 use crate::fault_injection::checks::{self, Held, Payloads};
 use crate::fault_injection::faults::{Faults, Sweep, topology_name};
-use crate::fault_injection::field::{Field, KEYSPACES};
 use crate::fault_injection::load::{Load, Story};
 use crate::fault_injection::report::Report;
+use crate::fault_injection::testbed::{Field, KEYSPACES};
 use crate::support::writers::Rng;
 
 /// The time after the faults end within which all members must be active, accept writes and serve every session.

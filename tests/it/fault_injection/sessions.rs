@@ -9,8 +9,8 @@ use std::time::Instant;
 use polyarch_client::{Dot, Record, Supersede};
 
 use crate::fault_injection::registers::Register;
+use crate::fault_injection::roaming::Wanderer;
 use crate::fault_injection::tally::{Outcome, Tally};
-use crate::fault_injection::wanderer::Wanderer;
 
 /// The number of keys in a chain. Each number is written to the keys in order.
 const LINKS: usize = 3;

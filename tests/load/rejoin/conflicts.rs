@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_client::{Client, Dot, Record, Supersede};
 
-use super::away::{first_segment, joined_snapshots, last_segment};
 use super::load::{SHORT_LOG, cluster_of, put};
+use super::offline::{first_segment, joined_snapshots, last_segment};
 use super::{EQUAL_WITHIN, turn};
 use crate::support::Cluster;
 use crate::support::writers::{Rng, size};

@@ -5,7 +5,6 @@
 //! `POLYARCH_REJOIN_KILLS` how often a donor or the receiver of a snapshot is killed (default 4), and
 //! `POLYARCH_REJOIN_CUTS` how often a member is cut off in a history of conflicts (default 2).
 
-mod away;
 mod catch_up;
 mod conflicts;
 mod damage;
@@ -13,6 +12,7 @@ mod forged;
 mod forks;
 mod images;
 mod load;
+mod offline;
 mod poison;
 mod repair;
 mod retention;

@@ -9,7 +9,7 @@ use polyarch_rogue::{
 use polyarch_transport::CloseCode;
 use polyarch_transport::certs::{self, CertificateOptions};
 
-use crate::security::field::{Field, TARGET};
+use crate::security::testbed::{Field, TARGET};
 use crate::security::{turn_alone, window};
 
 const PEER: &str = "polyarch-peer/2";

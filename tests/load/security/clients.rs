@@ -9,7 +9,7 @@ use polyarch_rogue::{RawCaller, RawIdentity};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::security::field::{Field, TARGET};
+use crate::security::testbed::{Field, TARGET};
 use crate::security::{turn_alone, window};
 
 const CLIENT: &str = "polyarch-client/1";

@@ -9,7 +9,7 @@ use polyarch_transport::{Alpn, CloseCode, ConnectError, Credentials, Endpoint, E
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
-use crate::security::field::Field;
+use crate::security::testbed::Field;
 use crate::security::{turn_alone, window};
 
 /// The number of concurrent handshakes, which is twice the node's limit.

@@ -11,8 +11,8 @@ use polyarch_protocol::{ChainHash, ChainHead};
 use polyarch_transport::Credentials;
 use serde_json::Value;
 
-use crate::security::field::{Field, TARGET};
 use crate::security::rogue::{Rogue, write_set};
+use crate::security::testbed::{Field, TARGET};
 use crate::security::{turn_alone, window};
 use crate::support::{Cluster, EQUAL_MAX, command, eventually, finish};
 

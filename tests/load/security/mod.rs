@@ -9,11 +9,11 @@
 
 mod certificates;
 mod clients;
-mod field;
 mod handshakes;
 mod load;
 mod members;
 mod rogue;
+mod testbed;
 
 use std::time::Duration;
 

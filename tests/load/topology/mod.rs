@@ -16,7 +16,7 @@ mod watch;
 use std::time::Duration;
 
 use crate::support::Cluster;
-use crate::support::ledger::Ledger;
+use crate::support::history::Ledger;
 use crate::support::writers::size;
 use crate::{turn, turn_alone};
 use polyarch_client::KeyspaceKind;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use polyarch_client::KeyspaceKind;
 
-use crate::support::ledger::Ledger;
+use crate::support::history::Ledger;
 use crate::support::writers::{Rng, Writers};
 use crate::topology::watch::{Watch, surplus};
 use crate::topology::{EQUAL_WITHIN, assert_nothing_lost, cluster_with_keyspace, set_topology, turn};

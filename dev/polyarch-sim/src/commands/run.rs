@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use polyarch_sim::bugs::Bug;
-use polyarch_sim::ledger::{self, Entry};
 use polyarch_sim::run::{Plan, TWICE_EACH, Totals, take_panics};
+use polyarch_sim::run_history::{self, Entry};
 use polyarch_sim::{coordination, ownership, redis};
 
 use super::{cases, clear_progress, outside, processors, show_progress};
@@ -80,7 +80,7 @@ pub(crate) fn run(asked: &Seeds) -> ExitCode {
         false => print_totals(&entry, &totals),
     }
     shrink_failures(&totals, asked);
-    let is_written = asked.ledger.as_ref().is_none_or(|path| match ledger::append(path, &entry) {
+    let is_written = asked.ledger.as_ref().is_none_or(|path| match run_history::append(path, &entry) {
         Ok(()) => true,
         Err(error) => {
             eprintln!("{}: {error}", path.display());

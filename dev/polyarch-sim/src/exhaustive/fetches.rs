@@ -6,7 +6,7 @@ use polyarch_store::{DonorRecords, Pin};
 
 use super::NODES;
 use super::machine::Machine;
-use super::truth::{Writes, names, violation};
+use super::model::{Writes, names, violation};
 use crate::disk::{SimIncoming, SimJoined};
 use crate::invariants::{Checked, Violation};
 use crate::world::CLUSTER;

@@ -3,7 +3,7 @@
 use super::NODES;
 use super::event::Feeding;
 use super::machine::Machine;
-use super::truth::{names, violation};
+use super::model::{names, violation};
 use crate::invariants::Checked;
 
 /// Nodes that are not equal after this many rounds of full replication never will be.

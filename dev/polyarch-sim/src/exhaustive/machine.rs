@@ -19,9 +19,9 @@ use polyarch_store::StoreConfig;
 
 use super::event::{Context, Ending, Event, Feeding};
 use super::fetches::Fetch;
+use super::model::{Meant, Truth, Writes, names, violation};
 use super::order::Order;
 use super::start::Start;
-use super::truth::{Meant, Truth, Writes, names, violation};
 use super::{KEYS_MAX, NODES};
 use crate::invariants::no_alarm_without_cause::{self, Causes};
 use crate::invariants::{Checked, Violation};

@@ -13,11 +13,11 @@ mod event;
 mod fetches;
 mod heal;
 mod machine;
+mod model;
 mod next;
 mod order;
 mod search;
 mod start;
-mod truth;
 
 pub use event::{Context, Ending, Event, Feeding};
 pub use order::Order;

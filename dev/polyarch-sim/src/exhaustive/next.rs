@@ -3,8 +3,8 @@
 use super::NODES;
 use super::event::{Context, Ending, Event, Feeding};
 use super::machine::Machine;
+use super::model::Writes;
 use super::search::Scope;
-use super::truth::Writes;
 use polyarch_protocol::catalog::KeyspaceKind;
 
 impl Machine<'_> {

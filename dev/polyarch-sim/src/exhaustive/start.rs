@@ -4,7 +4,7 @@ use bytes::Bytes;
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::{RecordKey, WriteSet};
 
-use super::truth::Meant;
+use super::model::Meant;
 use super::{KEYS_MAX, NODES};
 use crate::disk::Image;
 use crate::invariants::Violation;

@@ -2,7 +2,7 @@
 //!
 //! A workload's decisions depend only on its random stream, the step's number and earlier responses, so a
 //! [case](crate::case) that omits steps keeps the others unchanged. Each workload has its own keys, and each value
-//! names its writer and is written once. The [history checkers](crate::judges) define the expected results.
+//! names its writer and is written once. The [history checkers](crate::checkers) define the expected results.
 
 mod anything;
 mod causal_chains;

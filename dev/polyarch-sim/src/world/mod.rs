@@ -4,6 +4,7 @@
 //! Everything else is generated from the seed, so the seed determines the run.
 
 mod bottleneck;
+mod checking;
 mod clients;
 mod clones;
 mod coordination;
@@ -13,7 +14,6 @@ mod faults;
 mod handovers;
 mod happened;
 mod images;
-mod judging;
 mod links;
 mod meter;
 mod network;

@@ -6,9 +6,9 @@ use polyarch_crdt::Dot;
 
 use super::World;
 use super::clients::in_words;
+use crate::checkers::{End, Testimony, judge, nodes_answer_alike};
 use crate::client_history::{Answer, Asked, Key};
 use crate::invariants::{Checked, Violation};
-use crate::judges::{End, Testimony, judge, nodes_answer_alike};
 
 impl World {
     /// Passes on the result of an invariant, or ignores it if only the history checkers are enabled.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use polyarch_client::{Client, KeyspaceKind, NodeAddress, Profile};
 
-use crate::fault_injection::apart;
+use crate::fault_injection::namespaces;
 use crate::fault_injection::relay::{Counts, Place, Relay};
 use crate::support::Cluster;
 use crate::support::clock::Clock;
@@ -74,11 +74,11 @@ impl Field {
             let mixed = ["sled", "fjall"][((seed ^ u64::from(at.server_id)) % 2) as usize];
             let backend = std::env::var("POLYARCH_STATE_BACKEND").unwrap_or_else(|_| mixed.to_owned());
             node.configure(&format!("{settings}state_backend = \"{backend}\"\n"));
-            if apart::is_apart() {
-                node.run_under(apart::within(at.server_id));
+            if namespaces::is_apart() {
+                node.run_under(namespaces::within(at.server_id));
                 disks.insert(at.server_id, disk_under(&mut cluster, at.server_id));
             }
-            if let Some(library) = apart::faketime().filter(|_| has_clocks) {
+            if let Some(library) = namespaces::faketime().filter(|_| has_clocks) {
                 clocks.insert(at.server_id, Clock::of(&mut cluster, at.server_id, &library));
             }
         }
@@ -155,7 +155,7 @@ impl Field {
             }
             Life::Traced(_) => {
                 self.kill(id);
-                self.cluster.node(id).run_under(apart::within(id));
+                self.cluster.node(id).run_under(namespaces::within(id));
                 self.serve(id);
             }
             Life::Full => self.give_room(id),
@@ -174,7 +174,7 @@ impl Field {
     pub(crate) fn trace(&mut self, id: u32, calls: &str, injected: &str, number: u64) {
         self.kill(id);
         let file = self.trace_file(number).to_string_lossy().into_owned();
-        let mut wrapper = apart::within(id);
+        let mut wrapper = namespaces::within(id);
         let tracer = ["strace", "-D", "-f", "--seccomp-bpf", "-qq", "-s", "0", "-o", file.as_str()];
         wrapper.extend(tracer.map(str::to_owned));
         wrapper.extend([
@@ -300,8 +300,8 @@ impl Drop for Field {
 
 /// In an isolated process, the node and the relay have addresses on the bridge. Otherwise both are on loopback.
 fn place(cluster: &Cluster, id: u32) -> Place {
-    if apart::is_apart() {
-        return Place { server_id: id, node: apart::address_of(id), door: apart::door_of(id) };
+    if namespaces::is_apart() {
+        return Place { server_id: id, node: namespaces::address_of(id), door: namespaces::door_of(id) };
     }
     let node: SocketAddr = cluster.address(id).parse().expect("it is an address");
     let door = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 100 + id as u8)), node.port());
